@@ -1,7 +1,6 @@
 """Histories: the pages of other nodes, and the files of this one after damage."""
 
 import json
-import os
 import tempfile
 import zlib
 from pathlib import Path
@@ -83,17 +82,17 @@ def _judge_page(data: bytes) -> int:
 
 def files() -> Target:
     """A file with any damage: its whole lines are found, whatever is asked."""
-    folder = tempfile.TemporaryDirectory(prefix="quorumdog-fuzz-")
 
     def make(rng: Random) -> bytes:
         data = _lines(rng)
         return damaged(data, rng) if rng.random() < 0.6 else data + noise(rng, 200)
 
     def judge(data: bytes) -> int:
-        own = Path(folder.name, str(os.getpid()))  # the fuzzer's processes work at the same time
-        own.mkdir(exist_ok=True)
-        (own / "history").write_bytes(data)
-        file = HistoryFile(str(own))
+        with tempfile.TemporaryDirectory(prefix="quorumdog-fuzz-") as folder:
+            Path(folder, "history").write_bytes(data)
+            return ask(HistoryFile(folder), data)
+
+    def ask(file: HistoryFile, data: bytes) -> int:
         known = read(data).entries
         before = known[len(known) // 2].no if known else 3
         for query in (Query(200), Query(before=before), Query(until_ms=1005), Query(moves=True)):
