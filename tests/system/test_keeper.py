@@ -28,12 +28,23 @@ def site(
         try:
             databases.create()
             cluster.cluster.start_all()
+            # Two nodes can elect before the third has formed. A fault would then cost the quorum.
+            cluster.cluster.interrupt.wait("the votes of all", partial(all_follow, cluster), 30)
             cluster.wait_coordinator()
-            databases.ask(VIP, "create table rows (n int)")
+            create = "create table if not exists rows (n int); select 1"
+            cluster.cluster.interrupt.wait("a table", lambda: databases.ask(VIP, create) == "1", 30)
             yield cluster, databases
             cluster.expect_one_holder()
         finally:
             databases.fleet.end()
+
+
+def all_follow(cluster: SystemCluster) -> bool:
+    """True if every node has finished its start, and knows a coordinator."""
+    found = map(cluster.cluster.status, cluster.names)
+    return all(
+        one and one["coordinator"] and one["state"] in {"STANDBY", "COORDINATOR"} for one in found
+    )
 
 
 def insert(databases: Databases, row: int) -> bool:
