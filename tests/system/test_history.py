@@ -54,21 +54,31 @@ def explained(cluster: SystemCluster, at: str) -> dict[str, object]:
     return found
 
 
+@contextmanager
+def hanging(cluster: SystemCluster, name: str) -> Iterator[None]:
+    """Stop the history of a node. It goes on after a failure too: all tests share the cluster."""
+    writers = cluster.history_pids(name)
+    assert len(writers) == 2
+    try:
+        for pid in writers:
+            os.kill(pid, signal.SIGSTOP)
+        yield
+    finally:
+        for pid in writers:
+            os.kill(pid, signal.SIGCONT)
+
+
 def test_a_hanging_disk_does_not_hold_up_the_end_of_a_node_process(cluster: SystemCluster) -> None:
     """The stopped history process stands for one that waits for its disk in the kernel."""
     with story(cluster) as told:
-        writers = cluster.history_pids(told.leader)
-        assert len(writers) == 2
-        for pid in writers:
-            os.kill(pid, signal.SIGSTOP)
-        began = time.monotonic()
-        cluster.kill(told.leader)
-        cluster.wait_coordinator(other_than=told.leader)
-        assert time.monotonic() - began < OUTAGE_S
-        found = explained(cluster, told.others[0])
-        assert any("its disk is too slow" in text for text in found["unknown"])
-        for pid in writers:
-            os.kill(pid, signal.SIGCONT)
+        with hanging(cluster, told.leader):
+            began = time.monotonic()
+            cluster.kill(told.leader)
+            cluster.wait_coordinator(other_than=told.leader)
+            assert time.monotonic() - began < OUTAGE_S
+            cluster.wait_healthy()  # only the next node process can say that its disk is slow
+            found = explained(cluster, told.others[0])
+            assert any("its disk is too slow" in text for text in found["unknown"]), found
         cluster.wait_healthy()
         found = explained(cluster, told.others[0])
         assert found["cause"] == f"on {told.leader}, the node process was killed by SIGKILL"
@@ -126,9 +136,10 @@ def test_the_last_entries_of_a_daemon_are_written(cluster: SystemCluster) -> Non
     """They say that it has ended in order."""
     with story(cluster) as told:
         assert cluster.stop(told.leader) == 0
-        assert '"guardian_ended"' in stored(cluster, told.leader)
+        written = stored(cluster, told.leader)
         cluster.start(told.leader)
         cluster.wait_healthy()
+        assert '"guardian_ended"' in written
 
 
 def test_an_error_of_the_writer_is_logged_and_it_goes_on(cluster: SystemCluster) -> None:
