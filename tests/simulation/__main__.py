@@ -99,7 +99,11 @@ def _many(options: argparse.Namespace) -> int:
         total.add_replay(outcome)
     for line in report.summary(total, time.monotonic() - started):
         print(line)
-    return _verdict(total, options, tell=False)
+    code = _verdict(total, options, tell=False)
+    for outcome in total.failed[:FAILURES_SHOWN]:  # often only the end of the output is kept
+        command = report.command_for(outcome, options.profile, options.nodes)
+        print(f"FAILED {outcome.checker!r}: {command}")
+    return code
 
 
 def _tell(outcome: Outcome, options: argparse.Namespace) -> None:

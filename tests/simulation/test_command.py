@@ -31,7 +31,8 @@ def test_a_violation_prints_its_seed_and_the_command_that_replays_it(
         assert main(["--seeds", "0..0"]) == 1
         out = capsys.readouterr().out
         assert "seed 0" in out
-        assert "make sim SEED=0" in out
+        assert "replay: make sim SEED=0" in out
+        assert out.splitlines()[-1] == "FAILED 'grant only after its fsync': make sim SEED=0"
         assert main(["--seed", "0"]) == 1
     trace = capsys.readouterr().out
     assert "VIOLATION of 'grant only after its fsync'" in trace
