@@ -448,7 +448,7 @@ class FromOperators:
         if lead.phase is Phase.ESCALATED and parts.preparation.plan is None:
             target = parts.handover.choose_failback(lead, now)
             if target is not None:
-                parts.handover.ask_ready(Offer(target, FAILBACK), lead, now)
+                parts.handover.ask_ready(Offer(target, FAILBACK, is_pausable=True), lead, now)
 
     def _end_waits(self, now: Instant) -> None:
         for rid, until_ns in list(self._waiting.items()):

@@ -319,7 +319,14 @@ class FromPeers:
             is_asked = offer.asker is not None or offer.is_ordered
             must = parts.fitness.is_stopping
             chosen = peer if offer.is_named or not parts.preparation.is_needed else None
-            parts.leave(offer.reason, now, chosen, is_asked=is_asked, must=must)
+            parts.leave(
+                offer.reason,
+                now,
+                chosen,
+                is_asked=is_asked,
+                must=must,
+                is_pausable=offer.is_pausable,
+            )
 
 
 def _highest_in(message: Message) -> int:

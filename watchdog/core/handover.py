@@ -43,6 +43,8 @@ class Offer:
     """An operator has ordered it, but waits for no answer."""
     is_named: bool = True
     """It must be this node. False: it was the best one, and another one may follow as well."""
+    is_pausable: bool = False
+    """Checks or priorities are the reason, so a pause ends it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +120,7 @@ class Handover:
             return False
         if self.objection_to(best, lead, now):
             return False
-        self.ask_ready(Offer(best, reason, is_named=False), lead, now)
+        self.ask_ready(Offer(best, reason, is_named=False, is_pausable=True), lead, now)
         return True
 
     def answer(self, asker: str | None, rid: int, text: str, now: Instant, *, ok: bool) -> None:
@@ -150,6 +152,12 @@ class Handover:
         offer = self.offer
         if offer is not None and now.boot_ns >= offer.until_ns:
             self._drop(f"{offer.target} did not answer in time", now)
+
+    def obey_pause(self) -> None:
+        """Take back an offer that checks or priorities have caused."""
+        self._offered = None  # after the pause, the best node is asked again
+        if self.offer is not None and self.offer.is_pausable:
+            self.offer = None
 
     def _drop(self, why: str, now: Instant) -> None:
         """End an offer that led to no handover, and answer the operator who asked for it."""

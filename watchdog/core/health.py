@@ -191,7 +191,7 @@ class Health:
     def _leave(self, lead: Lead, reason: str, now: Instant) -> None:
         is_on = lead.phase is Phase.ESCALATED
         if not is_on or not self._parts.handover.ask_best(lead, reason, now):
-            self._parts.leave(reason, now)
+            self._parts.leave(reason, now, is_pausable=True)
 
     def _offer(self, lead: Lead, now: Instant) -> None:
         """Ask a better node to lead. The VIPs stay here until it is ready."""
@@ -204,7 +204,7 @@ class Health:
             if reason and not parts.handover.objection_to(name, lead, now):
                 self._offer_ns = now.boot_ns + self._offer_gap_ns
                 self._offer_gap_ns = min(2 * self._offer_gap_ns, OFFER_GAP_MAX_NS)
-                parts.handover.ask_ready(Offer(name, reason), lead, now)
+                parts.handover.ask_ready(Offer(name, reason, is_pausable=True), lead, now)
                 return
 
     def _reason_to_offer(self, name: str, now: Instant) -> str:

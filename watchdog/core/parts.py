@@ -103,15 +103,16 @@ class Parts:
         *,
         is_asked: bool = False,
         must: bool = False,
+        is_pausable: bool = False,
     ) -> None:
         """Give up the lead as planned: at once, or when what runs here has ended in order.
 
         Call it for every resignation that can wait. `is_asked`: by an operator. `must`: this node
-        resigns even if the preparation fails.
+        resigns even if the preparation fails. `is_pausable`: a pause ends the preparation.
         """
         is_on = self.lead is not None and self.lead.phase is Phase.ESCALATED
         if not is_on or not self.preparation.prepare(
-            reason, successor, now, is_asked=is_asked, must=must
+            reason, successor, now, is_asked=is_asked, must=must, is_pausable=is_pausable
         ):
             self.resign(reason, now, successor)
 

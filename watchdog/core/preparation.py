@@ -33,6 +33,8 @@ class Plan:
     must: bool
     """This node resigns even if the preparation fails."""
     until_ns: int
+    is_pausable: bool
+    """Checks or priorities are the reason, so a pause ends it."""
     is_done: bool = False
     """The successor has everything it needs."""
 
@@ -67,7 +69,14 @@ class Preparation:
     # --- the resignation
 
     def prepare(
-        self, reason: str, successor: str | None, now: Instant, *, is_asked: bool, must: bool
+        self,
+        reason: str,
+        successor: str | None,
+        now: Instant,
+        *,
+        is_asked: bool,
+        must: bool,
+        is_pausable: bool,
     ) -> bool:
         """Let the worker prepare. False if this node may resign at once.
 
@@ -85,7 +94,7 @@ class Preparation:
             return True
         self._no += 1
         until_ns = now.boot_ns + self._ctx.settings.preparation_ns
-        self.plan = Plan(self._no, reason, successor, must, until_ns)
+        self.plan = Plan(self._no, reason, successor, must, until_ns, is_pausable)
         self._ctx.out.clear_alarm(HANDOVER_FAILED)
         self._ctx.out.note("prepares", reason=reason, successor=successor)
         return True
@@ -132,6 +141,16 @@ class Preparation:
         self._pause_ns = min(2 * self._pause_ns, PAUSE_MAX_NS)
         text = f"this node leads on, though it should hand over ({reason}): {why}"
         self._ctx.out.alarm(HANDOVER_FAILED, text)
+
+    def obey_pause(self) -> None:
+        """End a preparation that checks or priorities have caused. The worker undoes it."""
+        plan = self.plan
+        if plan is None or not plan.is_pausable:
+            return
+        if plan.must:  # the daemon stops meanwhile, and only this reason is left
+            plan.reason = "stop"
+        else:
+            self.plan = None
 
     def drop(self) -> None:
         """The tenure ends for another reason."""

@@ -10,7 +10,7 @@ from watchdog import packets
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
 from watchdog.core.events import PreparationReported
-from watchdog.core.messages import Hello, Ready, Release, Transfer
+from watchdog.core.messages import Hello, Ready, Release, Transfer, Work
 from watchdog.core.preparation import HANDOVER_FAILED, PAUSE_MIN_NS
 from watchdog.instant import MS, SECOND
 
@@ -244,3 +244,26 @@ def test_the_successor_knows_what_was_prepared_for_it() -> None:
     ended = Release(tenure("b"), 8, "a", gone=False, was_on=True, prepared=8)
     rig.hear("b", ended)
     assert rig.node.council().inherited == 8
+
+
+def pause(rig: Rig) -> None:
+    """The node learns of a pause."""
+    rig.step(ev.WorkLoaded((Work("pause", None, 1, "a", 60_000, 0, "root", ""),)))
+
+
+def test_a_pause_ends_the_preparation_of_an_unhealthy_node() -> None:
+    """The operator was told that no check moves the VIPs from now on."""
+    rig = working()
+    rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "web"))
+    assert rig.node.council().preparation == 1
+    pause(rig)
+    rig.advance(2 * BEACON_MS)
+    assert (phase(rig), rig.node.council().preparation) == ("escalated", 0)
+
+
+def test_a_pause_does_not_end_the_preparation_of_a_switchover() -> None:
+    """An operator has ordered that, too."""
+    rig = working()
+    ask(rig)
+    pause(rig)
+    assert rig.node.council().preparation == 1
