@@ -224,6 +224,17 @@ class TakeOver:
     """False: only say what may be lost."""
 
 
+@dataclass(frozen=True, slots=True)
+class KeyCommand:
+    """A step in the rotation of the authkey. No request or reply contains a key."""
+
+    action: Literal["rotate", "retire", "saved"]
+    force: bool = False
+    """Retire the old key although members may be locked out."""
+    fingerprint: str = ""
+    """Of the key that was saved to `authkey_file`."""
+
+
 Verb = (
     Status
     | Ping
@@ -235,6 +246,7 @@ Verb = (
     | Report
     | Answer
     | History
+    | KeyCommand
     | CheckSet
     | CheckReset
     | TakeOver

@@ -17,6 +17,7 @@ from ipc.messages import (
     Form,
     History,
     Inform,
+    KeyCommand,
     LeaveOut,
     Native,
     NodeHealth,
@@ -56,10 +57,13 @@ INTERNAL: Final = frozenset("dfrci")
 """Types that pgpool uses between its own processes, with a key from their shared memory."""
 VERBS: Final = (
     "status, ping, history, form, leave_out, switchover, plan_switchover, drain, pause, resume, "
-    "inform, report, answer, check_set, check_reset, takeover"
+    "inform, report, answer, check_set, check_reset, takeover, key_rotate, key_retire, key_saved"
 )
 FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "form": (),
+    "key_rotate": (),
+    "key_retire": ("force",),
+    "key_saved": ("fingerprint",),
     "switchover": ("to", "reason", "dry_run"),
     "plan_switchover": ("to", "in_ms", "cancel", "reason", "by"),
     "drain": ("node", "for_ms", "forever", "off", "reason", "by"),
@@ -137,6 +141,12 @@ def parse_verb(body: Mapping[str, object]) -> Verb:
             before = _int(body, "before", 0, EPOCH_MAX, default=0)
             until_ms = _int(body, "until_ms", 0, EPOCH_MAX, default=0)
             return History(_text(body, "node"), before, until_ms, _flag(body, "moves"))
+        case "key_rotate":
+            return KeyCommand("rotate")
+        case "key_retire":
+            return KeyCommand("retire", force=_flag(body, "force"))
+        case "key_saved":
+            return KeyCommand("saved", fingerprint=_name(body, "fingerprint"))
         case "form":
             return Form()
         case "leave_out":

@@ -39,6 +39,8 @@ _find_other_key: Final = re.compile(r"-----BEGIN|ssh-|ecdsa-|sk-").search
 GUESSABLE: Final = "is text, which can be guessed"
 MARKED: Final = "begins with a byte-order mark, which is a part of the key"
 ENDED: Final = "ends with a line end, which is a part of the key"
+FETCH: Final = "run `quorumdog key save` on a working node, and copy the key file from there"
+"""Advice for a node that lacks the key in use."""
 
 
 class Reading(NamedTuple):

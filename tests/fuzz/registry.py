@@ -20,6 +20,8 @@ PLACES: Final = {
     "http-answers": "http:answers",
     "config": "config:config",
     "slots": "stored:slots_and_record",
+    "keys": "stored:keys",
+    "keys-opened": "stored:opened_keys",
     "ledger": "stored:ledger",
     "planned_work": "stored:planned_work",
     "history-pages": "histories:pages",

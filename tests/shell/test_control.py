@@ -16,6 +16,7 @@ from ipc.messages import (
     Form,
     History,
     Inform,
+    KeyCommand,
     Native,
     NodeHealth,
     NodeList,
@@ -74,6 +75,7 @@ class Stage:
             lifecheck=self.lifecheck,
             subscribers=self.subscribers,
             history=_history,
+            keys=_keys,
         )
 
     def _nodes(self) -> dict[str, object]:
@@ -102,6 +104,11 @@ class Stage:
 async def _history(wanted: History) -> Reply:
     """Answer with the question."""
     return ok({"node": wanted.node, "before": wanted.before})
+
+
+async def _keys(verb: KeyCommand, uid: int) -> Reply:
+    """Answer with the command."""
+    return ok({"action": verb.action, "uid": uid})
 
 
 def play(story: Callable[[Stage], Awaitable[None]]) -> None:
@@ -300,6 +307,20 @@ def test_status_asks_the_lifecheck_first_and_changes_of_checks_reach_it() -> Non
         assert [body["verb"] for body in requests] == ["details", "check_set", "check_reset"]
         assert requests[1]["settings"] == {"every": "1s"}
         assert requests[2]["name"] == "db"
+
+    play(story)
+
+
+def test_only_an_administrator_rotates_the_key() -> None:
+    """A client that may report must not be able to lock out a member."""
+
+    async def story(stage: Stage) -> None:
+        request = Native(KeyCommand("retire", force=True))
+        assert await stage.control.handle(OPERATOR, request) == ok(
+            {"action": "retire", "uid": 1234}
+        )
+        refused = await stage.control.handle(replace(OPERATOR, uid=5678), request)
+        assert "admin_uids" in str(refused.body)
 
     play(story)
 

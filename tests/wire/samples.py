@@ -14,6 +14,8 @@ from watchdog.core.messages import (
     Hello,
     HistoryReply,
     HistoryRequest,
+    KeyOffer,
+    KeyState,
     Message,
     Nack,
     PreVote,
@@ -110,6 +112,8 @@ FULL: Final[tuple[Message, ...]] = (
     HistoryRequest(rid=11, before=4321, until_ms=TERM),
     HistoryReply(rid=11, wall_ms=TERM, before=4000, data=(INC, OTHER_INC), fault="disk"),
     WorkRequest(rid=12, work=DRAIN),
+    KeyState(INC, OTHER_INC, NONCE, DIGEST, proofs=(DIGEST,), saved=True, fault="disk"),
+    KeyOffer(after=INC, key=DIGEST),
 )
 """Sorted by the numbers of their kinds."""
 
@@ -124,6 +128,7 @@ GROWN: Final[dict[str, Message]] = {
         cast("Hello", FULL[0]),
         work=(DRAIN, Work("pause", None, TERM + 1, "beta", 0, 0, "alice", "")),
     ),
+    "Hello-rotates": replace(cast("Hello", FULL[0]), rotates=True),
     "Hello-note": replace(cast("Hello", FULL[0]), note="1 7f3a 2 alpha"),
     "Hello-heir": replace(cast("Hello", FULL[0]), heir=True),
     "Release-prepared": Release(TENURE, TERM, "beta", gone=False, was_on=True, prepared=TERM),

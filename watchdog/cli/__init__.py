@@ -26,7 +26,7 @@ VERBS: Final = {
     "run": ("watchdog.cli.run", "Run the daemon in the foreground."),
     "init": ("watchdog.cli.init", "Write a configuration and a key for a new cluster."),
     "check": ("watchdog.cli.check", "Say everything that is wrong with the configuration."),
-    "key": ("watchdog.cli.key", "Make the key that the nodes of a cluster share."),
+    "key": ("watchdog.cli.key", "Make or replace the key that the nodes of a cluster share."),
     "status": ("watchdog.cli.status", "Show who leads, who is there, and why not."),
     "why": ("watchdog.cli.why", "Explain why the VIPs moved."),
     "history": ("watchdog.cli.history", "List what happened on all nodes."),
@@ -149,6 +149,10 @@ def _use(ctx: click.Context, name: str) -> None:
         there = ", ".join(cluster.name for cluster in clusters.known()) or "none"
         ctx.fail(f"there is no cluster `{name}` on this machine; there are: {there}")
     ctx.default_map = {verb: {"config": str(file), "file": str(file)}}
+    if verb == "key":
+        ctx.default_map[verb] = {
+            word: {"config": str(file)} for word in ("rotate", "retire", "save")
+        }
 
 
 @click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})

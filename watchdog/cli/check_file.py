@@ -17,6 +17,7 @@ from typing import Any, Final, NoReturn
 import click
 
 from ipc.client import RefusedError, UnreachableError, call
+from watchdog import authkey
 from watchdog.cli import clusters
 from watchdog.cli.audit import audit_problem, is_recorded
 from watchdog.cli.configured import flags_of, note, warn
@@ -28,6 +29,7 @@ from watchdog.cli.privileges import (
     vip_problem,
 )
 from watchdog.cli.stored import memory_of
+from watchdog.cli.stored_key import keys_of
 from watchdog.config.addresses import find_node, interface_addresses, is_local, machine_addresses
 from watchdog.config.budget import budget
 from watchdog.config.errors import EXIT_FAULTS, ConfigError, Fault, Problem
@@ -48,6 +50,7 @@ from watchdog.config.plan import resolve, timing_ms
 from watchdog.config.postgresql import postgresql_warnings
 from watchdog.config.schema import Config
 from watchdog.round_trips import too_long
+from watchdog.wire.keyring import KeyringError, RetiredKeyError
 
 STRICT_CODE: Final = 1
 ASK_S: Final = 1.0
@@ -168,6 +171,23 @@ def _key(found: Findings) -> None:
     found.refuse(problems)
     if not problems:
         found.warn(key_warnings(found.config, os.environ))
+        _rotated_key(found)
+
+
+def _rotated_key(found: Findings) -> None:
+    path, file = ("cluster", "authkey_file"), found.config.cluster.authkey_file
+    try:
+        keys = keys_of(found.config)
+    except (OSError, KeyringError):
+        return  # the daemon starts with the key file then, and `status` warns
+    except RetiredKeyError:
+        why = "the cluster has a newer key, and the node would not start"
+        found.refuse([Problem(path, f"the authkey {file} was retired", why, authkey.FETCH)])
+        return
+    if keys.used != keys.configured:
+        what = f"the authkey {file} is old: this node uses {authkey.fingerprint(keys.used)}"
+        why = "a node that has only this file cannot join"
+        found.warn([Problem(path, what, why, "run `quorumdog key save`")])
 
 
 def _is_key_hidden(config: Config) -> bool:

@@ -1,4 +1,4 @@
-"""`quorumdog key gen`: writes 32 random bytes to a file that only its owner can read."""
+"""`quorumdog key`, and its `gen`: writes 32 random bytes to a file that only its owner can read."""
 
 import os
 import secrets
@@ -8,6 +8,8 @@ from typing import Final
 import click
 
 from watchdog import remedies
+from watchdog.cli.key_rotation import retire, rotate
+from watchdog.cli.key_save import save
 from watchdog.cli.local import fail
 from watchdog.cli.typed import HintingGroup
 
@@ -18,7 +20,7 @@ FAILED_CODE: Final = 1
 
 @click.group(cls=HintingGroup)
 def command() -> None:
-    """Make the key that the nodes of a cluster share."""
+    """Make or replace the key that the nodes of a cluster share."""
 
 
 @command.command()
@@ -32,6 +34,11 @@ def gen(*, file: str) -> None:
     click.echo(f"wrote {file}; copy it to every node, with mode 0600, over a secure channel")
 
 
+command.add_command(rotate)
+command.add_command(retire)
+command.add_command(save)
+
+
 def write_key(file: Path) -> None:
     """Write a new key; ends the program (1) if the file exists or cannot be written."""
     if file.is_dir():
@@ -42,6 +49,7 @@ def write_key(file: Path) -> None:
         fail(
             FAILED_CODE,
             f"{file} exists already, and a new key would shut this node out of its cluster",
+            "for a new key in a running cluster: `quorumdog key rotate`",
             "to really start anew, move it away first, on every node",
         )
     except OSError as error:

@@ -19,7 +19,7 @@ HINTS: Final = {
 }
 GROUP_HINTS: Final = {
     "hook": "to try one: `quorumdog hook test escalation`",
-    "key": "to make one: `quorumdog key gen`",
+    "key": "to make one: `quorumdog key gen`; to replace it: `quorumdog key rotate`",
 }
 
 

@@ -105,7 +105,7 @@ def key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[Problem]:
     file = key_file(config.cluster.authkey_file, env)
     notice = authkey.read(_key_bytes(file)).notice
     if notice == authkey.GUESSABLE:
-        hint = 'make a random one: "Changing the authkey" in docs/operations.md says how'
+        hint = "`quorumdog key rotate` replaces it with a random one"
         yield Problem(("cluster", "authkey_file"), f"the authkey {file} {notice}", _GUESSES, hint)
     elif notice:
         why = "a node whose copy of the file lacks it has another key, and stays out"

@@ -19,6 +19,8 @@ from watchdog.core.messages import (
     Hello,
     HistoryReply,
     HistoryRequest,
+    KeyOffer,
+    KeyState,
     Message,
     Nack,
     PreVote,
@@ -113,7 +115,7 @@ class FromPeers:
                 parts.formation.answered(peer, message, now)
             case WorkRequest():
                 self._from_operators.work_requested(peer, message, now)
-            case Hello():  # handled in `receive`
+            case Hello() | KeyState() | KeyOffer():  # handled in `receive`, or by the shell
                 pass
             case HistoryRequest() | HistoryReply():  # for the shell, which does not pass them on
                 pass

@@ -148,6 +148,7 @@ class HelloSender:
             hook_runs=announced.hook_runs,
             left_out=ctx.settings.left_out,
             history=True,
+            rotates=True,
             note=announced.note,
             work=announced.work,
             heir=announced.heir,

@@ -5,7 +5,7 @@ one unbroken claim to lead, by one incarnation of one node; a grant counts only 
 docs/protocol.md has the meaning and the bytes of each message.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from watchdog.instant import Instant
@@ -91,6 +91,8 @@ class Hello:
     """The planned work that the node knows; None: its version knows none."""
     heir: bool = False
     """The node is not eligible, but will be once the coordinator has prepared its resignation."""
+    rotates: bool = False
+    """The node knows KEY_STATE and KEY_OFFER. Others would close the link."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -279,6 +281,32 @@ class WorkRequest:
     work: Work
 
 
+@dataclass(frozen=True, slots=True)
+class KeyState:
+    """The keys that the sender has stored, by their marks. The election never sees this message."""
+
+    used: bytes
+    new: bytes | None
+    old: bytes | None
+    retired: bytes | None
+    """The key that has ended last."""
+    proofs: tuple[bytes, ...]
+    """One for each key that it accepts."""
+    saved: bool
+    """Its `authkey_file` has the key in use."""
+    fault: str
+    """Why it cannot store its keys; "" if it can."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeyOffer:
+    """A new authkey. The election never sees this message."""
+
+    after: bytes
+    """The mark of the key that it replaces."""
+    key: bytes = field(repr=False)
+
+
 Message = (
     Hello
     | PreVote
@@ -297,4 +325,6 @@ Message = (
     | HistoryRequest
     | HistoryReply
     | WorkRequest
+    | KeyState
+    | KeyOffer
 )

@@ -19,6 +19,8 @@ RUN_MODE: Final = 0o750
 SHARED_MODE: Final = 0o2750
 STATE: Final = "state"
 """The node process cannot start without this file."""
+KEYS: Final = "keys"
+"""Without this file the node process would go back to an old authkey."""
 
 
 class FolderError(Exception):
@@ -61,7 +63,8 @@ def prepare(path: str, mode: int, uid: int, gid: int) -> None:
             _hand_over(path, uid, gid)
         if stat.S_IMODE(status.st_mode) != mode:
             os.chmod(path, mode)
-        _hand_over_state(os.path.join(path, STATE), uid, gid)
+        for name in (STATE, KEYS):
+            _hand_over_state(os.path.join(path, name), uid, gid)
     except OSError as error:
         raise _unusable(path, error, uid) from None
 

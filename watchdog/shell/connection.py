@@ -85,6 +85,8 @@ class Connection(asyncio.BufferedProtocol):
         self.dialled = dialled
         self.opened_ns = opened_ns
         self.peer: str | None = None
+        self.certificate = b""
+        """That of the peer (DER), when TLS is up."""
         self.inc: bytes | None = None
         self.up_ns = 0
         self.has_said_hello = False
@@ -221,6 +223,7 @@ class Connection(asyncio.BufferedProtocol):
     def _finish_handshake(self) -> None:
         name = self._identity.name_of(self._channel.tls)
         self.peer = name
+        self.certificate = self._channel.tls.getpeercert(binary_form=True) or b""
         self._set_timer(HELLO_TIMEOUT_S, End("no HELLO came", Refusal.PROTOCOL))
         self._owner.authenticated(self, name)
 

@@ -20,6 +20,7 @@ from ipc.messages import (
     Form,
     History,
     Inform,
+    KeyCommand,
     LeaveOut,
     Native,
     NodeList,
@@ -75,10 +76,11 @@ class Control:
         lifecheck: LifecheckDesk,
         subscribers: Subscribers,
         history: Callable[[History], Awaitable[Reply]],
+        keys: Callable[[KeyCommand, int], Awaitable[Reply]],
     ) -> None:
         """`status`: the body of a `status` reply. `core`: Node.status(), for pgpool's clients.
 
-        `history`: answers the verb of that name.
+        `history`: answers the verb of that name. `keys`: answers a command of this uid about keys.
         """
         self._plan = plan
         self._inbox = inbox
@@ -88,6 +90,7 @@ class Control:
         self._lifecheck = lifecheck
         self._subscribers = subscribers
         self._history = history
+        self._keys = keys
         self._rid = STOP_RID
         self._waiting: dict[int, asyncio.Future[Reply]] = {}
         self._refused_s = -REFUSAL_GAP_S
@@ -147,6 +150,10 @@ class Control:
             case Status():
                 await self._lifecheck.refresh()
                 return ok(self._status())
+            case KeyCommand():
+                if not self._may_administer(client):
+                    return self._refuse(client, f"key_{verb.action}", "admin_uids")
+                return await self._keys(verb, client.uid)
             case History():
                 return await self._history(verb)
             case Inform() | Report() | Answer():

@@ -36,7 +36,7 @@ from watchdog.instant import SECOND
 from watchdog.log.writer import LogWriter
 from watchdog.plan import Plan
 from watchdog.recording import Start
-from watchdog.shell import control_socket, identity
+from watchdog.shell import control_socket, identity, key_view
 from watchdog.shell.control import STOP_RID, Control
 from watchdog.shell.datagrams import Datagrams
 from watchdog.shell.distances import Distances
@@ -46,6 +46,8 @@ from watchdog.shell.history_desk import HistoryDesk
 from watchdog.shell.history_link import HistoryLink
 from watchdog.shell.hook_marks import HookMarks, hooks_of
 from watchdog.shell.inbox import Inbox
+from watchdog.shell.key_desk import KeyDesk
+from watchdog.shell.key_store import KeyStore
 from watchdog.shell.lifecheck_desk import LifecheckDesk
 from watchdog.shell.listener import ListenError
 from watchdog.shell.moves import Moves
@@ -145,6 +147,11 @@ class Daemon:
             tuple(peer.name for peer in plan.node.peers),
         )
         self._peers.on_history = desk.received
+        self._key_store = KeyStore(plan, inputs.authkey)
+        self._keys = KeyDesk(
+            self._key_store, self._peers, routes.send, self._rekey, self._core_status, log
+        )
+        self._peers.on_keys = self._keys.heard
         self._subscribers = Subscribers(self._glance, self._nodes, self._council)
         self._control = Control(
             plan=plan,
@@ -155,6 +162,7 @@ class Daemon:
             lifecheck=self._lifecheck,
             subscribers=self._subscribers,
             history=desk.ask,
+            keys=self._keys.command,
         )
         self._moves = Moves()
         self._damage = self._unrecorded = ""
@@ -166,17 +174,18 @@ class Daemon:
         self._elections = (self._election,)
         """One for each group of VIPs. There is one group."""
         self._recorder = None if plan.node.record is None else self._record(Path(plan.node.record))
-        performer = Performer(
+        self._performer = Performer(
             peers=routes,
             storage=self._storage,
             work=self._work_file,
             guard=self._guard,
             control=self._control,
             log=log,
-            will=_will(inputs, self._inc),
+            will=self._will(),
             epoch=self._epoch,
         )
-        self._election.begin(performer, self._recorder, self._after_step)
+        self._keys.apply()
+        self._election.begin(self._performer, self._recorder, self._after_step)
 
     async def run(self) -> int:
         """Work until the core exits. Returns the code that it has chosen."""
@@ -201,6 +210,7 @@ class Daemon:
                 parts = [
                     tasks.create_task(self._peers.run(), name="peers"),
                     tasks.create_task(self._datagrams.run(), name="datagrams"),
+                    tasks.create_task(self._keys.run(), name="keys"),
                     tasks.create_task(self._uplink.run(), name="uplink"),
                     tasks.create_task(self._distances.run(), name="distances"),
                     tasks.create_task(self._hook_marks.run(), name="hook marks"),
@@ -232,6 +242,7 @@ class Daemon:
         """The body of a `status` reply."""
         self._look_for_a_move()
         vips, uplink = self._plan.group.vips, self._uplink
+        key = self._keys.status(self._plan.node.name)
         around = Surroundings(
             absent=frozenset(v.name for v in vips if uplink.lacks(v.interface, v.address)),
             links=self._peers.stats(),
@@ -242,9 +253,10 @@ class Daemon:
             health=self._lifecheck.health(),
             server=self._lifecheck.server,
             stalls=self._ticks.stats(),
+            key=key,
             now_s=_boot_ns() / SECOND,
             wall_ms=clock.wall_ms(),
-            warnings=[*self._warnings(), *self._lifecheck.warnings()],
+            warnings=[*self._warnings(), *self._lifecheck.warnings(), *key_view.warnings(key)],
         )
         return view(self._plan, self._election.node.status(clock.now()), around, self._moves.last)
 
@@ -358,6 +370,17 @@ class Daemon:
         self._log.info("stop_requested")
         self._inbox.put_local(CommandReceived(STOP_RID, Command.STOP, None, "SIGTERM"))
 
+    def _rekey(self, authkeys: tuple[Secret, ...]) -> None:
+        self._datagrams.rekey(authkeys)
+        self._performer.rearm(self._will())
+
+    def _will(self) -> packets.ArmWill:
+        node, key = self._plan.node, self._key_store.ring.used
+        nonce = secrets.token_bytes(seal.NONCE_SIZE)
+        sealed = seal.seal_will(key.secret, node.cluster_id, node.name, self._inc, nonce)
+        addresses = tuple((link.address, link.port) for link in self._peers.links())
+        return packets.ArmWill(sealed, addresses[: packets.WILL_ADDRESSES_MAX])
+
     def _epoch(self) -> int:
         return int(self._election.node.status()["epoch"] or 0)
 
@@ -416,16 +439,6 @@ def read_ipc_key(path: str | None) -> bytes | None:
     except OSError as error:
         why = f"cannot read the key {path} ([ipc] authkey_file): {error.strerror}"
         raise StartError(f"{why}; the user of the node must be able to") from error
-
-
-def _will(inputs: NodeInputs, inc: bytes) -> packets.ArmWill:
-    plan = inputs.plan
-    nonce = secrets.token_bytes(seal.NONCE_SIZE)
-    sealed = seal.seal_will(
-        inputs.authkey.reveal(), plan.node.cluster_id, plan.node.name, inc, nonce
-    )
-    addresses = tuple((peer.address, peer.port) for peer in plan.node.peers)
-    return packets.ArmWill(sealed, addresses[: packets.WILL_ADDRESSES_MAX])
 
 
 def _wall_text() -> str:

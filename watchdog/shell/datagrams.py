@@ -7,6 +7,7 @@ much garbage the port is not read for a moment.
 """
 
 import asyncio
+import contextlib
 import socket
 from collections.abc import Callable
 from typing import Final
@@ -49,7 +50,7 @@ class Datagrams:
         now_ns: Callable[[], int],
     ) -> None:
         self._plan = plan
-        self._authkey = authkey
+        self._authkeys: tuple[Secret, ...] = (authkey,)
         self._inbox = inbox
         self._refusals = refusals
         self._paths = paths
@@ -79,6 +80,11 @@ class Datagrams:
             loop.remove_reader(self._socket)
             self._socket.close()
             self._socket = None
+
+    def rekey(self, authkeys: tuple[Secret, ...]) -> None:
+        """Seal with the first key from now on, and accept all of them."""
+        self._authkeys = authkeys
+        self._paths.rekey(authkeys)
 
     def stats(self) -> dict[str, int]:
         """Counters, for `status`."""
@@ -150,7 +156,7 @@ class Datagrams:
             self._refuse(Refusal.REPLAYED_ROUND, address, f"number {number} again", CHEAP)
             return
         try:
-            opened = path.session.open(datagram, number)
+            opened = path.sessions[tag].open(datagram, number)
         except ProtocolError as error:
             self._refuse(Refusal.BAD_ROUND, address, error.what, SEALED)
             return
@@ -172,10 +178,10 @@ class Datagrams:
 
     def _take_will(self, datagram: bytes, address: str) -> None:
         try:
-            node, inc = seal.open_will(self._authkey.reveal(), self._plan.node.cluster_id, datagram)
+            node, inc = self._open_will(datagram)
         except ProtocolError as error:
             cost = SEALED_WILL if datagram[:1] == bytes([seal.WILL_VERSION]) else CHEAP
-            self._refuse(Refusal.BAD_WILL, address, error.what, cost)
+            self._refuse(Refusal.BAD_WILL, address, error.what, cost * len(self._authkeys))
             return
         if node not in self._peers:
             what = f"will of {node}, which is no peer"
@@ -184,6 +190,13 @@ class Datagrams:
         self.wills += 1
         self._paths.ended(node, inc)
         self._inbox.put_peer(MessageReceived(node, inc, seal.will(node, inc)))
+
+    def _open_will(self, datagram: bytes) -> tuple[str, bytes]:
+        used, *others = self._authkeys
+        for key in others:
+            with contextlib.suppress(ProtocolError):
+                return seal.open_will(key.reveal(), self._plan.node.cluster_id, datagram)
+        return seal.open_will(used.reveal(), self._plan.node.cluster_id, datagram)
 
     def _refuse(self, kind: Refusal, address: str, detail: str, cost: int) -> None:
         now_ns = self._now_ns()

@@ -11,14 +11,16 @@ import datetime as dt
 import os
 import ssl
 import stat
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from watchdog.plan import PkiPlan, Plan
@@ -42,6 +44,14 @@ class WrongNameError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
+class Leaf:
+    """Name and TLS key of a derived certificate. They stay the same when the authkey changes."""
+
+    name: str
+    key: Ed25519PrivateKey
+
+
+@dataclass(frozen=True, slots=True)
 class Identity:
     """The two TLS contexts of this node, and the names of the members."""
 
@@ -49,6 +59,13 @@ class Identity:
     client_context: ssl.SSLContext
     cluster: str
     members: frozenset[str]
+    public_key: bytes
+    leaf: Leaf | None = None
+
+    @property
+    def is_from_files(self) -> bool:
+        """True in PKI mode, where TLS does not depend on the authkey."""
+        return self.leaf is None
 
     def name_of(self, tls: ssl.SSLObject) -> str:
         """The member in the peer's certificate. Raises WrongNameError if it is not exactly one."""
@@ -79,18 +96,53 @@ def from_authkey(
     authkey: Secret, cluster: str, cluster_id: bytes, node: str, members: frozenset[str]
 ) -> Identity:
     """Derive the CA, and create a certificate for this start. Nothing is written to disk."""
-    seed = seal.derive(authkey.reveal(), "ca", cluster_id)
-    ca_key = Ed25519PrivateKey.from_private_bytes(seed)
-    ca = _mint_ca(ca_key)
-    leaf_key = Ed25519PrivateKey.generate()
-    leaf = _mint_leaf(ca_key, leaf_key.public_key(), f"{node}.{cluster}.{DOMAIN}")
-    chain = Secret(_pem(leaf) + _pem_key(leaf_key))
-    ca_pem = _pem(ca).decode()
+    leaf = Leaf(f"{node}.{cluster}.{DOMAIN}", Ed25519PrivateKey.generate())
+    server, client = _derived_contexts(leaf, (authkey,), cluster_id)
+    return Identity(server, client, cluster, members, _der(leaf.key.public_key()), leaf)
+
+
+def rekeyed(identity: Identity, authkeys: Sequence[Secret], cluster_id: bytes) -> Identity:
+    """The same TLS key with a certificate of the first authkey. It accepts those of all."""
+    assert identity.leaf is not None
+    server, client = _derived_contexts(identity.leaf, authkeys, cluster_id)
+    return replace(identity, server_context=server, client_context=client)
+
+
+def is_signed(certificate: bytes, authkey: Secret, cluster_id: bytes) -> bool:
+    """True if the CA of this authkey has signed the certificate (DER)."""
+    try:
+        parsed = x509.load_der_x509_certificate(certificate)
+        signer = _ca_key(authkey, cluster_id).public_key()
+        signer.verify(parsed.signature, parsed.tbs_certificate_bytes)
+    except (InvalidSignature, ValueError, x509.InvalidVersion):
+        return False
+    return True
+
+
+def public_key_in(certificate: bytes) -> bytes:
+    """The TLS key in a certificate (DER); the whole certificate if only OpenSSL can read it."""
+    try:
+        return _der(x509.load_der_x509_certificate(certificate).public_key())
+    except (UnsupportedAlgorithm, ValueError, x509.InvalidVersion):
+        return certificate
+
+
+def _ca_key(authkey: Secret, cluster_id: bytes) -> Ed25519PrivateKey:
+    return Ed25519PrivateKey.from_private_bytes(seal.derive(authkey.reveal(), "ca", cluster_id))
+
+
+def _derived_contexts(
+    leaf: Leaf, authkeys: Sequence[Secret], cluster_id: bytes
+) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    ca_keys = [_ca_key(authkey, cluster_id) for authkey in authkeys]
+    certificate = _mint_leaf(ca_keys[0], leaf.key.public_key(), leaf.name)
+    chain = Secret(_pem(certificate) + _pem_key(leaf.key))
+    ca_pem = "".join(_pem(_mint_ca(key)).decode() for key in ca_keys)
     server = _context(ca_pem, chain, server=True)
     client = _context(ca_pem, chain, server=False)
     for context in (server, client):
         context.verify_flags |= _NO_CHECK_TIME
-    return Identity(server, client, cluster, members)
+    return server, client
 
 
 def from_files(pki: PkiPlan, cluster: str, node: str, members: frozenset[str]) -> Identity:
@@ -108,7 +160,8 @@ def from_files(pki: PkiPlan, cluster: str, node: str, members: frozenset[str]) -
             f"[cluster] pki: {cert}, {key} and {ca} cannot be used ({error}); "
             "each must be PEM, the key must be the certificate's and have no password"
         ) from error
-    identity = Identity(server, client, cluster, members)
+    own = x509.load_pem_x509_certificate(cert_pem).public_bytes(serialization.Encoding.DER)
+    identity = Identity(server, client, cluster, members, public_key_in(own))
     _check_own_certificate(identity, cert, cert_pem, node)
     return identity
 
@@ -219,6 +272,12 @@ def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
 
 def _pem(certificate: x509.Certificate) -> bytes:
     return certificate.public_bytes(serialization.Encoding.PEM)
+
+
+def _der(key: CertificatePublicKeyTypes) -> bytes:
+    return key.public_bytes(
+        serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
+    )
 
 
 def _pem_key(key: Ed25519PrivateKey) -> bytes:

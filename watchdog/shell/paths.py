@@ -49,17 +49,20 @@ class Path:
         self.heard_ns: int | None = None
         """When the last message of the peer came, of whichever process."""
         self.session: Session | None = None
+        """Seals our datagrams."""
+        self.sessions: dict[bytes, Session] = {}
+        """Open the peer's datagrams, by tag: one for each accepted key."""
         self.ways = Ways(timing.reach_ns)
         self.losses = Losses(timing.rtt_max_ns, timing.reach_ns)
         self._timing = timing
         self._received = 0
         self._copies = 0
 
-    def begin(self, inc: bytes, session: Session) -> None:
+    def begin(self, inc: bytes) -> None:
         """A new process of the peer: its datagrams are counted from the start."""
         self._received += self.ways.received
         self._copies += self.ways.copies
-        self.inc, self.session = inc, session
+        self.inc = inc
         self.ways = Ways(self._timing.reach_ns, self.ways.sent)
         self.losses = Losses(self._timing.rtt_max_ns, self._timing.reach_ns)
 
@@ -87,7 +90,7 @@ class Paths:
 
     def __init__(self, plan: Plan, authkey: Secret, inc: bytes, now_ns: Callable[[], int]) -> None:
         self._cluster_id = plan.node.cluster_id
-        self._authkey = authkey
+        self._authkeys: tuple[Secret, ...] = (authkey,)
         self._inc = inc
         self._now_ns = now_ns
         self._paths = {peer.name: Path(peer, plan.group.timing) for peer in plan.node.peers}
@@ -107,10 +110,15 @@ class Paths:
         path = self._paths[peer]
         if path.inc == inc:
             return
-        self._forget(path)
-        session = Session(self._authkey.reveal(), self._cluster_id, self._inc, inc)
-        path.begin(inc, session)
-        self._tags[session.tag] = path
+        path.begin(inc)
+        self._derive(path, inc)
+
+    def rekey(self, authkeys: tuple[Secret, ...]) -> None:
+        """Seal with the first key, and accept all. The numbers go on, so no nonce is repeated."""
+        self._authkeys = authkeys
+        for path in self._paths.values():
+            if path.session is not None and path.inc is not None:
+                self._derive(path, path.inc)
 
     def ended(self, peer: str, inc: bytes) -> None:
         """This process of the peer has ended: its datagrams do not count any more."""
@@ -143,7 +151,13 @@ class Paths:
         now_ns = self._now_ns()
         return {name: path.stats(now_ns) for name, path in self._paths.items()}
 
+    def _derive(self, path: Path, inc: bytes) -> None:
+        self._forget(path)
+        made = [Session(key.reveal(), self._cluster_id, self._inc, inc) for key in self._authkeys]
+        path.session, path.sessions = made[0], {session.tag: session for session in made}
+        self._tags.update(dict.fromkeys(path.sessions, path))
+
     def _forget(self, path: Path) -> None:
-        if path.session is not None:
-            del self._tags[path.session.tag]
-            path.session = None
+        for tag in path.sessions:
+            self._tags.pop(tag, None)
+        path.session, path.sessions = None, {}

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final, assert_never
 
 from watchdog.core.events import LinkClosed, LinkOpened, MessageReceived
-from watchdog.core.messages import Hello, HistoryReply, HistoryRequest, Message
+from watchdog.core.messages import Hello, HistoryReply, HistoryRequest, KeyOffer, KeyState, Message
 from watchdog.instant import MS, SECOND
 from watchdog.plan import Plan
 from watchdog.shell.admission import Admission
@@ -40,6 +40,8 @@ EARLIER: Final = "it runs an earlier version, which keeps no history"
 _NOT_OUR_REFUSAL: Final = {Refusal.HANDSHAKE_TIMEOUT, Refusal.GAVE_UP}
 """Not refusals if we have dialled: the peer may be slow, or may be stopping."""
 
+OnKeys = Callable[[Connection, Hello | KeyState | KeyOffer | None], None]
+
 
 class Peers:
     """The links to all peers. `run` runs until cancelled; all other methods return at once."""
@@ -55,7 +57,8 @@ class Peers:
         paths: Paths,
     ) -> None:
         self._plan = plan
-        self._identity = identity
+        self.identity = identity
+        """For new connections. A rotation of the key replaces it."""
         self._inbox = inbox
         self._refusals = refusals
         self._rng = rng
@@ -72,6 +75,8 @@ class Peers:
         self._unauthenticated: set[Connection] = set()
         self.on_history: Callable[[str, HistoryRequest | HistoryReply], None] = lambda *_: None
         """Gets the messages about histories, which are not for the core."""
+        self.on_keys: OnKeys = lambda *_: None
+        """Gets what a rotation of the key needs to know. None: a handshake is complete."""
         self._listener = Listener(
             plan.node.listen,
             plan.node.port,
@@ -133,6 +138,15 @@ class Peers:
             return f"not reachable: {link.error}"
         return "" if link.has_history else EARLIER
 
+    def links(self) -> list[Link]:
+        """The links to the present members."""
+        return list(self._links.values())
+
+    def connections(self) -> list[Connection]:
+        """All connections, also those that are no link yet."""
+        known = [one for link in self.links() for one in (*link.pending, link.current) if one]
+        return [*known, *self._unauthenticated]
+
     def stats(self) -> dict[str, LinkStats]:
         """The links by peer, for `status`."""
         now_ns = self._now_ns()
@@ -153,6 +167,7 @@ class Peers:
             connection.close(End(why, Refusal.WRONG_NAME))
             return
         link.add_pending(connection)
+        self.on_keys(connection, None)
         self._inbox.put_local(LinkOpened(name))
 
     def frame_received(self, connection: Connection, payload: bytes) -> None:
@@ -174,7 +189,11 @@ class Peers:
         if isinstance(message, HistoryRequest | HistoryReply):
             self.on_history(link.name, message)
             return
+        if isinstance(message, KeyState | KeyOffer):
+            self.on_keys(connection, message)
+            return
         if isinstance(message, Hello):
+            self.on_keys(connection, message)
             link.has_history = message.history
         self._inbox.put_peer(MessageReceived(link.name, connection.inc, message))
 
@@ -202,7 +221,7 @@ class Peers:
 
     def _make(self, address: str, dialled: str | None) -> Connection:
         connection = Connection(
-            self, self._identity, address, dialled=dialled, opened_ns=self._now_ns()
+            self, self.identity, address, dialled=dialled, opened_ns=self._now_ns()
         )
         self._unauthenticated.add(connection)
         return connection
@@ -298,8 +317,5 @@ class Peers:
         link.refresh()
 
     def _close_all(self, end: End) -> None:
-        for link in self._links.values():
-            for connection in (*link.pending, *((link.current,) if link.current else ())):
-                connection.close(end)
-        for connection in list(self._unauthenticated):
+        for connection in self.connections():
             connection.close(end)

@@ -44,6 +44,8 @@ class Surroundings:
     """Names of VIPs that are not on their interface here."""
     stalls: Mapping[str, int] = field(default_factory=dict)
     """`Punctuality.stats()`"""
+    key: Mapping[str, object] = field(default_factory=dict)
+    """`KeyDesk.status()`"""
 
 
 def view(
@@ -100,7 +102,8 @@ def view(
         "gate": core["gate"],
         "watchdog": core["watchdog"],
         "scheduling": around.scheduling,
-        "authkey_fingerprint": plan.node.authkey_fingerprint,
+        "authkey_fingerprint": around.key.get("used", plan.node.authkey_fingerprint),
+        "key": dict(around.key),
         "stalls": dict(around.stalls),
         "datagrams": _datagrams(around),
         "refusals": {kind: dict(count) for kind, count in around.refusals.items()},

@@ -96,6 +96,7 @@ LAYOUTS: Final = (
         note=added(TEXT),
         work=added(maybe(many(WORK))),
         heir=added(FLAG),
+        rotates=added(FLAG),
     ),
     _layout(
         2,
@@ -181,4 +182,16 @@ LAYOUTS: Final = (
         fault=TEXT,
     ),
     _layout(17, messages.WorkRequest, rid=U64, work=WORK),
+    _layout(
+        22,
+        messages.KeyState,
+        used=MARK,
+        new=maybe(MARK),
+        old=maybe(MARK),
+        retired=maybe(MARK),
+        proofs=many(DIGEST),
+        saved=FLAG,
+        fault=TEXT,
+    ),
+    _layout(23, messages.KeyOffer, after=MARK, key=DIGEST),
 )

@@ -86,6 +86,7 @@ class Port:
     def _fresh(self) -> None:
         self._beta.ways = Ways(10**9)
         self._beta.session = self._session
+        self._beta.sessions = {self._session.tag: self._session}
         self._paths._tags[self._session.tag] = self._beta
 
     def _refused(self) -> int:

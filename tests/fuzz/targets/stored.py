@@ -1,18 +1,22 @@
-"""Data on disk: the node's state in its slots, the guardian's ledger, and planned work."""
+"""Data on disk: the node's state in its slots, the guardian's ledger, planned work, and keys."""
 
 import hashlib
 import os
 from random import Random
 from typing import Final
 
+import msgpack
+
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, damaged, noise, pick
 from tests.fuzz.packs import POOL, sample
 from tests.wire.samples import CLUSTER_ID, DRAIN, RECORD, TERM
 from watchdog import slots
+from watchdog.core.rotation import Ring
 from watchdog.guardian.ledger import LedgerError, LedgerFile
 from watchdog.guardian.rules.actions import Ledger
 from watchdog.slots import Fault
+from watchdog.wire import keyring
 from watchdog.wire.record import RecordError, pack_record, unpack_record
 from watchdog.wire.work import WorkError, pack_work, unpack_work
 
@@ -100,6 +104,51 @@ def planned_work() -> Target:
         return VALID
 
     return Target("planned_work", make, judge, past_min=1, valid_min=1)
+
+
+def keys() -> Target:
+    """The file of keys, mostly with a valid checksum: the daemon's user can write one."""
+    first, second, third = (keyring.key_of(bytes([n]) * 32, CLUSTER_ID) for n in range(3))
+    ring = Ring(third, retired=(first, second))
+    bodies = [
+        keyring.pack_ring(ring, key, CLUSTER_ID, bytes(keyring.RANDOM_SIZE))[:-32]
+        for key in (first, second, third)
+    ]
+
+    def make(rng: Random) -> bytes:
+        body = pick(bodies, rng) if rng.random() < 0.1 else damaged(pick(bodies, rng), rng)
+        return body if rng.random() < 0.1 else body + hashlib.sha256(body).digest()
+
+    def judge(data: bytes) -> int:
+        try:
+            found = keyring.unpack_ring(data, second, CLUSTER_ID)
+        except keyring.KeyringError:
+            return REFUSED
+        except keyring.RetiredKeyError:
+            return PAST
+        assert found in (None, ring), "keys that were never stored"
+        return VALID if found else PAST
+
+    return Target("keys", make, judge, past_min=10, valid_min=2)
+
+
+def opened_keys() -> Target:
+    """What is behind the seal of that file: a later version may have written it."""
+    whole = msgpack.packb([b"u" * 32, None, b"o" * 32, [b"r" * 32, b"s" * 40]])
+    mutate = Mutator([sample(whole)], [part for part in POOL if len(part) < 600])
+
+    def make(rng: Random) -> bytes:
+        return damaged(whole, rng) if rng.random() < 0.2 else mutate(rng)[:3000]
+
+    def judge(data: bytes) -> int:
+        try:
+            ring = keyring.read_ring(data, CLUSTER_ID)
+        except keyring.KeyringError:
+            return REFUSED
+        assert len(ring.accepted) <= 2, "three keys at once"
+        return VALID
+
+    return Target("keys-opened", make, judge, past_min=1, valid_min=1)
 
 
 def ledger() -> Target:

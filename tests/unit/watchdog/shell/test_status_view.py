@@ -33,7 +33,7 @@ def test_reply_has_every_field_that_is_documented() -> None:
         "sitout_left_ms",
         "unfit", "uplink", "nodes", "vips", "last_move", "gate", "scheduling",
         "refusals", "alarms", "warnings", "lifecheck", "called_dead", "datagrams", "stalls",
-        "authkey_fingerprint", "past_alarms", "planned_work",
+        "authkey_fingerprint", "key", "past_alarms", "planned_work",
         "coordinator_ready", "hook_runs_s", "hook_timeout_s",
         "handover_timeout_s", "postgresql",
     }  # fmt: skip

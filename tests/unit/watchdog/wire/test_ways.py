@@ -30,6 +30,8 @@ BY_TCP_ONLY = {
     "StateReply",
     "HistoryRequest",
     "HistoryReply",
+    "KeyState",
+    "KeyOffer",
     "WorkRequest",
 }
 

@@ -1,0 +1,41 @@
+"""Finds the key that this node uses, from `authkey_file` and the rotated keys in `data_dir`.
+
+The daemon is not asked, because no key may pass the control socket: checks can open it too.
+"""
+
+import os
+from pathlib import Path
+from typing import NamedTuple
+
+from watchdog import authkey, private_file
+from watchdog.config import numbers
+from watchdog.config.files import key_file
+from watchdog.config.schema import Config
+from watchdog.wire import keyring
+
+
+class Keys(NamedTuple):
+    """The key in `authkey_file`, and the key that the daemon uses with that file."""
+
+    configured: bytes
+    used: bytes
+    is_waiting: bool = False
+    """There is a newer key, which is not in use yet."""
+
+
+def keys_of(config: Config) -> Keys:
+    """Read both files. Raises OSError, KeyringError, RetiredKeyError.
+
+    Call it only if `key_problems` has found nothing.
+    """
+    cluster = config.cluster
+    secret = authkey.of(Path(key_file(cluster.authkey_file, os.environ)).read_bytes())
+    try:
+        data = private_file.read(Path(cluster.data_dir, keyring.FILE_NAME), keyring.SIZE_MAX)
+    except FileNotFoundError:
+        return Keys(secret, secret)
+    cluster_id = numbers.cluster_id(cluster.name)
+    ring = keyring.unpack_ring(data, keyring.key_of(secret, cluster_id), cluster_id)
+    if ring is None:
+        return Keys(secret, secret)
+    return Keys(secret, ring.used.secret, ring.new is not None)

@@ -1,0 +1,110 @@
+"""The keys of a node as bytes, for the file `keys` in its data directory.
+
+Checks and the web process run as the user who owns that directory, and must not get a key. So the
+file is sealed. It opens with the key that `authkey_file` had at the start of the daemon, and with
+every later key, because the operator may have saved any of them since. Earlier keys are only
+named, so that a restored key file is recognised. docs/protocol.md, "File of keys".
+"""
+
+import hashlib
+import struct
+from typing import Final
+
+import msgpack
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+
+from watchdog.core.rotation import RETIRED_MAX, Key, Ring
+from watchdog.wire.seal import AUTHKEY_SIZE_MIN, KEY_SIZE, NONCE_SIZE, TAG_SIZE, derive
+
+FILE_NAME: Final = "keys"
+SIZE_MAX: Final = 16_384
+MARK_SIZE: Final = 16
+RANDOM_SIZE: Final = NONCE_SIZE + KEY_SIZE
+_MAGIC: Final = b"QDKEYS\x01"
+_HEAD: Final = struct.Struct(f">{len(_MAGIC)}s{NONCE_SIZE}sB")
+"""Magic with version, nonce, number of entries."""
+_ENTRY: Final = struct.Struct(f">{MARK_SIZE}s{KEY_SIZE + TAG_SIZE}s")
+"""The mark of an authkey, and the key of the contents sealed with it; zeros for an earlier key."""
+_SUM_SIZE: Final = 32
+
+
+class KeyringError(Exception):
+    """The file is damaged, or of another version. The text contains no key."""
+
+
+class RetiredKeyError(Exception):
+    """The key was retired and does not open the file any more."""
+
+
+def key_of(secret: bytes, cluster_id: bytes) -> Key:
+    """An authkey with its mark."""
+    return Key(derive(secret, "mark", cluster_id, size=MARK_SIZE), secret)
+
+
+def proof(key: Key, cluster_id: bytes, public_key: bytes) -> bytes:
+    """Shows that the owner of a TLS key knows `key`. It is useless with any other TLS key."""
+    return derive(key.secret, "proof", cluster_id, context=hashlib.sha256(public_key).digest())
+
+
+def pack_ring(ring: Ring, configured: Key, cluster_id: bytes, random: bytes) -> bytes:
+    """The whole file. `configured`: from `authkey_file`. `random`: RANDOM_SIZE new bytes."""
+    nonce, inner = random[:NONCE_SIZE], random[NONCE_SIZE:]
+    keys = [*ring.retired, *ring.accepted]
+    if configured not in keys:
+        keys.insert(0, configured)
+    earlier = [key for key in keys[: keys.index(configured)] if key in ring.retired]
+    head = _HEAD.pack(_MAGIC, nonce, len(keys))
+    for key in keys:
+        sealed = b"" if key in earlier else _cipher(key, cluster_id).encrypt(nonce, inner, None)
+        head += _ENTRY.pack(key.mark, sealed)
+    present = [key and key.secret for key in (ring.used, ring.new, ring.old)]
+    plain = msgpack.packb([*present, [key.secret for key in ring.retired]])
+    body = head + ChaCha20Poly1305(inner).encrypt(nonce, plain, head)
+    return body + hashlib.sha256(body).digest()
+
+
+def unpack_ring(data: bytes, configured: Key, cluster_id: bytes) -> Ring | None:
+    """The ring; None if the file does not know the key. Raises KeyringError, RetiredKeyError."""
+    body = data[:-_SUM_SIZE]
+    if len(body) < _HEAD.size or hashlib.sha256(body).digest() != data[-_SUM_SIZE:]:
+        raise KeyringError("the checksum does not match")
+    magic, nonce, count = _HEAD.unpack_from(body)
+    end = _HEAD.size + count * _ENTRY.size
+    if magic != _MAGIC or end > len(body):
+        raise KeyringError("it has an unknown format")
+    sealed = dict(_ENTRY.iter_unpack(body[_HEAD.size : end])).get(configured.mark)
+    if sealed is None:
+        return None
+    if not any(sealed):
+        raise RetiredKeyError
+    try:
+        inner = _cipher(configured, cluster_id).decrypt(nonce, sealed, None)
+        plain = ChaCha20Poly1305(inner).decrypt(nonce, body[end:], body[:end])
+    except InvalidTag:
+        raise KeyringError("its seal is not valid") from None
+    return read_ring(plain, cluster_id)
+
+
+def read_ring(plain: bytes, cluster_id: bytes) -> Ring:
+    """The ring in the opened contents. Raises KeyringError."""
+
+    def read(value: object) -> Key:
+        if type(value) is not bytes or len(value) < AUTHKEY_SIZE_MIN:
+            raise KeyringError("it has an entry that is no key")
+        return key_of(value, cluster_id)
+
+    try:
+        array = msgpack.unpackb(plain, max_array_len=RETIRED_MAX, max_map_len=0)
+    except (ValueError, msgpack.UnpackException):
+        array = None
+    match array:
+        case [used, new, old, list(retired)] if new is None or old is None:
+            newer, older = (None if value is None else read(value) for value in (new, old))
+            return Ring(read(used), newer, older, tuple(map(read, retired)))
+        case _:
+            raise KeyringError("it has unknown contents")
+
+
+def _cipher(key: Key, cluster_id: bytes) -> ChaCha20Poly1305:
+    return ChaCha20Poly1305(derive(key.secret, "keys", cluster_id))
