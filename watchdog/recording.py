@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from watchdog import __version__, packets, timing
-from watchdog.core import effects, events, messages, settings
+from watchdog.core import effects, events, membership, messages, settings
 from watchdog.core.effects import Effect, HardState
 from watchdog.core.events import Event
 from watchdog.core.node import Node
@@ -136,7 +136,7 @@ def decode(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
 
 def _core_types() -> dict[str, Any]:
     found: dict[str, Any] = {"Instant": Instant, "Start": Start, "Step": Step}
-    for module in (timing, settings, messages, events, effects, packets):
+    for module in (timing, membership, settings, messages, events, effects, packets):
         for name, value in vars(module).items():
             if isinstance(value, type) and value.__module__ == module.__name__:
                 assert name not in found, f"two types of the core are called {name}"

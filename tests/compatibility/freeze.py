@@ -10,7 +10,17 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from tests.wire.samples import AUTHKEY, CLUSTER_ID, FULL, GROWN, INC, NONCE, OTHER_INC, RECORD
+from tests.wire.samples import (
+    AUTHKEY,
+    CLUSTER_ID,
+    FULL,
+    GROWN,
+    INC,
+    NONCE,
+    OTHER_INC,
+    RECORD,
+    RECORD_WITH_LIST,
+)
 from watchdog import slots
 from watchdog.core.messages import PROTOCOL, Beacon
 from watchdog.wire.codec import encode
@@ -33,6 +43,7 @@ def current() -> dict[str, bytes]:
         "round": speaker.seal(7, 3, encode(BEACON, seq=5)),
         "will": seal_will(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE),
         "state-file": new + old,
+        "record-with-list": pack_record(RECORD_WITH_LIST),
     }
 
 

@@ -6,7 +6,16 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility.freeze import BEACON, FROZEN, current, freeze, main
-from tests.wire.samples import AUTHKEY, CLUSTER_ID, FULL, GROWN, INC, OTHER_INC, RECORD
+from tests.wire.samples import (
+    AUTHKEY,
+    CLUSTER_ID,
+    FULL,
+    GROWN,
+    INC,
+    OTHER_INC,
+    RECORD,
+    RECORD_WITH_LIST,
+)
 from watchdog import slots
 from watchdog.core.messages import PROTOCOL, Hello, Message
 from watchdog.wire.codec import decode, decode_numbered
@@ -68,6 +77,11 @@ def test_state_file_of_version_1_is_read_for_ever() -> None:
     assert unpack_record(loaded.payload) == RECORD
 
 
+def test_a_record_with_a_list_of_members_is_read_for_ever() -> None:
+    """An upgrade must not take a change of the members back."""
+    assert unpack_record((FROZEN / "1" / "record-with-list.bin").read_bytes()) == RECORD_WITH_LIST
+
+
 @pytest.mark.parametrize("name", current())
 def test_the_code_writes_the_frozen_bytes_of_its_version(name: str) -> None:
     """Other bytes mean another protocol (python -m tests.compatibility.freeze)."""
@@ -77,7 +91,13 @@ def test_the_code_writes_the_frozen_bytes_of_its_version(name: str) -> None:
 def test_every_message_of_the_version_is_frozen() -> None:
     """The newest directory belongs to the current version."""
     names = {path.stem for path in (FROZEN / str(PROTOCOL)).iterdir()}
-    assert names == {layout.name for layout in LAYOUTS} | {*GROWN, "will", "round", "state-file"}
+    assert names == {layout.name for layout in LAYOUTS} | {
+        *GROWN,
+        "will",
+        "round",
+        "state-file",
+        "record-with-list",
+    }
     assert list(range(1, PROTOCOL + 1)) == VERSIONS
 
 

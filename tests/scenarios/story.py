@@ -15,6 +15,7 @@ from tests.scenarios.machine import Disk, Machine, Plan
 from tests.scenarios.world import World
 from watchdog.config.timing import timing_for
 from watchdog.core import events as ev
+from watchdog.core.membership import MemberChange
 from watchdog.core.messages import Work
 from watchdog.core.planned_work import FOREVER_MS
 from watchdog.core.settings import Member
@@ -79,7 +80,9 @@ class Story:
         chosen = "abcdefghi"[: int(names[0])] if names[0].isdigit() else names
         for name in chosen:
             self.world.machines[name] = Machine(name, self.world, Plan(()))
-        self._file(tuple(Member(n, 1, 0, False, i) for i, n in enumerate(chosen)))
+        self._file(
+            tuple(Member(n, 1, 0, False, i, f"10.0.0.{i + 1}") for i, n in enumerate(chosen))
+        )
 
     def _file(self, members: tuple[Member, ...]) -> None:
         self._members = members
@@ -113,6 +116,32 @@ class Story:
         listed = tuple(replace(known[m], order=i) for i, m in enumerate(members))
         machine = self.machine(name)
         machine.plan = replace(machine.plan, members=listed)
+
+    def do_spare(self, *names: str) -> None:
+        """`spare d e`: only the files of these machines have them."""
+        first = [name for name in self.world.machines if name not in names]
+        for name in first:
+            self.do_edit(name, *first)
+
+    def do_address(self, name: str, address: str) -> None:
+        """`address c 10.0.0.24`: later `edit` and `members` mean the machine at this address."""
+        moved = (replace(m, address=address) if m.name == name else m for m in self._members)
+        self._members = tuple(moved)
+
+    def do_members(self, at: str, *names: str) -> None:
+        """`members b a b d`: an operator orders at b that a, b and d are the members."""
+        asked, seats = self.machine(at), tuple(m.seat for m in self._members if m.name in names)
+        change = MemberChange(asked.node.membership.seats, seats)
+        self._rid += 1
+        asked.post(
+            ev.CommandReceived(self._rid, ev.Command.CHANGE_MEMBERS, reason="root", change=change)
+        )
+
+    def do_expect_voters(self, at: str, *names: str) -> None:
+        """`expect-voters b a b d`: at b no change is under way, and a, b and d have a vote."""
+        membership = self.machine(at).node.membership
+        voters = tuple(s.name for s in membership.seats if s.weight and not s.joining)
+        self.expect(voters == names and not membership.before, f"other voters than {membership}")
 
     def do_accept(self, name: str) -> None:
         """`accept a`: its next start has --accept-membership."""

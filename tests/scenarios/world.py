@@ -93,6 +93,12 @@ class World:
             if other is not machine and other.node is not None:
                 self._connect(machine, other)
 
+    def members_changed(self, machine: Machine) -> None:
+        """Connect a process with its new peers."""
+        for name, peer in machine.node._parts.roster.peers.items():
+            if not peer.is_linked and self.machines[name].node is not None:
+                self._connect(machine, self.machines[name])
+
     def process_gone(self, machine: Machine, *, tells: bool) -> None:
         """End the connections of a process. Its peers notice it if the machine still runs."""
         for ends, link in list(self.links.items()):

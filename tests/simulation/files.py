@@ -11,7 +11,8 @@ from dataclasses import dataclass, replace
 
 from tests.simulation.keeper import CONSENT_NS, PREPARATION_NS
 from watchdog.core.effects import HardState
-from watchdog.core.settings import Member, Settings, Timing, members_digest
+from watchdog.core.membership import members_digest
+from watchdog.core.settings import Member, Settings, Timing
 from watchdog.instant import SECOND
 
 _GREEK = ("alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta")

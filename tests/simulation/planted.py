@@ -169,26 +169,8 @@ def _blank_grants(right: Function) -> Function:
     return init
 
 
-class _AnyDigest(bytes):
-    """Equal to any value."""
-
-    __slots__ = ()
-
-    def __eq__(self, other: object) -> bool:
-        return True
-
-    def __ne__(self, other: object) -> bool:
-        return False
-
-    __hash__ = bytes.__hash__
-
-
-def _digest_ignored(right: Function) -> Function:
-    def init(voter: Voter, *args: Any) -> None:
-        right(voter, *args)
-        voter._digest = _AnyDigest(voter._digest)
-
-    return init
+def _always(right: Function) -> Function:
+    return lambda *_: True
 
 
 def _obeyed_at_once(right: Function) -> Function:
@@ -429,9 +411,7 @@ PLANTS: Final = (
     Plant("own weight while another's promise is held", Candidacy, "may_start", _own_weight),
     Plant("blank node skips its sit-out", Voter, "is_sitting_out", _blank_skips),
     Plant("blank node grants beacons", Formation, "__init__", _blank_grants),
-    Plant(
-        "members digest ignored", Voter, "__init__", _digest_ignored, "edit met by an old member"
-    ),
+    Plant("members digest ignored", Voter, "_is_own_list", _always, "edit met by an old member"),
     Plant(
         "newly accepted membership obeyed at once", Formation, "_accept_if_moved", _obeyed_at_once
     ),

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Final, cast
 
 from watchdog.core.effects import HardState
+from watchdog.core.membership import Membership, Seat
 from watchdog.core.messages import (
     GONE_NO,
     Beacon,
@@ -16,6 +17,7 @@ from watchdog.core.messages import (
     HistoryRequest,
     KeyOffer,
     KeyState,
+    MembersRequest,
     Message,
     Nack,
     PreVote,
@@ -44,6 +46,14 @@ TERM: Final = 1_770_000_000_123
 TENURE: Final = Tenure("alpha", INC, 7)
 SENT: Final = Instant(123_456_789_012_345, 123_456_700_000_000)
 DRAIN: Final = Work("drain", "beta", TERM, "alpha", 7_200_000, 60_000, "root", "new disk")
+
+SEATS: Final = (
+    Seat("alpha", "10.0.0.11", 9000, 3),
+    Seat("beta", "10.0.0.12", 9000, 2, witness=True),
+)
+JOINT: Final = Membership(
+    1, TERM, 4, (SEATS[0], Seat("beta", "fd00::2", 9001, 2, joining=True)), SEATS
+)
 
 FULL: Final[tuple[Message, ...]] = (
     Hello(
@@ -114,6 +124,7 @@ FULL: Final[tuple[Message, ...]] = (
     WorkRequest(rid=12, work=DRAIN),
     KeyState(INC, OTHER_INC, NONCE, DIGEST, proofs=(DIGEST,), saved=True, fault="disk"),
     KeyOffer(after=INC, key=DIGEST),
+    MembersRequest(rid=13, base=SEATS, seats=JOINT.seats, by="root"),
 )
 """Sorted by the numbers of their kinds."""
 
@@ -131,6 +142,8 @@ GROWN: Final[dict[str, Message]] = {
     "Hello-rotates": replace(cast("Hello", FULL[0]), rotates=True),
     "Hello-note": replace(cast("Hello", FULL[0]), note="1 7f3a 2 alpha"),
     "Hello-heir": replace(cast("Hello", FULL[0]), heir=True),
+    "Hello-membership": replace(cast("Hello", FULL[0]), address="10.0.0.11 9000", membership=JOINT),
+    "Grant-stored": replace(cast("Grant", FULL[5]), stored=DIGEST),
     "Release-prepared": Release(TENURE, TERM, "beta", gone=False, was_on=True, prepared=TERM),
     "HistoryRequest-moves": HistoryRequest(rid=11, before=4321, until_ms=TERM, moves=True),
 }
@@ -170,3 +183,4 @@ RECORD: Final = HardState(
     members=(("alpha", 2), ("beta", 3), ("gamma", 2)),
     old_members=(("alpha", 1), ("delta", 1)),
 )
+RECORD_WITH_LIST: Final = replace(RECORD, members=(("alpha", 3),), membership=JOINT)

@@ -11,7 +11,7 @@ from typing import Final
 from watchdog.config.schema import Cluster, Hooks, Node
 from watchdog.config.schema import Timing as TimingTable
 from watchdog.config.timing import timing_for
-from watchdog.core.settings import members_digest
+from watchdog.core.membership import members_digest
 from watchdog.timing import Timing
 
 __all__ = [

@@ -38,7 +38,9 @@ class Context:
         object.__setattr__(self, "timing", self.settings.timing)
 
     def send(self, peer: str, message: Message, now: Instant) -> None:
-        """Send `message` to one peer."""
+        """Send `message` to one peer, unless it was removed in the meantime."""
+        if peer not in self.roster.peers:
+            return
         kind = type(message)
         if kind is Beacon or kind is Grant:
             self.roster.peers[peer].sent_ns = now.boot_ns

@@ -9,6 +9,7 @@ During a pause a failing check is only a veto: a node with working checks leads 
 from typing import Final
 
 from watchdog.core.context import Context
+from watchdog.core.membership import Standing
 from watchdog.core.messages import Hello
 from watchdog.core.planned_work import PlannedWork, told_by
 from watchdog.core.roster import Order
@@ -26,7 +27,7 @@ class Fitness:
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
-        self.planned = PlannedWork(ctx.me, [member.name for member in ctx.settings.members])
+        self.planned = PlannedWork(ctx.me, [ctx.me, *ctx.roster.peers])
         self.is_healthy = True
         self.health_reason = ""
         self.handicap = 0
@@ -87,6 +88,8 @@ class Fitness:
         ctx, elsewhere = self._ctx, self.elsewhere_prepared if is_prepared else self.elsewhere
         if ctx.roster.me.witness:
             return "witness"
+        if ctx.roster.standing is not Standing.MEMBER:
+            return ctx.roster.standing.value
         if ctx.voter.is_amnesiac:
             return "state lost"
         if ctx.voter.is_sitting_out(now):

@@ -11,6 +11,7 @@ from typing import Final
 
 from watchdog.core.context import Context
 from watchdog.core.effects import BLOCKED
+from watchdog.core.membership import Seats, are_same
 from watchdog.core.messages import StateReply, StateRequest
 from watchdog.core.quorum import Weights
 from watchdog.instant import MS, Instant, elapsed_lo
@@ -71,7 +72,30 @@ class Formation:
     def _is_list_stored(self) -> bool:
         """True if the list that this node is accepting is on its disk."""
         durable = self._ctx.ledger.durable
-        return durable is not None and durable.digest == self._ctx.settings.digest
+        if durable is None or durable.membership != self._ctx.settings.membership:
+            return False
+        return durable.digest == self._ctx.roster.digest
+
+    @property
+    def _file_seats(self) -> Seats:
+        settings = self._ctx.settings
+        return settings.file_seats or tuple(member.seat for member in settings.members)
+
+    @property
+    def has_list_of_file(self) -> bool:
+        """True if the file has the members that count. It cannot say which ones are left out."""
+        seats = self._ctx.roster.membership.seats
+        left_out = {seat.name for seat in seats if not seat.weight}
+        file = tuple(s._replace(weight=0) if s.name in left_out else s for s in self._file_seats)
+        return are_same(file, seats)
+
+    def members_changed(self, now: Instant) -> None:
+        """The node has taken over another list: the answers about the former one do not count."""
+        if self.memory is Memory.ACCEPTING:
+            self._become_intact(now)
+        elif self.memory is Memory.AMNESIAC:
+            self._ask_anew()
+            self._is_asked = False
 
     @property
     def is_over(self) -> bool:
@@ -98,15 +122,20 @@ class Formation:
         """True if `form` would work at once: a quorum has answered, all with the same members."""
         if self.memory is not Memory.AMNESIAC or self._with_other_list:
             return False
-        weights = self._ctx.roster.weights
-        heard = weights.sum(self._answers) + self._ctx.roster.me.weight
-        return weights.is_quorum(heard) and not self._ctx.voter.is_sitting_out(now)
+        has_quorum = self._ctx.roster.weights.has_quorum([self._ctx.me, *self._answers])
+        return has_quorum and not self._ctx.voter.is_sitting_out(now)
 
     def waiting_for(self) -> list[str]:
         """The members whose answer is missing; [] if none is needed."""
         if self.memory is Memory.INTACT:
             return []
-        return sorted(set(self._ctx.roster.peers) - set(self._answers))
+        return sorted(self._joined_peers() - set(self._answers))
+
+    def _joined_peers(self) -> set[str]:
+        """The peers that can have voted or led under this list."""
+        membership = self._ctx.roster.membership
+        joined = {s.name for s in (*membership.before, *membership.seats) if not s.joining}
+        return joined & set(self._ctx.roster.peers)
 
     # --- asking
 
@@ -170,7 +199,7 @@ class Formation:
             term=ctx.ledger.term,
             max_promise_ms=max(ctx.ledger.max_promise_ms, ctx.voter.needed_ms),
             amnesiac=self.memory is not Memory.INTACT,
-            digest=ctx.settings.digest,
+            digest=ctx.roster.digest,
             wall_ms=max(0, self.unix_ms(now)),
             remembered_seq=known.earlier_seq,
         )
@@ -196,7 +225,7 @@ class Formation:
             self._is_asked = False
             return
         self._answered_by.add(peer)
-        if reply.digest != ctx.settings.digest:
+        if reply.digest != ctx.roster.digest:
             self._note_other_list(peer, reply)
             return
         self._with_other_list.discard(peer)
@@ -219,6 +248,8 @@ class Formation:
         if reply.amnesiac and self.memory is Memory.AMNESIAC:
             return
         self._answers.pop(peer, None)
+        if self._ctx.roster.membership.number:
+            return  # one of the two nodes takes the list of the other from its HELLO
         self._with_other_list.add(peer)
         others = ", ".join(sorted(self._with_other_list))
         text = f"other members or weights in the state of {others}; this node waits for agreement"
@@ -243,10 +274,8 @@ class Formation:
         So a whole sit-out passes between the count and the change.
         """
         voter, ledger = self._ctx.voter, self._ctx.ledger
-        moved = self._old_weights.sum({self._ctx.me, *self._answers})
-        if voter.is_sitting_out(now) or self._old_weights.is_quorum(
-            self._old_weights.total - moved
-        ):
+        moved = {self._ctx.me, *self._answers}
+        if voter.is_sitting_out(now) or not self._old_weights.meets_every_quorum(moved):
             return
         if not ledger.has_written:
             ledger.is_held = False
@@ -269,17 +298,27 @@ class Formation:
         ctx, weights = self._ctx, self._ctx.roster.weights
         remembering = [name for name, reply in self._answers.items() if not reply.amnesiac]
         terms = [reply.term for reply in self._answers.values()]
-        if remembering and not weights.is_quorum(weights.total - weights.sum(remembering)):
+        if remembering and weights.meets_every_quorum(remembering):
             self._recover(max(terms), now)
             return
-        heard = weights.sum(self._answers) + ctx.roster.me.weight
-        have_all_answered = len(self._answers) == len(ctx.roster.peers)
         is_late = now.boot_ns - self._first_asked_ns >= ctx.timing.beacon_ns
         remembered = remembering and is_late  # rule (i), which keeps the term, has had its time
-        if weights.is_quorum(heard) and (remembered or have_all_answered or self._is_forced):
+        is_enough = (remembered and self._is_list_known()) or self._have_all_answered()
+        if weights.has_quorum([ctx.me, *self._answers]) and (is_enough or self._is_forced):
             # A new disk often comes with a new machine, whose clock may be years behind.
             walls = [reply.wall_ms for reply in self._answers.values()]
             self._recover(max([*terms, *walls, ctx.guard.last_epoch, self.unix_ms(now)]), now)
+
+    def _is_list_known(self) -> bool:
+        """False if only peers vouch for the list. This node may have helped to replace it."""
+        roster = self._ctx.roster
+        return not roster.is_changing and self.has_list_of_file
+
+    def _have_all_answered(self) -> bool:
+        """True if no voter is silent, and the file has no machine that could know a newer list."""
+        membership = self._ctx.roster.membership
+        asked = {s.machine for s in membership.present if s.name in (self._ctx.me, *self._answers)}
+        return not self.waiting_for() and all(seat.machine in asked for seat in self._file_seats)
 
     def _has_outlived_promises(self, now: Instant) -> bool:
         """True if every promise that this node may have forgotten is over.
@@ -287,11 +326,9 @@ class Formation:
         Members that answer say what they need, and have prolonged the sit-out. A silent member that
         may lead could have a slower timing, and hold the longest promise that there is.
         """
-        peers = self._ctx.roster.peers.items()
+        peers = self._ctx.roster.peers
         silent = [
-            name
-            for name, peer in peers
-            if not peer.member.witness and name not in self._answered_by
+            n for n in self._joined_peers() - self._answered_by if not peers[n].member.witness
         ]
         if not silent or self._has_waited_longest:
             return True

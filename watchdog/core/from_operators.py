@@ -13,6 +13,7 @@ from watchdog.core.events import Command, CommandReceived, WorkLoaded
 from watchdog.core.formation import Memory
 from watchdog.core.handover import FAILBACK, REASON_MAX, Offer
 from watchdog.core.lead import Lead, Phase
+from watchdog.core.member_changes import MemberChanges
 from watchdog.core.messages import ResignReply, ResignRequest, Work, WorkRequest
 from watchdog.core.parts import Parts
 from watchdog.core.planned_work import (
@@ -63,9 +64,10 @@ class _Spreading:
 class FromOperators:
     """Processes the commands of operators, on this node and on others."""
 
-    def __init__(self, parts: Parts, vote_removal: VoteRemoval) -> None:
+    def __init__(self, parts: Parts, vote_removal: VoteRemoval, members: MemberChanges) -> None:
         self._parts = parts
         self._vote_removal = vote_removal
+        self._members = members
         self._waiting: dict[int, int] = {}
         """rid -> BOOTTIME until which this node waits for the coordinator's answer."""
         self._spreading: list[_Spreading] = []
@@ -98,6 +100,9 @@ class FromOperators:
             case Command.PLAN:
                 assert command.work is not None, "a plan without work"
                 self._plan(command.rid, command.work, now)
+            case Command.CHANGE_MEMBERS:
+                assert command.change is not None, "a change without members"
+                self._members.ordered(command.rid, command.change, command.reason, now)
             case _:
                 assert_never(command.command)
 
@@ -249,7 +254,7 @@ class FromOperators:
     def _objection_to(self, work: Work, now: Instant) -> str:
         """Why the order cannot be given out; "" if it can."""
         parts, lead = self._parts, self._parts.lead
-        members = {member.name: member for member in parts.ctx.settings.members}
+        members = {seat.name: seat for seat in parts.roster.membership.present}
         if old := self._earlier_versions(now):
             return _too_old(old)
         if len(parts.planned.valid(now)) >= WORK_MAX:

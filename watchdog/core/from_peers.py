@@ -12,6 +12,8 @@ from watchdog.core.from_operators import FromOperators
 from watchdog.core.handover import Offer
 from watchdog.core.health import Health
 from watchdog.core.lead import Lead, Phase
+from watchdog.core.member_changes import MemberChanges
+from watchdog.core.member_lists import MemberLists
 from watchdog.core.messages import (
     GONE_NO,
     Beacon,
@@ -21,6 +23,7 @@ from watchdog.core.messages import (
     HistoryRequest,
     KeyOffer,
     KeyState,
+    MembersRequest,
     Message,
     Nack,
     PreVote,
@@ -50,10 +53,18 @@ class FromPeers:
     """Processes the messages of peers."""
 
     def __init__(
-        self, parts: Parts, orders: FromOperators, health: Health, vote_removal: VoteRemoval
+        self,
+        parts: Parts,
+        orders: FromOperators,
+        health: Health,
+        vote_removal: VoteRemoval,
+        lists: MemberLists,
+        members: MemberChanges,
     ) -> None:
         self._parts = parts
         self._vote_removal = vote_removal
+        self._lists = lists
+        self._members = members
         self._health = health
         self._from_operators = orders
         self._ctx = parts.ctx
@@ -109,6 +120,9 @@ class FromPeers:
                 self._from_operators.resign_requested(peer, message, now)
             case ResignReply():
                 self._from_operators.resign_answered(message)
+                self._members.answered(message, now)
+            case MembersRequest():
+                self._members.requested(peer, message, now)
             case StateRequest():
                 parts.formation.answer(peer, message, now)
             case StateReply():
@@ -124,6 +138,9 @@ class FromPeers:
 
     def _hello(self, peer: str, hello: Hello, now: Instant) -> None:
         roster = self._ctx.roster
+        self._lists.hello_received(peer, hello, now)
+        if peer not in roster.peers:
+            return  # it has reported its own removal
         before, inc = roster.peers[peer].hello, roster.peers[peer].inc
         if not roster.hello_received(peer, hello, now):
             self._vote_removal.hello_received(peer, hello, now)
@@ -186,7 +203,8 @@ class FromPeers:
 
     def _answer(self, peer: str, ask: Vote | Beacon, now: Instant, *, is_vote: bool) -> None:
         """Send a GRANT: at once, or when everything that it relies on is on disk."""
-        grant = Grant(ask.term, ask.tenure, ask.round, ask.sent, self._ctx.inc, is_vote)
+        inc, stored = self._ctx.inc, self._ctx.ledger.stored_list
+        grant = Grant(ask.term, ask.tenure, ask.round, ask.sent, inc, is_vote, stored)
         self._waiting[is_vote] = peer, grant
         self.grant_if_durable(now)
 
@@ -286,7 +304,7 @@ class FromPeers:
         """
         parts, lead, ledger = self._parts, self._parts.lead, self._ctx.ledger
         assert lead is not None
-        if beacon.digest != self._ctx.settings.digest:
+        if beacon.digest != self._ctx.roster.digest:
             self._ctx.send(peer, Nack(lead.term, leading=True, reason="members"), now)
         elif beacon.term < lead.term:
             self._ctx.send(peer, Nack(lead.term, leading=True, reason="term"), now)

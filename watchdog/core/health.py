@@ -111,6 +111,11 @@ class Health:
         self._sources.restarted(peer)
         self._update_fitness(now)
 
+    def removed(self, peer: str, now: Instant) -> None:
+        """A machine is no member any more: the verdicts about it end."""
+        self._sources.removed(peer)
+        self._update_fitness(now)
+
     def _source_reported(self, source: str) -> None:
         if source == LIFECHECK:
             self._lost = None

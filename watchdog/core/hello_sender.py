@@ -7,6 +7,7 @@ Without that exception, a peer that has stopped ranking this node would never ra
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
+from watchdog.core.membership import Membership
 from watchdog.core.messages import PROTOCOL, Hello, Work
 from watchdog.core.parts import Parts
 from watchdog.instant import Instant
@@ -41,6 +42,7 @@ class Announced(NamedTuple):
     note: str
     work: tuple[Work, ...]
     heir: bool
+    membership: Membership | None
 
 
 Facts = tuple[
@@ -62,6 +64,7 @@ Facts = tuple[
     str,
     tuple[Work, ...],
     bool,
+    Membership | None,
 ]
 """The fields of `Announced`."""
 Marks = tuple[tuple[str, bytes], ...]
@@ -105,6 +108,7 @@ class HelloSender:
             parts.note,
             parts.planned.told,
             fitness.is_waiting and fitness.is_heir(now),
+            None if parts.ledger.old_members else parts.roster.membership,
         )
 
     def hello(self, now: Instant) -> Hello:
@@ -117,12 +121,12 @@ class HelloSender:
         return self._hello[1]
 
     def _make(self, announced: Announced, seq: int, unfit: str) -> Hello:
-        ctx = self._parts.ctx
+        ctx, membership = self._parts.ctx, announced.membership
         return Hello(
             inc=ctx.inc,
             cluster_id=ctx.settings.cluster_id,
             proto=PROTOCOL,
-            digest=ctx.settings.digest,
+            digest=ctx.roster.digest,
             seq=seq,
             hard_ms=ctx.timing.hard_ms,
             promise_ms=ctx.voter.longest_ms,
@@ -146,12 +150,14 @@ class HelloSender:
             claimants=announced.claimants,
             foreign=announced.foreign,
             hook_runs=announced.hook_runs,
-            left_out=ctx.settings.left_out,
+            left_out=ctx.roster.left_out,
             history=True,
             rotates=True,
             note=announced.note,
             work=announced.work,
             heir=announced.heir,
+            address=ctx.roster.me.endpoint,
+            membership=membership if membership and membership.is_stored else None,
         )
 
     def greet(self, peer: str, now: Instant) -> None:

@@ -107,7 +107,7 @@ class Lead:
             round=round_no,
             sent=now,
             hard_ms=ctx.timing.hard_ms,
-            digest=ctx.settings.digest,
+            digest=ctx.roster.digest,
             epoch=self.epoch,
         )
         if self._reelection is not None and self._reelection.is_open:
@@ -127,8 +127,14 @@ class Lead:
 
     def has_beacon_quorum(self) -> bool:
         """True if a quorum has granted a BEACON of this tenure."""
-        weights = self._ctx.roster.weights
-        return weights.is_quorum(weights.sum(self._beacon_voters) + self.lease.own_weight())
+        return self._ctx.roster.weights.has_quorum(self.lease.with_own(self._beacon_voters))
+
+    def forget(self, peer: str) -> None:
+        """Drop the answers of a machine that is no member any more."""
+        self.lease.forget(peer)
+        self._beacon_voters.discard(peer)
+        if self._reelection is not None:
+            self._reelection.votes.discard(peer)
 
     # --- the lease and the guardian
 
@@ -249,7 +255,7 @@ class Lead:
             round=round_no,
             sent=now,
             hard_ms=ctx.timing.hard_ms,
-            digest=ctx.settings.digest,
+            digest=ctx.roster.digest,
         )
         for peer in ctx.roster.peers:
             if peer not in pending.votes:
@@ -257,8 +263,7 @@ class Lead:
 
     def _count_reelection(self, pending: Reelection, peer: str) -> None:
         pending.votes.add(peer)
-        weights = self._ctx.roster.weights
-        if weights.is_quorum(weights.sum(pending.votes) + self.lease.own_weight()):
+        if self._ctx.roster.weights.has_quorum(self.lease.with_own(pending.votes)):
             self._ctx.out.note("reelected", term=pending.term, was=self.term, epoch=self.epoch)
             self.term = pending.term
             self._reelection = None

@@ -9,6 +9,7 @@ backlog. After a failed write, this process does not trust the disk any more (do
 from typing import Final
 
 from watchdog.core.effects import BLOCKED, HardState, Save
+from watchdog.core.membership import Membership, votes_of
 from watchdog.core.settings import Settings
 from watchdog.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
 
@@ -29,8 +30,7 @@ class Ledger:
         self.voted_for = loaded.voted_for if loaded else None
         self.max_promise_ms = loaded.max_promise_ms if loaded else 0
         self.old_members = settings.old_members or _unfinished(settings, loaded)
-        members = tuple((m.name, m.weight) for m in settings.members)
-        self._list = members, settings.digest
+        self._list = settings.first_list()
         self.durable = loaded
         """The newest record known to be on disk; None if nothing there can be trusted."""
         self._started = loaded
@@ -82,11 +82,16 @@ class Ledger:
         """Drop the old list of members: from now on the new one is used."""
         self.old_members, self._is_dirty = (), True
 
-    def replace_members(
-        self, members: tuple[tuple[str, int], ...], digest: bytes, term: int
-    ) -> None:
+    def use(self, membership: Membership) -> None:
+        """Store another list of members. Later coordinators must have a term above its term."""
+        self._list = membership, membership.digest(self._settings.cluster_id)
+        self.old_members, self._is_dirty = (), True
+        self.adopt(max(self.term, membership.term))
+
+    def replace_members(self, membership: Membership, term: int) -> None:
         """Store another list of members for the next process. The vote of `term` is spent."""
-        self.old_members, self._list, self.is_held = (), (members, digest), False
+        self.use(membership)
+        self.is_held = False
         self.adopt(term, BLOCKED)
 
     def raise_seq(self, seq: int) -> None:
@@ -107,15 +112,16 @@ class Ledger:
         return save
 
     def _record(self) -> HardState:
-        members, digest = self._list
+        membership, digest = self._list
         return HardState(
             seq=self.seq,
             term=self.term,
             voted_for=self.voted_for,
             max_promise_ms=self.max_promise_ms,
             digest=digest,
-            members=members,
+            members=votes_of(membership.seats),
             old_members=self.old_members,
+            membership=membership if membership.is_stored else None,
         )
 
     def saved(self, ticket: int) -> None:
@@ -134,6 +140,11 @@ class Ledger:
     def durable_seq(self) -> int:
         """The `seq` of the last durable record, for HELLO and STATE_REQ."""
         return self.durable.seq if self.durable else 0
+
+    @property
+    def stored_list(self) -> bytes | None:
+        """The digest of the list of members on disk; None if it is that of the files."""
+        return self.durable.digest if self.durable and self.durable.membership else None
 
     def holds_term(self, term: int) -> bool:
         """True if `term` or a higher one is on disk."""
@@ -172,6 +183,6 @@ class Ledger:
 
 def _unfinished(settings: Settings, loaded: HardState | None) -> tuple[tuple[str, int], ...]:
     """The old list of a membership change that an earlier process did not finish."""
-    if loaded is None or loaded.digest != settings.digest:
+    if loaded is None or loaded.digest != settings.first_list()[1]:
         return ()
     return loaded.old_members

@@ -8,6 +8,7 @@ docs/protocol.md has the meaning and the bytes of each message.
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from watchdog.core.membership import Membership, Seats
 from watchdog.instant import Instant
 
 PROTOCOL: Final = 1
@@ -93,6 +94,10 @@ class Hello:
     """The node is not eligible, but will be once the coordinator has prepared its resignation."""
     rotates: bool = False
     """The node knows KEY_STATE and KEY_OFFER. Others would close the link."""
+    address: str = ""
+    """The node's own address and port; "": its version cannot change the members while it runs."""
+    membership: Membership | None = None
+    """Its list of members; None: that of the files, or one that it is still accepting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,6 +161,8 @@ class Grant:
     sent: Instant
     voter_inc: bytes
     is_vote: bool
+    stored: bytes | None = None
+    """The digest of the list of members on the voter's disk; None: it is that of the files."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,6 +314,20 @@ class KeyOffer:
     key: bytes = field(repr=False)
 
 
+@dataclass(frozen=True, slots=True)
+class MembersRequest:
+    """Asks the leader to change the members from `base` to `seats`. RESIGN_REPLY answers it.
+
+    It is sent only to nodes whose HELLO has `address`: others would close the link.
+    """
+
+    rid: int
+    base: Seats
+    seats: Seats
+    by: str
+    """The user who typed it, as text for people."""
+
+
 Message = (
     Hello
     | PreVote
@@ -327,4 +348,5 @@ Message = (
     | WorkRequest
     | KeyState
     | KeyOffer
+    | MembersRequest
 )

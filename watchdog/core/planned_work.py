@@ -112,6 +112,13 @@ class PlannedWork:
             self._changes.append(Change(before, fresh.work))
         self._refresh(now)
 
+    def members_changed(self, members: Collection[str], now: Instant) -> None:
+        """Forget the orders about nodes that are no members any more."""
+        self._members = members
+        kept = (None, *members)
+        self._known = {key: known for key, known in self._known.items() if known.work.node in kept}
+        self._refresh(now)
+
     def expire(self, now: Instant) -> None:
         """End the orders whose time is over. Once a minute, bring the ages up to date."""
         if now.boot_ns < self._next_ns:

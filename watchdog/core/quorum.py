@@ -2,7 +2,8 @@
 
 A quorum has more than half of all *configured* weight, so two quorums always have a voter in
 common. A tie-breaker needs no rule here: the configuration doubles every weight and adds 1 to that
-of the tie-breaker (docs/election.md, "Two nodes").
+of the tie-breaker (docs/election.md, "Two nodes"). While the voters change, a quorum has more than
+half of the present list and more than half of the next one.
 """
 
 from collections.abc import Collection, Mapping
@@ -20,7 +21,9 @@ class VoteResult(Enum):
 class Weights:
     """The configured weight of every voter."""
 
-    def __init__(self, weights: Mapping[str, int]) -> None:
+    def __init__(self, weights: Mapping[str, int], coming: "Weights | None" = None) -> None:
+        """`coming`: the next list, during a change. `total`, `need` and `sum` ignore it."""
+        self._coming = coming
         self._weights = dict(weights)
         self.total = sum(self._weights.values())
 
@@ -35,9 +38,17 @@ class Weights:
         """The weight of all `names` together."""
         return sum(self._weights.get(name, 0) for name in names)
 
-    def is_quorum(self, weight: int) -> bool:
-        """True if `weight` is more than half of all configured weight."""
-        return 2 * weight > self.total
+    def has_quorum(self, names: Collection[str]) -> bool:
+        """True if `names` have more than half of all configured weight."""
+        if 2 * self.sum(names) <= self.total:
+            return False
+        return self._coming is None or self._coming.has_quorum(names)
+
+    def meets_every_quorum(self, names: Collection[str]) -> bool:
+        """True if the voters other than `names` are no quorum, of either list."""
+        if 2 * self.sum(names) < self.total:
+            return False
+        return self._coming is None or self._coming.meets_every_quorum(names)
 
     @property
     def need(self) -> int:
@@ -46,8 +57,8 @@ class Weights:
 
     def tally(self, granted: Collection[str], refused: Collection[str]) -> VoteResult:
         """WON if `granted` is a quorum, LOST if all but `refused` can no longer be one."""
-        if self.is_quorum(self.sum(granted)):
+        if self.has_quorum(granted):
             return VoteResult.WON
-        if not self.is_quorum(self.total - self.sum(refused)):
+        if self.meets_every_quorum(refused):
             return VoteResult.LOST
         return VoteResult.PENDING

@@ -3,6 +3,7 @@
 from typing import Any, NamedTuple
 
 from watchdog.core.lead import Phase
+from watchdog.core.membership import FILE_OUTDATED
 from watchdog.core.messages import Work
 from watchdog.core.parts import Parts
 from watchdog.core.planned_work import DRAIN, FOREVER_MS
@@ -137,7 +138,7 @@ def report(parts: Parts, uplink_why: str, now: Instant) -> Report:
         "quorum": {
             "have": have,
             "need": roster.weights.need,
-            "ok": roster.weights.is_quorum(have),
+            "ok": roster.is_quorum_connected(now),
         },
         "lease_left_ms": lease_left_ns // MS,
         "sitout_left_ms": max(0, parts.voter.sitout_left_ns(now)) // MS,
@@ -154,6 +155,7 @@ def report(parts: Parts, uplink_why: str, now: Instant) -> Report:
         "called_dead": parts.sources.called_dead(),
         "unfit": parts.fitness.unfit_reason(now),
         "uplink": "" if parts.fitness.has_uplink else uplink_why,
+        "membership": _membership(parts, now),
         "planned_work": [_work(work) for work in parts.planned.valid(now)],
         "alarms": [[name, text] for name, text in sorted(parts.out.alarms.items())],
         "past_alarms": [
@@ -166,6 +168,21 @@ def report(parts: Parts, uplink_why: str, now: Instant) -> Report:
             for name, past in parts.out.all_alarms.past()
         ],
         "nodes": [_own(parts, now), *(_peer(parts, name, now) for name in roster.peers)],
+    }
+
+
+def _membership(parts: Parts, now: Instant) -> Report:
+    roster, membership = parts.roster, parts.roster.membership
+    alarms = {name: peer.hello.alarms for name, peer in roster.peers.items() if peer.hello}
+    alarms[parts.ctx.me] = tuple(parts.out.alarms)
+    return {
+        "stored": membership.is_stored,
+        "number": membership.number,
+        "changing": bool(membership.before),
+        "standing": roster.standing.value,
+        "seats": [seat._asdict() for seat in membership.seats],
+        "earlier_version": roster.earlier_versions(now),
+        "file_differs": sorted(name for name, names in alarms.items() if FILE_OUTDATED in names),
     }
 
 

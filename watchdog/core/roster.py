@@ -7,9 +7,11 @@ safety: a grant or promise of a dead process never counts.
 """
 
 from collections import OrderedDict
+from dataclasses import replace
 from enum import Enum
 from typing import Final
 
+from watchdog.core.membership import Membership, Standing, votes_of
 from watchdog.core.messages import PROTOCOL, Hello
 from watchdog.core.quorum import Weights
 from watchdog.core.settings import Member, Settings, promise_covers
@@ -100,9 +102,61 @@ class Roster:
         self._is_connected = self._is_covered = False
         self.counts_heirs = False
         """This node leads and would prepare its resignation, so heirs are candidates too."""
+        self.priorities = {member.name: member.priority for member in settings.members}
+        """From the file. A member that is not in it says its priority in HELLO."""
         self.me = next(m for m in settings.members if m.name == settings.name)
-        self.weights = Weights({m.name: m.weight for m in settings.members})
-        self.peers = {m.name: Peer(m) for m in settings.members if m.name != settings.name}
+        self.peers: dict[str, Peer] = {}
+        self.membership, self.digest = settings.first_list()
+        self._take_seats()
+
+    def use(self, membership: Membership) -> list[str]:
+        """Count by another list. Returns the peers whose machines are not in it."""
+        self.membership, self.digest = membership, membership.digest(self._settings.cluster_id)
+        machines = {seat.machine for seat in membership.present}
+        gone = [n for n, peer in self.peers.items() if peer.member.seat.machine not in machines]
+        for name in gone:
+            del self.peers[name]
+        self._take_seats()
+        return gone
+
+    def _take_seats(self) -> None:
+        membership, known, own = self.membership, self.peers, self.me.seat
+        self.me, self.peers = replace(self.me, weight=0), {}
+        for order, seat in enumerate(membership.present):
+            weight, priority = 0 if seat.joining else seat.weight, self.priorities.get(seat.name, 1)
+            member = Member(
+                seat.name, weight, priority, seat.witness, order, seat.address, seat.port
+            )
+            if seat.machine == own.machine:
+                # A daemon that was started as a witness has no VIPs, whatever the list says.
+                self.me = replace(member, witness=seat.witness or own.witness)
+            elif seat.name != own.name:
+                self.peers[seat.name] = known.get(seat.name) or Peer(member)
+                self.peers[seat.name].member = member
+        self.weights = self._weights_of(membership)
+        self.standing: Standing = membership.standing_of(own)
+        self.left_out = tuple(sorted(seat.name for seat in membership.present if not seat.weight))
+        """The members that have lost their vote."""
+        self.is_changing = bool(membership.before) or any(s.joining for s in membership.seats)
+        self._weighed_until_ns = 0
+
+    @staticmethod
+    def _weights_of(membership: Membership) -> Weights:
+        weights = Weights(dict(votes_of(membership.seats)))
+        return Weights(dict(votes_of(membership.before)), weights) if membership.before else weights
+
+    def is_believed(self, name: str, hello: Hello) -> bool:
+        """True if the HELLO is of a living process of this cluster, so that its list may count."""
+        is_ours = hello.cluster_id == self._settings.cluster_id and hello.proto == PROTOCOL
+        return is_ours and hello.inc not in self.peers[name].gone
+
+    def earlier_versions(self, now: Instant) -> list[str]:
+        """The reachable peers whose version cannot change the members while it runs."""
+        return [
+            name
+            for name, peer in self.peers.items()
+            if peer.hello is not None and not peer.hello.address and self.is_reachable(name, now)
+        ]
 
     def current_inc(self, name: str) -> bytes | None:
         """The incarnation whose promises and tenures count for `name`; None without a HELLO."""
@@ -131,6 +185,8 @@ class Roster:
             return False
         if hello is peer.hello and hello.inc == peer.inc:
             return self._same_hello(peer, now)
+        if self.membership.number and hello.address not in ("", peer.member.endpoint):
+            return False  # a late message of the machine that this member has replaced
         self._weighed_until_ns = 0
         peer.old_hello = None
         if hello.cluster_id != self._settings.cluster_id:
@@ -147,7 +203,7 @@ class Roster:
             peer.remembered_seq = 0
         peer.remembered_seq = max(peer.remembered_seq, hello.seq)
         peer.is_linked = True
-        if hello.digest != self._settings.digest:
+        if hello.digest != self.digest and not self._will_follow(hello):
             peer.refused = LostReason.OTHER_MEMBERS
             peer.hello = peer.heard_ns = None
             peer.is_ranked = False
@@ -159,6 +215,11 @@ class Roster:
         peer.is_ranked = True
         peer.heard_ns = now.boot_ns
         return True
+
+    def _will_follow(self, hello: Hello) -> bool:
+        """True if the peer has an older list, and takes this node's from the next HELLO."""
+        is_older = hello.membership is None or hello.membership < self.membership
+        return bool(self.membership.number and hello.address) and is_older
 
     def _same_hello(self, peer: Peer, now: Instant) -> bool:
         """The same HELLO as last time: the peer is alive, and ranked again."""
@@ -205,18 +266,18 @@ class Roster:
         Several rules of every step use the result, so it is kept until the first of these voters
         has been silent for `reach`. Any earlier change sets `_weighed_until_ns` to 0.
         """
-        reachable = covering = self.me.weight
+        reachable, covering = [self.me.name], [self.me.name]
         until_ns = boot_ns + self._reach_ns
         for peer in self.peers.values():
             if peer.heard_ns is None or boot_ns - peer.heard_ns >= peer.reach_ns:
                 continue
             until_ns = min(until_ns, peer.heard_ns + peer.reach_ns)
-            reachable += peer.member.weight
+            reachable.append(peer.member.name)
             if peer.hello is not None and promise_covers(peer.hello.promise_ms, self._hard_ms):
-                covering += peer.member.weight
-        self._weighed_until_ns, self._reachable = until_ns, reachable
-        self._is_connected = self.weights.is_quorum(reachable)
-        self._is_covered = self.weights.is_quorum(covering)
+                covering.append(peer.member.name)
+        self._weighed_until_ns, self._reachable = until_ns, self.weights.sum(reachable)
+        self._is_connected = self.weights.has_quorum(reachable)
+        self._is_covered = self.weights.has_quorum(covering)
 
     def is_quorum_connected(self, now: Instant) -> bool:
         """True if voters of quorum weight are reachable."""

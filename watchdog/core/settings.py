@@ -5,11 +5,10 @@ machine. Durations are ints of nanoseconds (`_ns`); messages between nodes carry
 (`_ms`).
 """
 
-import hashlib
-from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from watchdog.core.membership import Membership, Seat, Seats
 from watchdog.instant import SECOND
 from watchdog.timing import Timing
 
@@ -31,6 +30,18 @@ class Member:
     priority: int
     witness: bool
     order: int
+    address: str = ""
+    port: int = 0
+
+    @property
+    def seat(self) -> Seat:
+        """The member as an entry of a list."""
+        return Seat(self.name, self.address, self.port, self.weight, self.witness)
+
+    @property
+    def endpoint(self) -> str:
+        """Address and port, as HELLO has them."""
+        return f"{self.address} {self.port}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,11 +74,16 @@ class Settings:
     """How long the built-in lifecheck may be gone before that."""
     old_members: tuple[tuple[str, int], ...] | None = None
     """(name, weight) of the list that `--accept-membership` replaces; None in ordinary starts."""
+    membership: Membership | None = None
+    """The stored list. If there is one, `members` only gives priorities and the own address."""
+    file_seats: Seats = ()
+    """The members in the file, which may be others than those that count; (): as `members`."""
 
-    @property
-    def left_out(self) -> tuple[str, ...]:
-        """The members without a vote."""
-        return tuple(sorted(member.name for member in self.members if not member.weight))
+    def first_list(self) -> tuple[Membership, bytes]:
+        """The list with which the node starts, and its digest. The roster has the present one."""
+        if self.membership is not None:
+            return self.membership, self.membership.digest(self.cluster_id)
+        return Membership(0, 0, 0, tuple(member.seat for member in self.members)), self.digest
 
 
 LEFT_OUT_STEP: Final = 100_000
@@ -79,12 +95,6 @@ before."""
 def is_before_left_out(said_term: int, term: int) -> bool:
     """True if nodes lost their votes after an operator's command in `said_term`."""
     return term - said_term >= LEFT_OUT_STEP // 2
-
-
-def members_digest(cluster: bytes, members: Iterable[tuple[str, int]]) -> bytes:
-    """A hash of the cluster's id and the (name, weight) of all members, sorted by name."""
-    lines = "".join(f"{name}\0{weight}\n" for name, weight in sorted(members))
-    return hashlib.sha256(cluster + lines.encode()).digest()
 
 
 def promise_covers(promise_ms: int, hard_ms: int) -> bool:

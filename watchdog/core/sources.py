@@ -86,6 +86,11 @@ class Sources:
         if (verdicts := self._sources.get(INFORM)) is not None:
             verdicts.dead.pop(subject, None)
 
+    def removed(self, subject: str) -> None:
+        """`subject` is no member any more, so no source could take its verdict back."""
+        for verdicts in self._sources.values():
+            verdicts.dead.pop(subject, None)
+
     def dead_peers(self) -> set[str]:
         """The other members that at least one source calls dead."""
         return {

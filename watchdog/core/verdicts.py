@@ -31,19 +31,19 @@ class Verdicts:
         self._asked_ns = -QUIET_NS
         self._asked: str | None = None
 
-    def _callers(self, subject: str, now: Instant) -> int:
-        """The weight of the reachable voters that call `subject` dead."""
+    def _callers(self, subject: str, now: Instant) -> list[str]:
+        """The reachable voters that call `subject` dead."""
         roster = self._ctx.roster
-        weight = roster.me.weight if subject in self.dead else 0
+        callers = [self._ctx.me] if subject in self.dead else []
         for name, peer in roster.peers.items():
             hello = peer.hello
             if hello and subject in hello.verdicts and roster.is_reachable(name, now):
-                weight += peer.member.weight
-        return weight
+                callers.append(name)
+        return callers
 
     def is_called_dead(self, subject: str, now: Instant) -> bool:
         """True if voters of quorum weight call `subject` dead."""
-        return self._ctx.roster.weights.is_quorum(self._callers(subject, now))
+        return self._ctx.roster.weights.has_quorum(self._callers(subject, now))
 
     def _has_alternative(self, leader: str, now: Instant) -> bool:
         ctx = self._ctx
@@ -92,9 +92,7 @@ class Verdicts:
             for name, (asked, at_ns) in self._requests.items()
             if asked == tenure and now.boot_ns - at_ns < REQUEST_VALID_NS
         }
-        weights = self._ctx.roster.weights
-        own = self._ctx.roster.me.weight if self._ctx.me in self.dead else 0
-        return weights.is_quorum(weights.sum(fresh) + own)
+        return self._ctx.roster.weights.has_quorum(fresh | (self.dead & {self._ctx.me}))
 
     def promise_ended(self, holder: str, now: Instant) -> None:
         """The promise to `holder` has ended. Remember whether withheld grants were the cause."""

@@ -11,9 +11,10 @@ from typing import Final
 
 from watchdog.core.effects import Reply
 from watchdog.core.formation import Memory
+from watchdog.core.membership import Membership, members_digest
 from watchdog.core.messages import Beacon, Hello, Vote
 from watchdog.core.parts import Parts
-from watchdog.core.settings import LEFT_OUT_STEP, members_digest
+from watchdog.core.settings import LEFT_OUT_STEP
 from watchdog.instant import MS, Instant
 
 LEFT_OUT: Final = "LEFT_OUT"
@@ -46,9 +47,14 @@ class VoteRemoval:
         """Peers whose own HELLO says that they have no vote."""
         self._rid: int | None = None
         self._exit_ns: int | None = None
-        if self._settings.left_out:
-            names = ", ".join(self._settings.left_out)
-            parts.out.alarm(LEFT_OUT, f"{names}: no vote, since `quorumdog form --without`; {BACK}")
+
+    def update_alarm(self) -> None:
+        """Raise an alarm as long as members have no vote."""
+        out = self._parts.out
+        if names := _listed(self._parts.roster.left_out):
+            out.alarm(LEFT_OUT, f"{names}: no vote, since `quorumdog form --without`; {BACK}")
+        else:
+            out.clear_alarm(LEFT_OUT)
 
     # --- the order of an operator
 
@@ -64,7 +70,7 @@ class VoteRemoval:
 
     def _objection_to(self, names: Collection[str], now: Instant) -> str:
         parts = self._parts
-        voters = [m for m in self._settings.members if m.weight]
+        voters = [s for s in parts.roster.membership.present if s.weight and not s.joining]
         others = {m.name for m in voters} - {parts.ctx.me}
         if not parts.fitness.has_uplink:
             return "this node has no network itself, so the others may be running"
@@ -105,6 +111,8 @@ class VoteRemoval:
         if peer in hello.left_out:
             self._agreed.add(peer)
             return
+        if hello.membership is not None:
+            return  # `member_lists` takes it over
         if not hello.left_out or hello.term <= self._parts.ledger.term or self._digest is not None:
             return
         if self._digest_without(hello.left_out) != hello.digest or self._is_old_list(hello.digest):
@@ -118,14 +126,21 @@ class VoteRemoval:
         self._parts.out.note("left_out", nodes=_listed(hello.left_out), by=peer)
         self._store(hello.left_out, hello.term, now)
 
+    def allows(self, theirs: Membership, now: Instant) -> bool:
+        """True if this node may take over a stored list now, by the same rule."""
+        lost = {s.name for s in theirs.seats if not s.weight} - set(self._parts.roster.left_out)
+        is_disputed = any(self._disagrees(name, now) for name in lost)
+        return self._digest is None and (self._parts.ctx.me in lost or not is_disputed)
+
     def _is_old_list(self, digest: bytes) -> bool:
         """True if this is the old list of a membership change that an operator has ordered."""
         old = self._parts.ledger.old_members
         return digest == members_digest(self._settings.cluster_id, old)
 
     def _disagrees(self, name: str, now: Instant) -> bool:
-        has_agreed = name in self._agreed and self._parts.roster.peers[name].hello is None
-        return self._is_alive(name, now) and not has_agreed
+        if not self._is_alive(name, now):
+            return False
+        return name not in self._agreed or self._parts.roster.peers[name].hello is not None
 
     def look_for_rival(self, peer: str, asked: Vote | Beacon, now: Instant) -> None:
         """A node without a vote leads by the earlier list, or is about to: two may be on.
@@ -133,7 +148,7 @@ class VoteRemoval:
         This node gives way for as long as a promise to that node would last.
         """
         parts = self._parts
-        if parts.roster.peers[peer].member.weight or asked.digest == self._settings.digest:
+        if peer not in parts.roster.left_out or asked.digest == parts.roster.digest:
             return
         parts.fitness.give_way(peer, now.boot_ns + parts.voter.length_ms(asked.hard_ms) * MS)
         if parts.lead is not None:
@@ -143,11 +158,14 @@ class VoteRemoval:
 
     # --- storing the list, and the process that obeys it
 
-    def _without(self, names: Collection[str]) -> tuple[tuple[str, int], ...]:
-        return tuple((m.name, 0 if m.name in names else m.weight) for m in self._settings.members)
+    def _without(self, names: Collection[str]) -> Membership:
+        """The present list without the votes of `names`. An unfinished change is dropped."""
+        was = self._parts.roster.membership
+        seats = tuple(s._replace(weight=0) if s.name in names else s for s in was.present)
+        return was.replaced_by(seats) if was.is_stored else was._replace(seats=seats)
 
     def _digest_without(self, names: Collection[str]) -> bytes:
-        return members_digest(self._settings.cluster_id, self._without(names))
+        return self._without(names).digest(self._settings.cluster_id)
 
     def _store(self, names: Collection[str], term: int, now: Instant) -> None:
         parts = self._parts
@@ -157,7 +175,7 @@ class VoteRemoval:
             # The promises of this node are forgotten: its next process sits out for the longest.
             parts.ledger.promise(parts.voter.longest_ms, now)
         self._digest = self._digest_without(names)
-        parts.ledger.replace_members(self._without(names), self._digest, term)
+        parts.ledger.replace_members(self._without(names), term)
 
     def tick(self, now: Instant) -> None:
         """End this process when the list is on disk: the next one obeys it."""

@@ -46,7 +46,6 @@ class Voter:
         self, settings: Settings, ledger: Ledger, roster: Roster, guard: Guard, now: Instant
     ) -> None:
         self._me = settings.name
-        self._digest = settings.digest
         self._timing = settings.timing
         self._ledger = ledger
         self._roster = roster
@@ -132,7 +131,7 @@ class Voter:
         holder = self.promise.tenure.node
         self.promise = None
         self.free_since = now
-        if holder != self._me:
+        if holder in self._roster.peers:
             self._roster.peers[holder].is_ranked = False
         return holder
 
@@ -149,9 +148,9 @@ class Voter:
         return end_ns
 
     def follows(self) -> str | None:
-        """The other node that has the promise of this voter; None if there is none."""
+        """The other member that has the promise of this voter; None if there is none."""
         promise = self.promise
-        if promise is None or promise.tenure.node == self._me:
+        if promise is None or promise.tenure.node not in self._roster.peers:
             return None
         return promise.tenure.node
 
@@ -162,7 +161,7 @@ class Voter:
     def may_promise(self, tenure: Tenure, round_no: int, digest: bytes) -> bool:
         """The rule on which safety rests: may `tenure` have the promise of this voter?"""
         mine = tenure.node == self._me
-        if self.is_amnesiac or digest != self._digest:
+        if self.is_amnesiac or not self._agrees_on_members(tenure, digest):
             return False
         if not (mine or self._guard.is_off) or self.is_released(tenure):
             return False
@@ -172,10 +171,17 @@ class Voter:
             return False
         return self.promise is None or self.promise.tenure.node == tenure.node
 
+    def _agrees_on_members(self, tenure: Tenure, digest: bytes) -> bool:
+        """A promise is renewed under any list, so that no lease waits for a change of members."""
+        return self._is_own_list(digest) or self.is_promised_to(tenure)
+
+    def _is_own_list(self, digest: bytes) -> bool:
+        return digest == self._roster.digest
+
     def may_vote(self, vote: Vote, now: Instant) -> bool:
         """True if this VOTE can be granted: `may_promise`, and only one vote per term."""
         ledger, node = self._ledger, vote.tenure.node
-        if self.is_sitting_out(now) or ledger.is_bad(now):
+        if self.is_sitting_out(now) or ledger.is_bad(now) or not self._is_own_list(vote.digest):
             return False
         if self.reserve is not None and self.reserve.node != node:
             return False
@@ -189,7 +195,7 @@ class Voter:
     def refusal_of(self, beacon: Beacon, now: Instant) -> str:
         """Why this BEACON cannot be granted, as the word for the NACK; "" if it can."""
         ledger = self._ledger
-        if beacon.digest != self._digest:
+        if not self._agrees_on_members(beacon.tenure, beacon.digest):
             return "members"
         if not promise_covers(self.longest_ms, beacon.hard_ms):
             return "promise"

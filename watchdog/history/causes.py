@@ -117,6 +117,9 @@ REASONS: Final[Mapping[str, Why]] = {
     "storage_bad": Why(
         ("alarm",), "{giver} could not save its state", "`df` and `dmesg` on {giver}"
     ),
+    "members_changed": Why(
+        ("members_changed",), "{giver} learnt of a newer list of members", "`quorumdog status`"
+    ),
     "clock_jumped": Why(
         ("clock_jumped",),
         "the machine {giver} was suspended or paused",

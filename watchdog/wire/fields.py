@@ -5,10 +5,12 @@ expected. Everything that a peer can choose has a limit here, so that later code
 again. A bool is not an int, and no value is ever converted.
 """
 
+import ipaddress
 import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from watchdog.core.membership import SEATS_MAX, Membership, Seat, Seats
 from watchdog.core.messages import INC_SIZE, Tenure, Work
 from watchdog.instant import Instant
 
@@ -23,6 +25,8 @@ PIECE_SIZE_MAX: Final = 1024
 TENURE_SIZE: Final = 3
 PAIR_SIZE: Final = 2
 WORK_SIZE: Final = len(Work._fields)
+ADDRESS_SIZE_MAX: Final = 39
+U16_MAX: Final = 65_535
 BY_SIZE_MAX: Final = 64
 REASON_SIZE_MAX: Final = 200
 """Characters of the texts in planned work. With longer ones, HELLO would not fit into a frame."""
@@ -129,6 +133,44 @@ def read_work(value: object) -> Work:
     raise ValueError("planned work [kind, node, stamp, author, for_ms, age_ms, by, reason]")
 
 
+def _read_seat(value: object) -> Seat:
+    if isinstance(value, tuple) and len(value) == len(Seat._fields):
+        name, address, port, weight, witness, joining = value
+        if _is_address(address) and max(read_u64(port), read_u64(weight)) <= U16_MAX:
+            flags = read_flag(witness), read_flag(joining)
+            return Seat(read_name(name), address, port, weight, *flags)
+    raise ValueError("a seat [name, IP address, port, weight, witness, joining]")
+
+
+def _is_address(value: object) -> bool:
+    if type(value) is not str or len(value) > ADDRESS_SIZE_MAX or not value.isascii():
+        return False
+    try:
+        ipaddress.ip_address(value)
+    except ValueError:
+        return False
+    return True
+
+
+def read_seats(value: object) -> Seats:
+    """Members with different names. The limits keep two such lists within one record."""
+    if isinstance(value, tuple) and len(value) <= SEATS_MAX:
+        seats = tuple([_read_seat(item) for item in value])
+        if len({seat.name for seat in seats}) == len(seats):
+            return seats
+    raise ValueError(f"at most {SEATS_MAX} seats with different names")
+
+
+def read_membership(value: object) -> Membership:
+    """(era, term, number, seats, before). The numbers leave room to count on."""
+    if isinstance(value, tuple) and len(value) == len(Membership._fields):
+        era, term, number = (read_u64(part) for part in value[:3])
+        read = Membership(era, term, number, read_seats(value[3]), read_seats(value[4]))
+        if max(era, term, number) <= U64_MAX // 4 and read.is_stored and read.seats:
+            return read
+    raise ValueError("a list of members [era, term, number, seats, before]")
+
+
 def read_instant(value: object) -> Instant:
     """(boot, raw): both clocks of the sender in nanoseconds. Only the sender can use them."""
     if isinstance(value, tuple) and len(value) == PAIR_SIZE:
@@ -187,6 +229,8 @@ PIECE: Final = Kind("piece", read_piece)
 TENURE: Final = Kind("tenure", read_tenure)
 INSTANT: Final = Kind("instant", read_instant)
 WORK: Final = Kind("work", read_work)
+SEATS: Final = Kind("seats", read_seats)
+MEMBERSHIP: Final = Kind("membership", read_membership)
 
 
 def describe(value: object) -> str:

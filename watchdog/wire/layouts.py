@@ -19,9 +19,11 @@ from watchdog.wire.fields import (
     INC,
     INSTANT,
     MARK,
+    MEMBERSHIP,
     MS,
     NAME,
     PIECE,
+    SEATS,
     TENURE,
     TEXT,
     U64,
@@ -97,6 +99,8 @@ LAYOUTS: Final = (
         work=added(maybe(many(WORK))),
         heir=added(FLAG),
         rotates=added(FLAG),
+        address=added(TEXT),
+        membership=added(maybe(MEMBERSHIP)),
     ),
     _layout(
         2,
@@ -140,6 +144,7 @@ LAYOUTS: Final = (
         sent=INSTANT,
         voter_inc=INC,
         is_vote=FLAG,
+        stored=added(maybe(DIGEST)),
     ),
     _layout(7, messages.Nack, term=U64, leading=FLAG, reason=TEXT),
     _layout(
@@ -194,4 +199,5 @@ LAYOUTS: Final = (
         fault=TEXT,
     ),
     _layout(23, messages.KeyOffer, after=MARK, key=DIGEST),
+    _layout(20, messages.MembersRequest, rid=U64, base=SEATS, seats=SEATS, by=TEXT),
 )

@@ -3,7 +3,8 @@
 The slot has a valid checksum, so the record is either read completely or refused with a reason; no
 value is guessed. It is the msgpack array [version, seq, term, voted_for, max_promise_ms, digest,
 members, old_members]. members is [name, weight, name, weight, ...], short enough that nine ordinary
-members fit one sector.
+members fit one sector. Version 2 has the whole list of members in the place of `members`. It is
+written only after a change by command, so until then a node can go back to an earlier release.
 """
 
 from typing import Final, NoReturn
@@ -11,10 +12,19 @@ from typing import Final, NoReturn
 import msgpack
 
 from watchdog.core.effects import BLOCKED, HardState
-from watchdog.wire.fields import describe, read_digest, read_ms, read_name, read_u64
+from watchdog.core.membership import votes_of
+from watchdog.wire.fields import (
+    describe,
+    read_digest,
+    read_membership,
+    read_ms,
+    read_name,
+    read_u64,
+)
 
 VERSION: Final = 1
-"""The version of this layout. A record with another one is refused."""
+VERSION_WITH_LIST: Final = 2
+"""A record with another version than these two is refused."""
 
 MEMBERS_MAX: Final = 128
 """The most members in a list that are read. How many fit into a slot depends on their names."""
@@ -30,13 +40,13 @@ def pack_record(record: HardState) -> bytes:
     """Encode `record`. A value out of range is our bug and raises RecordError."""
     packed: bytes = msgpack.packb(
         (
-            VERSION,
+            VERSION if record.membership is None else VERSION_WITH_LIST,
             record.seq,
             record.term,
             record.voted_for,
             record.max_promise_ms,
             record.digest,
-            _flat(record.members),
+            record.membership or _flat(record.members),
             _flat(record.old_members),
         )
     )
@@ -55,17 +65,21 @@ def unpack_record(packed: bytes) -> HardState:
     if not isinstance(array, tuple) or len(array) != _ARRAY_SIZE:
         _refuse(f"not an array of {_ARRAY_SIZE}, but {describe(array)}")
     version, seq, term, voted_for, max_promise_ms, digest, members, old = array
-    if type(version) is not int or version != VERSION:
-        _refuse(f"version {describe(version)}; this quorumdog reads version {VERSION}")
+    if type(version) is not int or version not in (VERSION, VERSION_WITH_LIST):
+        _refuse(
+            f"version {describe(version)}; this quorumdog reads up to version {VERSION_WITH_LIST}"
+        )
     try:
+        membership = None if version == VERSION else read_membership(members)
         return HardState(
             seq=read_u64(seq),
             term=read_u64(term),
             voted_for=_voted_for(voted_for),
             max_promise_ms=read_ms(max_promise_ms),
             digest=read_digest(digest),
-            members=_members(members),
+            members=votes_of(membership.seats) if membership else _members(members),
             old_members=_members(old),
+            membership=membership,
         )
     except ValueError as error:
         raise RecordError(f"state record: expected {error}") from None

@@ -104,13 +104,13 @@ def test_the_own_weight_counts_only_under_the_own_promise_to_this_tenure() -> No
     number = sent_at(lease, 0)
     lease.credit("b", grant(number, 0), ready(1))
     parts.voter.promise = None
-    assert lease.own_weight() == 0
+    assert lease.with_own(()) == set()
     assert start_of(lease) is None
     parts.voter.give(tenure("b"), 1, ready(2))
     assert start_of(lease) is None
     parts.voter.promise = None
     parts.voter.give(MINE, number, ready(3))
-    assert lease.own_weight() == 1
+    assert lease.with_own(()) == {"a"}
     assert start_of(lease) == ready(0)
 
 

@@ -39,7 +39,7 @@ CLUSTERS = {
 def test_a_quorum_is_more_than_half_of_all_weight(cluster: str, names: str, enough: bool) -> None:
     """Otherwise both halves of a cluster would be a quorum."""
     weights = Weights(CLUSTERS[cluster])
-    assert weights.is_quorum(weights.sum(names)) is enough
+    assert weights.has_quorum(names) is enough
     assert (weights.sum(names) >= weights.need) is enough
 
 
@@ -49,7 +49,7 @@ def test_two_quorums_always_share_a_voter(cluster: str) -> None:
     weights = Weights(CLUSTERS[cluster])
     names = list(CLUSTERS[cluster])
     sets = [set(s) for n in range(1, len(names) + 1) for s in combinations(names, n)]
-    quorums = [s for s in sets if weights.is_quorum(weights.sum(s))]
+    quorums = [s for s in sets if weights.has_quorum(s)]
     assert quorums
     assert all(one & two for one in quorums for two in quorums)
 

@@ -17,7 +17,7 @@ from tests.unit.watchdog.core.support import (
 )
 from watchdog.core import events as ev
 from watchdog.core.effects import BLOCKED, Deescalate, Exit, Reply, Save
-from watchdog.core.settings import members_digest
+from watchdog.core.membership import members_digest
 
 ALONE = (("a", 1), ("b", 0), ("c", 0))
 SILENT_MS = 20_000

@@ -70,7 +70,8 @@ def test_nodes_that_were_left_out_since_the_daemon_began_stay_out(accepts: bool)
     alone = (("alpha", 1), ("beta", 0), ("gamma", 0))
     record = HardState(3, 7 + LEFT_OUT_STEP, None, 1250, b"6" * 32, alone)
     settings = settings_for(plan, record)
-    assert (settings.digest, settings.left_out) == (b"6" * 32, ("beta", "gamma"))
+    left_out = tuple(member.name for member in settings.members if not member.weight)
+    assert (settings.digest, left_out) == (b"6" * 32, ("beta", "gamma"))
     assert not settings.old_members
 
 

@@ -6,9 +6,10 @@ from typing import Any
 import msgpack
 import pytest
 
-from tests.wire.samples import DIGEST, RECORD
+from tests.wire.samples import DIGEST, RECORD, RECORD_WITH_LIST, SEATS
 from watchdog import slots
 from watchdog.core.effects import BLOCKED, HardState
+from watchdog.core.membership import SEATS_MAX, Membership, Seat, votes_of
 from watchdog.wire.record import RecordError, pack_record, unpack_record
 
 
@@ -40,11 +41,39 @@ def test_record_without_members_survives() -> None:
 
 def test_every_field_of_the_state_is_in_the_record() -> None:
     """A field that is missing here would be lost at every restart."""
-    array: list[Any] = msgpack.unpackb(pack_record(RECORD))
     names = [field.name for field in fields(HardState)]
-    assert len(array) == 1 + len(names)
     defaults = HardState(0, 0, None, 0, b"", ())
-    assert all(getattr(RECORD, name) != getattr(defaults, name) for name in names)
+    assert all(getattr(RECORD_WITH_LIST, name) != getattr(defaults, name) for name in names)
+    assert unpack_record(pack_record(RECORD_WITH_LIST)) == RECORD_WITH_LIST
+
+
+def test_the_longest_joint_list_fits_a_slot() -> None:
+    """A record that does not fit would end every node process that gets the list."""
+    record, address = wide(SEATS_MAX, 63), ":".join(["fd00"] * 8)
+    seats = tuple(Seat(name, address, 65_535, 65_535) for name, _ in record.members)
+    joint = Membership(2**61, 2**61, 2**61, seats, seats)
+    packed = pack_record(replace(record, members=votes_of(seats), membership=joint))
+    assert len(slots.encode(1, packed, DIGEST, seats[0].name)) == slots.SLOT_SIZE
+
+
+@pytest.mark.parametrize(
+    "seats",
+    [
+        (),
+        None,
+        ("alpha",),
+        (SEATS[0], SEATS[0]),
+        (SEATS[0]._replace(address="db.example"),),
+        (SEATS[0]._replace(address=7),),
+        (SEATS[0]._replace(port=65_536),),
+    ],
+)
+def test_a_list_with_impossible_members_is_refused(seats) -> None:
+    """The node connects to these addresses."""
+    array = msgpack.unpackb(pack_record(RECORD_WITH_LIST))
+    array[6][3] = seats
+    with pytest.raises(RecordError, match="seat"):
+        unpack_record(msgpack.packb(array))
 
 
 def test_nine_members_fit_one_sector() -> None:
@@ -86,7 +115,8 @@ def test_a_record_beyond_its_bounds_is_not_written(record: HardState) -> None:
 @pytest.mark.parametrize(
     ("place", "bad", "words"),
     [
-        (0, 2, "version 2; this quorumdog reads version 1"),
+        (0, 2, "expected a list of members"),
+        (0, 3, "version 3; this quorumdog reads up to version 2"),
         (0, True, "version True"),
         (1, -1, "expected an integer"),
         (2, None, "expected an integer"),

@@ -1,0 +1,126 @@
+"""Membership: a list of members with their addresses, and its place in the order of all lists.
+
+A cluster begins with the list of its files. From the first `quorumdog node` command on, the list is
+stored in the state record and sent in HELLO, and every node takes over the newest one that it sees.
+`member_changes` decides when the next list is made (docs/election.md, "Changes without a stop").
+"""
+
+import hashlib
+from collections.abc import Iterable
+from enum import Enum
+from typing import Final, NamedTuple
+
+SEATS_MAX: Final = 16
+"""The most members of a list that can change without a stop. More do not fit into a record."""
+FILE_OUTDATED: Final = "FILE_OUTDATED"
+
+
+class Standing(Enum):
+    """What a machine is in a list. Only a MEMBER may lead."""
+
+    MEMBER = "member"
+    JOINING = "joining"
+    LEAVING = "leaving"
+    """It is only in the former list of a change, and still votes in that one."""
+    REMOVED = "removed"
+
+
+class Seat(NamedTuple):
+    """One member. A machine with the same name at another address is another member."""
+
+    name: str
+    address: str
+    port: int
+    weight: int
+    witness: bool = False
+    joining: bool = False
+    """It has no vote yet, and does not lead. It gets `weight` when it follows the coordinator."""
+
+    @property
+    def machine(self) -> tuple[str, str, int]:
+        """What identifies the member: name, address and port."""
+        return self.name, self.address, self.port
+
+
+Seats = tuple[Seat, ...]
+
+
+class MemberChange(NamedTuple):
+    """An order of an operator: if the members are still `base`, they shall be `seats`."""
+
+    base: Seats
+    seats: Seats
+
+
+class Membership(NamedTuple):
+    """A list of members. Of two lists, the one that compares as greater is the newer one."""
+
+    era: int
+    """Rises when `accept` or `form --without` replaces a stored list."""
+    term: int
+    """The term of the coordinator that made or confirmed the list; 0 if `number` is."""
+    number: int
+    """Counts the lists that coordinators have made in this era."""
+    seats: Seats
+    before: Seats = ()
+    """During a change of the voters: the former list. A quorum of each of the two is needed."""
+
+    @property
+    def is_stored(self) -> bool:
+        """False for the list of the files, of which a record has only names and weights."""
+        return bool(self.era or self.number)
+
+    @property
+    def present(self) -> Seats:
+        """The members that take part now. A change of the voters begins no new connection."""
+        return self.before or self.seats
+
+    def standing_of(self, own: Seat) -> Standing:
+        """What the machine of `own` is in this list."""
+        for seat in self.seats:
+            if seat.machine == own.machine:
+                return Standing.JOINING if seat.joining else Standing.MEMBER
+        is_leaving = any(seat.machine == own.machine for seat in self.before)
+        return Standing.LEAVING if is_leaving else Standing.REMOVED
+
+    def digest(self, cluster: bytes) -> bytes:
+        """A hash of the list. Without a change by a coordinator it is that of an equal file."""
+        if not self.number:
+            return members_digest(cluster, votes_of(self.seats))
+        both = self.seats, self.before
+        lists = (" ".join(",".join(map(str, seat)) for seat in seats) for seats in both)
+        text = "\n".join([f"{self.era} {self.term} {self.number}", *lists])
+        return hashlib.sha256(cluster + text.encode()).digest()
+
+    def replaced_by(self, seats: Seats) -> "Membership":
+        """The list that an operator puts in the place of this one, without a coordinator."""
+        return Membership(self.era + 1, 0, 0, seats)
+
+
+def votes_of(seats: Seats) -> tuple[tuple[str, int], ...]:
+    """(name, weight) of the members that have joined."""
+    return tuple((seat.name, seat.weight) for seat in seats if not seat.joining)
+
+
+def are_same(one: Seats, other: Seats) -> bool:
+    """True if both have the same members, in any order, whether they have joined or not."""
+    return {s._replace(joining=False) for s in one} == {s._replace(joining=False) for s in other}
+
+
+def objection_to(seats: Seats) -> str:
+    """Why no cluster can have these members; "" if one can."""
+    if len(seats) > SEATS_MAX:
+        return f"more than {SEATS_MAX} members can only be changed with `quorumdog accept`"
+    if len({seat.name for seat in seats}) < len(seats):
+        return "two members would have the same name"
+    if len({(seat.address, seat.port) for seat in seats}) < len(seats):
+        return "two members would have the same address"
+    if not any(seat.weight and not (seat.witness or seat.joining) for seat in seats):
+        return "no member would be left that can lead: add another one first"
+    return ""
+
+
+def members_digest(cluster: bytes, members: Iterable[tuple[str, int]]) -> bytes:
+    """A hash of the cluster's id and the (name, weight) of all members, sorted by name."""
+    lines = "".join(f"{name}\0{weight}\n" for name, weight in sorted(members))
+    return hashlib.sha256(cluster + lines.encode()).digest()
