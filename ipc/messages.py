@@ -217,6 +217,17 @@ class CheckReset:
 
 
 @dataclass(frozen=True, slots=True)
+class ServiceOrder:
+    """Restart, reset, stop or start a service; or confirm that a node is `fenced`."""
+
+    action: str
+    name: str
+    """The service, or the node. "" resets all services."""
+    by: str = ""
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class TakeOver:
     """Let the database server of this node lead, although rows of the last primary may be lost."""
 
@@ -249,6 +260,7 @@ Verb = (
     | KeyCommand
     | CheckSet
     | CheckReset
+    | ServiceOrder
     | TakeOver
 )
 

@@ -32,6 +32,7 @@ from ipc.messages import (
     Status,
     StatusChange,
     Switchover,
+    ServiceOrder,
     TakeOver,
     Variable,
     Verb,
@@ -57,7 +58,7 @@ INTERNAL: Final = frozenset("dfrci")
 """Types that pgpool uses between its own processes, with a key from their shared memory."""
 VERBS: Final = (
     "status, ping, history, form, leave_out, switchover, plan_switchover, drain, pause, resume, "
-    "inform, report, answer, check_set, check_reset, takeover, key_rotate, key_retire, key_saved"
+    "inform, report, answer, check_set, check_reset, service, takeover, key_rotate, key_retire, key_saved"
 )
 FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "form": (),
@@ -71,6 +72,7 @@ FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "resume": ("by",),
     "inform": ("node", "verdict", "message"),
     "report": ("own", "peers", "valid_ms", "mute"),  # `mute` is accepted and ignored
+    "service": ("action", "name", "by", "reason"),
     "check_set": ("name", "settings"),
     "check_reset": ("name",),
     "takeover": ("accept_loss",),
@@ -80,10 +82,11 @@ OWN_FIELDS: Final = (
     "verdict", "reason", "epoch", "veto", "handicap", "elsewhere", "note", "consent",
     "preparation",
 )  # fmt: skip
+SERVICE_ACTIONS: Final = ("restart", "reset", "stop", "start", "fenced")
 INT_MAX: Final = 2**31 - 1
 EPOCH_MAX: Final = 2**63 - 1
 ROWS_MAX: Final = 64
-NOTE_MAX: Final = 256
+NOTE_MAX: Final = 16_384
 """Characters that HELLO has for the note of the keeper."""
 VALID_DEFAULT_MS: Final = 15_000
 VALID_MAX_MS: Final = 3_600_000
@@ -176,6 +179,8 @@ def parse_verb(body: Mapping[str, object]) -> Verb:
         case "answer":
             rid = _int(body, "rid", 0, EPOCH_MAX)
             return Answer(rid, _flag(body, "ok"), dict(_object(body, "body")))
+        case "service":
+            return _service(body)
         case "check_set":
             return CheckSet(_name(body, "name"), _settings(body))
         case "check_reset":
@@ -203,6 +208,14 @@ def _planned(body: Mapping[str, object]) -> tuple[int | None, str, str]:
         raise BadRequestError("say for how long: either for_ms, or forever")
     for_ms = None if is_open else _int(body, "for_ms", WORK_MIN_MS, WORK_MAX_MS)
     return for_ms, reason or "", by or ""
+
+
+def _service(body: Mapping[str, object]) -> ServiceOrder:
+    action = _name(body, "action")
+    if action not in SERVICE_ACTIONS:
+        raise BadRequestError(f"action must be one of: {', '.join(SERVICE_ACTIONS)}")
+    name = _text(body, "name") if action == "reset" else _name(body, "name")
+    return ServiceOrder(action, name or "", _text(body, "by") or "", _text(body, "reason") or "")
 
 
 def _inform(body: Mapping[str, object]) -> Inform:

@@ -251,6 +251,13 @@ class ServerWanted(NamedTuple):
     """The node from which it receives; empty: none."""
 
 
+class VipsWanted(NamedTuple):
+    """From the service runner: all that comes before the VIPs is done in this epoch."""
+
+    ticket: int
+    epoch: int
+
+
 # --- guardian -> keeper
 
 
@@ -279,7 +286,7 @@ ToNode = (
     | VipClaims
 )
 
-FromKeeper = ServerFound | ServerWanted
+FromKeeper = ServerFound | ServerWanted | VipsWanted
 """What the keeper may ask the guardian for. Each request has a ticket."""
 
 Packet = ToGuardian | ToNode | RestartWanted | RestartEnded | FromKeeper | RequestEnded
@@ -310,6 +317,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (97, RestartEnded, "q?r"),
     (161, ServerFound, "qq??"),
     (162, ServerWanted, "qtt"),
+    (163, VipsWanted, "qq"),
     (225, RequestEnded, "q?r"),
 )
 """(kind byte, packet, one letter per field). The high bits of the kind are the direction."""

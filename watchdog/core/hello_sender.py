@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from watchdog.core.membership import Membership
 from watchdog.core.messages import PROTOCOL, Hello, Work
 from watchdog.core.parts import Parts
+from watchdog.core.services import SHORT_NOTE_SIZE, rest_of
 from watchdog.instant import Instant
 
 ALWAYS_EVERY: Final = 5
@@ -104,7 +105,7 @@ class HelloSender:
             fitness.vip_links.down,
             parts.claimants.others if guard.is_on else (),
             parts.claimants.foreign,
-            parts.lead is not None and not parts.lead.is_armed,
+            parts.lead is not None and not parts.services.is_ready(parts.lead),
             parts.note,
             parts.planned.told,
             fitness.is_waiting and fitness.is_heir(now),
@@ -153,7 +154,8 @@ class HelloSender:
             left_out=ctx.roster.left_out,
             history=True,
             rotates=True,
-            note=announced.note,
+            note=announced.note[:SHORT_NOTE_SIZE],
+            note_rest=rest_of(announced.note),
             work=announced.work,
             heir=announced.heir,
             address=ctx.roster.me.endpoint,

@@ -98,6 +98,8 @@ class Hello:
     """The node's own address and port; "": its version cannot change the members while it runs."""
     membership: Membership | None = None
     """Its list of members; None: that of the files, or one that it is still accepting."""
+    note_rest: tuple[bytes, ...] = ()
+    """The rest of a long `note`, as UTF-8."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,6 +21,7 @@ from watchdog.core.messages import Release, Tenure
 from watchdog.core.outbox import Outbox
 from watchdog.core.preparation import Preparation
 from watchdog.core.roster import Roster
+from watchdog.core.services import Services
 from watchdog.core.settings import Settings
 from watchdog.core.sources import Sources
 from watchdog.core.states import NodeState
@@ -79,6 +80,7 @@ class Parts:
         self.probe = VipProbe(self.ctx, self.claimants)
         self.handover = Handover(self.ctx, self.fitness)
         self.preparation = Preparation(self.ctx)
+        self.services = Services(self.out, is_used=settings.has_services)
 
     # --- moves
 

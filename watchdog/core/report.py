@@ -9,6 +9,7 @@ from watchdog.core.parts import Parts
 from watchdog.core.planned_work import DRAIN, FOREVER_MS
 from watchdog.core.sources import NOT_HERE
 from watchdog.core.states import State
+from watchdog.core.services import whole_note
 from watchdog.instant import MS, Instant
 
 Report = dict[str, Any]
@@ -74,6 +75,16 @@ class Council(NamedTuple):
     """For which node; "": for any one."""
     must: bool = False
     """This node resigns even if no other node can take over."""
+    escalated: bool = False
+    """The guardian has accepted the lease of `epoch`."""
+    armed: bool = False
+    """The VIPs are up, and the escalation hook has succeeded."""
+    released: int = 0
+    """The last epoch of another node whose RELEASE has arrived; 0: none."""
+    fit: tuple[str, ...] = ()
+    """Only with services: the other members that could lead."""
+    witnesses: tuple[str, ...] = ()
+    """Only with services: the other members that never lead."""
     inherited: int = 0
     """The last epoch whose coordinator prepared its resignation for this node; 0: none."""
     paused: bool = False
@@ -84,12 +95,13 @@ def council(parts: Parts, now: Instant) -> Council:
     """The facts for the keeper of this node."""
     roster, lead, plan = parts.roster, parts.lead, parts.preparation.plan
     is_leading = lead is not None and lead.phase is not Phase.RESIGNING
+    peers = roster.peers if parts.ctx.settings.has_services else {}
     return Council(
         epoch=lead.epoch if lead is not None and is_leading else 0,
         coordinator=parts.coordinator(),
         need=roster.weights.need,
         others=tuple(
-            Delegate(name, peer.member.weight, peer.hello.note)
+            Delegate(name, peer.member.weight, whole_note(peer.hello))
             for name, peer in roster.peers.items()
             if peer.hello is not None and roster.is_reachable(name, now)
         ),
@@ -97,21 +109,30 @@ def council(parts: Parts, now: Instant) -> Council:
         preparation=0 if plan is None else plan.no,
         successor=(plan and plan.successor) or "",
         must=plan is not None and plan.must,
+        escalated=lead is not None and lead.phase is Phase.ESCALATED,
+        armed=lead is not None and lead.is_armed,
+        released=parts.services.released,
+        fit=tuple(name for name in peers if roster.is_candidate(name, now)),
+        witnesses=tuple(name for name, peer in peers.items() if peer.member.witness),
         inherited=parts.inherited,
         paused=parts.planned.is_paused,
     )
 
 
 def _armed_epoch(parts: Parts) -> int:
+    return _ready_epoch(parts) if parts.services.is_steady else 0
+
+
+def _ready_epoch(parts: Parts) -> int:
     lead = parts.lead
-    return lead.epoch if lead is not None and lead.is_armed and parts.guard.is_on else 0
+    return lead.epoch if lead and parts.services.is_ready(lead) and parts.guard.is_on else 0
 
 
 def _is_ready(parts: Parts) -> bool:
     """A HELLO that does not say COORDINATOR yet is from before the election, and does not count."""
     leader = parts.coordinator()
     if leader is None or leader == parts.ctx.me:
-        return _armed_epoch(parts) != 0
+        return _ready_epoch(parts) != 0
     hello = parts.roster.peers[leader].hello
     return hello is not None and hello.state == State.COORDINATOR.value and not hello.hook_runs
 
@@ -119,7 +140,7 @@ def _is_ready(parts: Parts) -> bool:
 def _hook_runs_ms(parts: Parts, now: Instant) -> int | None:
     """How long the escalation hook of this node has been running; None if it is not."""
     lead = parts.lead
-    if lead is None or lead.phase is not Phase.ESCALATED or lead.is_armed:
+    if lead is None or lead.phase is not Phase.ESCALATED or parts.services.is_ready(lead):
         return None
     return 0 if lead.on_since_ns is None else (now.boot_ns - lead.on_since_ns) // MS
 

@@ -64,6 +64,8 @@ class Settings:
     result."""
     has_keeper: bool = False
     """A keeper looks after the database server of this node. The VIPs need its consent."""
+    has_services: bool = False
+    """Its keeper is the service runner."""
     consent_wait_ns: int = 0
     """How much longer an elected node waits for it, while its server becomes the primary."""
     preparation_ns: int = 60 * SECOND

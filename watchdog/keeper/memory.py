@@ -13,8 +13,8 @@ from watchdog.keeper.rules.line import Line, Memory
 BOTH: Final = slots.SLOTS
 
 
-class MemoryFile:
-    """Call `load` first, then `save` from one thread at a time."""
+class SlotFile:
+    """Call `read` first, then `write` from one thread at a time."""
 
     def __init__(self, descriptor: int, cluster_id: bytes, node: str) -> None:
         """`descriptor` is open for reading and writing."""
@@ -24,27 +24,39 @@ class MemoryFile:
         self._seq = self._slot = 0
         self._is_sound = False
 
-    def load(self) -> tuple[Memory, str]:
+    def read(self) -> tuple[bytes | None, str]:
         """Return what was stored, and what is wrong with the file. Raises OSError."""
         raw = os.pread(self._fd, slots.FILE_SIZE, 0)
         loaded = slots.choose(raw, self._cluster_id, self._node)
         self._seq, self._slot = loaded.seq, loaded.next_slot
         self._is_sound = loaded.fault is None
         is_odd = loaded.fault not in (None, slots.Fault.BLANK)
-        return _read(loaded.payload), loaded.detail if is_odd else ""
+        return loaded.payload, loaded.detail if is_odd else ""
 
-    def save(self, memory: Memory) -> None:
+    def write(self, payload: bytes) -> None:
         """Make it durable. Raises OSError; then the next call writes both slots."""
         copies, self._is_sound = 1 if self._is_sound else BOTH, False
         for _ in range(copies):
             self._seq += 1
-            payload = json.dumps(memory._asdict()).encode()
             data = slots.encode(self._seq, payload, self._cluster_id, self._node)
             if os.pwrite(self._fd, data, slots.offset(self._slot)) != len(data):
                 raise OSError(0, "short write")
             os.fdatasync(self._fd)
             self._slot = 1 - self._slot
         self._is_sound = True
+
+
+class MemoryFile(SlotFile):
+    """The file of the keeper."""
+
+    def load(self) -> tuple[Memory, str]:
+        """Return what was stored, and what is wrong with the file. Raises OSError."""
+        payload, fault = self.read()
+        return _read(payload), fault
+
+    def save(self, memory: Memory) -> None:
+        """Make it durable. Raises OSError."""
+        self.write(json.dumps(memory._asdict()).encode())
 
 
 def _read(payload: bytes | None) -> Memory:

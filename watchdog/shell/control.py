@@ -33,6 +33,7 @@ from ipc.messages import (
     Status,
     StatusChange,
     Switchover,
+    ServiceOrder,
     TakeOver,
     Variable,
     Verb,
@@ -156,6 +157,10 @@ class Control:
                 return await self._keys(verb, client.uid)
             case History():
                 return await self._history(verb)
+            case ServiceOrder():
+                if not self._may_administer(client):
+                    return self._refuse(client, "service", "admin_uids")
+                return await self._lifecheck.order_service(client, verb)
             case Inform() | Report() | Answer():
                 return self._verdict(client, verb)
             case Form() | LeaveOut() | Switchover() | PlanWork() | CheckSet() | CheckReset():

@@ -252,6 +252,7 @@ class Daemon:
             scheduling=scheduling_class(),
             health=self._lifecheck.health(),
             server=self._lifecheck.server,
+            services=self._lifecheck.services,
             stalls=self._ticks.stats(),
             key=key,
             now_s=_boot_ns() / SECOND,

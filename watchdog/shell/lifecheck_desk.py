@@ -9,7 +9,7 @@ Questions to the built-in lifecheck, and changes of its settings, go this way to
 import asyncio
 import os
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Final
 
 from ipc.messages import (
@@ -20,6 +20,7 @@ from ipc.messages import (
     Register,
     Reply,
     Report,
+    ServiceOrder,
     bad,
     in_transition,
     ok,
@@ -36,6 +37,7 @@ from watchdog.core.events import (
     LifecheckLost,
     LifecheckReported,
     PreparationReported,
+    ServicesReported,
     StandingReported,
     Verdict,
 )
@@ -56,6 +58,7 @@ START_S: Final = 10.0
 """In this time after our start a missing lifecheck causes no warning."""
 REPLACED: Final = "another lifecheck of this node has registered since"
 NOT_RUNNING: Final = "the built-in lifecheck does not run here"
+NO_RUNNER: Final = "the service runner does not answer, so no service is watched: see the log"
 NO_CHECK: Final = (
     "this node has no check, so there is none to change: add a [check.NAME] to the configuration "
     "and restart the daemon (a witness never has one)"
@@ -102,6 +105,8 @@ class LifecheckDesk:
         """The last answer of the built-in lifecheck about its checks."""
         self.server: dict[str, object] = {}
         """What the keeper has said of the database server; {} if it says nothing."""
+        self.services: object = None
+        """What the service runner has said for `status`; None if it says nothing."""
         self.is_answering = False
         """Whether it answered the last question in time."""
         self._fresh_until_s = 0.0
@@ -139,6 +144,8 @@ class LifecheckDesk:
         return name
 
     def _may_be_keeper(self, client: Client) -> bool:
+        if self._plan.node.has_runner:
+            return client.uid in (0, os.geteuid())
         server = self._plan.node.postgresql
         return server is not None and client.uid in (0, os.geteuid(), server.uid)
 
@@ -171,7 +178,9 @@ class LifecheckDesk:
         if source.timer is not None:
             source.timer.cancel()
         if source is self._keeper:
-            self.server = {}
+            self.server, self.services = {}, None
+            if self._plan.node.has_runner:  # the other runners must not wait for its answers
+                self._inbox.put_local(KeeperReported("", 0))
         if source.is_current:
             source.is_current = False
             source.said.clear()
@@ -332,13 +341,26 @@ class LifecheckDesk:
 
     async def take_over(self, *, accept_loss: bool) -> Reply:
         """Ask the keeper to let its server lead although rows may be lost."""
-        if self._keeper is None:
+        if self._keeper is None or self._plan.node.has_runner:
             return bad("no keeper runs here: this node has no [postgresql], or it has just started")
-        rid, asked = self._ask(self._keeper, "takeover", {"accept_loss": accept_loss})
+        return await self._ask_keeper(self._keeper, "takeover", {"accept_loss": accept_loss})
+
+    async def order_service(self, client: Client, order: ServiceOrder) -> Reply:
+        """Pass an operator's command on to the service runner."""
+        if not self._plan.node.has_runner:
+            return bad("this node runs no services: it has no [service.NAME], or is a witness")
+        if self._keeper is None or not self._keeper.is_current:
+            return in_transition(NO_RUNNER)
+        fields = asdict(order) | {"by": order.by or f"uid {client.uid}"}
+        return await self._ask_keeper(self._keeper, "service", fields)
+
+    async def _ask_keeper(self, keeper: Source, verb: str, fields: dict[str, object]) -> Reply:
+        rid, asked = self._ask(keeper, verb, fields)
         await asyncio.wait({asked}, timeout=CHANGE_S)
         self._asked.pop(rid, None)
         if not asked.done() or asked.cancelled():
-            return timed_out(f"the keeper did not answer within {CHANGE_S:g} s")
+            who = "service runner" if self._plan.node.has_runner else "keeper"
+            return timed_out(f"the {who} did not answer within {CHANGE_S:g} s")
         answer = asked.result()
         return ok(answer.body) if answer.ok else bad(_message(answer))
 
@@ -349,7 +371,9 @@ class LifecheckDesk:
         """
         if self._keeper is not None and client.channel is self._keeper.channel:
             asked = self._asked.pop(answer.rid, None)
-            if asked is None:
+            if asked is None and self._plan.node.has_runner:
+                self._take_services(answer.body)
+            elif asked is None:
                 self.server = answer.body
             elif not asked.done():
                 asked.set_result(answer)
@@ -363,6 +387,13 @@ class LifecheckDesk:
         if asked is not None and not asked.done():
             asked.set_result(answer)
         return ok()
+
+    def _take_services(self, body: dict[str, object]) -> None:
+        started, alarms = body.get("started"), body.get("alarms")
+        if isinstance(started, int) and isinstance(alarms, dict):
+            self.services = body.get("services") if self._plan.node.services else None
+            texts = tuple((str(name), str(text)) for name, text in alarms.items())
+            self._inbox.put_local(ServicesReported(started, body.get("is_steady") is True, texts))
 
     def _ask(
         self, source: Source, verb: str, fields: dict[str, object]
@@ -435,6 +466,8 @@ class LifecheckDesk:
     def _keeper_warnings(self) -> list[str]:
         """What is wrong with the keeper, or with what it sees, although nothing moves."""
         is_young = clock.now().boot_ns - self._began_ns < START_S * SECOND
+        if self._plan.node.has_runner and not is_young:
+            return [] if self._keeper and self._keeper.is_current else [NO_RUNNER]
         if self._plan.node.postgresql is None or is_young:
             return []
         if self._keeper is None or not self._keeper.is_current:

@@ -69,9 +69,10 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
         has_vip=bool(group.vips),
         takeover=group.takeover,
         follows_service=lifecheck.follows,
-        has_keeper=node.postgresql is not None and not node.is_witness,
+        has_keeper=(node.postgresql is not None or node.has_runner) and not node.is_witness,
+        has_services=bool(node.services),
         consent_wait_ns=CONSENT_WAIT_NS if node.postgresql and node.postgresql.takes_over else 0,
-        preparation_ns=node.postgresql.handover_ms * MS if node.postgresql else 0,
+        preparation_ns=node.handover_ms * MS,
         on_loss_release=lifecheck.is_expected and lifecheck.on_loss == "release",
         lifecheck_deadtime_ns=lifecheck.deadtime_ms * MS,
     )

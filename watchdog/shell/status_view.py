@@ -30,6 +30,8 @@ class Surroundings:
     """The scheduling class that the process really has."""
     warnings: Sequence[str] = ()
     health: Health = NOTHING
+    services: object = None
+    """What the service runner says."""
     server: Mapping[str, object] = field(default_factory=dict)
     """What the keeper says of the database server."""
     now_s: float = 0.0
@@ -56,7 +58,6 @@ def view(
 ) -> dict[str, object]:
     """The body of a `status` reply (docs/ipc.md). `core` is Node.status()."""
     rows = {row["name"]: row for row in core["nodes"]}
-    server = plan.node.postgresql
     is_on, hook_ms = bool(core["escalated"]), core["hook_runs_ms"]
     return {
         "schema": SCHEMA,
@@ -73,7 +74,7 @@ def view(
         "coordinator_ready": core["coordinator_ready"],
         "hook_runs_s": None if hook_ms is None else round(hook_ms / 1000, 1),
         "hook_timeout_s": plan.group.timing.escalation_timeout_ns / SECOND,
-        "handover_timeout_s": server.handover_ms / 1000 if server else 0.0,
+        "handover_timeout_s": plan.node.handover_ms / 1000,
         "memory": core["memory"],
         "sitout_left_ms": core["sitout_left_ms"],
         "unfit": core["unfit"],
@@ -84,6 +85,7 @@ def view(
             **health_view.lifecheck(plan.node.lifecheck, around.health, around.now_s),
             "heartbeat": heartbeat(plan, rows, around.links, around.paths),
         },
+        "services": around.services,
         "postgresql": dict(around.server) or None,
         "called_dead": core["called_dead"],
         "planned_work": [_work(row, around.wall_ms) for row in core["planned_work"]],

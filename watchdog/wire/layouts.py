@@ -101,6 +101,7 @@ LAYOUTS: Final = (
         rotates=added(FLAG),
         address=added(TEXT),
         membership=added(maybe(MEMBERSHIP)),
+        note_rest=added(many(PIECE)),
     ),
     _layout(
         2,

@@ -1,0 +1,170 @@
+"""A cluster whose services are real processes, started by a script that a test can break.
+
+Each process locks a file that all nodes share. One that finds it locked writes `twice`.
+"""
+
+import fcntl
+import os
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.operating import quorumdog
+from tests.system.programs import put_script
+from tests.system.services import home
+from watchdog import clock
+from watchdog.guardian.folders import group_tag_of
+from watchdog.guardian.programs import service_groups
+from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
+
+PATIENCE_MS: Final = 60_000
+AGENT: Final = r"""
+set +e
+name=$QUORUMDOG_SERVICE; own=$(dirname "$0")/$name; all=$(dirname "$0")/..
+lock=$all/$name.lock; [ "$name" = local ] && lock=$own.lock
+say() { echo "$QUORUMDOG_NODE $name $1" >> "$all/events"; }
+hold() { while [ -e "$own.$1" ]; do sleep 0.05; done; }
+runs() { grep -qs '^State:.[RSD]' "/proc/$(cat "$own.pid" 2>/dev/null || echo 0)/status"; }
+case $1 in
+start)
+    [ -e "$own.unstartable" ] && { say refuses; echo "no licence"; exit 1; }
+    exec 9> "$lock"; flock -n 9 || say twice
+    setsid sleep 600 > /dev/null 2>&1 &
+    echo $! > "$own.pid"
+    [ -e "$own.escapes" ] && echo $! > "$(cat "$own.escapes")/cgroup.procs"
+    ip -o address > "$own.addresses"
+    say starts; hold slow_start ;;
+stop)
+    say stops; hold slow_stop
+    runs && kill "$(cat "$own.pid")"
+    rm -f "$own.pid" "$own.hangs" ;;
+status)
+    hold hangs
+    [ -e "$own.immortal" ] || runs || exit 3 ;;
+esac
+exit 0
+"""
+FENCE: Final = """
+all=$(dirname "$0")/..
+if [ -e "$all/fence_fails" ]; then echo "no power switch"; exit 1; fi
+echo "fence $*" >> "$all/events"
+"""
+
+
+def table(name: str, *lines: str) -> str:
+    """The table of a service."""
+    head = [f"[service.{name}]", 'agent = "{home}/agent"', f'pid_file = "{{home}}/{name}.pid"']
+    return "\n".join([*head, *lines, ""])
+
+
+class Managed:
+    """The cluster, and what its agents have done."""
+
+    def __init__(self, cluster: SystemCluster) -> None:
+        self.cluster = cluster
+        self.shared = home(cluster, cluster.names[0]).parent
+        self._seen = 0
+        (self.shared / "events").touch()
+
+    def file(self, node: str, name: str) -> Path:
+        """A file of a node, such as the flag `app.slow_stop`."""
+        return home(self.cluster, node) / name
+
+    def events(self) -> list[str]:
+        """What the agents have done since `forget`."""
+        found = (self.shared / "events").read_text().splitlines()
+        assert not any(line.endswith("twice") for line in found), found
+        return found[self._seen :]
+
+    def forget(self) -> None:
+        """Begin a new list of events."""
+        self._seen += len(self.events())
+
+    def wait(self, condition: Callable[[], object]) -> None:
+        """Wait until it is true."""
+        until_ms = clock.now_ms() + PATIENCE_MS
+        while not condition():
+            assert clock.now_ms() < until_ms, (self.events(), [*map(self.view, self.cluster.names)])
+            self.cluster.pause(0.03)
+
+    def status(self, node: str) -> dict[str, Any]:
+        """Its status; {} if it does not answer."""
+        return self.cluster.cluster.status(node) or {}
+
+    def view(self, node: str) -> dict[str, Any]:
+        """The services in its status."""
+        return self.status(node).get("services") or {"waiting": "", "list": []}
+
+    def row(self, node: str, service: str = "app") -> dict[str, Any]:
+        """What a node says of its own service."""
+        rows = (one["nodes"][node] for one in self.view(node)["list"] if one["name"] == service)
+        return next(rows, {})
+
+    def serving(self, other_than: str = "") -> str:
+        """Wait until `app` runs on a node, and return that."""
+        names = [name for name in self.cluster.names if name != other_than]
+        found: list[str] = []
+
+        def look() -> list[str]:
+            found.extend(name for name in names if self.row(name).get("state") == "running")
+            return found
+
+        self.wait(look)
+        return found[0]
+
+    def settled(self) -> str:
+        """Wait until `app` runs and all nodes could take over. Returns the coordinator."""
+        leader = self.serving()
+        self.wait(lambda: all(row["eligible"] for row in self.status(leader)["nodes"]))
+        self.forget()
+        return leader
+
+    def pid(self, node: str, service: str = "app") -> int:
+        """The process of a service."""
+        return int(self.file(node, f"{service}.pid").read_text())
+
+    def kill(self, node: str, service: str = "app") -> None:
+        """SIGKILL a service."""
+        os.kill(self.pid(node, service), signal.SIGKILL)
+
+    def is_gone(self, service: str = "app") -> bool:
+        """True if no node has a process of it. Use it only while no node can start it."""
+        with (self.shared / f"{service}.lock").open() as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return False
+        return True
+
+    def command(self, node: str, *words: str) -> None:
+        """Run a command of quorumdog, which must succeed."""
+        done = quorumdog(self.cluster, node, *words)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    def groups(self, node: str) -> ServiceGroups:
+        """The cgroups of its services."""
+        return ServiceGroups(PREFIX + group_tag_of(str(self.file(node, "data"))))
+
+
+@contextmanager
+def managed(tables: str, cluster: str = "") -> Iterator[Managed]:
+    """Three nodes. At the end no service has run twice, and none is left."""
+    with run_cluster(3, start=False, tables=tables, cluster=cluster) as made:
+        for name in made.names:
+            put_script(home(made, name) / "agent", AGENT)
+            put_script(home(made, name) / "fence", FENCE)
+        lab = Managed(made)
+        made.cluster.start_all()
+        try:
+            yield lab
+            assert not any("event=crashed" in made.log(name) for name in made.names)
+        finally:
+            made.cluster.stop_all()
+            for name in made.names:
+                root = lab.groups(name).root
+                lab.wait(lambda root=root: not service_groups.kill(root))  # type: ignore[misc]
+                service_groups.remove(root)
+        lab.events()

@@ -1,0 +1,214 @@
+"""The cgroups of the services, and how all that is held is killed (docs/services-internals.md).
+
+Guardian, sentinel, the next guardian and the service runner share only this tree. It is in the
+kernel's memory, so nothing here waits for a disk or for another process. Its directories:
+
+    permit-EPOCH     services may start; the guardian creates it, and it is removed first
+    held-EPOCH/NAME  the processes of a service; when it is removed, no late start can enter it
+    kept/NAME        the processes of a service that runs on every node
+    also/NAME/PATH   the cgroup PATH is killed, too: a unit, or a promoted service
+    owed/NAME        a kill is not enough: this node is off only after the agent's stop
+"""
+
+import contextlib
+import os
+from typing import Final, Self
+
+from watchdog import clock
+from watchdog.guardian.programs import processes
+from watchdog.guardian.programs.hook_group import find_mount
+from watchdog.instant import MS
+
+PREFIX: Final = "quorumdog-services-"
+PERMIT: Final = "permit-"
+HELD: Final = "held-"
+SLASH: Final = "|"
+"""Stands for `/` in PATH. The name of a unit cannot contain it."""
+UNIT_QUIET_NS: Final = 50 * MS
+"""systemd removes the cgroup of a unit that has ended. One that is only empty may be between two
+commands, so it counts only after this time."""
+
+
+def mount() -> str:
+    """Where cgroup2 is; "" if nowhere. `ip netns exec` hides it, but process 1 still has it."""
+    for process, root in (("self", ""), ("1", "/proc/1/root")):
+        found = find_mount(_read(f"/proc/{process}/mountinfo"))
+        if found and os.path.exists(f"{root}{found}/cgroup.procs"):
+            return root + found
+    return ""
+
+
+def fault() -> str:
+    """Why services cannot run on this machine; "" if they can."""
+    place = mount()
+    if place and os.access(place, os.W_OK):
+        return ""
+    why = f"{place} is not writable" if place else "cgroup2 is not mounted"
+    return (
+        f"services need cgroups, so that all their processes can be killed, but {why}; "
+        f"run quorumdog as root, and give a container a writable cgroup2"
+    )
+
+
+class ServiceGroups:
+    """The tree of one node. `name`: PREFIX and the tag of the node."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.mount = mount() or "/sys/fs/cgroup"
+        self.root = f"{self.mount}/{name}"
+        self.has_killed = False
+        self._empty_ns: dict[str, int] = {}
+
+    @classmethod
+    def of(cls, text: str) -> Self | None:
+        """For what the guardian has stored as its server; None if that is something else."""
+        return cls(text) if text.startswith(PREFIX) else None
+
+    # --- for the guardian
+
+    def permit(self, epoch: int) -> None:
+        """Let services start in this epoch. Raises OSError."""
+        self.has_killed = False
+        for kind in (HELD, PERMIT):
+            make(f"{self.root}/{kind}{epoch}")
+
+    def end(self) -> str:
+        """End the permit, and SIGKILL all that is held. Returns what is left; "": no process."""
+        for permit in _below(self.root, PERMIT):
+            remove(permit)
+        for held in _below(self.root, HELD):
+            self.has_killed |= kill(held)
+            remove(held)
+        # The runner names a cgroup before it enters `held`. So without `held` the list is complete.
+        is_left = is_open = bool(_below(self.root, HELD))
+        for service in _below(f"{self.root}/also"):
+            for link in _below(service):
+                if not self._end_other(self._target(link)):
+                    is_left = True
+                elif not is_open:
+                    remove(link)
+        if is_left:
+            return "processes of services"
+        self._empty_ns.clear()
+        return ""
+
+    def owed(self) -> list[str]:
+        """The services that the agent must stop before this node is off."""
+        return [os.path.basename(path)[1:] for path in _below(f"{self.root}/owed")]
+
+    def tidy(self) -> None:
+        """At the end of the daemon: remove the cgroups without processes."""
+        if not self.end() and not self.owed():
+            remove(self.root)
+
+    def _end_other(self, path: str) -> bool:
+        if kill(path):
+            self.has_killed = True
+            self._empty_ns.pop(path, None)
+            return False
+        if path.startswith(self.root) or not os.path.isdir(path):
+            return True
+        now_ns = clock.now().boot_ns
+        return now_ns - self._empty_ns.setdefault(path, now_ns) >= UNIT_QUIET_NS
+
+    def _target(self, link: str) -> str:
+        return f"{self.mount}/{os.path.basename(link).replace(SLASH, '/')}"
+
+    # --- for the runner
+
+    def is_permitted(self, epoch: int) -> bool:
+        """True while services may run in this epoch."""
+        return os.path.isdir(f"{self.root}/{PERMIT}{epoch}")
+
+    def held(self, name: str, epoch: int) -> str:
+        """The cgroup of a service that ends with the lease."""
+        return f"{self.root}/{HELD}{epoch}/{_entry(name)}"
+
+    def kept(self, name: str) -> str:
+        """The cgroup of a service that runs on every node."""
+        return f"{self.root}/kept/{_entry(name)}"
+
+    def epoch_of(self, name: str) -> int:
+        """The epoch in which this service is held; 0: none."""
+        epochs = (int(path.rpartition("-")[2]) for path in _below(self.root, HELD))
+        return next((epoch for epoch in epochs if os.path.isdir(self.held(name, epoch))), 0)
+
+    def link(self, name: str, path: str) -> None:
+        """Let the cgroup `path` be killed with the lease. Raises OSError."""
+        link = os.path.relpath(path, self.mount).replace("/", SLASH)
+        make(f"{self.root}/also/{_entry(name)}/{link}")
+
+    def all_of(self, name: str) -> list[str]:
+        """Every cgroup in which this service may have processes."""
+        others = map(self._target, _below(f"{self.root}/also/{_entry(name)}"))
+        return [self.held(name, self.epoch_of(name)), self.kept(name), *others]
+
+    def owe(self, name: str) -> None:
+        """This node is not off until `release`. Raises OSError."""
+        make(f"{self.root}/owed/{_entry(name)}")
+
+    def release(self, name: str) -> None:
+        """The service is not held any more."""
+        remove(self.held(name, self.epoch_of(name)))
+        for kind in ("also", "owed"):
+            remove(f"{self.root}/{kind}/{_entry(name)}")
+
+
+def make(path: str) -> None:
+    """Create a cgroup and those above it. Services read their limits there. Raises OSError."""
+    if not os.path.isdir(path):
+        make(os.path.dirname(path))
+        with contextlib.suppress(FileExistsError):
+            os.mkdir(path)
+        os.chmod(path, 0o755)
+
+
+def remove(path: str) -> None:
+    """Remove a cgroup and those below it, as far as they have no process."""
+    for child in _below(path):
+        remove(child)
+    with contextlib.suppress(OSError):
+        os.rmdir(path)
+
+
+def is_populated(path: str) -> bool:
+    """True if a process is in this cgroup, or below it."""
+    return "populated 1" in _read(f"{path}/cgroup.events")
+
+
+def kill(path: str) -> bool:
+    """SIGKILL all in a cgroup and below it. False if there was no process."""
+    if not is_populated(path):
+        return False
+    try:
+        with open(f"{path}/cgroup.kill", "w") as file:
+            file.write("1")
+    except OSError:  # before Linux 5.14
+        for pid in map(int, _read(f"{path}/cgroup.procs").split()):
+            if found := processes.stat_of(pid):
+                processes.kill(pid, found.start)
+        for child in _below(path):
+            kill(child)
+    return True
+
+
+def _entry(name: str) -> str:
+    """A name that no file of the kernel has, not even for a service called `cpu.stat`."""
+    return f"_{name}"
+
+
+def _below(path: str, prefix: str = "") -> list[str]:
+    try:
+        with os.scandir(path) as entries:
+            return [one.path for one in entries if one.is_dir() and one.name.startswith(prefix)]
+    except (FileNotFoundError, NotADirectoryError):
+        return []
+
+
+def _read(path: str) -> str:
+    try:
+        with open(path, errors="replace") as file:
+            return file.read()
+    except OSError:
+        return ""

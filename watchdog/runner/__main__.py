@@ -1,0 +1,94 @@
+"""`python -I -m watchdog.runner`: the service runner; only the guardian starts it.
+
+Exit codes: 0 it was asked to end, 1 internal error.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import os
+import signal
+import socket
+import sys
+import traceback
+from typing import Final
+
+from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
+from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read
+from watchdog.history.outlet import Outlet
+from watchdog.keeper.guard import Guard
+from watchdog.keeper.memory import SlotFile
+from watchdog.log.writer import LogWriter
+from watchdog.plan import PLAN_SIZE_MAX, Plan, parse_plan
+from watchdog.plan_feed import Delivery, feed_of
+from watchdog.runner import outside
+from watchdog.runner.run import Runner
+
+NAME: Final = "runner"
+DESCRIPTORS: Final = ("plan", "guard", "memory", "history", "reload")
+TRACEBACK_SIZE_MAX: Final = 1900
+
+
+def main() -> int:
+    """Run the runner and return its exit code."""
+    parser = argparse.ArgumentParser(prog=NAME, description=__doc__)
+    for name in DESCRIPTORS:
+        parser.add_argument(f"--{name}-fd", dest=name, type=int, required=name != "reload")
+    parser.add_argument("--tag", required=True)
+    parser.add_argument("--socket")
+    parser.add_argument("--peer", type=int)
+    options = parser.parse_args()
+    given = {name: fd for name in DESCRIPTORS if (fd := getattr(options, name)) is not None}
+    link = None
+    if options.socket:
+        link, ours = outside.receive(options.socket, options.peer)
+        os.dup2(ours[sys.stderr.fileno()], sys.stderr.fileno())
+        given = {name: ours[fd] for name, fd in given.items()}
+    else:
+        die_with_the_guardian(NAME)
+    keep_secrets()
+    os.umask(0o022)
+    plan = parse_plan(read(given["plan"], PLAN_SIZE_MAX))
+    history = Outlet(socket.socket(fileno=given["history"]), NAME)
+    log = LogWriter(plan.node.name, NAME, as_json=plan.node.log_json, also=history.put)
+    try:
+        asyncio.run(_run(plan, options.tag, given, link, log))
+    except Exception as error:  # noqa: BLE001 a crash is logged and ends the process
+        log.error("crashed", why="".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:])
+        return 1
+    finally:
+        log.close()
+    return 0
+
+
+async def _run(
+    plan: Plan, tag: str, given: dict[str, int], link: socket.socket | None, log: LogWriter
+) -> None:
+    loop = asyncio.get_running_loop()
+    file = SlotFile(given["memory"], plan.node.cluster_id, plan.node.name)
+    guard = Guard(socket.socket(fileno=given["guard"]))
+    runner = Runner(plan, ServiceGroups(PREFIX + tag), file, guard, log)
+    task = loop.create_task(runner.run())
+
+    def end() -> None:
+        if link is not None:
+            loop.remove_reader(link)
+        task.cancel()
+
+    def take(delivery: Delivery) -> None:
+        log.use_json(is_json=delivery.plan.node.log_json)
+        runner.take_plan(delivery.plan)
+
+    loop.add_signal_handler(signal.SIGTERM, end)
+    if link is not None:
+        loop.add_reader(link, end)
+    if feed := feed_of(given.get("reload"), plan):
+        feed.listen(loop, take)
+    with contextlib.suppress(asyncio.CancelledError):
+        await task
+    log.info("stopped")
+
+
+if __name__ == "__main__":
+    # os._exit skips the interpreter's clean-up, which would wait for a thread that hangs.
+    os._exit(main())

@@ -1,0 +1,1 @@
+"""The decisions of the service runner, without I/O and without a clock."""

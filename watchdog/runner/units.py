@@ -1,0 +1,65 @@
+"""Units: keeps systemd from starting a service on a node that does not have the lease.
+
+A drop-in below /run does that. It is removed when the daemon stops, and by the next boot.
+"""
+
+import contextlib
+from pathlib import Path
+from typing import Final
+
+from watchdog.agents.calls import Call
+from watchdog.agents.running import run
+from watchdog.guardian.programs.children import ENVIRONMENT
+from watchdog.guardian.programs.service_groups import PERMIT, ServiceGroups
+
+FOLDER: Final = Path("/run/systemd/system")
+TIMEOUT_MS: Final = 30_000
+DROP_IN: Final = """\
+# quorumdog starts and restarts this unit, on the coordinator only.
+[Unit]
+AssertPathExistsGlob={permit}*
+"""
+NO_RESTART: Final = "[Service]\nRestart=no\n"
+
+
+class Units:
+    """The drop-ins of one node."""
+
+    def __init__(self, groups: ServiceGroups) -> None:
+        self._file = f"zz-{groups.name}.conf"
+        self._permit = f"{groups.root.removeprefix('/proc/1/root')}/{PERMIT}"
+        self._bound: set[str] = set()
+
+    async def bind(self, unit: str) -> None:
+        """Let this unit start only with the permit, and never by itself. Raises OSError."""
+        if unit in self._bound:
+            return
+        path = FOLDER / f"{unit}.d" / self._file
+        path.parent.mkdir(exist_ok=True)
+        more = NO_RESTART if unit.endswith(".service") else ""
+        path.write_text(DROP_IN.format(permit=self._permit) + more)
+        await _systemctl("daemon-reload")
+        self._bound.add(unit)
+
+    async def release(self) -> None:
+        """Remove all drop-ins, also those of an earlier runner."""
+        found = list(FOLDER.glob(f"*.d/{self._file}"))
+        with contextlib.suppress(OSError):
+            for path in found:
+                path.unlink()
+            if found:
+                await _systemctl("daemon-reload")
+
+
+async def is_main_process(pid: int, unit: str) -> bool:
+    """True if this unit exists for that process. Raises OSError."""
+    if not unit.endswith(".service") or not FOLDER.is_dir():
+        return False
+    return await _systemctl("show", "--value", "--property=MainPID", "--", unit) == str(pid)
+
+
+async def _systemctl(*words: str) -> str:
+    ended = await run(Call(("systemctl", *words), ENVIRONMENT, TIMEOUT_MS))
+    if ended.code:
+        raise OSError(f"systemctl {words[0]}: {ended.fault or ended.output.strip()}")
+    return ended.output.strip()

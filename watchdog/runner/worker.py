@@ -1,0 +1,279 @@
+"""Worker: carries out the jobs of one service, and watches its main process.
+
+Rule: the guardian can kill a service before its start or promotion begins. And the result of every
+action is confirmed by the agent's monitor.
+"""
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from watchdog import clock
+from watchdog.agents import running
+from watchdog.agents.agent import Agent
+from watchdog.agents.calls import Call, Site
+from watchdog.agents.results import Ended, Result
+from watchdog.guardian.programs import processes, service_groups
+from watchdog.guardian.programs.database import TICKS
+from watchdog.guardian.programs.service_groups import ServiceGroups, is_populated
+from watchdog.log.writer import LogWriter
+from watchdog.runner import escaped
+from watchdog.runner.rules.life import Job, State
+from watchdog.runner.units import Units, is_main_process
+from watchdog.service_plan import MonitorPlan, ServicePlan
+
+SETTLE_MS: Final = 2_000
+"""How long an agent may still report the old state, and how long processes may take to end."""
+PAUSE_MIN_S: Final = 0.005
+PAUSE_MAX_S: Final = 0.25
+
+Outcome = tuple[State, str]
+
+
+class Worker:
+    """One job at a time. `died` is called with the reason when the main process has ended."""
+
+    def __init__(
+        self,
+        plan: ServicePlan,
+        site: Site,
+        groups: ServiceGroups,
+        units: Units,
+        log: LogWriter,
+        died: Callable[[str], None],
+    ) -> None:
+        self.agent = Agent(plan, site, self._run)
+        self.pid = 0
+        self.probe_ms: int | None = None
+        self.probe_timeout_ms = plan.monitors[0].timeout_ms
+        self._plan = plan
+        self._groups = groups
+        self._units = units
+        self._log = log
+        self._died = died
+        self._enter = ""
+        """The cgroup of the next call. Monitors enter none, because that takes milliseconds."""
+        self._home = ""
+        """The cgroup in which this worker has started the service."""
+        self._began_ticks = 0
+        self._had_processes = False
+        self._watching: asyncio.Task[None] | None = None
+
+    async def carry_out(self, job: Job, *, is_up: bool) -> Outcome:
+        """Do it, and return the state afterwards. `is_up`: the service is believed to run."""
+        self._enter = ""
+        try:
+            if job.verb == "monitor":
+                return await self._look(job.monitor if is_up else None)
+            if job.verb == "follow":
+                result = await self.agent.follow(job.leader)
+                return result.state, result.text
+            self._unwatch()
+            if job.verb == "stop":
+                return await self._stop(job.epoch, is_up=is_up)
+            return await self._change(job)
+        except OSError as error:
+            return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
+
+    def has_emptied(self) -> bool:
+        """True once, when the last process of a service without a main process has ended."""
+        if not self._had_processes or self.pid or is_populated(self._home):
+            return False
+        self._had_processes = False
+        return True
+
+    # --- actions
+
+    async def _run(self, call: Call) -> Ended:
+        return await running.run(call, self._enter)
+
+    async def _monitor(self, monitor: MonitorPlan | None = None) -> Result:
+        self._enter = ""
+        result = await self.agent.monitor(monitor)
+        self.probe_ms = result.took_ms
+        self.probe_timeout_ms = (monitor or self._plan.monitors[0]).timeout_ms
+        if result.advice:
+            self._log.warning("agent_advice", service=self._plan.name, why=result.advice)
+        if result.state == "promoted" and self._plan.where != "promoted":
+            return result._replace(state="running")
+        if result.state == "failed" and self._is_absent():
+            return result._replace(state="stopped")
+        return result
+
+    def _is_absent(self) -> bool:
+        """True if the agent was removed here, and nothing is left that it has started."""
+        plan = self._plan
+        is_missing = plan.kind != "systemd" and not os.access(plan.target, os.X_OK)
+        return is_missing and not self._has_processes() and plan.name not in self._groups.owed()
+
+    async def _look(self, monitor: MonitorPlan | None) -> Outcome:
+        if monitor is None and self.agent.unit and self._plan.where != "everywhere":
+            with contextlib.suppress(OSError):  # the start tries it again, and reports the error
+                await self._units.bind(self.agent.unit)
+        result = await self._monitor(monitor)
+        if result.ok and not self.pid:
+            await self._find()
+        is_first = monitor is None and result.ok and self._plan.where == "promoted"
+        if is_first and self.pid and not self._has_processes():
+            return "failed", "it was started outside of quorumdog"
+        return result.state, f"monitor says {result.state}: {result.text}"
+
+    async def _change(self, job: Job) -> Outcome:
+        """Start, promote or demote."""
+        plan, groups, agent = self._plan, self._groups, self.agent
+        action, goal, timeout_ms = {
+            "start": (agent.start, "running", plan.start_timeout_ms),
+            "promote": (agent.promote, "promoted", plan.promote_timeout_ms),
+            "demote": (agent.demote, "running", plan.demote_timeout_ms),
+        }[job.verb]
+        if job.epoch and job.verb != "demote":
+            self._enter = await self._hold(job.epoch)
+        else:
+            self._enter = groups.kept(plan.name)
+            service_groups.make(self._enter)
+        began_ms = clock.now_ms()
+        if job.verb == "start":
+            self._home, self._began_ticks = self._enter, began_ms * TICKS // 1000
+        result = await action()
+        if not result.ok:
+            return "failed", f"{job.verb}: {result.text}"
+        await self._find(watches=False)
+        result = await self._await(lambda found: found.state == goal, began_ms + timeout_ms)
+        if result.state != goal:
+            return "failed", f"after {job.verb}, monitor says {result.state}: {result.text}"
+        if job.verb == "demote":
+            groups.release(plan.name)
+        await self._find()
+        self._had_processes = bool(self._home) and is_populated(self._home)
+        return result.state, ""
+
+    async def _hold(self, epoch: int) -> str:
+        """Tell the guardian what ends with the lease. Returns the cgroup for the action."""
+        plan, groups = self._plan, self._groups
+        if self.agent.unit:
+            await self._units.bind(self.agent.unit)
+            cgroup = (await self.agent.processes()).cgroup
+            if cgroup:
+                groups.link(plan.name, groups.mount + cgroup)
+            elif self.agent.unit.endswith(".service"):
+                raise OSError(f"systemd names no cgroup for {self.agent.unit}")
+        if plan.where == "promoted":
+            groups.link(plan.name, groups.kept(plan.name))
+        if plan.shared_storage:
+            groups.owe(plan.name)
+        held = groups.held(plan.name, epoch)
+        Path(held).mkdir(exist_ok=True)  # fails if the lease has ended
+        return held
+
+    async def _stop(self, epoch: int, *, is_up: bool) -> Outcome:
+        plan, groups = self._plan, self._groups
+        cgroups = groups.all_of(plan.name)
+        held = groups.held(plan.name, epoch)
+        self._enter = held if Path(held).is_dir() else ""
+        until_ms = clock.now_ms() + plan.stop_timeout_ms
+        stop = await self.agent.stop()
+        found = None
+        if stop.ok:  # many scripts only send a signal
+            found = await self._await(lambda one: not one.ok, until_ms)
+            if is_up:
+                await _wait_until(lambda: not any(map(is_populated, cgroups)))
+        if found is None or found.ok:
+            why = stop.text if found is None else "it still runs"
+            self._log.warning("service_killed", service=plan.name, why=f"stop: {why}")
+            unit = (await self.agent.processes()).cgroup
+            cgroups += [groups.mount + unit] if unit else []
+        is_empty = await _wait_until(lambda: not sum(map(service_groups.kill, cgroups)))
+        if found is None or found.ok:
+            found = await self._await(lambda one: one.state == "stopped", 0)
+        if is_empty and (found.state == "stopped" or (stop.ok and not found.ok)):
+            groups.release(plan.name)
+            self._home = ""
+            return "stopped", ""
+        if plan.where != "everywhere":
+            groups.owe(plan.name)
+        left = f"monitor says {found.state}" if is_empty else "processes are left"
+        return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
+
+    async def _await(self, is_reached: Callable[[Result], bool], until_ms: int) -> Result:
+        """Monitor until a state is reached. Without a process that could reach it, only briefly."""
+        soon_ms, pause_s = clock.now_ms() + SETTLE_MS, PAUSE_MIN_S
+        while not is_reached(result := await self._monitor()):
+            if clock.now_ms() >= max(soon_ms, until_ms if self._has_processes() else 0):
+                break
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_MAX_S)
+        return result
+
+    # --- processes
+
+    def _has_processes(self) -> bool:
+        return any(map(is_populated, self._groups.all_of(self._plan.name)))
+
+    async def _find(self, *, watches: bool = True) -> None:
+        """Find the main process, make sure that it ends with the service, and watch it."""
+        self._enter = ""
+        if self.agent.unit and not watches:
+            return
+        pid = (await self.agent.processes()).pid
+        stat = processes.stat_of(pid) if pid else None
+        if stat is None:
+            return
+        # A pid file may be old or wrong: only a process that is younger than the start is taken.
+        if self._home and not self.agent.unit and stat.start >= self._began_ticks:
+            await self._confine(pid)
+        if watches:
+            self.pid, self._watching = pid, asyncio.create_task(self._watch(pid))
+
+    async def _confine(self, pid: int) -> None:
+        path = f"{self._groups.mount}/{escaped.cgroup_of(pid)}"
+        if any(f"{path}/".startswith(f"{one}/") for one in self._groups.all_of(self._plan.name)):
+            return
+        unit = Path(path).name
+        if self._plan.where == "coordinator" and await is_main_process(pid, unit):
+            self._groups.link(self._plan.name, path)
+            await self._units.bind(unit)
+        elif self._plan.where != "everywhere":
+            escaped.gather(pid, self._home)
+
+    async def _watch(self, pid: int) -> None:
+        """A new pid in the pid file is no failure: nginx, for example, upgrades itself so."""
+        while True:
+            await _end_of(pid)
+            following = (await self.agent.processes()).pid if self._plan.pid_file else 0
+            if following in (0, pid):
+                break
+            self.pid = pid = following
+        self.pid, self._watching = 0, None
+        self._died(f"its process {pid} has ended")
+
+    def _unwatch(self) -> None:
+        if self._watching is not None:
+            self._watching.cancel()
+        self.pid, self._watching, self._had_processes = 0, None, False
+
+
+async def _end_of(pid: int) -> None:
+    try:
+        descriptor = os.pidfd_open(pid)
+    except OSError:
+        return
+    loop, ended = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(descriptor, ended.set)
+    try:
+        await ended.wait()
+    finally:
+        loop.remove_reader(descriptor)
+        os.close(descriptor)
+
+
+async def _wait_until(is_done: Callable[[], bool]) -> bool:
+    """False if it has not happened within SETTLE_MS."""
+    until_ms = clock.now_ms() + SETTLE_MS
+    while not is_done():
+        if clock.now_ms() >= until_ms:
+            return False
+        await asyncio.sleep(PAUSE_MIN_S)
+    return True
