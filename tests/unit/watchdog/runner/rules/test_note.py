@@ -1,0 +1,39 @@
+"""A note as text."""
+
+import string
+import zlib
+from random import Random
+
+import pytest
+
+from ipc.requests import NOTE_MAX
+from watchdog.runner.rules.note import Holder, Note, Order, Row, cut, read
+from watchdog.runner.rules.orders import BY_SIZE_MAX, REASON_SIZE_MAX
+from watchdog.wire.work import SIZE_MAX
+
+
+@pytest.mark.parametrize("text", ["", "[]", "{}", "[" * 9000, Note().text.replace("0", '"0"')])
+def test_another_text_is_no_note(text: str) -> None:
+    """For example that of a keeper."""
+    assert read(text) is None
+
+
+def test_the_largest_note_fits_into_hello_and_its_orders_into_the_file() -> None:
+    """With 16 services, and long names and texts."""
+    rng, number = Random(1), 2**41
+
+    def word(size: int) -> str:
+        return "".join(rng.choices(string.ascii_lowercase + string.digits, k=size))
+
+    names, nodes = [word(32) for _ in range(16)], [word(63) for _ in range(9)]
+    row = Row("stop_failed", 9999, 9999, cut("\N{DOG}" * 999), number, word(32), word(32))
+    orders = {}
+    for name in names:
+        orders[f"stop {name}"] = Order(number, "yes", word(BY_SIZE_MAX), word(REASON_SIZE_MAX))
+        orders[f"reset {name}"] = Order(rng.randrange(number))
+        orders[f"restart {name}"] = Order(rng.randrange(number), rng.choice(nodes))
+    stored = Note({}, orders, dict.fromkeys(nodes, Holder(number)))
+    note = stored._replace(rows=dict.fromkeys(names, row), waiting=word(300))
+    assert read(note.text) == note
+    assert len(note.text) <= NOTE_MAX
+    assert len(zlib.compress(stored.text.encode())) <= SIZE_MAX
