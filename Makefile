@@ -13,7 +13,7 @@ WORKERS ?= 4
 INPUTS ?= 200000
 ARGS ?=
 SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packaging/debian/* .ci/* \
-	tests/system/*.sh 2>/dev/null)
+	tests/system/*.sh watchdog/agents/*.sh 2>/dev/null)
 
 .PHONY: help setup demo test long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
 	bench cover install uninstall deb packages

@@ -56,6 +56,8 @@ for group in "$@"; do
         need /usr/sbin/nginx nginx
         need redis-server redis-server
         need haproxy haproxy
+        need /usr/lib/ocf/resource.d/heartbeat/redis resource-agents
+        need fuser psmisc
         need promtool prometheus
         set -- /usr/lib/postgresql/*/bin/postgres
         [ -x "$1" ] || missing="$missing postgresql"

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Literal, NamedTuple
 
 from watchdog.instant import MS
+from watchdog.service_plan import FencePlan, ServicePlan, fence_from, service_from
 from watchdog.timing import Timing
 
 SCHEMA: Final = 1
@@ -238,6 +239,9 @@ class NodePlan:
     outage_ms: int
     """How long the VIPs are away at most after a silent death, as `check` prints; 0: not known."""
     postgresql: PostgresqlPlan | None = None
+    services: tuple[ServicePlan, ...] = ()
+    """In the order of their start; a witness has none."""
+    fence: FencePlan | None = None
 
     @property
     def peers(self) -> tuple[MemberPlan, ...]:
@@ -358,6 +362,8 @@ def _node(plan: Mapping[str, Any]) -> NodePlan:
         history_mib=part.get("history_mib", 8),
         outage_ms=part.get("outage_ms", 0),
         postgresql=_postgresql(plan.get("postgresql")),
+        services=tuple(service_from(row) for row in plan.get("services", ())),
+        fence=fence_from(plan.get("fence")),
     )
 
 

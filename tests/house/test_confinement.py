@@ -34,6 +34,7 @@ SPAWNERS = {
     "watchdog/guardian/history_process.py": "forks the writer of the history, before any thread",
     "watchdog/cli/run.py": "execs the guardian",
     "watchdog/cli/hook.py": "`hook test`",
+    "watchdog/agents/running.py": "the agents of services",
     "watchdog/cli/under_unit.py": "asks systemd for the restrictions of the daemon's unit",
     "watchdog/cli/demo/": "the demo's nodes and namespaces",
     "watchdog/keeper/upstream.py": "psql, which knows every way to log in at the primary",

@@ -30,7 +30,15 @@ LEFTOVERS = {
     r"<<<<<<< |>>>>>>> ": "an unfinished merge",
 }
 PROMOTED = "PostgreSQL promotes a standby to a primary, which is no election"
+OCF = "the actions and roles of OCF agents have these names"
 QUOTES = {
+    "watchdog/agents/": OCF,
+    "watchdog/service": OCF,
+    "watchdog/config/service": OCF,
+    "tests/unit/watchdog/agents/": OCF,
+    "tests/shell/test_agents_": OCF,
+    "tests/shell/test_config_services.py": OCF,
+    "docs/configuration.md": OCF,
     "docs/migrate.md": "it translates the options of keepalived, whose words they are",
     "bench/peers/pgpool.py": "an option of pgpool has that name",
     "watchdog/web/server.py": "aiohttp's name for how long an idle connection is kept",

@@ -47,6 +47,7 @@ from watchdog.config.numbers import final_weights, socket_path
 from watchdog.config.plan import resolve, timing_ms
 from watchdog.config.postgresql import postgresql_warnings
 from watchdog.config.schema import Config
+from watchdog.config.services import service_problems, service_warnings
 from watchdog.round_trips import too_long
 
 STRICT_CODE: Final = 1
@@ -197,6 +198,8 @@ def _programs(found: Findings) -> None:
     found.warn(hook_warnings(found.config, found.name))
     found.warn(check_warnings(found.config, found.name))
     found.warn(postgresql_warnings(found.config, found.name))
+    found.refuse(service_problems(found.config, found.name))
+    found.warn(service_warnings(found.config, found.name))
 
 
 def _interfaces(found: Findings) -> None:

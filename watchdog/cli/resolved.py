@@ -25,6 +25,7 @@ from watchdog.config.load import Loaded
 from watchdog.config.membership import is_accepted, read_addresses, reconcile
 from watchdog.config.plan import resolve
 from watchdog.config.postgresql import owner_of, postgresql_warnings
+from watchdog.config.services import service_problems, service_warnings
 
 
 def plan_or_exit(
@@ -49,6 +50,7 @@ def plan_or_exit(
         warn(loaded.fault(problem) for problem in hook_warnings(loaded.config, name))
         warn(loaded.fault(problem) for problem in check_warnings(loaded.config, name))
         warn(loaded.fault(problem) for problem in postgresql_warnings(loaded.config, name))
+        warn(loaded.fault(problem) for problem in service_warnings(loaded.config, name))
         plan = resolve(
             loaded, name, env=os.environ, accept_membership=accept_membership, record=record
         )
@@ -87,6 +89,7 @@ def _refuse_unfit(loaded: Loaded, node: str) -> None:
 def _unfit(loaded: Loaded, node: str) -> Iterator[Problem]:
     yield from key_problems(loaded.config, os.environ)
     yield from pki_problems(loaded.config)
+    yield from service_problems(loaded.config, node)
     for problem in (scheduling_problem(loaded.config), vip_problem(loaded.config, node)):
         if problem is not None:
             yield problem

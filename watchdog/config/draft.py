@@ -31,13 +31,14 @@ from watchdog.config.schema import (
     Timing,
     Vip,
 )
+from watchdog.config.service_schema import SERVICES_MAX, Service
 from watchdog.config.suggestions import guesses, with_suggestions, written
 from watchdog.config.translate import problems, unknown, wrong_type
 from watchdog.config.values import check_name, is_name, read_node_address, read_vip
 
 NODES_MAX: Final = 31
 VIPS_MAX: Final = 16
-_EXAMPLES: Final = {"nodes": "alpha", "vip": "db", "check": "db"}
+_EXAMPLES: Final = {"nodes": "alpha", "vip": "db", "check": "db", "service": "app"}
 
 Model = TypeVar("Model", bound=BaseModel)
 
@@ -57,6 +58,9 @@ class Draft:
     check: dict[str, Check] = field(default_factory=dict)
     http: Http | None = None
     postgresql: Postgresql | None = None
+    service: dict[str, Service] = field(default_factory=dict)
+    service_names: tuple[str, ...] = ()
+    """Also those of invalid services."""
     faults: list[Problem] = field(default_factory=list)
 
     def config(self) -> Config:
@@ -73,6 +77,7 @@ class Draft:
             check=self.check,
             http=self.http,
             postgresql=self.postgresql,
+            service=self.service,
         )
 
 
@@ -91,6 +96,9 @@ def draft(data: Mapping[str, Any]) -> Draft:
         made.postgresql = _table(made, Postgresql, "postgresql", data)
     made.check = _checks(made, data)
     made.vip = _named(made, Vip, "vip", data, VIPS_MAX)
+    made.service = _named(made, Service, "service", data, SERVICES_MAX)
+    if made.service:
+        made.service_names = tuple(data["service"])
     before = len(made.faults)
     if not data.get("nodes"):
         made.faults.append(_no_nodes())
@@ -207,8 +215,10 @@ def _no_table(table: str, name: str, value: object) -> Problem:
         hint = f'write `{name} = {{ address = {_address(Vip, value)}, interface = "eth0" }}`'
     elif table == "check" and name not in siblings((table, name, "")):
         hint = f'write `{name} = {{ tcp = "127.0.0.1:5432" }}`, or another kind of probe'
+    elif table == "service" and name not in Service.model_fields:
+        hint = f'write `{name} = {{ agent = "systemd:{name}.service" }}`, or another agent'
     else:
-        what = {"vip": "a virtual address", "check": "a check"}[table]
+        what = {"vip": "a virtual address", "check": "a check", "service": "a service"}[table]
         hint = f"{what} is a [{table}.NAME] table; put `{name}` into one such as [{example}]"
     return replace(problem, hint=hint)
 

@@ -22,6 +22,8 @@ def odd_values(data: Mapping[str, Any]) -> Iterator[Problem]:
     """Find values with an invisible or look-alike character, or with a blank at either end."""
     yield from _shell_words(data)
     for path, text, is_first in _texts(data, ()):
+        if {"params", "fence_params"}.intersection(path[1:-1]):
+            continue  # any text is right for an agent, and it may be a password
         option = lookup(path)
         kind = option.kind if option else ""
         mended = characters.visible(text) if kind in PROSE else characters.plain(text)

@@ -155,6 +155,16 @@ FAMILIAR_IN: Final[dict[str, dict[str, str]]] = {
             'it belongs to the address: address = "10.0.0.100/24"',
         ),
     },
+    "service": {
+        **dict.fromkeys(("interval", "monitor_interval"), "it is `every`"),
+        **dict.fromkeys(("depth", "level", "check_level"), "write levels = [0, 10]"),
+        **dict.fromkeys(("requires", "depends", "order"), "it is `after`"),
+        **dict.fromkeys(("command", "script", "type"), "it is `agent`"),
+        "monitor_timeout": "it is `timeout`",
+        "pidfile": "it is `pid_file`",
+        "migration_threshold": "it is `restarts`",
+        "failure_timeout": "it is `failed_for`",
+    },
     "check": {
         **dict.fromkeys(("host", "port", "address"), 'write for example tcp = "127.0.0.1:5432"'),
         "path": "the key of the kind names the file: file, log_growth, log_match, disk",

@@ -24,6 +24,7 @@ from watchdog.config.numbers import (
 )
 from watchdog.config.postgresql import postgresql_part
 from watchdog.config.schema import Config
+from watchdog.config.services import fence_part, services_part
 from watchdog.config.timing import in_ms, outage_ms
 from watchdog.plan import SCHEMA
 
@@ -32,6 +33,8 @@ _LOCAL: Final = frozenset(
     {"authkey_file", "data_dir", "run_dir", "listen", "log_format", "pki", "history_mib"}
 )
 """Options of [cluster] that may differ between machines."""
+_FENCE: Final = ("fence", "fence_params", "fence_timeout")
+"""Not in the digest of [cluster]: they may hold passwords, and earlier versions lack them."""
 
 
 def resolve(
@@ -70,6 +73,8 @@ def resolve(
         "lifecheck": lifecheck_part(config, node),
         "http": http_part(config),
         "postgresql": postgresql_part(config, node),
+        "services": services_part(config, node),
+        "fence": fence_part(config),
         "node_process": {
             **_node_process(config, node, env or {}),
             "accept_membership": accept_membership,
@@ -188,7 +193,7 @@ def _members(config: Config) -> list[dict[str, Any]]:
 def group_digests(config: Config) -> dict[str, str]:
     """Return a digest for each group of options that all nodes share, to name differences."""
     groups = {
-        "cluster": config.cluster.model_dump(exclude=set(_LOCAL)),
+        "cluster": config.cluster.model_dump(exclude={*_LOCAL, *_FENCE}),
         "nodes": [[name, node.model_dump()] for name, node in config.nodes.items()],
         "vip": {name: vip.model_dump() for name, vip in config.vip.items()},
         "hooks": config.hooks.model_dump(),
@@ -197,6 +202,10 @@ def group_digests(config: Config) -> dict[str, str]:
         "lifecheck": config.lifecheck.model_dump(),
         "check": [shared_row(name, check) for name, check in config.check.items()],
         "postgresql": config.postgresql is not None,
+        "service": [
+            [name, service.model_dump(exclude={"params", "pid_file"}), bool(config.cluster.fence)]
+            for name, service in config.service.items()
+        ],
     }
     return {name: _digest(value) for name, value in groups.items()}
 

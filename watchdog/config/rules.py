@@ -29,6 +29,7 @@ from watchdog.config.numbers import (
 )
 from watchdog.config.options import did_you_mean
 from watchdog.config.schema import Cluster, Hooks, Node, Timing, Vip
+from watchdog.config.service_rules import fence_faults, service_faults
 from watchdog.config.timing import violations
 
 NAMES_SIZE_MAX: Final = 1890
@@ -45,6 +46,14 @@ def faults(made: Draft) -> Iterator[Problem]:
     """Find contradictions between valid tables; each prevents the start."""
     yield from _addresses(made)
     yield from check_faults(made.check)
+    yield from service_faults(made.service, made.service_names)
+    if made.postgresql is not None and (made.service or (made.cluster and made.cluster.fence)):
+        yield Problem(
+            ("postgresql",),
+            "[postgresql] cannot be used together with [service.NAME] or `fence`",
+            "each of them decides on which node the VIPs belong",
+            "run the services in a second cluster (`quorumdog init --name NAME`), or use hooks",
+        )
     if made.nodes_are_valid:
         yield from _roles(made.nodes)
         yield from _names(made.nodes)
@@ -55,6 +64,7 @@ def faults(made: Draft) -> Iterator[Problem]:
         yield from table_faults(made.cluster, made.http)
         if made.nodes_are_valid:
             yield from _tie_breaker(made.cluster, made.nodes)
+            yield from fence_faults(made.cluster, made.nodes, made.service)
         if made.hooks is not None and made.timing is not None:
             yield from _timing(made.cluster, made.hooks, made.timing)
 
@@ -68,7 +78,7 @@ def warnings(made: Draft) -> Iterator[Problem]:
     yield from http_warnings(made.http)
     if made.lifecheck is not None:
         yield from lifecheck_warnings(made.lifecheck, made.check)
-    if not made.vip and made.hooks.escalation is None:
+    if not made.vip and not made.service and made.hooks.escalation is None:
         yield Problem(
             (),
             "there is neither a [vip.NAME] nor an escalation hook",

@@ -13,10 +13,12 @@ from watchdog.config.check_values import (
     ACCELERATORS,
     Accelerators,
     Agent,
+    Bound,
     Endpoint,
     Every,
     Listen,
 )
+from watchdog.config.service_schema import FenceParams, Service
 from watchdog.config.timing import PROFILES
 from watchdog.config.values import (
     STRICT,
@@ -118,6 +120,9 @@ class Cluster(BaseModel):
     watchdog_device: Device = ""
     watchdog_timeout: Seconds = 2_000
     self_fence: Literal["off", "watchdog", "sysrq"] = "off"
+    fence: Command | None = None
+    fence_params: FenceParams | None = None
+    fence_timeout: Bound = 60_000
     pki: Pki | None = None
     log_format: Literal["text", "json"] = "text"
     history_mib: HistorySize = 8
@@ -239,6 +244,7 @@ class Config(BaseModel):
     check: dict[str, Check] = {}
     http: Http | None = None
     postgresql: Postgresql | None = None
+    service: dict[str, Service] = {}
 
 
 TABLES: Final[dict[str, type[BaseModel]]] = {
@@ -251,5 +257,10 @@ TABLES: Final[dict[str, type[BaseModel]]] = {
     "postgresql": Postgresql,
 }
 """Tables that exist once."""
-NAMED: Final[dict[str, type[BaseModel]]] = {"nodes": Node, "vip": Vip, "check": CheckOptions}
+NAMED: Final[dict[str, type[BaseModel]]] = {
+    "nodes": Node,
+    "vip": Vip,
+    "check": CheckOptions,
+    "service": Service,
+}
 """Tables that contain one table for each name."""

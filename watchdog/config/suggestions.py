@@ -29,11 +29,13 @@ SHELL: Final = ("/bin/sh", "-c")
 PROGRAMS: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 YES: Final = frozenset({"true", "yes", "on", "1", "enabled"})
 NO: Final = frozenset({"false", "no", "off", "0", "disabled", "none"})
-HIDDEN: Final = ("authkey_file", "send")
+HIDDEN: Final = ("authkey_file", "send", "params", "fence_params")
 """Options whose value may be a secret, or may have one by mistake; hints never show it."""
 EXAMPLE: Final = "write for example"
 EXAMPLES: Final[dict[str, tuple[object, ...]]] = {
     "name": ("alpha",),
+    "agent": ("systemd:app.service",),
+    "array of names": (["data"],),
     "address": ("10.0.0.11",),
     "address/prefix": ("10.0.0.100/24",),
     "interface": ("eth0",),

@@ -10,7 +10,7 @@ from watchdog.config.options import OPTIONS, Option, did_you_mean, hint_for_unkn
 from watchdog.config.timing import PROFILES, in_ms, timing_for
 
 PAGE = (REPOSITORY / "docs/configuration.md").read_text(encoding="utf-8")
-TABLES = {"nodes": "nodes", "vip.NAME": "vip", "check.NAME": "check"}
+TABLES = {"nodes": "nodes", "vip.NAME": "vip", "service.NAME": "service", "check.NAME": "check"}
 
 
 def documented() -> Iterator[tuple[str, str, str, str]]:

@@ -32,6 +32,9 @@ def with_option(path: tuple[str, ...], value: str) -> str:
         case "cluster":
             rest = "" if key == "name" else 'name = "c"\n'
             return f'[cluster]\n{extra}\n{rest}[nodes]\na = {{ address = "10.0.0.1" }}\n'
+        case "service":
+            rest = "" if path[-1] == "agent" else 'agent = "ocf:heartbeat:Dummy"\n'
+            return f"{GOOD}[service.s]\n{path[-1]} = {value}\n{rest}"
         case "postgresql":
             rest = "" if key == "data" else 'data = "/srv/pg"\n'
             nodes = '[nodes]\na = { address = "10.0.0.1" }\n'
@@ -102,6 +105,13 @@ WRONG_BY_KIND = {
     "percentage": ["5", "0.9", '""', '"90"', '"0%"', '"101%"', '"-5%"', '"x%"', "true", "[]"],
     "number": ["0", "-1.5", "nan", "inf", "true", '"8"', "[]", "1e9"],
     "unit": ["5", '""', '"postgresql"', '"a.mount"', '"a b.service"', '"../x.service"', "[]"],
+    "agent": ["5", '""', '"nginx"', '"ocf:nginx"', '"lsb:../x"', '"systemd:-x"', '["/x"]'],
+    "parameters": ["5", '"a=1"', "{ a = [1] }", '{ "a b" = 1 }', '{ a = "\\u0000" }'],
+    "boolean": ["1", '"true"', "[]"],
+    "array of names": ["5", '"data"', "[5]", '["Upper"]'],
+    "array of levels": [
+        "5", "[]", "[-1]", "[true]", "[0, 0]", "[{ depth = 1 }]", '[{ level = 1, every = "0s" }]',
+    ],
     "choice": ["5", "true", '""', '"nonsense"', '["rt"]'],
 }  # fmt: skip
 
@@ -112,6 +122,8 @@ def kind_class(option: Option) -> str:
         return "choice"
     if option.kind.endswith(" or array"):
         return option.kind.replace(" ", "-")
+    if option.kind in WRONG_BY_KIND:
+        return option.kind
     word = option.kind.split()[0]
     return word if word in WRONG_BY_KIND else option.kind
 
@@ -157,6 +169,7 @@ def test_required_key_that_is_missing_is_named(path: tuple[str, ...], tmp_path: 
         "cluster": '[cluster]\npki = {}\n[nodes]\na = { address = "10.0.0.1" }\n',
         "nodes": '[cluster]\nname = "c"\n[nodes.a]\n',
         "vip": '[cluster]\nname = "c"\n[nodes]\na = { address = "10.0.0.1" }\n[vip.v]\n',
+        "service": f"{GOOD}[service.s]\n",
         "postgresql": f"{GOOD}[postgresql]\n",
         "check": f"{GOOD}[[check.c.probe]]\n"
         + ('tcp = "a:1"' if path[-1] == "kind" else f'kind = "{path[-2]}"'),

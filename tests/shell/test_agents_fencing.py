@@ -1,0 +1,25 @@
+"""A script of the test as the fence agent."""
+
+import asyncio
+
+from tests.shell.test_agents_agent import script
+from tests.unit.watchdog.agents.test_calls import SITE
+from watchdog.agents.fencing import fence
+from watchdog.service_plan import FencePlan
+
+
+def test_the_agent_learns_its_target_in_three_ways(tmp_path) -> None:
+    """Fence agents read their input; scripts use arguments or variables."""
+    file = script(tmp_path, '{ echo "$@" $QUORUMDOG_FENCE_NODE; cat; } >got')
+    plan = FencePlan((file, "{node}", "--ip={address}"), params={"alpha": {"plug": "1"}})
+    assert asyncio.run(fence(plan, "alpha", SITE)).ok
+    got = (tmp_path / "got").read_text()
+    assert got == "alpha --ip=10.0.0.1 alpha\naction=off\nnodename=alpha\nplug=1\n"
+
+
+def test_a_failure_shows_no_password(tmp_path) -> None:
+    """Its text is in `status`."""
+    file = script(tmp_path, 'echo "$@" "$(sed -n s/passwd=//p)"; exit 1')
+    plan = FencePlan((file, "-p", "one"), params={"alpha": {"passwd": "two"}})
+    result = asyncio.run(fence(plan, "alpha", SITE))
+    assert (result.ok, result.text) == (False, "exit code 1: -p *** ***")

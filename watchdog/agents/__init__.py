@@ -1,0 +1,1 @@
+"""Runs the agents of services: OCF agents, LSB scripts, systemd units, programs, fence agents."""

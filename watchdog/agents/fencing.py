@@ -1,0 +1,39 @@
+"""Runs the program that cuts another node off from the shared storage.
+
+Rule: only exit code 0 means that the node is fenced.  The program gets its parameters as lines on
+its standard input, as the agents of `fence-agents` expect them.
+"""
+
+from collections.abc import Iterator
+from itertools import pairwise
+
+from watchdog.agents import running
+from watchdog.agents.calls import ENVIRONMENT, Call, Site
+from watchdog.agents.results import Result, described, is_secret
+from watchdog.service_plan import FencePlan
+
+
+async def fence(plan: FencePlan, target: str, site: Site, run: running.Run = running.run) -> Result:
+    """Fence the node `target`."""
+    address = site.addresses.get(target, "")
+    argv = tuple(word.replace("{node}", target).replace("{address}", address) for word in plan.argv)
+    params = {"action": "off", "nodename": target, **plan.params.get(target, {})}
+    env = {
+        **ENVIRONMENT,
+        "QUORUMDOG_NODE": site.node,
+        "QUORUMDOG_FENCE_NODE": target,
+        "QUORUMDOG_FENCE_ADDRESS": address,
+    }
+    lines = "".join(f"{name}={value}\n" for name, value in params.items())
+    ended = await run(Call(argv, env, plan.timeout_ms, lines.encode()))
+    ok = ended.code == 0 and not ended.fault
+    text = described(ended, _secrets(argv, params))
+    return Result(ok, "stopped" if ok else "failed", text, ended.took_ms)
+
+
+def _secrets(argv: tuple[str, ...], params: dict[str, str]) -> Iterator[str]:
+    yield from (value for name, value in params.items() if is_secret(name))
+    for word, following in pairwise((*argv, "")):
+        option, _, value = word.partition("=")
+        if option == "-p" or (option.startswith("-") and is_secret(option)):
+            yield value or following

@@ -1,0 +1,78 @@
+"""The part of the plan for `[service.NAME]` and for fencing.
+
+Everything is resolved: an agent's meta-data is read when the plan is written, and not again.
+Parameters may be passwords, so no `repr` shows them.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Literal, NamedTuple
+
+AgentKind = Literal["ocf", "lsb", "systemd", "program"]
+Where = Literal["coordinator", "everywhere", "promoted"]
+"""`promoted`: it runs on every node, and is promoted on the coordinator."""
+
+
+class MonitorPlan(NamedTuple):
+    """One repeated `monitor`; `level` is its OCF_CHECK_LEVEL."""
+
+    level: int
+    every_ms: int
+    timeout_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class ServicePlan:
+    """One service."""
+
+    name: str
+    agent: str
+    """As it is written in the file."""
+    kind: AgentKind
+    target: str
+    """The file of the agent, or the name of the unit."""
+    params: Mapping[str, str] = field(default_factory=dict, repr=False)
+    secrets: tuple[str, ...] = ()
+    """Names of the parameters whose values are never shown."""
+    where: Where = "coordinator"
+    after: tuple[str, ...] = ()
+    before_vip: bool = False
+    restarts: int = 3
+    restart_within_ms: int = 600_000
+    failed_for_ms: int = 600_000
+    start_timeout_ms: int = 60_000
+    stop_timeout_ms: int = 60_000
+    promote_timeout_ms: int = 60_000
+    demote_timeout_ms: int = 60_000
+    notify_timeout_ms: int = 0
+    """0: the agent has no `notify`."""
+    monitors: tuple[MonitorPlan, ...] = (MonitorPlan(0, 10_000, 20_000),)
+    """At least one, the lowest level first."""
+    pid_file: str = ""
+    unit: str = ""
+    """The unit that the agent starts, if the file names one."""
+    shared_storage: bool = False
+    status: Literal["auto", "exit", "text"] = "auto"
+    """What counts in the answer of a script to `status`."""
+
+
+@dataclass(frozen=True, slots=True)
+class FencePlan:
+    """The program that cuts another node off from the shared storage."""
+
+    argv: tuple[str, ...] = field(repr=False)
+    timeout_ms: int = 60_000
+    params: Mapping[str, Mapping[str, str]] = field(default_factory=dict, repr=False)
+    """By the name of the node that is fenced."""
+
+
+def service_from(row: Mapping[str, Any]) -> ServicePlan:
+    """One service of the document."""
+    tuples = {key: tuple(row[key]) for key in ("secrets", "after")}
+    monitors = tuple(MonitorPlan(*monitor) for monitor in row["monitors"])
+    return ServicePlan(**{**row, **tuples, "monitors": monitors})
+
+
+def fence_from(row: Mapping[str, Any] | None) -> FencePlan | None:
+    """The fence of the document, if it has one."""
+    return None if row is None else FencePlan(**{**row, "argv": tuple(row["argv"])})
