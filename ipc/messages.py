@@ -235,9 +235,21 @@ class KeyCommand:
     """Of the key that was saved to `authkey_file`."""
 
 
+@dataclass(frozen=True, slots=True)
+class Reload:
+    """Read the configuration file again."""
+
+    dry_run: bool = False
+    node: str | None = None
+    """Only if the daemon is this node."""
+    file: str | None = None
+    """Only if the daemon reads this file."""
+
+
 Verb = (
     Status
     | Ping
+    | Reload
     | Form
     | LeaveOut
     | Switchover

@@ -27,6 +27,7 @@ from ipc.messages import (
     PlanWork,
     Preparation,
     Register,
+    Reload,
     Report,
     Request,
     Status,
@@ -57,6 +58,7 @@ INTERNAL: Final = frozenset("dfrci")
 """Types that pgpool uses between its own processes, with a key from their shared memory."""
 VERBS: Final = (
     "status, ping, history, form, leave_out, switchover, plan_switchover, drain, pause, resume, "
+    "reload, "
     "inform, report, answer, check_set, check_reset, takeover, key_rotate, key_retire, key_saved"
 )
 FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
@@ -64,6 +66,7 @@ FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "key_rotate": (),
     "key_retire": ("force",),
     "key_saved": ("fingerprint",),
+    "reload": ("dry_run", "node", "file"),
     "switchover": ("to", "reason", "dry_run"),
     "plan_switchover": ("to", "in_ms", "cancel", "reason", "by"),
     "drain": ("node", "for_ms", "forever", "off", "reason", "by"),
@@ -83,6 +86,7 @@ OWN_FIELDS: Final = (
 INT_MAX: Final = 2**31 - 1
 EPOCH_MAX: Final = 2**63 - 1
 ROWS_MAX: Final = 64
+PATH_MAX: Final = 4096
 NOTE_MAX: Final = 256
 """Characters that HELLO has for the note of the keeper."""
 VALID_DEFAULT_MS: Final = 15_000
@@ -147,6 +151,9 @@ def parse_verb(body: Mapping[str, object]) -> Verb:
             return KeyCommand("retire", force=_flag(body, "force"))
         case "key_saved":
             return KeyCommand("saved", fingerprint=_name(body, "fingerprint"))
+        case "reload":
+            file = _text(body, "file", PATH_MAX)
+            return Reload(_flag(body, "dry_run"), _text(body, "node"), file)
         case "form":
             return Form()
         case "leave_out":

@@ -38,7 +38,7 @@ from ipc.messages import (
 from ipc.outbox import Outbox
 from ipc.requests import INTERNAL, SERVED, body_of, parse_request
 from ipc.reserve import Reserve
-from ipc.words import AUTH_KEY_FIELD, OK, find
+from ipc.words import AUTH_KEY_FIELD, NATIVE, OK, find
 
 ACCEPT_PAUSE_S: Final = 0.1
 CHUNK: Final = 16 * 1024
@@ -74,6 +74,8 @@ class _Session:
     connection: socket.socket
     entry: Entry
     reader: FrameReader
+    key: bytes | None
+    """The key when the client connected. It stays valid for this connection."""
 
 
 class Server:
@@ -89,7 +91,7 @@ class Server:
         """`key`: the IPCAuthKey that every request must contain; None: no key is needed."""
         self._listener = listener
         self._handler = handler
-        self._key = key
+        self.key = key
         self._limits = limits or Limits()
         self._admission = Admission(self._limits.quota, os.geteuid())
         self._sessions: dict[Entry, _Session] = {}
@@ -150,7 +152,7 @@ class Server:
     def _receive(self, connection: socket.socket) -> None:
         connection.setblocking(False)
         client = _client_of(connection)
-        session = _Session(client, connection, Entry(client.uid), FrameReader())
+        session = _Session(client, connection, Entry(client.uid), FrameReader(), self.key)
         if not self._admission.admit(session.entry):
             idle = self._admission.make_room(session.entry)
             turned_away = session if idle is None else self._sessions[idle]
@@ -183,7 +185,7 @@ class Server:
         if frame is None:
             return
         session.entry.idle = False
-        parsed = await self._parse_in_turn(frame)
+        parsed = await self._parse_in_turn(frame, session)
         if isinstance(parsed, Register):
             await self._serve_registered(session, parsed)
             return
@@ -219,7 +221,7 @@ class Server:
     async def _serve_requests(self, session: _Session, client: Client, outbox: Outbox) -> None:
         # Many requests of a client that has left may still be in the buffer; they are dropped.
         while not outbox.dropped and (frame := await self._next_frame(session)) is not None:
-            parsed = await self._parse_in_turn(frame)
+            parsed = await self._parse_in_turn(frame, session)
             if isinstance(parsed, Register):
                 parsed = bad("this connection is registered already")
             await outbox.answer(await self._reply(client, parsed))
@@ -254,26 +256,26 @@ class Server:
         except TimeoutError:
             return timed_out(f"no answer within {self._limits.answer_s:g} s")
 
-    async def _parse_in_turn(self, frame: Frame) -> Request | Reply:
+    async def _parse_in_turn(self, frame: Frame, session: _Session) -> Request | Reply:
         """Parse a frame.
 
         Long bodies take a while, so they are parsed one by one, between other tasks.
         """
         if len(frame.data) <= SHORT:
-            return self._parse(frame)
+            return self._parse(frame, session)
         async with self._parsing:
             await asyncio.sleep(0)
-            return self._parse(frame)
+            return self._parse(frame, session)
 
-    def _parse(self, frame: Frame) -> Request | Reply:
+    def _parse(self, frame: Frame, session: _Session) -> Request | Reply:
         """Return the request in a frame, or the reply that refuses it."""
         if frame.kind not in SERVED | INTERNAL:
             return bad("unknown IPC command type")
         try:
             body = body_of(frame)
         except FramingError as error:
-            return bad(str(error) if self._key is None else "authentication failed: invalid data")
-        if not self._has_key(body):
+            return bad(str(error) if session.key is None else "authentication failed: invalid data")
+        if not _has_key(body, session.key) and not _needs_no_key(frame, body, session.client):
             self.counts.turned_away["wrong_key"] += 1
             return bad("authentication failed: invalid KEY")
         try:
@@ -281,11 +283,18 @@ class Server:
         except BadRequestError as error:
             return bad(str(error))
 
-    def _has_key(self, body: dict[str, object]) -> bool:
-        if self._key is None:
-            return True
-        given = find(body, AUTH_KEY_FIELD)
-        return isinstance(given, str) and is_same(given, self._key)
+
+def _has_key(body: dict[str, object], key: bytes | None) -> bool:
+    if key is None:
+        return True
+    given = find(body, AUTH_KEY_FIELD)
+    return isinstance(given, str) and is_same(given, key)
+
+
+def _needs_no_key(frame: Frame, body: dict[str, object], client: Client) -> bool:
+    """True for a reload by a user who can read the key anyway: the file may have a new one."""
+    is_reload = frame.kind == NATIVE and find(body, "verb") == "reload"
+    return is_reload and client.uid in (0, os.geteuid())
 
 
 async def _read_frame(session: _Session) -> Frame | None:

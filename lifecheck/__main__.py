@@ -23,13 +23,14 @@ from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read, r
 from watchdog.history.outlet import Outlet
 from watchdog.log.writer import LogWriter
 from watchdog.plan import PLAN_SIZE_MAX, Plan, parse_plan
+from watchdog.plan_feed import feed_of
 
 NAME: Final = "lifecheck"
 TRACEBACK_SIZE_MAX: Final = 1900
 EXIT_FAULT: Final = 1
 EXIT_REFUSED: Final = 2
 NEEDED: Final = ("plan-fd", "guard-fd")
-OPTIONAL: Final = ("icmp-fd", "icmp6-fd", "connector-fd", "perf-fds", "history-fd")
+OPTIONAL: Final = ("icmp-fd", "icmp6-fd", "connector-fd", "perf-fds", "history-fd", "reload-fd")
 
 
 class RefusedError(Exception):
@@ -95,7 +96,7 @@ async def _run(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> Non
     # All objects so far stay until the end, so the garbage collector can skip them.
     gc.collect()
     gc.freeze()
-    await runner.run()
+    await runner.run(feed_of(next(iter(options["reload-fd"]), None), plan))
 
 
 def read_options(arguments: Sequence[str]) -> dict[str, list[int]]:

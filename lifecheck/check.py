@@ -6,7 +6,7 @@ standby its service is not expected to run. `reason` is the text that was seen w
 changed. It stays the same until the next change, so it answers "why did the VIP move?".
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from lifecheck.detector import Detector, Patience, Verdict
@@ -32,6 +32,11 @@ class Impact(NamedTuple):
 def patience_of(plan: ProbePlan) -> Patience:
     """Return the part of the plan that a detector needs."""
     return Patience(plan.fails, plan.rises, plan.window_ms, plan.start_delay_ms)
+
+
+def question_of(plan: ProbePlan) -> tuple[str, Mapping[str, object]]:
+    """Return what a probe asks, without how often and how patiently."""
+    return plan.kind, plan.options
 
 
 class ByHand:
@@ -144,6 +149,33 @@ class Check:
         for detector, probe in zip(self.detectors, probes, strict=True):
             detector.change(patience_of(probe))
 
+    def take_plan(self, now_ms: int, plan: CheckPlan, epoch: int) -> None:
+        """Go on with the plan of a reload, which ends the changes of `check set`.
+
+        A probe that asks the same as before keeps its detector, with verdict and counts. New probes
+        that replace one that is DOWN are DOWN until their first success. `epoch`: as for `arm`.
+        """
+        was_armed = self.is_armed
+        left = dict(zip(self.detectors, map(question_of, self.probes), strict=True))
+        self.detectors, new = [], []
+        for probe in plan.probes:
+            detector = next((d for d, asks in left.items() if asks == question_of(probe)), None)
+            if detector is None:
+                detector = Detector(patience_of(probe), now_ms)
+                new.append(detector)
+            left.pop(detector, None)
+            detector.patience = patience_of(probe)
+            self.detectors.append(detector)
+        if any(detector.verdict is Verdict.DOWN for detector in left):
+            for detector in new:
+                detector.stay_down(self.reason)
+        self.plan, self.probes, self.by_hand = plan, list(plan.probes), ByHand()
+        self.restarts.change(plan.on_fail.restarts, plan.on_fail.within_ms)
+        self.epoch = 0 if plan.when == "always" else epoch
+        if self.is_armed != was_armed:
+            self._start_over(now_ms)
+        self._settle(now_ms)
+
     def reset(self) -> None:
         """Undo all changes and clear the counters.
 
@@ -247,3 +279,22 @@ class Check:
     def _seen(self, verdict: Verdict) -> str:
         wanted = verdict if verdict is not Verdict.DISARMED else None
         return next((d.detail for d in self.detectors if d.verdict is wanted), "")
+
+
+def continued(
+    checks: Sequence[Check], plans: Sequence[CheckPlan], now_ms: int, epoch: int
+) -> list[Check]:
+    """Return the checks for the plans of a reload. One that was only renamed goes on, too."""
+    names = {plan.name for plan in plans}
+    by_name = {check.plan.name: check for check in checks}
+    dropped = [check for check in checks if check.plan.name not in names]
+    found = []
+    for plan in plans:
+        asks = list(map(question_of, plan.probes))
+        alike = (old for old in dropped if list(map(question_of, old.probes)) == asks)
+        check = by_name.get(plan.name) or next(alike, None) or Check(plan, now_ms)
+        if check in dropped:
+            dropped.remove(check)
+        check.take_plan(now_ms, plan, epoch)
+        found.append(check)
+    return found

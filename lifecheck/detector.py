@@ -80,6 +80,10 @@ class Detector:
         self._failed_at_ms.clear()
         self._passed = 0
 
+    def stay_down(self, detail: str) -> None:
+        """Begin as DOWN, in place of a probe that was DOWN. The first outcome sets the verdict."""
+        self.verdict, self.detail, self._is_next_final = Verdict.DOWN, detail, True
+
     def record(self, now_ms: int, *, ok: bool, detail: str) -> bool:
         """Record one outcome. True if the verdict changed."""
         before = self.verdict

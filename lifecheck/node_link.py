@@ -60,7 +60,7 @@ class NodeLink(asyncio.Protocol):
         self._log = log
         self._key: str | None = None
         self._transport: asyncio.Transport | None = None
-        self._ended = asyncio.Event()
+        self._woken = asyncio.Event()
         self._answered_or_ended = asyncio.Event()
         self._frames = FrameReader(REPLY_SIZE_MAX)
         self._unanswered: deque[str] = deque()
@@ -78,6 +78,11 @@ class NodeLink(asyncio.Protocol):
             wait_s = BACK_OFF_MIN_S if was_registered else min(wait_s * 2, BACK_OFF_MAX_S)
             self._log_once(self._why_ended)
             await asyncio.sleep(wait_s)
+
+    def change(self, key_file: str | None, repeat_s: float) -> None:
+        """Repeat at another interval, and use another key for the next connection."""
+        self._key_file, self._repeat_s = key_file, repeat_s
+        self._woken.set()
 
     def send(self, body: dict[str, object]) -> bool:
         """Write a native request now. False if the link is not registered."""
@@ -100,7 +105,7 @@ class NodeLink(asyncio.Protocol):
         self._end(str(exc) if exc else "the node closed the connection")
 
     async def _connect_once(self) -> bool:
-        self._ended.clear()
+        self._woken.clear()
         self._answered_or_ended.clear()
         self._why_ended = ""
         self._frames = FrameReader(REPLY_SIZE_MAX)
@@ -114,7 +119,8 @@ class NodeLink(asyncio.Protocol):
             self._request(REGISTER, {"Name": self._name, "Native": 1})
             await _wait(self._answered_or_ended, REGISTER_S)
             while self.is_registered:
-                await _wait(self._ended, self._repeat_s)
+                await _wait(self._woken, self._repeat_s)
+                self._woken.clear()
                 self._repeat()
         except (OSError, ValueError) as error:
             self._end(f"cannot connect: {error}")
@@ -171,7 +177,7 @@ class NodeLink(asyncio.Protocol):
     def _end(self, why: str) -> None:
         self.is_registered = False
         self._why_ended = self._why_ended or why
-        self._ended.set()
+        self._woken.set()
         self._answered_or_ended.set()
 
     def _log_once(self, why: str) -> None:

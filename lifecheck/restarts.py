@@ -26,6 +26,12 @@ class Restarts:
         """Number of restarts in the window; old ones are removed by `is_due`."""
         return len(self._started_ms)
 
+    def change(self, limit: int, within_ms: int) -> None:
+        """Use other limits. Earlier restarts still count, and a check that gave up stays so."""
+        if not limit or not self.limit:
+            self.has_given_up = limit == 0
+        self.limit, self.within_ms = limit, within_ms
+
     def is_due(self, now_ms: int) -> bool:
         """True if a service that is DOWN must be restarted now."""
         if self.ticket is not None or self.has_given_up:

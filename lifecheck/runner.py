@@ -10,13 +10,13 @@ import signal
 from functools import partial
 from typing import Final, Protocol
 
-from lifecheck.check import Check
+from lifecheck.check import Check, continued
 from lifecheck.details import details
-from lifecheck.detector import Verdict
+from lifecheck.detector import Detector, Verdict
 from lifecheck.guard_link import GuardLink
 from lifecheck.node_link import NodeLink
 from lifecheck.parts import Inherited, Makers, Watch
-from lifecheck.probes import Outcome, PingSockets
+from lifecheck.probes import Outcome
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.processes.matching import Rule
 from lifecheck.schedule import Schedule
@@ -26,7 +26,8 @@ from lifecheck.watched import ProcessCounts, Watched
 from watchdog import clock
 from watchdog.log.writer import LogWriter
 from watchdog.packets import RestartEnded
-from watchdog.plan import Plan
+from watchdog.plan import LifecheckPlan, Plan
+from watchdog.plan_feed import Delivery, Feed
 
 REPEATS: Final = 3
 """Reports that are sent within their validity, so that one may be lost or late."""
@@ -51,13 +52,12 @@ class Runner:
     ) -> None:
         self._makers = makers or Makers()
         now_ms = clock.now_ms()
-        self._plan = plan
         self._log = log
         lifecheck = plan.node.lifecheck
         self._checks = [Check(check, now_ms) for check in lifecheck.checks]
         self._schedules: dict[tuple[str, int], Schedule] = {}
         self._watched: dict[tuple[str, int], Watched] = {}
-        self._valid_ms = valid_ms(lifecheck.deadtime_ms if lifecheck.on_loss == "release" else 0)
+        self._valid_ms = _valid_ms(lifecheck)
         repeat_s = self._valid_ms / 1000 / REPEATS
         ipc = plan.node.ipc
         self._node_link = NodeLink(ipc.path, ipc.authkey_file, repeat_s, self, log)
@@ -66,29 +66,34 @@ class Runner:
         self._ends: dict[str, asyncio.TimerHandle] = {}
         """By name of the check: the timer that ends its `check set ... for=`."""
         self._rules: list[tuple[str, int]] = []
-        self._watch = self._make_watch(inherited.accelerators)
-        self._make_schedules(inherited.ping_sockets)
+        self._epoch = 0
+        self._ping_sockets = inherited.ping_sockets
+        self._tasks: dict[Watch | Schedule, asyncio.Task[None]] = {}
+        self._watch: Watch | None = None
+        self._watching: object = None
+        """What the watch was made for."""
+        self._make_probers({})
+        self._make_watch(inherited.accelerators)
 
-    async def run(self) -> None:
+    async def run(self, feed: Feed | None = None) -> None:
         """Run the checks until SIGTERM. Raises the error of a task that crashed."""
         loop = asyncio.get_running_loop()
         stopped = loop.create_future()
         loop.add_signal_handler(signal.SIGTERM, partial(_stop, stopped))
         loop.set_exception_handler(partial(_crash, stopped))
         try:
-            await self._run_all(stopped)
+            await self._run_all(stopped, feed)
         except* StopError:
             self._log.info("stopped")
 
-    async def _run_all(self, stopped: asyncio.Future[None]) -> None:
+    async def _run_all(self, stopped: asyncio.Future[None], feed: Feed | None) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(_stopped(stopped))
             group.create_task(self._node_link.run())
             group.create_task(self._guard_link.run())
-            if self._watch is not None:
-                group.create_task(self._watch.run())
-            for schedule in self._schedules.values():
-                group.create_task(schedule.serve(group))
+            self._start_parts(group)
+            if feed is not None:
+                feed.listen(asyncio.get_running_loop(), partial(self._take_plan, group))
 
     # --- messages of the node process (node_link)
 
@@ -113,9 +118,6 @@ class Runner:
                 self._log.warning("push_not_known", push=str(push)[:200])
 
     # --- outcomes
-
-    def _process_changed(self, rule_index: int) -> None:
-        self._watched[self._rules[rule_index]].look()
 
     def _seen(self, rule_index: int) -> ProcessCounts | None:
         return None if self._watch is None else self._watch.seen(rule_index)
@@ -254,6 +256,7 @@ class Runner:
     # --- arming
 
     def _arm(self, epoch: int) -> None:
+        self._epoch = epoch
         now_ms = clock.now_ms()
         for check in self._checks:
             if not check.arm(now_ms, epoch):
@@ -284,37 +287,102 @@ class Runner:
         keys = [(check.plan.name, index) for index in range(len(check.probes))]
         return [self._schedules.get(key) or self._watched[key] for key in keys]
 
+    # --- reloads
+
+    def _take_plan(self, group: asyncio.TaskGroup, delivery: Delivery) -> None:
+        """Go on with a new plan. Probes that ask the same as before are not interrupted."""
+        node, opened = delivery.plan.node, delivery.opened
+        self._log.use_json(is_json=node.log_json)
+        self._valid_ms = _valid_ms(node.lifecheck)
+        self._node_link.change(node.ipc.authkey_file, self._valid_ms / 1000 / REPEATS)
+        self._ping_sockets.add(opened.get("icmp-fd", ()), opened.get("icmp6-fd", ()))
+        while self._ends:
+            self._ends.popitem()[1].cancel()
+        verdicts = {check: check.verdict for check in self._checks}
+        untouched = [check.plan for check in self._checks if not check.by_hand.settings]
+        running: dict[Detector, Prober] = {}
+        for check in self._checks:
+            running |= zip(check.detectors, self._probers_of(check), strict=True)
+            if settings := str(check.by_hand):
+                self._log.info("check_restored", check=check.plan.name, settings=settings)
+        self._checks = continued(self._checks, node.lifecheck.checks, clock.now_ms(), self._epoch)
+        self._make_probers(running)
+        connector = next(iter(opened.get("connector-fd", ())), None)
+        self._make_watch(
+            Accelerators(node.lifecheck.accelerators, connector, opened.get("perf-fds", ()))
+        )
+        self._start_parts(group)
+        self._report(is_repeat=True)
+        for check in self._checks:
+            if check.plan not in untouched:
+                self._set_pace(check)
+            if check.verdict is not verdicts.get(check, check.verdict):
+                self._log_verdict(check)
+
     # --- creation of the parts
 
-    def _make_watch(self, accelerators: Accelerators) -> Watch | None:
-        rules: list[Rule] = []
+    def _make_probers(self, running: dict[Detector, Prober]) -> None:
+        """Give each probe its prober: the running one of its detector, or a new one."""
+        self._schedules, self._watched, self._rules = {}, {}, []
         for check in self._checks:
-            for index, probe in enumerate(check.probes):
-                if probe.kind != "process":
-                    continue
-                key, rule_index = (check.plan.name, index), len(rules)
-                rules.append(Rule.of(probe.options, probe.every_ms))
-                self._rules.append(key)
-                take = partial(self._take_outcome, check, index)
-                self._watched[key] = Watched(check, index, partial(self._seen, rule_index), take)
-        if not rules:
-            return None
-        return self._makers.watch(rules, self._process_changed, accelerators, self._log)
+            for index, detector in enumerate(check.detectors):
+                is_process = check.probes[index].kind == "process"
+                add = self._add_watched if is_process else self._add_schedule
+                add(check, index, running.pop(detector, None))
+            if not check.is_counting:
+                self._hold(check)
+        for prober in running.values():
+            prober.hold()
 
-    def _make_schedules(self, ping_sockets: PingSockets) -> None:
-        for check in self._checks:
-            for index, probe in enumerate(check.probes):
-                if probe.kind == "process":
-                    continue
-                name, made = (
-                    f"{check.plan.name}/{probe.kind}",
-                    self._makers.probe(probe, ping_sockets),
-                )
-                take = partial(self._take_outcome, check, index)
-                schedule = Schedule(name, made, probe.timeout_ms, take, self._log)
-                self._schedules[check.plan.name, index] = schedule
-                if not check.is_counting:
-                    schedule.hold()
+    def _add_watched(self, check: Check, index: int, old: Prober | None) -> None:
+        take = partial(self._take_outcome, check, index)
+        counts = partial(self._seen, len(self._rules))
+        watched = old if isinstance(old, Watched) else Watched(check, index, counts, take)
+        watched.counts, watched.take = counts, take
+        self._rules.append((check.plan.name, index))
+        self._watched[check.plan.name, index] = watched
+
+    def _add_schedule(self, check: Check, index: int, schedule: Prober | None) -> None:
+        probe, take = check.probes[index], partial(self._take_outcome, check, index)
+        if not isinstance(schedule, Schedule):
+            name = f"{check.plan.name}/{probe.kind}"
+            made = self._makers.probe(probe, self._ping_sockets)
+            schedule = Schedule(name, made, probe.timeout_ms, take, self._log)
+        schedule.take = take
+        self._schedules[check.plan.name, index] = schedule
+
+    def _make_watch(self, accelerators: Accelerators) -> None:
+        """Create the process watch, unless the present one has the same rules."""
+        probes = [self._find(name).probes[index] for name, index in self._rules]
+        wanted = [probe.options for probe in probes], accelerators.wanted
+        if wanted == self._watching:
+            accelerators.close_connector()
+            accelerators.close_perf()
+            return
+
+        def changed(rule_index: int) -> None:
+            if self._watching is wanted:  # a watch that was replaced may call until its task ends
+                self._watched[self._rules[rule_index]].look()
+
+        self._watching = wanted
+        rules = [Rule.of(probe.options, probe.every_ms) for probe in probes]
+        self._watch = self._makers.watch(rules, changed, accelerators, self._log) if rules else None
+
+    def _start_parts(self, group: asyncio.TaskGroup) -> None:
+        """Give the watch and each schedule a task, and cancel the tasks of former ones."""
+        old, self._tasks = self._tasks, {}
+        if (watch := self._watch) is not None:
+            self._tasks[watch] = old.pop(watch) if watch in old else group.create_task(watch.run())
+        for each in self._schedules.values():
+            self._tasks[each] = (
+                old.pop(each) if each in old else group.create_task(each.serve(group))
+            )
+        for task in old.values():
+            task.cancel()
+
+
+def _valid_ms(plan: LifecheckPlan) -> int:
+    return valid_ms(plan.deadtime_ms if plan.on_loss == "release" else 0)
 
 
 def _stop(stopped: asyncio.Future[None]) -> None:

@@ -30,7 +30,7 @@ class Schedule:
         """Number of runs so far that did not end when they were cancelled."""
         self._name = name
         self._probe = probe
-        self._take = take
+        self.take = take
         self._log = log
         self._is_held = False
         self._is_dropped = False
@@ -82,7 +82,7 @@ class Schedule:
         else:
             outcome = run.result()
         self._run = None
-        return None if self._is_dropped else self._take(outcome)
+        return None if self._is_dropped else self.take(outcome)
 
     async def _outlast(self, run: asyncio.Task[Outcome], what: str) -> None:
         self.abandoned += 1
@@ -90,7 +90,7 @@ class Schedule:
         while not run.done():
             pause_ms = 1000
             if not self._is_dropped:
-                pause_ms = self._take(Outcome(ok=False, detail=f"does not let go; {what}"))
+                pause_ms = self.take(Outcome(ok=False, detail=f"does not let go; {what}"))
             await asyncio.wait((run,), timeout=pause_ms / 1000)
         self._log.info("probe_freed", probe=self._name)
 

@@ -44,11 +44,9 @@ class Watched:
         options = check.plan.probes[index].options
         self._check = check
         self._detector = check.detectors[index]
-        self._counts = counts
-        self._take = take
+        self.counts = counts
+        self.take = take
         self._presence = Presence(options["min_count"], options["absent_for_ms"])
-        # A restart must wait until the old process has ended: it may still hold its port.
-        self._counts_exiting = check.plan.on_fail.kind != "restart"
         self._timer: asyncio.TimerHandle | None = None
 
     def look(self) -> None:
@@ -57,14 +55,14 @@ class Watched:
         Does nothing while held or before the first look of the watch.
         """
         self.hold()
-        if not self._check.is_counting or (seen := self._counts()) is None:
+        if not self._check.is_counting or (seen := self.counts()) is None:
             return
         now_ms = clock.now_ms()
-        judgement = self._presence.judge(
-            now_ms, seen.alive, seen.exiting if self._counts_exiting else 0
-        )
+        # A restart must wait until the old process has ended: it may still hold its port.
+        counts_exiting = self._check.plan.on_fail.kind != "restart"
+        judgement = self._presence.judge(now_ms, seen.alive, seen.exiting if counts_exiting else 0)
         if judgement.ok is not None:
-            pause_ms = self._take(Outcome(judgement.ok, seen.detail))
+            pause_ms = self.take(Outcome(judgement.ok, seen.detail))
             # The outcome may have led to a restart; then this probe is held and needs no timer.
             if not self._detector.is_settled and self._check.is_counting:
                 self._look_again(pause_ms)

@@ -238,6 +238,12 @@ class NodePlan:
     outage_ms: int
     """How long the VIPs are away at most after a silent death, as `check` prints; 0: not known."""
     postgresql: PostgresqlPlan | None = None
+    file: str = ""
+    """The configuration file that a reload reads; empty: the guardian cannot reload."""
+    number: int = 0
+    """How many reloads have led to this plan."""
+    file_members: tuple[MemberPlan, ...] = ()
+    """The nodes in the file when it was read last. They need not be the members."""
 
     @property
     def peers(self) -> tuple[MemberPlan, ...]:
@@ -358,6 +364,9 @@ def _node(plan: Mapping[str, Any]) -> NodePlan:
         history_mib=part.get("history_mib", 8),
         outage_ms=part.get("outage_ms", 0),
         postgresql=_postgresql(plan.get("postgresql")),
+        file=plan.get("source", {}).get("file", ""),
+        number=plan.get("source", {}).get("number", 0),
+        file_members=tuple(_member(row) for row in part.get("file_members", ())),
     )
 
 

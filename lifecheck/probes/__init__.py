@@ -6,6 +6,7 @@ mount, run in a thread. Every reaction of the other side is an Outcome, not an e
 """
 
 import socket
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
@@ -34,7 +35,7 @@ class Probe(Protocol):
         """Release what is kept between runs."""
 
 
-@dataclass(frozen=True)
+@dataclass
 class PingSockets:
     """The raw ICMP sockets that the guardian opened; all ping probes share them."""
 
@@ -42,6 +43,19 @@ class PingSockets:
     icmp6: socket.socket | None
     shared: dict[int, object] = field(default_factory=dict)
     """The one reader of each socket, by its descriptor (lifecheck/probes/ping.py)."""
+
+    def add(self, icmp: Sequence[int], icmp6: Sequence[int]) -> None:
+        """Take the descriptors of a reload where a socket is missing, and close the others."""
+        self.icmp, self.icmp6 = _first(self.icmp, icmp), _first(self.icmp6, icmp6)
+
+
+def _first(own: socket.socket | None, descriptors: Sequence[int]) -> socket.socket | None:
+    for descriptor in descriptors:
+        if own is None:
+            own = socket.socket(fileno=descriptor)
+        else:
+            socket.close(descriptor)
+    return own
 
 
 def make(plan: ProbePlan, ping_sockets: PingSockets) -> Probe:

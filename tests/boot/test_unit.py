@@ -151,6 +151,27 @@ def test_a_hook_is_tried_under_the_restrictions_that_it_will_have(machine: Manag
     assert "usr-is-writable" in machine.run("sh", "-c", trying.format("--here"), check=False)
 
 
+def test_systemctl_reloads_and_reports_a_fault(machine: Manager) -> None:
+    """Reader and courier work under the restrictions, and the run directory keeps its owner."""
+    file, run = machine.root / "etc/quorumdog/quorumdog.conf", machine.root / "run/quorumdog"
+    guardian, owner = machine.guardian(), run.stat().st_uid
+    file.write_text(MEMBER + "[check.broken", encoding="utf-8")
+    assert "code 1" in machine.run("sh", "-c", f"systemctl reload {UNIT}; echo code $?")
+    assert (run.stat().st_uid, run.stat().st_gid) == (owner, 4)
+    more = '[check.more]\nprocess = "/lib/systemd/systemd"\n'
+    file.write_text(MEMBER.replace('"adm"', '"tty"') + more, encoding="utf-8")
+    machine.run("systemctl", "reload", UNIT)
+    machine.wait(
+        "the new check", lambda: machine.run("quorumdog", "status", check=False).count(" up ") == 4
+    )
+    assert (run / ".s.PGPOOLWD_CMD.9000").stat().st_gid == 5
+    file.write_text(MEMBER, encoding="utf-8")
+    machine.run("systemctl", "reload", UNIT)
+    assert "reload_incomplete" not in machine.log()
+    assert machine.guardian() == guardian
+    assert machine.has_vip()
+
+
 def test_a_second_cluster_runs_beside_the_first(machine: Manager) -> None:
     """As `init` writes it; when all of it is killed, its own VIP is cleared and no other."""
     folder = machine.root / "run/systemd/system"
@@ -170,6 +191,11 @@ def test_a_second_cluster_runs_beside_the_first(machine: Manager) -> None:
 
     machine.wait("the second VIP", has_other)
     assert "coordinator alpha" in machine.run("quorumdog", "--cluster", "db", "status", check=False)
+    state = machine.root / "var/lib/quorumdog-db/state"
+    owner = state.stat().st_uid
+    machine.run("systemctl", "reload", "quorumdog@db")
+    assert "alpha has reloaded /etc/quorumdog/db/quorumdog.conf" in machine.log()
+    assert state.stat().st_uid == owner
     machine.run("systemctl", "kill", "--signal=KILL", "--kill-whom=all", "quorumdog@db")
     machine.wait("cleared", lambda: f"clear_vips: removed {OTHER_VIP}/24" in machine.log())
     machine.wait("the second VIP again", has_other)
@@ -242,6 +268,7 @@ def test_a_witness_needs_no_right_at_all(tmp_path: Path, stage: Path) -> None:
         wanted = os.SCHED_RR if MAY_RAISE_LIMITS else os.SCHED_OTHER
         assert os.sched_getscheduler(guardian) & ~os.SCHED_RESET_ON_FORK == wanted
         time.sleep(2 * WATCHDOG_S)
+        witness.run("systemctl", "reload", UNIT)
         assert witness.guardian() == guardian, witness.log()
         assert "-m lifecheck" not in witness.run("ps", "-eo", "args"), "it has no checks"
         assert "event=helper_exited" not in witness.log()

@@ -25,6 +25,8 @@ ELSEWHERE = {
     "watchdog/guardian/machine.py": "acts on the machine: tests/system",
     "watchdog/guardian/main.py": "polls descriptors and children: tests/system",
     "watchdog/guardian/programs/children.py": "spawns: tests/system",
+    "watchdog/guardian/programs/courier.py": "needs root: tests/system/test_reload.py",
+    "watchdog/guardian/reloads.py": "spawns: tests/system/test_reload.py",
     "watchdog/guardian/programs/helpers.py": "spawns: tests/system",
     "watchdog/guardian/programs/hook_start.py": "spawns: tests/system",
     "watchdog/guardian/programs/restarts.py": "spawns: tests/system",

@@ -13,6 +13,7 @@ from typing import Any, Final
 from tests.scenarios.gate import Gate
 from tests.scenarios.machine import Disk, Machine, Plan
 from tests.scenarios.world import World
+from tests.unit.watchdog.core.support import unchanged
 from watchdog.config.timing import timing_for
 from watchdog.core import events as ev
 from watchdog.core.membership import MemberChange
@@ -99,6 +100,18 @@ class Story:
     def do_priority(self, name: str, value: str) -> None:
         """`priority c 5`: nodes with a lower priority come after it."""
         self._change(name, priority=int(value))
+
+    def do_reload(self, failback_delay: str = "") -> None:
+        """`reload`: running nodes take the priorities of the file. `reload 2s`: with failback."""
+        for machine in self.world.machines.values():
+            if machine.node is not None:
+                event = replace(
+                    unchanged(machine.node._parts.ctx.settings),
+                    priorities=tuple((m.name, m.priority) for m in machine.plan.members),
+                    failback=bool(failback_delay),
+                    failback_delay_ns=duration_ns(failback_delay or "60s"),
+                )
+                machine.post(event)
 
     def do_tie_breaker(self, name: str) -> None:
         """`tie-breaker a`: double every weight, and add one to that of this node."""

@@ -40,6 +40,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.shell.control import Control, foresee
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.lifecheck_desk import LifecheckDesk
+from watchdog.shell.reload_desk import ReloadDesk
 from watchdog.shell.subscribers import Subscribers
 
 ROOT = Client(1, 0, 0)
@@ -76,6 +77,7 @@ class Stage:
             subscribers=self.subscribers,
             history=_history,
             keys=_keys,
+            reload=ReloadDesk(None, lambda: plan, samples.core_status, self.log).ask,
         )
 
     def _nodes(self) -> dict[str, object]:

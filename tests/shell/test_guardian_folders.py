@@ -65,10 +65,11 @@ def test_the_group_of_the_socket_may_enter_its_directory(tmp_path: Path) -> None
 
 
 def test_without_a_group_the_directory_is_the_nodes_alone(tmp_path: Path) -> None:
-    """Also if there was a group before."""
+    """Also if there was a group before. The set-group-ID bit stays, for a reload with a group."""
     tmp_path.chmod(0o2750)
     folders.prepare_run(str(tmp_path), os.geteuid(), os.getegid(), "")
-    assert stat.S_IMODE(tmp_path.stat().st_mode) == 0o750
+    assert stat.S_IMODE(tmp_path.stat().st_mode) == 0o2750
+    assert tmp_path.stat().st_gid == os.getegid()
 
 
 def test_an_unknown_group_is_refused_by_name(tmp_path: Path) -> None:

@@ -25,6 +25,7 @@ from watchdog.cli.stdout import SafeStdout
 VERBS: Final = {
     "run": ("watchdog.cli.run", "Run the daemon in the foreground."),
     "init": ("watchdog.cli.init", "Write a configuration and a key for a new cluster."),
+    "reload": ("watchdog.cli.reload", "Let the running daemon read its file again."),
     "check": ("watchdog.cli.check", "Say everything that is wrong with the configuration."),
     "key": ("watchdog.cli.key", "Make or replace the key that the nodes of a cluster share."),
     "status": ("watchdog.cli.status", "Show who leads, who is there, and why not."),
@@ -49,7 +50,6 @@ INSTEAD: Final = {
     "help": "quorumdog --help",
     "version": "quorumdog --version",
     **{word: f"systemctl {word} quorumdog" for word in ("start", "stop", "restart", "enable")},
-    "reload": "systemctl restart quorumdog",
     **dict.fromkeys(("logs", "log", "journal"), "journalctl -u quorumdog"),
     **dict.fromkeys(("failover", "move", "migrate"), "quorumdog switchover"),
     **dict.fromkeys(("maintenance", "freeze", "disable"), "quorumdog pause --for 30m"),

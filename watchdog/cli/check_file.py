@@ -68,6 +68,8 @@ class Findings:
     """True if this machine has the address of that node: then it is judged as by `run`."""
     accepts: bool = False
     """Judge as `run --accept-membership` would."""
+    is_reload: bool = False
+    """A reload changes no membership, so other nodes in the file are no fault."""
     faults: list[Fault] = field(default_factory=list)
     warnings: list[Fault] = field(default_factory=list)
     unread: list[str] = field(default_factory=list)
@@ -298,6 +300,8 @@ def _membership(found: Findings) -> None:
             "good, move the file away"
         )
         found.faults.append(Fault(file, memory.foreign, "the daemon would not start", hint))
+    if found.is_reload:
+        return
     if is_accepted(plan, memory.members, memory.term):
         plan["node_process"]["accept_membership"] = True
     addresses = read_addresses(plan["data_dir"], plan["cluster_id"])
@@ -325,6 +329,8 @@ LOOKS: Final[tuple[Callable[[Findings], None], ...]] = (
     _measured,
 )
 """All tests; each adds its findings."""
+RELOAD_LOOKS: Final = tuple(look for look in LOOKS if look is not _measured)
+"""Those for a reload, whose reader must not wait for the daemon."""
 
 
 def _print_budget(loaded: Loaded) -> None:

@@ -144,18 +144,25 @@ def find(config: str, node: str | None, settings: tuple[str, ...], socket: str |
     The file is not needed if a socket is given. It is also not needed if only the socket is
     accessible, as for members of the [ipc] group: the file belongs to root.
     """
-    given = dict(map(_given, settings))
+    for setting in settings:
+        _given(setting)
     if socket is not None and not os.access(config, os.R_OK):
         return Daemon(Path(socket), None, config, node)
     tables = {} if _is_for_others(config) else _read(config)
-    cluster, ipc = _table(tables, "cluster"), _table(tables, "ipc")
-    file = Path(config)
-    run_dir = _choose("run_dir", given, cluster, RUN_DIR if tables else clusters.run_dir_of(file))
-    port = _choose("port", given, cluster, PORT if tables else clusters.port_in(str(run_dir)))
-    path = Path(socket) if socket else Path(str(run_dir)) / f".s.PGPOOLWD_CMD.{port}"
+    ipc = _table(tables, "ipc")
+    path = Path(socket) if socket else socket_in(tables, config, settings)
     if not tables and not os.access(path, os.R_OK | os.W_OK):
         tables = _read(config)
     return Daemon(path, _key(ipc.get("authkey_file")), config, node)
+
+
+def socket_in(tables: dict[str, Any], config: str, settings: tuple[str, ...]) -> Path:
+    """Return the control socket for the tables of a file; they are empty if it was not read."""
+    given, cluster = dict(map(_given, settings)), _table(tables, "cluster")
+    file = Path(config)
+    run_dir = _choose("run_dir", given, cluster, RUN_DIR if tables else clusters.run_dir_of(file))
+    port = _choose("port", given, cluster, PORT if tables else clusters.port_in(str(run_dir)))
+    return Path(str(run_dir)) / f".s.PGPOOLWD_CMD.{port}"
 
 
 def _given(setting: str) -> tuple[str, str]:

@@ -5,6 +5,7 @@ Rule: whatever can be found out before the guardian starts is refused here, with
 
 import os
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import Any
 
 from watchdog.cli.configured import loaded_or_exit, refuse, warn
@@ -20,11 +21,13 @@ from watchdog.config.files import (
     key_problems,
     key_warnings,
     pki_problems,
+    socket_key,
 )
 from watchdog.config.load import Loaded
 from watchdog.config.membership import is_accepted, read_addresses, reconcile
-from watchdog.config.plan import resolve
+from watchdog.config.plan import digest_of, resolve
 from watchdog.config.postgresql import owner_of, postgresql_warnings
+from watchdog.config.reloading import options_of
 
 
 def plan_or_exit(
@@ -52,6 +55,7 @@ def plan_or_exit(
         plan = resolve(
             loaded, name, env=os.environ, accept_membership=accept_membership, record=record
         )
+        plan["source"] = source_of(loaded, settings)
         fingerprint = key_fingerprint(loaded.config, os.environ)
         plan["node_process"]["authkey_fingerprint"] = fingerprint
         plan["node_process"]["hook_marks"] = hook_marks(loaded.config)
@@ -65,6 +69,15 @@ def plan_or_exit(
         return reconcile(plan, memory.members, addresses)
     except ConfigError as error:
         refuse(error)
+
+
+def source_of(loaded: Loaded, settings: Iterable[str]) -> dict[str, Any]:
+    """Return what a reload needs to read the file again, and to name the differences."""
+    options = options_of(loaded.config)
+    if (key := socket_key(loaded.config, os.environ)) is not None:
+        options["ipc.authkey_file (contents)"] = {"digest": digest_of(key.hex())}
+    file = str(Path(loaded.file).absolute())
+    return {"file": file, "settings": list(settings), "options": options, "number": 0}
 
 
 def local_node(loaded: Loaded, wanted: str | None) -> str:

@@ -318,6 +318,9 @@ def _footer(body: dict[str, Any]) -> Iterator[str]:
         giver = move["from"] or "nobody"
         what = f"{giver} -> {move['to']}, seen by {body['local']} at {move['at']}"
         yield f"last move: {what}: {move['reason']}"
+    if last := body.get("last_reload"):
+        result = "succeeded" if last["ok"] else "failed"
+        yield f"last reload: {result} at {last['at']} (by {last['by']})"
     for past in body.get("past_alarms", [])[:1]:  # earlier versions do not have this field
         times = f" ({past['times']} times)" if past["times"] > 1 else ""
         yield f"last alarm, over: {past['name']} at {past['at']}{times}: {past['text']}"

@@ -101,7 +101,7 @@ def _key_content(path: Path, file: str) -> Iterator[Problem]:
 
 def key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[Problem]:
     """Find keys that work but have a weakness; call it after `key_problems`."""
-    yield from _socket_key_warnings(config, env)
+    yield from socket_key_warnings(config, env)
     file = key_file(config.cluster.authkey_file, env)
     notice = authkey.read(_key_bytes(file)).notice
     if notice == authkey.GUESSABLE:
@@ -132,7 +132,13 @@ def _socket_key_problems(config: Config, env: Mapping[str, str]) -> Iterator[Pro
         yield Problem(("ipc", "authkey_file"), what, "every request must hold it", hint)
 
 
-def _socket_key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[Problem]:
+def socket_key(config: Config, env: Mapping[str, str]) -> bytes | None:
+    """Return the key of the control socket, if it has one; call it after `key_problems`."""
+    file = config.ipc.authkey_file
+    return None if file is None else clean(_key_bytes(key_file(file, env)))
+
+
+def socket_key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[Problem]:
     """Warn of a key of the control socket that clients cannot send."""
     if config.ipc.authkey_file is None:
         return

@@ -144,6 +144,7 @@ def _node_process(config: Config, node: str, env: Mapping[str, str]) -> dict[str
         "failback": cluster.failback == "auto",
         "digest": digest.hex(),
         "members": members,
+        "file_members": _members(config),
         "config_digests": group_digests(config),
         "lifecheck": expectation(config, node),
         "ipc": {
@@ -198,9 +199,10 @@ def group_digests(config: Config) -> dict[str, str]:
         "check": [shared_row(name, check) for name, check in config.check.items()],
         "postgresql": config.postgresql is not None,
     }
-    return {name: _digest(value) for name, value in groups.items()}
+    return {name: digest_of(value) for name, value in groups.items()}
 
 
-def _digest(value: object) -> str:
+def digest_of(value: object) -> str:
+    """Return a short digest of JSON values."""
     text = json.dumps(value, sort_keys=True, separators=(",", ":"))
     return hashlib.sha256(text.encode()).digest()[:_GROUP_DIGEST_SIZE].hex()

@@ -37,6 +37,11 @@ class Context:
         object.__setattr__(self, "me", self.settings.name)
         object.__setattr__(self, "timing", self.settings.timing)
 
+    def use(self, settings: Settings) -> None:
+        """Replace the settings for all parts."""
+        object.__setattr__(self, "settings", settings)
+        object.__setattr__(self, "timing", settings.timing)
+
     def send(self, peer: str, message: Message, now: Instant) -> None:
         """Send `message` to one peer, unless it was removed in the meantime."""
         if peer not in self.roster.peers:

@@ -291,6 +291,11 @@ class Handover:
                 return name
         return None
 
+    def restart_failback(self) -> None:
+        """The options of failback have changed: the configured delay begins now."""
+        self._failback_delay_ns = self._ctx.timing.failback_delay_ns
+        self._fit_since_ns.clear()
+
     def _judge_last_failback(self, now: Instant) -> None:
         """This node leads again: reset the delay if the other node kept the lead for long.
 

@@ -37,6 +37,8 @@ OFFER_GAP_NS: Final = 1 * SECOND
 """The shortest time between two offers of the lead to a better node."""
 OFFER_GAP_MAX_NS: Final = 60 * SECOND
 """The gap doubles up to this, while no other node is ready to lead."""
+LIFECHECK_START_NS: Final = 10 * SECOND
+"""A lifecheck that a reload starts has this much longer for its first report."""
 LOST: Final = "the lifecheck is gone ([lifecheck] on_loss)"
 
 
@@ -114,6 +116,14 @@ class Health:
     def removed(self, peer: str, now: Instant) -> None:
         """A machine is no member any more: the verdicts about it end."""
         self._sources.removed(peer)
+        self._update_fitness(now)
+
+    def reconfigured(self, now: Instant) -> None:
+        """The settings have changed. A lifecheck that was lost before stays lost."""
+        if not self._parts.ctx.settings.on_loss_release:
+            self._lost = None
+        elif self._lost is None and not self._sources.knows(LIFECHECK):
+            self._lost = now._replace(boot_ns=now.boot_ns + LIFECHECK_START_NS)
         self._update_fitness(now)
 
     def _source_reported(self, source: str) -> None:

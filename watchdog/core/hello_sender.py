@@ -160,6 +160,10 @@ class HelloSender:
             membership=membership if membership and membership.is_stored else None,
         )
 
+    def renew(self) -> None:
+        """The settings have changed: all peers get a new HELLO in this step."""
+        self._sent = self._hello = None
+
     def greet(self, peer: str, now: Instant) -> None:
         """Send HELLO to a peer whose connection has come up."""
         self._parts.ctx.send(peer, self.hello(now), now)

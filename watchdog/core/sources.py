@@ -81,6 +81,18 @@ class Sources:
         if source not in (LIFECHECK, KEEPER):
             self._elsewhere.pop(source, None)
 
+    def knows(self, source: str) -> bool:
+        """True if the source has reported and is not gone."""
+        return source in self._sources
+
+    def follow(self, source: str) -> None:
+        """From now on the VIP waits until this source has said where the service is."""
+        self._elsewhere.setdefault(source, NOT_SEEN)
+
+    def stop_following(self, source: str) -> None:
+        """Forget where this source saw the service."""
+        self._elsewhere.pop(source, None)
+
     def restarted(self, subject: str) -> None:
         """`subject` has a new process: the verdicts of operators were about the old one."""
         if (verdicts := self._sources.get(INFORM)) is not None:

@@ -78,7 +78,9 @@ def _unusable(path: str, error: OSError, uid: int) -> FolderError:
 def prepare_run(path: str, uid: int, gid: int, group: str) -> None:
     """Prepare the run directory, open to the named group if there is one. Raises FolderError."""
     if not group:
-        return prepare(path, RUN_MODE, uid, gid)
+        # A reload may name a group later, and the unit does not permit to set the bit again.
+        make(path, RUN_MODE)
+        return prepare(path, RUN_MODE | os.stat(path).st_mode & stat.S_ISGID, uid, gid)
     try:
         shared = grp.getgrnam(group).gr_gid
     except KeyError:
@@ -87,6 +89,12 @@ def prepare_run(path: str, uid: int, gid: int, group: str) -> None:
             f"make it (`groupadd --system {group}`), or name another one"
         ) from None
     return prepare(path, SHARED_MODE, uid, shared)
+
+
+def share(run_dir: str) -> None:
+    """Let new files in the run directory get its group. Raises OSError."""
+    if stat.S_IMODE(os.stat(run_dir).st_mode) != SHARED_MODE:
+        os.chmod(run_dir, SHARED_MODE)
 
 
 def _hand_over(path: str, uid: int, gid: int) -> None:

@@ -35,6 +35,10 @@ class Log:
         elif stat.S_ISFIFO(mode):
             self._fd = _without_blocking(fd)
 
+    def use_json(self, *, is_json: bool) -> None:
+        """Choose the format of the next lines."""
+        self._style = self._style._replace(as_json=is_json)
+
     def info(self, event: str, **fields: str | int) -> None:
         """Log an event."""
         self._put("info", event, fields)

@@ -9,7 +9,7 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple, assert_never
 
-from watchdog.guardian import fence, hardware_watchdog, locks
+from watchdog.guardian import fence, hardware_watchdog, libc, locks
 from watchdog.guardian.folders import tag_of
 from watchdog.guardian.ledger import Saver
 from watchdog.guardian.log import Log
@@ -18,6 +18,7 @@ from watchdog.guardian.network.changes import Changes
 from watchdog.guardian.network.gate import Gate, clear
 from watchdog.guardian.network.vip import Vips
 from watchdog.guardian.programs.children import Handles, NodeProcess, keeper_account
+from watchdog.guardian.programs.feeds import NODE, Feeds
 from watchdog.guardian.programs.helpers import COMMANDS, Helpers, HelperSetup, helpers_of
 from watchdog.guardian.programs.hook_start import HookStarter
 from watchdog.guardian.programs.hooks import Hooks
@@ -28,6 +29,7 @@ from watchdog.guardian.programs.restarts import Restarts
 from watchdog.guardian.programs.server_end import ServerEnd
 from watchdog.guardian.programs.server_work import ServerWork
 from watchdog.guardian.programs.users import Account
+from watchdog.guardian.reloads import Reloads
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import policy_of
@@ -90,6 +92,8 @@ class Machine:
         self._helpers = Helpers(
             helpers_of(plan), loop, self._reaper, log, self._restarts, desk, tag
         )
+        self._feeds = Feeds(loop, is_used=bool(plan.node.file))
+        self.reloads = Reloads(plan, loop, self._reaper, log, self._feeds, self)
         self._probes: dict[object, dict[bytes, str]] = {}
         """For each running probe: the machines that answered, with a text for each."""
         self._hardware = hardware_watchdog.HardwareWatchdog(
@@ -135,8 +139,10 @@ class Machine:
                 history=history,
                 keeper=keeper,
                 data_dir=node.data_dir,
+                feeds=self._feeds,
             )
         )
+        self.reloads.begin(plan)
         self._restarts.is_settled = lambda: deadline.is_settled
         self._restarts.epoch = lambda: deadline.last_epoch
         self._repetition.is_settled = lambda: deadline.is_settled
@@ -163,6 +169,7 @@ class Machine:
 
     def close(self) -> None:
         """Remove everything before the guardian ends."""
+        self.reloads.stop()
         self._helpers.close()
         self._server_work.close()
         self._restarts.close()
@@ -305,6 +312,7 @@ class Machine:
                 if self._node:
                     self._node.signal(signal.SIGTERM)
                 self._restarts.stop()
+                self.reloads.stop()
                 self._helpers.stop(spares_keeper=True)
             case _:
                 assert_never(action)
@@ -313,6 +321,30 @@ class Machine:
     def _prepared(self) -> Prepared:
         assert self._begun_with, "the machine was not begun"
         return self._begun_with
+
+    # --- reloads
+
+    def take_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
+        """Take the VIPs and hooks of `plan`. `done` gets "", or why nothing has changed."""
+        del is_dry
+        is_same = (
+            policy_of(plan) == policy_of(self._plan) and plan.held_vips == self._plan.held_vips
+        )
+        is_same = is_same and plan.group.hooks == self._plan.group.hooks
+        done("" if is_same else "other VIPs or hooks need a restart, standbys first")
+
+    def hand_on(self, plan: Plan, sealed: int) -> None:
+        """Run the helpers of `plan`, and give `sealed` to each child that starts from now on."""
+        handles = self._prepared.handles._replace(plan=sealed)
+        self._begun_with = self._prepared._replace(handles=handles)
+        self._restarts.take_plan(plan)
+        self._helpers.take_plan(helpers_of(plan), sealed)
+        if self.needs_subreaper:
+            libc.become_subreaper()
+
+    def replace_helper(self, name: str, why: str) -> None:
+        """Kill a helper, so that it starts anew."""
+        self._helpers.replace(name, why)
 
     # --- the node process
 
@@ -324,19 +356,22 @@ class Machine:
             return True
         if begun_with and pid == begun_with.history_pid:
             return True
-        return self._restarts.keeps(pid) or self._helpers.owns(pid)
+        return self._restarts.keeps(pid) or self._helpers.owns(pid) or self.reloads.owns(pid)
 
     def _start_node(self) -> None:
         prepared = self._prepared
         assert self._node is None, "two node processes"
         try:
             scheduling = self._plan.node.scheduling
-            node = NodeProcess(prepared.command, prepared.handles, prepared.account, scheduling)
+            with self._feeds.opened(NODE) as feed:
+                handles = prepared.handles._replace(feed=feed)
+                node = NodeProcess(prepared.command, handles, prepared.account, scheduling)
         except OSError as error:
             self._log.alarm("node_not_started", why=error.strerror or str(error))
             self._feed(act.NodeExited(START_FAILED))
             return
         self._node = node
+        self.reloads.greet()
         self._reaper.expect(node.pid, self._on_node_exited)
         self._loop.watch(node.fd, self._read_node)
         self._loop.watch(node.pidfd, self.reap)

@@ -116,10 +116,10 @@ class Guardian:
         """Let signals wake the loop through a pipe, one byte each."""
         readable, writable = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         signal.set_wakeup_fd(writable, warn_on_full_buffer=False)
-        for number in (*STOPS, signal.SIGCHLD):
-            signal.signal(number, lambda *_: None)
         for number in processes.IGNORED:
             signal.signal(number, signal.SIG_IGN)
+        for number in (*STOPS, signal.SIGCHLD, signal.SIGHUP):
+            signal.signal(number, lambda *_: None)
         self._loop.watch(readable, self._on_signal)
         return readable
 
@@ -128,6 +128,8 @@ class Guardian:
         self._inputs.extend(act.StopRequested() for number in numbers if number in STOPS)
         if signal.SIGCHLD in numbers:
             self.machine.reap()
+        if signal.SIGHUP in numbers:
+            self.machine.reloads.request("SIGHUP")
 
 
 def run(

@@ -31,6 +31,7 @@ from watchdog.keeper.survey import Survey
 from watchdog.keeper.tending import Tending
 from watchdog.log.writer import LogWriter
 from watchdog.plan import PLAN_SIZE_MAX, Plan, parse_plan
+from watchdog.plan_feed import Feed, feed_of
 
 TRACEBACK_SIZE_MAX: Final = 1900
 EXIT_FAULT: Final = 1
@@ -44,6 +45,7 @@ def main() -> int:
     parser.add_argument("--guard-fd", type=int, required=True)
     parser.add_argument("--memory-fd", type=int, required=True)
     parser.add_argument("--history-fd", type=int, required=True)
+    parser.add_argument("--reload-fd", type=int)
     options = parser.parse_args()
     die_with_the_guardian(NAME)
     keep_secrets()
@@ -55,15 +57,15 @@ def main() -> int:
     history = Outlet(socket.socket(fileno=options.history_fd), NAME)
     log = LogWriter(node.name, NAME, as_json=node.log_json, also=history.put)
     try:
-        return serve(plan, options.memory_fd, log, guard)
+        return serve(plan, options.memory_fd, log, guard, feed_of(options.reload_fd, plan))
     finally:
         log.close()
 
 
-def serve(plan: Plan, descriptor: int, log: LogWriter, guard: Guard) -> int:
+def serve(plan: Plan, descriptor: int, log: LogWriter, guard: Guard, feed: Feed | None) -> int:
     """Run the keeper, and log the exception that ends it."""
     try:
-        asyncio.run(_run(plan, descriptor, log, guard))
+        asyncio.run(_run(plan, descriptor, log, guard, feed))
         return 0
     except Exception as error:  # noqa: BLE001 a crash is logged and ends the process
         why = "".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:]
@@ -71,7 +73,9 @@ def serve(plan: Plan, descriptor: int, log: LogWriter, guard: Guard) -> int:
     return EXIT_FAULT
 
 
-async def _run(plan: Plan, descriptor: int, log: LogWriter, guard: Guard) -> None:
+async def _run(
+    plan: Plan, descriptor: int, log: LogWriter, guard: Guard, feed: Feed | None
+) -> None:
     node = plan.node
     assert node.postgresql is not None, "started without [postgresql]"
     file = MemoryFile(descriptor, node.cluster_id, node.name)
@@ -99,7 +103,7 @@ async def _run(plan: Plan, descriptor: int, log: LogWriter, guard: Guard) -> Non
     async with asyncio.TaskGroup() as group:
         beside = [group.create_task(tending.run())] if tending else []
         surveyor = _surveyor(plan, user) if data else None
-        await Keeper(judge, file, eyes, log, hand, surveyor).run(node.ipc)
+        await Keeper(judge, file, eyes, log, hand, surveyor).run(node.ipc, feed)
         for task in beside:
             task.cancel()
 

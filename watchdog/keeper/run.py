@@ -32,6 +32,7 @@ from watchdog.keeper.rules.server import Server
 from watchdog.keeper.session import RefusedError
 from watchdog.log.writer import LogWriter
 from watchdog.plan import IpcPlan
+from watchdog.plan_feed import Delivery, Feed
 
 NAME: Final = "keeper"
 """Under this name the node process knows it."""
@@ -108,11 +109,13 @@ class Keeper:
         self._nap: asyncio.Timeout | None = None
         """The present wait for the next look."""
 
-    async def run(self, ipc: IpcPlan) -> None:
+    async def run(self, ipc: IpcPlan, feed: Feed | None = None) -> None:
         """Work until SIGTERM."""
         stopped = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopped.set)
         self._link = NodeLink(ipc.path, ipc.authkey_file, REPEAT_S, self, self._log, NAME)
+        if feed is not None:
+            feed.listen(asyncio.get_running_loop(), self._take_plan)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(work) for work in (self._link.run(), self._remember())]
             if self._eyes is not None:
@@ -125,6 +128,11 @@ class Keeper:
             for task in tasks:
                 task.cancel()
         self._log.info("stopped")
+
+    def _take_plan(self, delivery: Delivery) -> None:
+        assert self._link is not None, "a reload before the start"
+        self._link.change(delivery.plan.node.ipc.authkey_file, REPEAT_S)
+        self._log.use_json(is_json=delivery.plan.node.log_json)
 
     async def _watch(self, eyes: Eyes) -> None:
         """Look at the server again and again."""

@@ -56,6 +56,10 @@ class LogWriter:
         self._thread.start()
         threading.stack_size(before)
 
+    def use_json(self, *, is_json: bool) -> None:
+        """Choose the format of the next lines."""
+        self._style = self._style._replace(as_json=is_json)
+
     def info(self, event: str, /, **fields: Value) -> None:
         """Log that something happened."""
         self.put("info", event, fields)

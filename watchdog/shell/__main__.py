@@ -24,6 +24,7 @@ from watchdog.guardian_child import (
 from watchdog.history.outlet import Outlet
 from watchdog.log.writer import LogWriter
 from watchdog.plan import PLAN_SIZE_MAX, parse_plan
+from watchdog.plan_feed import feed_of
 from watchdog.shell.daemon import START_FAULTS, Daemon, NodeInputs
 from watchdog.shell.secret import Secret
 
@@ -42,7 +43,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog=NAME, description=__doc__)
     for name in ("guard", "plan", "key"):
         parser.add_argument(f"--{name}-fd", type=int, required=True)
-    for name in ("questions", "history"):
+    for name in ("questions", "history", "reload"):
         # A guardian from before an upgrade does not pass them.
         parser.add_argument(f"--{name}-fd", type=int)
     options = parser.parse_args()
@@ -68,7 +69,8 @@ def main() -> int:
     guard = socket.socket(fileno=options.guard_fd)
     try:
         key = Secret(read(options.key_fd, KEY_SIZE_MAX))
-        return serve(NodeInputs(plan, key, guard, _socket(options.questions_fd)), log)
+        feed = feed_of(options.reload_fd, plan)
+        return serve(NodeInputs(plan, key, guard, _socket(options.questions_fd), feed), log)
     finally:
         log.close()
         # Do not close the socket: at its end of file the guardian kills this process.

@@ -27,6 +27,7 @@ from ipc.messages import (
     Ping,
     PlanWork,
     Register,
+    Reload,
     Reply,
     Report,
     Request,
@@ -66,7 +67,7 @@ Change = Form | LeaveOut | Switchover | PlanWork | CheckSet | CheckReset | TakeO
 class Control:
     """The handler of the IPC server. The core's replies come here, too."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 one argument for each desk
         self,
         plan: Plan,
         inbox: Inbox,
@@ -77,10 +78,12 @@ class Control:
         subscribers: Subscribers,
         history: Callable[[History], Awaitable[Reply]],
         keys: Callable[[KeyCommand, int], Awaitable[Reply]],
+        reload: Callable[[Client, Reload], Awaitable[Reply]],
     ) -> None:
         """`status`: the body of a `status` reply. `core`: Node.status(), for pgpool's clients.
 
-        `history`: answers the verb of that name. `keys`: answers a command of this uid about keys.
+        `history`, `reload`: answer the verbs of these names.
+        `keys`: answers a command of this uid about keys.
         """
         self._plan = plan
         self._inbox = inbox
@@ -91,9 +94,14 @@ class Control:
         self._subscribers = subscribers
         self._history = history
         self._keys = keys
+        self._reload = reload
         self._rid = STOP_RID
         self._waiting: dict[int, asyncio.Future[Reply]] = {}
         self._refused_s = -REFUSAL_GAP_S
+
+    def take_plan(self, plan: Plan) -> None:
+        """Answer the next requests by another plan."""
+        self._plan = plan
 
     # --- called by the server
 
@@ -154,6 +162,10 @@ class Control:
                 if not self._may_administer(client):
                     return self._refuse(client, f"key_{verb.action}", "admin_uids")
                 return await self._keys(verb, client.uid)
+            case Reload():
+                if not self._may_administer(client):
+                    return self._refuse(client, "reload", "admin_uids")
+                return await self._reload(client, verb)
             case History():
                 return await self._history(verb)
             case Inform() | Report() | Answer():

@@ -13,6 +13,7 @@ import secrets
 import signal
 import socket
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -35,6 +36,7 @@ from watchdog.core.report import Council, Glance
 from watchdog.instant import SECOND
 from watchdog.log.writer import LogWriter
 from watchdog.plan import Plan
+from watchdog.plan_feed import Delivery, Feed
 from watchdog.recording import Start
 from watchdog.shell import control_socket, identity, key_view
 from watchdog.shell.control import STOP_RID, Control
@@ -57,9 +59,10 @@ from watchdog.shell.perform import Performer
 from watchdog.shell.punctuality import Punctuality
 from watchdog.shell.recorder import Recorder
 from watchdog.shell.refusals import Refusal, Refusals
+from watchdog.shell.reload_desk import ReloadDesk
 from watchdog.shell.routes import Routes
 from watchdog.shell.secret import Secret
-from watchdog.shell.settings import MembershipError, settings_for
+from watchdog.shell.settings import MembershipError, reconfigured, settings_for
 from watchdog.shell.status_view import Surroundings, view
 from watchdog.shell.storage import StateFileError, Storage
 from watchdog.shell.subscribers import Subscribers
@@ -90,6 +93,8 @@ class NodeInputs:
     guard: socket.socket
     questions: socket.socket | None
     """The way to the history process."""
+    feed: Feed | None = None
+    """Where the plans of reloads arrive."""
 
 
 START_FAULTS: Final = (
@@ -153,6 +158,8 @@ class Daemon:
         )
         self._peers.on_keys = self._keys.heard
         self._subscribers = Subscribers(self._glance, self._nodes, self._council)
+        self._feed = inputs.feed
+        self._reloads = ReloadDesk(self._feed, lambda: self._plan, self._core_status, log)
         self._control = Control(
             plan=plan,
             inbox=self._inbox,
@@ -163,6 +170,7 @@ class Daemon:
             subscribers=self._subscribers,
             history=desk.ask,
             keys=self._keys.command,
+            reload=self._reloads.ask,
         )
         self._moves = Moves()
         self._damage = self._unrecorded = ""
@@ -206,6 +214,8 @@ class Daemon:
         with binding.bind(path, gid) as listener:
             control = ipc_server.Server(listener, self._control, read_ipc_key(ipc.authkey_file))
             self._open()
+            if self._feed is not None:
+                self._feed.listen(asyncio.get_running_loop(), partial(self._take_plan, control))
             async with asyncio.TaskGroup() as tasks:
                 parts = [
                     tasks.create_task(self._peers.run(), name="peers"),
@@ -214,9 +224,12 @@ class Daemon:
                     tasks.create_task(self._uplink.run(), name="uplink"),
                     tasks.create_task(self._distances.run(), name="distances"),
                     tasks.create_task(self._hook_marks.run(), name="hook marks"),
+                    tasks.create_task(self._reloads.run(), name="reloads"),
                     tasks.create_task(control.run(), name="control"),
                     tasks.create_task(
-                        control_socket.keep(path, gid, control, self._log), name="control file"
+                        # A new file gets the group of its directory, which a reload may change.
+                        control_socket.keep(path, None, control, self._log),
+                        name="control file",
                     ),
                 ]
                 code = await self._work()
@@ -238,6 +251,17 @@ class Daemon:
         self._guard.open()
         self._guard.send(packets.NodeUp(self._inc))
 
+    def _take_plan(self, control: ipc_server.Server, delivery: Delivery) -> None:
+        """Go on with the plan of a reload."""
+        plan = self._plan = delivery.plan
+        control.key = None if delivery.ipc_key is None else delivery.ipc_key.encode()
+        self._log.use_json(is_json=plan.node.log_json)
+        self._control.take_plan(plan)
+        self._lifecheck.take_plan(plan)
+        self._inbox.put_local(reconfigured(plan))
+        self._uplink.change({vip.name: vip.interface for vip in plan.group.vips})
+        self._hook_marks.change(hooks_of(plan), dict(plan.node.hook_marks))
+
     def status(self) -> dict[str, object]:
         """The body of a `status` reply."""
         self._look_for_a_move()
@@ -257,6 +281,7 @@ class Daemon:
             now_s=_boot_ns() / SECOND,
             wall_ms=clock.wall_ms(),
             warnings=[*self._warnings(), *self._lifecheck.warnings(), *key_view.warnings(key)],
+            last_reload=self._reloads.last,
         )
         return view(self._plan, self._election.node.status(clock.now()), around, self._moves.last)
 
@@ -391,6 +416,7 @@ class Daemon:
 
     def _warnings(self) -> list[str]:
         found = list(self._plan.node.notices)
+        found += self._reloads.warnings()
         if self._distances.warning:
             found.append(self._distances.warning)
         if self._damage:

@@ -39,19 +39,28 @@ class HookMarks:
         self._given = given
         self._inbox = inbox
         self._last: HooksSeen | None = None
+        self._changed = asyncio.Event()
+
+    def change(self, hooks: Mapping[str, tuple[str, ...]], given: Mapping[str, bytes]) -> None:
+        """Go on with the hooks of a reload, whose digests were read just now."""
+        self._hooks, self._given = hooks, given
+        self._seen(HooksSeen(tuple((HOOK + n, given[n]) for n in hooks if given.get(n))))
+        self._changed.set()
 
     async def run(self) -> None:
         """Read the files every LOOK_S until cancelled."""
         loop = asyncio.get_running_loop()
         thread: threading.Thread | None = None
-        while self._hooks:
+        while True:
+            while not self._hooks:
+                self._changed.clear()
+                await self._changed.wait()
             if thread is None or not thread.is_alive():
                 thread = threading.Thread(
                     target=self._work, args=(loop,), name="hooks", daemon=True
                 )
                 thread.start()
             await asyncio.sleep(LOOK_S)
-        await loop.create_future()
 
     def look(self) -> HooksSeen:
         """The present digests of the hooks."""

@@ -58,7 +58,7 @@ REPLACED: Final = "another lifecheck of this node has registered since"
 NOT_RUNNING: Final = "the built-in lifecheck does not run here"
 NO_CHECK: Final = (
     "this node has no check, so there is none to change: add a [check.NAME] to the configuration "
-    "and restart the daemon (a witness never has one)"
+    "and run `quorumdog reload` (a witness never has one)"
 )
 
 
@@ -109,6 +109,12 @@ class LifecheckDesk:
         """Whether any lifecheck has reported to this process."""
         self._began_ns = clock.now().boot_ns
         self._has_heard_builtin = False
+
+    def take_plan(self, plan: Plan) -> None:
+        """Go on with the plan of a reload. All verdicts stay."""
+        if plan.node.lifecheck.is_expected and not self._plan.node.lifecheck.is_expected:
+            self._began_ns, self._has_heard_builtin = clock.now().boot_ns, False
+        self._plan, self._fresh_until_s = plan, 0.0
 
     # --- registrations
 
@@ -175,7 +181,10 @@ class LifecheckDesk:
         if source.is_current:
             source.is_current = False
             source.said.clear()
-            self._log.warning("lifecheck_lost", source=source.id, why=why)
+            node = self._plan.node
+            is_dismissed = source.id == LIFECHECK and node.number and not node.lifecheck.is_expected
+            if not is_dismissed:
+                self._log.warning("lifecheck_lost", source=source.id, why=why)
             self._inbox.put_local(LifecheckLost(source.id, why))
 
     # --- verdicts
@@ -199,6 +208,10 @@ class LifecheckDesk:
             # It reports on this node only. An old version that still runs after an upgrade also
             # judges the others, by heartbeats that they may not send any more.
             report = replace(report, peers={})
+        node = self._plan.node
+        if source is self._builtin and node.number and not node.lifecheck.follows:
+            # A last result of a check that the reload has removed would never be taken back.
+            report = replace(report, own=replace(report.own, elsewhere=None))
         strangers = report.peers.keys() - set(self._names)
         if strangers:
             members = {name: said for name, said in report.peers.items() if name in self._names}

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from watchdog.core.effects import HardState
+from watchdog.core.events import Reconfigured
 from watchdog.core.settings import Member, Settings, is_before_left_out
 from watchdog.instant import MS, SECOND
 from watchdog.plan import MemberPlan, Plan
@@ -74,4 +75,22 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
         preparation_ns=node.postgresql.handover_ms * MS if node.postgresql else 0,
         on_loss_release=lifecheck.is_expected and lifecheck.on_loss == "release",
         lifecheck_deadtime_ns=lifecheck.deadtime_ms * MS,
+    )
+
+
+def reconfigured(plan: Plan) -> Reconfigured:
+    """What the election takes from the plan of a reload."""
+    settings = _settings(plan, plan.node.members)
+    return Reconfigured(
+        priorities=tuple((member.name, member.priority) for member in plan.node.file_members),
+        config_digests=settings.config_digests,
+        failback=settings.failback,
+        failback_delay_ns=settings.timing.failback_delay_ns,
+        escalation_timeout_ns=settings.timing.escalation_timeout_ns,
+        has_vip=settings.has_vip,
+        takeover=settings.takeover,
+        follows_service=settings.follows_service,
+        on_loss_release=settings.on_loss_release,
+        lifecheck_deadtime_ns=settings.lifecheck_deadtime_ns,
+        file_seats=settings.file_seats,
     )

@@ -46,6 +46,7 @@ class Surroundings:
     """`Punctuality.stats()`"""
     key: Mapping[str, object] = field(default_factory=dict)
     """`KeyDesk.status()`"""
+    last_reload: Mapping[str, object] | None = None
 
 
 def view(
@@ -99,6 +100,7 @@ def view(
             for vip in plan.group.vips
         ],
         "last_move": None if move is None else _move(move),
+        "last_reload": around.last_reload,
         "gate": core["gate"],
         "watchdog": core["watchdog"],
         "scheduling": around.scheduling,
@@ -210,6 +212,7 @@ def _node(
             m.name for m in plan.node.members if member.name in rows[m.name]["verdicts"]
         ],
         "vetoed": row["vetoed"],
+        "config_differs": list(row.get("config_differs", ())),
         "reason": error or row["reason"],
         "alarms": row["alarms"],
     }

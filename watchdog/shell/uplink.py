@@ -59,9 +59,8 @@ class InterfaceWatch:
         self._is_loopback = ipaddress.ip_address(address).is_loopback
         self._inbox = inbox
         self._find = find
-        self._vips: dict[str, list[str]] = {}
-        for vip, interface in (vips or {}).items():
-            self._vips.setdefault(interface, []).append(vip)
+        self._vips = _by_interface(vips or {})
+        self._has_vips = asyncio.Event()
         self._vip_links = VipLinksChanged(0, is_missing=False, why="")
         self._macs: set[bytes] = set()
         self._interfaces = Interfaces()
@@ -76,12 +75,20 @@ class InterfaceWatch:
         loop = asyncio.get_running_loop()
         if self._is_loopback and not self._vips:
             self.why = LOOPBACK
-            await loop.create_future()
+            await self._has_vips.wait()
         try:
             self._open()
             await loop.create_future()  # `_read` and the timer do everything
         finally:
             self._close()
+
+    def change(self, vips: Mapping[str, str]) -> None:
+        """Watch the interfaces of other VIPs from now on."""
+        self._vips = _by_interface(vips)
+        if vips:
+            self._has_vips.set()
+        if self._interfaces.is_whole:
+            self._judge_vips()
 
     def _open(self) -> None:
         """Begin with a new socket and an empty state, and send the first request."""
@@ -180,6 +187,13 @@ class InterfaceWatch:
         if links != self._vip_links:
             self._vip_links = links
             self._inbox.put_local(links)
+
+
+def _by_interface(vips: Mapping[str, str]) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = {}
+    for vip, interface in vips.items():
+        found.setdefault(interface, []).append(vip)
+    return found
 
 
 def _words(error: OSError) -> str:

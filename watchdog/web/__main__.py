@@ -1,6 +1,6 @@
 """`python -I -m watchdog.web`: the health port; only the guardian starts it.
 
-It gets nothing but the plan, as a descriptor. Exit codes: 0 ended by SIGTERM, 2 cannot run with
+It gets only the plan and its feed of new ones. Exit codes: 0 ended by SIGTERM, 2 cannot run with
 this configuration, 1 internal error. Each end is logged.
 """
 
@@ -14,6 +14,7 @@ from typing import Final
 
 from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read
 from watchdog.plan import PLAN_SIZE_MAX, NodePlan, parse_plan
+from watchdog.plan_feed import Feed, feed_of
 from watchdog.web.log import Log
 from watchdog.web.run import START_FAULTS, run
 
@@ -29,18 +30,20 @@ def main() -> int:
     """Run the health port and return its exit code."""
     parser = argparse.ArgumentParser(prog=NAME, description=__doc__)
     parser.add_argument("--plan-fd", type=int, required=True)
+    parser.add_argument("--reload-fd", type=int)
     options = parser.parse_args()
     die_with_the_guardian(NAME)
     keep_secrets()
     limit_memory()
-    node = parse_plan(read(options.plan_fd, PLAN_SIZE_MAX)).node
-    return serve(node, Log(node.name, as_json=node.log_json))
+    plan = parse_plan(read(options.plan_fd, PLAN_SIZE_MAX))
+    node = plan.node
+    return serve(node, Log(node.name, as_json=node.log_json), feed_of(options.reload_fd, plan))
 
 
-def serve(node: NodePlan, log: Log) -> int:
+def serve(node: NodePlan, log: Log, feed: Feed | None) -> int:
     """Run the health port, and log the exception that ends it."""
     try:
-        asyncio.run(run(node, log))
+        asyncio.run(run(node, log, feed))
         return 0
     except START_FAULTS as fault:
         event, why, code = "web_cannot_start", str(fault), EXIT_REFUSED

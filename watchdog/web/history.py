@@ -49,12 +49,16 @@ class HistoryClient:
     ) -> None:
         """`key`: the IPCAuthKey that every request must contain; None if there is none."""
         self._path = path
-        self._key: Fields = {} if key is None else {AUTH_KEY_FIELD: key}
+        self.use_key(key)
         self._now_s = now_s
         self._lock = asyncio.Lock()
         self._newest = Kept[Mapping[str, object]]()
         self._latest = Kept[list[NodeHistory] | str]()
         self._last_move = Kept[Found | str]()
+
+    def use_key(self, key: str | None) -> None:
+        """Send this key with the next requests."""
+        self._key: Fields = {} if key is None else {AUTH_KEY_FIELD: key}
 
     async def latest(self) -> list[NodeHistory] | str:
         """Return the newest page of each node, requested at most FRESH_S ago."""

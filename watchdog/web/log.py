@@ -22,6 +22,10 @@ class Log:
         self._poll.register(fd, select.POLLOUT)
         self.dropped = 0
 
+    def use_json(self, *, is_json: bool) -> None:
+        """Choose the format of the next lines."""
+        self._style = self._style._replace(as_json=is_json)
+
     def info(self, event: str, /, **fields: Value) -> None:
         """Log an event."""
         self._put("info", event, fields)

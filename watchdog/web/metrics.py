@@ -133,6 +133,11 @@ def _told(body: Mapping[str, Any]) -> Iterator[Sample]:
     if isinstance(move, dict):
         yield Sample("last_move_timestamp_seconds", (), _moment(move.get("at")))
         yield Sample("last_move_info", (text(move.get("from")), text(move.get("to"))), 1)
+    last = body.get("last_reload")
+    if isinstance(last, dict):
+        yield Sample("last_reload_timestamp_seconds", (), _moment(last.get("at")))
+        yield Sample("last_reload_successful", (), last.get("ok"))
+        yield Sample("restart_needed", (), bool(last.get("restart")))
     stalls = body.get("stalls")
     if isinstance(stalls, dict):
         yield Sample("stalls_total", (), stalls.get("count"))
@@ -169,6 +174,9 @@ def _peers(status: Status) -> Iterator[Sample]:
         yield Sample("peer_last_heard_seconds", peer, row.get("last_heard_s"))
         yield Sample("peer_healthy", peer, row.get("healthy"))
         yield Sample("peer_eligible", peer, row.get("eligible"))
+        tables = row.get("config_differs")
+        for table in tables[:ROWS_MAX] if isinstance(tables, list) else []:
+            yield Sample("peer_config_differs", (*peer, text(table)), 1)
         alarms = row.get("alarms")
         yield Sample("peer_alarms", peer, len(alarms) if isinstance(alarms, list) else None)
 

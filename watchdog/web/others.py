@@ -33,7 +33,7 @@ class OtherNodes:
         self, http: HttpPlan, peers: Sequence[MemberPlan], now_s: Callable[[], float] = clock.boot_s
     ) -> None:
         """Nothing is requested before `latest` is called."""
-        self._http = http
+        self.http = http
         self._peers = peers
         self._now_s = now_s
         self._failed: dict[str, tuple[float, View]] = {}
@@ -45,7 +45,7 @@ class OtherNodes:
         return [task.result() for task in asked]
 
     async def _view(self, peer: MemberPlan) -> View:
-        if ipaddress.ip_address(self._http.address).is_loopback:
+        if ipaddress.ip_address(self.http.address).is_loopback:
             why = "the health ports listen only on their own machines ([http] listen)"
             return View(peer.name, None, why)
         until_s, failed = self._failed.get(peer.name, (0.0, View(peer.name, None)))
@@ -53,7 +53,7 @@ class OtherNodes:
             return failed
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                answer = await _get(peer.address, self._http.port)
+                answer = await _get(peer.address, self.http.port)
             return View(peer.name, parse(_body(answer, peer.name)))
         except TimeoutError:
             why = f"its health port does not answer within {TIMEOUT_S:g} s"

@@ -49,15 +49,19 @@ class NodeClient:
     ) -> None:
         """`key`: the IPCAuthKey that every request must contain; None if there is none."""
         self._path = path
-        body: dict[str, object] = {"verb": "status"}
-        if key is not None:
-            body[AUTH_KEY_FIELD] = key
-        self._request = pack_request(NATIVE, body)
+        self.use_key(key)
         self._tasks = tasks
         self._now_s = now_s
         self._last: StatusResult | None = None
         self._question: asyncio.Task[StatusResult] | None = None
         self.questions = 0
+
+    def use_key(self, key: str | None) -> None:
+        """Send this key with the next requests."""
+        body: dict[str, object] = {"verb": "status"}
+        if key is not None:
+            body[AUTH_KEY_FIELD] = key
+        self._request = pack_request(NATIVE, body)
 
     async def latest(self) -> StatusResult:
         """Return a result that was requested at most FRESH_S ago, or that of a new request."""

@@ -3,11 +3,13 @@
 import asyncio
 import signal
 import socket
+from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Final
 
 from ipc.key import clean
-from watchdog.plan import Listen, NodePlan
+from watchdog.plan import HttpPlan, Listen, NodePlan
+from watchdog.plan_feed import Delivery, Feed
 from watchdog.web.agent import AgentServer
 from watchdog.web.collector import Collector
 from watchdog.web.history import HistoryClient
@@ -27,7 +29,28 @@ class KeyFileError(Exception):
 START_FAULTS: Final = (ListenError, KeyFileError)
 
 
-async def run(plan: NodePlan, log: Log) -> None:
+class Port:
+    """Runs `serve` for one place at a time. A reload that keeps the place does not disturb it."""
+
+    def __init__(
+        self, tasks: asyncio.TaskGroup, serve: Callable[[Listen], Coroutine[None, None, None]]
+    ) -> None:
+        self._tasks = tasks
+        self._serve = serve
+        self._place: Listen | None = None
+        self._task: asyncio.Task[None] | None = None
+
+    def move(self, place: Listen | None) -> None:
+        """Serve at `place` from now on; None: nowhere."""
+        if place == self._place:
+            return
+        if self._task is not None:
+            self._task.cancel()
+        self._place = place
+        self._task = None if place is None else self._tasks.create_task(self._serve(place))
+
+
+async def run(plan: NodePlan, log: Log, feed: Feed | None = None) -> None:
     """Serve until SIGTERM. Raises START_FAULTS."""
     assert plan.http is not None, "started without [http]"
     task = asyncio.current_task()
@@ -35,15 +58,21 @@ async def run(plan: NodePlan, log: Log) -> None:
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, _stop, task, log)
     try:
         key = read_key(plan.ipc.authkey_file)
-        place = Listen(plan.http.address, plan.http.port)
-        listener = await listen(place, "listen", log)
-        log.info("listening", address=place.address, port=place.port)
-        await serve(listener, plan, key, log)
+        listener = await _open(Listen(plan.http.address, plan.http.port), log)
+        await serve(listener, plan, key, log, feed)
     except asyncio.CancelledError:
         return  # SIGTERM
 
 
-async def serve(listener: socket.socket, plan: NodePlan, key: str | None, log: Log) -> None:
+async def _open(place: Listen, log: Log) -> socket.socket:
+    listener = await listen(place, "listen", log)
+    log.info("listening", address=place.address, port=place.port)
+    return listener
+
+
+async def serve(
+    listener: socket.socket, plan: NodePlan, key: str | None, log: Log, feed: Feed | None = None
+) -> None:
     """Answer requests on `listener` with the status of the node."""
     assert plan.http is not None, "started without [http]"
     visitors, logs = Visitors(), LibraryLog(log)
@@ -57,9 +86,34 @@ async def serve(listener: socket.socket, plan: NodePlan, key: str | None, log: L
             collector = Collector(names, plan.name, node, others, history)
             pages = Pages(node, history, collector, visitors, logs)
             tasks.create_task(sweep(visitors))
-            if plan.http.agent is not None:
-                tasks.create_task(serve_agent(plan.http.agent, node, log))
-            await accept(listener, HttpServer(pages, visitors), visitors, log)
+            server = HttpServer(pages, visitors)
+            opened = [listener]
+
+            async def serve_pages(place: Listen) -> None:
+                with opened.pop() if opened else await _open(place, log) as at:
+                    await accept(at, server, visitors, log)
+
+            port = Port(tasks, serve_pages)
+            agent = Port(tasks, lambda place: serve_agent(place, node, log))
+
+            def use(http: HttpPlan | None) -> None:
+                assert http is not None, "a plan without [http]"
+                others.http = http
+                port.move(Listen(http.address, http.port))
+                agent.move(http.agent)
+
+            def take_plan(delivery: Delivery) -> None:
+                new = delivery.plan.node
+                log.use_json(is_json=new.log_json)
+                for asker in (node, history):
+                    asker.use_key(delivery.ipc_key)
+                use(new.http)
+
+            use(plan.http)
+            if feed is not None:
+                feed.listen(asyncio.get_running_loop(), take_plan)
+    except* ListenError as faults:
+        raise faults.exceptions[0] from None
     finally:
         logs.remove()
         listener.close()

@@ -3,7 +3,7 @@
 import inspect
 
 from ipc.admission import Quota
-from ipc.server import Limits, Server, is_same
+from ipc.server import Limits, _has_key, is_same
 
 
 def test_limits_are_those_of_the_documentation() -> None:
@@ -14,7 +14,7 @@ def test_limits_are_those_of_the_documentation() -> None:
 
 def test_key_is_compared_in_constant_time() -> None:
     """Response times must not reveal the key. A test could not measure that reliably."""
-    assert "is_same(" in inspect.getsource(Server._has_key)
+    assert "is_same(" in inspect.getsource(_has_key)
     source = inspect.getsource(is_same)
     assert "hmac.compare_digest(" in source
-    assert "==" not in source + inspect.getsource(Server._has_key)
+    assert "==" not in source + inspect.getsource(_has_key)

@@ -1,6 +1,6 @@
 """Starts the node process, with its descriptors, its user and its scheduling class.
 
-The child gets exactly six descriptors (socketpair, plan, key, node.lock, and two sockets for the
+The child gets only these descriptors (socketpair, plan, key, node.lock, feed, two sockets for the
 history) and two environment variables. The guardian watches it through a pidfd. The kernel kills it
 when the guardian dies: the child sets PR_SET_PDEATHSIG itself, because a change of the user clears
 it, and then checks that its parent is still alive.
@@ -25,6 +25,8 @@ KEY_FD: Final = 5
 LOCK_FD: Final = 6
 QUESTIONS_FD: Final = 7
 HISTORY_FD: Final = 8
+FEED_FD: Final = 9
+FEED_OPTION: Final = "--reload-fd"
 ABOVE_ALL: Final = 20
 """The descriptors are first copied to numbers from here on, so that no copy overwrites another."""
 ENVIRONMENT: Final = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8"}
@@ -42,6 +44,8 @@ class Handles(NamedTuple):
     """Where the node process asks the history process."""
     history: int
     """Where every process of this node writes them."""
+    feed: int | None = None
+    """Where it gets the plans of reloads; a new one for each process."""
 
 
 class NodeProcess:
@@ -134,7 +138,7 @@ def _spawn(
     }
     for fd in (handles.plan, handles.key):
         os.lseek(fd, 0, os.SEEK_SET)  # the earlier node process has moved the shared offset
-    return spawn(argv, given, ENVIRONMENT, is_leader=is_leader)
+    return spawn(argv, given, ENVIRONMENT, is_leader=is_leader, feed=handles.feed)
 
 
 def spawn(
@@ -143,12 +147,15 @@ def spawn(
     environment: Mapping[str, str],
     *,
     is_leader: bool = True,
+    feed: int | None = None,
 ) -> int:
     """Start a process with exactly the `given` descriptors (target -> ours) above stderr.
 
     Returns its pid. It leads a session of its own, unless not `is_leader` (`spawning.spawn`).
-    Raises OSError.
+    `feed` is passed too, and named in its arguments. Raises OSError.
     """
+    if feed is not None:
+        argv, given = [*argv, FEED_OPTION, str(FEED_FD)], {**given, FEED_FD: feed}
     moved = {to: fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, ABOVE_ALL) for to, fd in given.items()}
     try:
         moves = [(fd, to) for to, fd in moved.items()]

@@ -21,6 +21,7 @@ from watchdog.guardian import ledger, scheduling
 from watchdog.guardian.log import Log
 from watchdog.guardian.loop import Loop, Wakes
 from watchdog.guardian.programs import children, processes, users
+from watchdog.guardian.programs.feeds import Feeds
 from watchdog.guardian.programs.hook_group import HookGroup
 from watchdog.guardian.programs.hook_start import in_group
 from watchdog.guardian.programs.keeper_desk import KeeperDesk
@@ -84,6 +85,7 @@ class HelperSetup(NamedTuple):
     keeper: users.Account | None
     """The owner of the database server's data."""
     data_dir: str
+    feeds: Feeds
 
 
 class Helper:
@@ -157,7 +159,8 @@ class Helper:
     def _start(self, given: HelperSetup) -> None:
         now = clock.now()
         try:
-            self.pid = self._spawn(given)
+            with given.feeds.opened(self.name) as feed:
+                self.pid = self._spawn(given, feed)
         except OSError as error:
             self._log.warning("helper_not_started", helper=self.name, why=str(error))
             self.life.on_exited(now, START_FAILED)
@@ -167,17 +170,17 @@ class Helper:
         self._reaper.expect(self.pid, self._on_exited)
         self._log.info("helper_started", helper=self.name, pid=self.pid)
 
-    def _spawn(self, given: HelperSetup) -> int:
+    def _spawn(self, given: HelperSetup, feed: int | None) -> int:
         if self.name == WEB:
             command = [*_prefix(given.account), *given.commands[WEB], "--plan-fd", str(PLAN_FD)]
             words = in_group(self._group, self._oom_score, command)
             return self._begin(
-                children.spawn(words, {PLAN_FD: given.plan}, children.ENVIRONMENT), given
+                children.spawn(words, {PLAN_FD: given.plan}, children.ENVIRONMENT, feed=feed), given
             )
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         spawn = self._spawn_keeper if self.name == KEEPER else self._spawn_lifecheck
         try:
-            pid = spawn(given, theirs.fileno())
+            pid = spawn(given, theirs.fileno(), feed)
         except OSError:
             ours.close()
             raise
@@ -188,15 +191,15 @@ class Helper:
         self._loop.watch(ours.fileno(), self._read, select.POLLIN)
         return self._begin(pid, given)
 
-    def _spawn_lifecheck(self, given: HelperSetup, link: int) -> int:
+    def _spawn_lifecheck(self, given: HelperSetup, link: int, feed: int | None) -> int:
         words = [*PRIVILEGED, *_prefix(given.account), *given.commands[LIFECHECK]]
         words += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
         words += ["--history-fd", str(HISTORY_FD)]
         handles = {PLAN_FD: given.plan, GUARD_FD: link, HISTORY_FD: given.history}
         argv = in_group(self._group, self._oom_score, words)
-        return children.spawn(argv, handles, children.ENVIRONMENT)
+        return children.spawn(argv, handles, children.ENVIRONMENT, feed=feed)
 
-    def _spawn_keeper(self, given: HelperSetup, link: int) -> int:
+    def _spawn_keeper(self, given: HelperSetup, link: int, feed: int | None) -> int:
         """It runs as the owner of the server's data, who may not open our files."""
         words = [*_prefix(given.keeper, has_extra_groups=True), *given.commands[KEEPER]]
         words += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
@@ -206,7 +209,7 @@ class Helper:
             handles = {PLAN_FD: given.plan, GUARD_FD: link, MEMORY_FD: memory}
             handles[HISTORY_FD] = given.history
             argv = in_group(self._group, self._oom_score, words)
-            return children.spawn(argv, handles, children.ENVIRONMENT)
+            return children.spawn(argv, handles, children.ENVIRONMENT, feed=feed)
         finally:
             os.close(memory)
 
@@ -248,10 +251,10 @@ class Helper:
             data = b""
         if not data:
             # Most likely it is ending; SIGCHLD reports that a little later.
-            self._kill_for("it closed its end of the socketpair and went on", STOP_NS)
+            self.kill_for("it closed its end of the socketpair and went on", STOP_NS)
             return
         if self._is_flood():
-            self._kill_for(f"more than {PACKETS_MAX} packets in a second")
+            self.kill_for(f"more than {PACKETS_MAX} packets in a second")
             return
         try:
             if self.name == KEEPER:
@@ -259,12 +262,12 @@ class Helper:
                 return
             wanted = unpack_from_lifecheck(data)
         except PacketError as error:
-            self._kill_for(f"bad packet: {error}")
+            self.kill_for(f"bad packet: {error}")
             return
         if self._restarts.knows(wanted.check):
             self._restarts.run(wanted, self._answer)
         else:
-            self._kill_for(f"check {wanted.check!r} has no restart action")
+            self.kill_for(f"check {wanted.check!r} has no restart action")
 
     def _is_flood(self) -> bool:
         now = clock.now()
@@ -279,11 +282,12 @@ class Helper:
         try:
             self._link.send(pack(packet), children.SEND_FLAGS)
         except BlockingIOError:
-            self._kill_for("it does not read its packets")
+            self.kill_for("it does not read its packets")
         except OSError:
             return  # it has ended; SIGCHLD reports that
 
-    def _kill_for(self, why: str, grace_ns: int = 0) -> None:
+    def kill_for(self, why: str, grace_ns: int = 0) -> None:
+        """Kill it in `grace_ns`. It is started again after the usual delay."""
         self._fault = why
         self._close_link()
         self.life.condemn(clock.now(), grace_ns)
@@ -313,17 +317,13 @@ class Helpers:
         desk: KeeperDesk,
         tag: str,
     ) -> None:
-        self._helpers = [
-            Helper(
-                name, loop, reaper, log, restarts, desk, tag, processes.HELPER_OOM_SCORE + number
-            )
-            for number, name in enumerate(names)
-        ]
+        self._helpers: list[Helper] = []
+        self._shared = loop, reaper, log, restarts, desk, tag
+        self._is_stopping = False
         self._reaper = reaper
         self._given: HelperSetup | None = None
         self._wakes = Wakes(loop, self._dues, self._look)
-        for helper in self._helpers:
-            helper.changed = self._wakes.arm
+        self._add(names)
 
     @property
     def needs_subreaper(self) -> bool:
@@ -343,6 +343,24 @@ class Helpers:
         """Everything is prepared: helpers can be started."""
         self._given = given
 
+    def take_plan(self, names: tuple[str, ...], plan: int) -> None:
+        """Run the helpers `names` from now on. Those that start later get `plan`."""
+        assert self._given, "a reload before the start"
+        self._given = self._given._replace(plan=plan)
+        if self._is_stopping:
+            return
+        self._add(names)
+        for helper in self._helpers:
+            (helper.life.renew if helper.name in names else helper.life.stop)(clock.now())
+        self._look()
+        self._wakes.arm()
+
+    def replace(self, name: str, why: str) -> None:
+        """Kill a helper, so that it starts anew."""
+        for helper in self._helpers:
+            if helper.name == name:
+                helper.kill_for(why)
+
     def allow(self) -> None:
         """The node process is up: start the helpers."""
         for helper in self._helpers:
@@ -354,6 +372,7 @@ class Helpers:
 
         `spares_keeper`: the node process needs it to shut the database server down first.
         """
+        self._is_stopping = True
         for helper in self._helpers:
             if not (spares_keeper and helper.name == KEEPER):
                 helper.life.stop(clock.now())
@@ -374,6 +393,13 @@ class Helpers:
             helper.close()
 
     # --- inside
+
+    def _add(self, names: tuple[str, ...]) -> None:
+        for name in names:
+            if all(helper.name != name for helper in self._helpers):
+                new = Helper(name, *self._shared, processes.HELPER_OOM_SCORE + len(self._helpers))
+                new.changed = self._wakes.arm
+                self._helpers.append(new)
 
     def _dues(self) -> list[Due]:
         return [due for helper in self._helpers for due in helper.life.dues]

@@ -70,8 +70,8 @@ def _without_key(argv: list[str]) -> list[str]:
     return argv[:place] + argv[place + 2 :]
 
 
-def _arguments(lifecheck: LifecheckPlan, log: Log) -> list[str]:
-    """Arguments that name the opened descriptors. Only what the plan needs is opened."""
+def open_all(lifecheck: LifecheckPlan, log: Log) -> list[tuple[str, list[int]]]:
+    """Open what the plan needs. Returns the descriptors for each option of lifecheck."""
     kinds = {probe.kind for check in lifecheck.checks for probe in check.probes}
     wanted = set(lifecheck.accelerators) if "process" in kinds else set[str]()
     opened: list[tuple[str, list[int]]] = []
@@ -85,6 +85,12 @@ def _arguments(lifecheck: LifecheckPlan, log: Log) -> list[str]:
         opened.append(("--connector-fd", found))
     if "exit_tracepoint" in wanted:
         opened.append(("--perf-fds", _try("exit_tracepoint", open_exit_tracepoint, log)))
+    return opened
+
+
+def _arguments(lifecheck: LifecheckPlan, log: Log) -> list[str]:
+    """Arguments that name the opened descriptors."""
+    opened = open_all(lifecheck, log)
     for fd in (fd for _, fds in opened for fd in fds):
         os.set_inheritable(fd, True)
     pairs = ((name, ",".join(map(str, fds))) for name, fds in opened if fds)

@@ -15,8 +15,8 @@ from watchdog.guardian import scheduling
 from watchdog.guardian.programs import marks
 
 IGNORED: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
-"""Other daemons read their file again at these signals, so people and scripts may send them. By
-default each would end the process, and move the VIP."""
+"""People and scripts send these to daemons. By default each would end the process, and move the
+VIP. Only the guardian itself takes SIGHUP, for a reload."""
 OUR_SIGNALS: Final = (signal.SIGPIPE, signal.SIGTERM, signal.SIGINT, *IGNORED)
 """Signals that the guardian handles or ignores. Its children get the defaults back."""
 

@@ -54,27 +54,29 @@ class Restarts:
         self._log = log
         self._hooks = hooks
         self._starter = starter
-        self._checks = {
-            check.name: check
-            for check in plan.node.lifecheck.checks
-            if check.on_fail.kind == "restart"
-        }
-        self._limits = {
-            name: RestartLimit(check.on_fail.restarts, check.on_fail.within_ms * MS)
-            for name, check in self._checks.items()
-        }
+        self._checks: dict[str, CheckPlan] = {}
+        self._limits: dict[str, RestartLimit] = {}
+        """Also of checks that a reload has removed: their actions may still run or be asked for."""
         self._running: dict[str, _Running] = {}
         self._timed_out: set[str] = set()
         self._logged_refusals: dict[str, str] = {}
         """The refusal that was logged last for each check. The same one is not logged again."""
         self._answer: Callable[[RestartEnded], None] | None = None
         self._is_stopping = False
-        self._group = HookGroup(
-            f"quorumdog-restart-{tag}",
-            lambda _: True,
-            is_used=any(check.when == "always" for check in self._checks.values()),
-        )
+        self._group_name = f"quorumdog-restart-{tag}"
+        self._group = HookGroup(self._group_name, lambda _: True, is_used=False)
         self._wakes = Wakes(loop, self._dues, self._look)
+        self.take_plan(plan)
+
+    def take_plan(self, plan: Plan) -> None:
+        """Use the actions of `plan` from now on. Earlier restarts still count."""
+        checks = plan.node.lifecheck.checks
+        self._checks = {check.name: check for check in checks if check.on_fail.kind == "restart"}
+        for name, check in self._checks.items():
+            limits = check.on_fail.restarts, check.on_fail.within_ms * MS
+            self._limits.setdefault(name, RestartLimit(*limits)).change(*limits)
+        if not self._group.path and any(c.when == "always" for c in self._checks.values()):
+            self._group = HookGroup(self._group_name, lambda _: True, is_used=True)
 
     def keeps(self, pid: int) -> bool:
         """True if our child `pid` belongs to an action that outlives the tenure."""
@@ -83,11 +85,14 @@ class Restarts:
         return processes.oom_score_of(pid) == processes.KEPT_OOM_SCORE
 
     def knows(self, check: str) -> bool:
-        """True if that check has a restart action."""
-        return check in self._checks
+        """True if that check has a restart action, or had one before a reload."""
+        return check in self._limits
 
     def run(self, wanted: RestartWanted, answer: Callable[[RestartEnded], None]) -> None:
         """Run the action of a known check. `answer` is called once, maybe at once."""
+        if wanted.check not in self._checks:
+            answer(RestartEnded(wanted.ticket, ok=False, detail="a reload has removed the action"))
+            return
         check, self._answer = self._checks[wanted.check], answer
         fault = self._fault(check)
         if not fault:

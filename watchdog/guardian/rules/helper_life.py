@@ -57,6 +57,12 @@ class HelperLife:
         if self._changed_at is None and self._start_at is None and not self._is_stopping:
             self._start_at = Due(now, 0)
 
+    def renew(self, now: Instant) -> None:
+        """A new plan needs this helper: start it without delay, also if it was stopped before."""
+        self._is_stopping, self._failures = False, 0
+        if not self.is_alive:
+            self._start_at = Due(now, 0)
+
     def on_started(self, now: Instant) -> None:
         """The process exists."""
         assert not self.is_alive, "two processes of one helper"

@@ -19,6 +19,11 @@ class RestartLimit:
         self._begun: deque[Instant] = deque(maxlen=max(1, restarts))
         self._is_running = False
 
+    def change(self, restarts: int, within_ns: int) -> None:
+        """Use other limits. Earlier starts still count."""
+        self._restarts, self._within_ns = restarts, within_ns
+        self._begun = deque(self._begun, maxlen=max(1, restarts))
+
     def fault(self, now: Instant) -> str:
         """Why it may not start now; empty if it may."""
         if self._is_running:

@@ -31,7 +31,7 @@ def test_reply_has_every_field_that_is_documented() -> None:
         "schema", "cluster", "local", "state", "phase", "quorum", "coordinator", "term", "epoch",
         "lease_left_ms", "escalated", "watchdog", "memory", "waiting_for", "may_form",
         "sitout_left_ms",
-        "unfit", "uplink", "nodes", "vips", "last_move", "gate", "scheduling",
+        "unfit", "uplink", "nodes", "vips", "last_move", "last_reload", "gate", "scheduling",
         "refusals", "alarms", "warnings", "lifecheck", "called_dead", "datagrams", "stalls",
         "authkey_fingerprint", "key", "past_alarms", "planned_work",
         "coordinator_ready", "hook_runs_s", "hook_timeout_s",
@@ -41,7 +41,7 @@ def test_reply_has_every_field_that_is_documented() -> None:
     assert set(rows[0]) == {
         "name", "id", "address", "port", "state", "role", "priority", "eligible", "reachable",
         "last_heard_s", "rtt_ms", "checks", "reason", "alarms", "healthy", "elsewhere",
-        "called_dead_by", "vetoed", "udp", "last_round", "drained",
+        "called_dead_by", "vetoed", "udp", "last_round", "drained", "config_differs",
     }  # fmt: skip
     assert body["schema"] == 1
 

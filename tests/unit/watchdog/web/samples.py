@@ -37,6 +37,7 @@ BODY: Final[dict[str, Any]] = {
             "reachable": number < 2,
             "healthy": True,
             "last_heard_s": 0.1 * number if number else None,
+            "config_differs": ["check"] if number else [],
             "rtt_ms": 0.5 * number if number else None,
             "checks": {},
             "reason": "",
@@ -55,6 +56,7 @@ BODY: Final[dict[str, Any]] = {
         "loss_s": 0.1,
         "standbys": [{"node": "beta", "behind_bytes": 300, "behind_s": 0.1}],
     },
+    "last_reload": {"at": "2026-01-01T00:00:00.000Z", "ok": True, "restart": []},
     "last_move": {
         "from": "beta",
         "to": "alpha",

@@ -1,0 +1,129 @@
+"""`python -I -m watchdog.cli.reread`: the reader of a reload; only the guardian starts it.
+
+It has the guardian's rights and environment, and may wait for a disk. It reads the file with the
+options of `run`, tests it as `check` does, and changes nothing. Descriptor 3 is the running plan.
+The next plan goes to descriptor 4, unless there is a fault, and a report to descriptor 5.
+"""
+
+import errno
+import json
+import os
+import socket
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
+
+from watchdog.cli.check_file import RELOAD_LOOKS, Findings
+from watchdog.cli.configured import flags_of
+from watchdog.cli.resolved import source_of
+from watchdog.config import reloading
+from watchdog.config.errors import EXIT_FAULTS, ConfigError, Problem
+from watchdog.config.files import hook_marks, socket_key, socket_key_warnings
+from watchdog.config.load import load
+from watchdog.config.plan import resolve
+from watchdog.plan import PLAN_SIZE_MAX
+
+RUNNING_FD, NEXT_FD, REPORT_FD = 3, 4, 5
+LIST_SIZE_MAX: Final = 16_000
+"""Bytes of one list of the report, so that the whole fits into one message."""
+EXIT_REFUSED: Final = 1
+
+
+def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str, Any]]:
+    """Return the next plan, or None if the file has a fault, and the report."""
+    try:
+        found = _checked(running)
+        made = _next(running, found)
+    except ConfigError as error:
+        return None, {"code": error.exit_code, "faults": _lines(error.faults)}
+    key = socket_key(found.config, os.environ)
+    return made.plan, {
+        "code": 0,
+        "changes": _lines(made.changes),
+        "restart": _lines(made.restart),
+        "warnings": _lines(found.warnings),
+        "members": [
+            [row["name"], row["address"], row["weight"], row["witness"]]
+            for row in made.plan["node_process"]["file_members"]
+        ],
+        "ipc_key": None if key is None else key.decode(),
+    }
+
+
+def _checked(running: Mapping[str, Any]) -> Findings:
+    source = running["source"]
+    loaded = load(source["file"], env=os.environ, flags=flags_of(source["settings"]))
+    name = running["node"]
+    if name not in loaded.config.nodes:
+        what = f"this daemon is the node {name}, which is not in [nodes]"
+        hint = "put it back; if it has left the cluster, stop this daemon"
+        raise ConfigError([loaded.fault(Problem(("nodes",), what, hint=hint))])
+    found = Findings(loaded, name, is_here=True, is_reload=True, warnings=[*loaded.warnings])
+    for look in RELOAD_LOOKS:
+        look(found)
+    if not found.faults:
+        # `check` only warns of these. Here they would lock out all clients of a running daemon.
+        found.refuse(socket_key_warnings(found.config, os.environ))
+    if found.faults:
+        raise ConfigError(found.faults)
+    return found
+
+
+def _next(running: Mapping[str, Any], found: Findings) -> reloading.Reloaded:
+    wanted = resolve(found.loaded, running["node"], env=os.environ)
+    wanted["source"] = source_of(found.loaded, ())
+    wanted["node_process"]["hook_marks"] = hook_marks(found.config)
+    found.refuse(reloading.obstacles(running, wanted))
+    found.refuse(_taken_ports(running["http"], wanted["http"]))
+    if found.faults:
+        raise ConfigError(found.faults, EXIT_REFUSED)
+    made = reloading.reloaded(running, wanted, found.config)
+    if len(json.dumps(made.plan)) > PLAN_SIZE_MAX:
+        problem = Problem((), "is too large for the daemon", hint="use fewer or shorter checks")
+        raise ConfigError([found.loaded.fault(problem)], EXIT_FAULTS)
+    return made
+
+
+def _taken_ports(old: Mapping[str, Any] | None, new: Mapping[str, Any] | None) -> Iterator[Problem]:
+    """Find new ports of [http] that another program has: the old ones would close for nothing."""
+    ours = {port for _, port in _places(old).values()}
+    for option, (address, port) in _places(new).items():
+        if port not in ours and _is_taken(address, port):
+            what = f"another program listens on {address} port {port}"
+            hint = f"choose another port, or see which program it is: `ss -ltnp sport = {port}`"
+            yield Problem(("http", option), what, hint=hint)
+
+
+def _places(http: Mapping[str, Any] | None) -> dict[str, tuple[str, int]]:
+    tables = {"listen": http, "agent_check": http and http.get("agent")}
+    return {option: (at["address"], at["port"]) for option, at in tables.items() if at}
+
+
+def _is_taken(address: str, port: int) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as trial:
+            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            trial.bind((address, port))
+    except OSError as error:
+        return error.errno == errno.EADDRINUSE
+    return False
+
+
+def _lines(items: Iterable[object]) -> list[str]:
+    lines, size = [str(item) for item in items], 0
+    for count, line in enumerate(lines):
+        size += len(json.dumps(line))
+        if size > LIST_SIZE_MAX:
+            return [*lines[:count], f"and {len(lines) - count} more"]
+    return lines
+
+
+def main() -> None:
+    """Read the file and write the results."""
+    plan, report = reread(json.loads(os.pread(RUNNING_FD, PLAN_SIZE_MAX, 0)))
+    for descriptor, value in ((NEXT_FD, plan), (REPORT_FD, report)):
+        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
+            json.dump(value, file)
+
+
+if __name__ == "__main__":
+    main()

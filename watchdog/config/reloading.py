@@ -1,0 +1,140 @@
+"""Compares a file with the plan of a running daemon, and makes the next plan.
+
+Rule: the next plan is the running one, with those parts of the file that can change while the
+daemon runs. Every other option keeps its value and is named as waiting for a restart. The digests
+that nodes compare are those of what runs. The members stay: only their priorities follow the file.
+"""
+
+import copy
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from watchdog.config.check_plan import check_row, http_part
+from watchdog.config.errors import Problem
+from watchdog.config.plan import digest_of, group_digests
+from watchdog.config.schema import Config
+
+Options = dict[str, Any]
+"""Values by dotted name. A VIP, a check, [http] and [postgresql] are one value each."""
+
+RESTART: Final = "restart the daemon on each node, standbys first"
+_LIVE_CLUSTER: Final = ("failback", "failback_delay", "log_format", "on_conflict")
+_LIVE_KEYS: Final = ("log_json", "on_conflict", "vips", "hooks", "lifecheck", "http")
+_LIVE_NODE_KEYS: Final = ("failback", "lifecheck", "hook_marks")
+_LIVE_TIMING: Final = ("failback_delay", "escalation_timeout")
+_LIVE_MEMBER_KEYS: Final = ("priority", "pgpool_port")
+_DURATIONS: Final = ("_timeout", "_delay", ".deadtime", ".interval")
+
+
+class Reloaded(NamedTuple):
+    """The next plan, and one line for each difference from the running one."""
+
+    plan: dict[str, Any]
+    changes: list[str]
+    restart: list[str]
+    """Differences that are not in the next plan."""
+
+
+def options_of(config: Config) -> Options:
+    """Return the options that a later reload compares with its file."""
+    found: Options = {}
+    for table in ("cluster", "hooks", "timing", "ipc", "lifecheck"):
+        values = getattr(config, table).model_dump()
+        found |= {f"{table}.{key}": value for key, value in values.items()}
+    for name, node in config.nodes.items():
+        found |= {f"nodes.{name}.{key}": getattr(node, key) for key in _LIVE_MEMBER_KEYS}
+    found |= {f"vip.{name}": vip.model_dump() for name, vip in config.vip.items()}
+    for name, check in config.check.items():
+        found[f"check.{name}"] = {"digest": digest_of(check_row(name, check))}
+    found["http"] = http_part(config)
+    found["postgresql"] = config.postgresql and config.postgresql.model_dump()
+    return dict(json.loads(json.dumps(found)))  # as the plan gives them back: lists, not tuples
+
+
+def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[Problem]:
+    """Find changes that need a restart, and without which the rest of the file would be unsafe."""
+    if wanted["witness"] != running["witness"]:
+        yield Problem(
+            ("nodes", running["node"], "role"),
+            "the role of this node cannot change while it runs",
+            "the role decides which VIPs, hooks and checks the node has",
+            RESTART,
+        )
+    if (wanted["postgresql"] is None) != (running["postgresql"] is None):
+        yield Problem(
+            ("postgresql",),
+            "[postgresql] cannot be added or removed while the daemon runs",
+            "the hooks and checks of the file may rely on that change",
+            RESTART,
+        )
+    if bool(wanted["hooks"]["de_escalation"]) != bool(running["hooks"]["de_escalation"]):
+        yield Problem(
+            ("hooks", "de_escalation"),
+            "the de-escalation hook cannot be added or removed while the daemon runs",
+            "its time limit is a part of every lease",
+            RESTART,
+        )
+
+
+def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Config) -> Reloaded:
+    """Return the next plan. `wanted` is the plan with which `config` would start."""
+    old, new = running["source"]["options"], wanted["source"]["options"]
+    differing = [name for name in {**old, **new} if _differs(name, old, new)]
+    kept = {name: old[name] for name in differing if _needs_restart(name, running)}
+    plan = copy.deepcopy(dict(running))
+    plan |= {key: copy.deepcopy(wanted[key]) for key in _LIVE_KEYS}
+    plan["timing_ms"] |= {key: wanted["timing_ms"][key] for key in _LIVE_TIMING}
+    plan["hooks"]["de_escalation_timeout_ms"] = plan["timing_ms"]["deesc"]
+    plan["source"] |= {"options": new | kept, "number": running["source"]["number"] + 1}
+    part, given = plan["node_process"], wanted["node_process"]
+    part |= {key: given[key] for key in _LIVE_NODE_KEYS}
+    part["ipc"] = given["ipc"] | {"path": part["ipc"]["path"]} | _of_table("ipc", kept)
+    part["config_digests"] = _digests(config, kept, plan["timing_ms"])
+    part["file_members"] = [row | {"port": plan["port"]} for row in given["file_members"]]
+    in_file = {member["name"]: member for member in given["members"]}
+    for member in part["members"]:
+        member |= {key: in_file.get(member["name"], member)[key] for key in _LIVE_MEMBER_KEYS}
+    restart = [_line(name, old, new) for name in kept]
+    changes = [_line(name, old, new) for name in differing if name not in kept]
+    return Reloaded(plan, changes, restart)
+
+
+def _differs(name: str, old: Options, new: Options) -> bool:
+    """Options that only one side has do not count: those of a node, or of another version."""
+    if name == "cluster.tie_breaker":
+        return False  # it gives the weights, so it belongs to the membership
+    is_comparable = name.startswith(("vip.", "check.")) or (name in old and name in new)
+    return is_comparable and old.get(name) != new.get(name)
+
+
+def _needs_restart(name: str, running: Mapping[str, Any]) -> bool:
+    table, _, key = name.partition(".")
+    if table == "cluster":
+        return key not in _LIVE_CLUSTER
+    if name == "ipc.group":
+        return running["postgresql"] is not None  # the keeper reaches the socket by this group
+    return table in ("timing", "postgresql") or name == "hooks.de_escalation_timeout"
+
+
+def _of_table(table: str, options: Options) -> Options:
+    prefix = f"{table}."
+    return {name.removeprefix(prefix): v for name, v in options.items() if name.startswith(prefix)}
+
+
+def _digests(config: Config, kept: Options, timing: Mapping[str, Any]) -> dict[str, str]:
+    tables = {
+        table: getattr(config, table).model_copy(update=_of_table(table, kept))
+        for table in ("cluster", "hooks", "ipc")
+    }
+    return group_digests(config.model_copy(update=tables)) | {"timing": digest_of(timing)}
+
+
+def _line(name: str, old: Options, new: Options) -> str:
+    """Commands and tables are not shown: they may contain passwords."""
+    was, now = old.get(name), new.get(name)
+    if isinstance(was, dict | list) or isinstance(now, dict | list):
+        return f"{name}: {'added' if was is None else 'removed' if now is None else 'changed'}"
+    unit = " ms" if name.startswith("timing.") or name.endswith(_DURATIONS) else ""
+    was, now = ("not set" if value in (None, "") else f"{value}{unit}" for value in (was, now))
+    return f"{name}: {was} -> {now}"

@@ -1,0 +1,54 @@
+"""Reconfiguration: a running node takes the settings of a reload.
+
+They only decide which node should lead. Members, weights and the times of leases and promises stay,
+so a reload is safe in every phase of an election. Peers learn the new priority from HELLO, as they
+do when a check lowers it.
+"""
+
+from dataclasses import replace
+
+from watchdog.core.events import LIFECHECK, Reconfigured
+from watchdog.core.health import Health
+from watchdog.core.parts import Parts
+from watchdog.core.settings import Member
+from watchdog.instant import Instant
+
+
+def reconfigure(parts: Parts, health: Health, event: Reconfigured, now: Instant) -> None:
+    """Use the new settings from this step on."""
+    old, priorities = parts.ctx.settings, dict(event.priorities)
+
+    def ranked(member: Member) -> Member:
+        return replace(member, priority=priorities.get(member.name, member.priority))
+
+    timing = replace(
+        old.timing,
+        failback_delay_ns=event.failback_delay_ns,
+        escalation_timeout_ns=event.escalation_timeout_ns,
+    )
+    parts.ctx.use(
+        replace(
+            old,
+            members=tuple(map(ranked, old.members)),
+            timing=timing,
+            file_seats=event.file_seats or old.file_seats,
+            config_digests=event.config_digests,
+            failback=event.failback,
+            has_vip=event.has_vip,
+            takeover=event.takeover,
+            follows_service=event.follows_service,
+            on_loss_release=event.on_loss_release,
+            lifecheck_deadtime_ns=event.lifecheck_deadtime_ns,
+        )
+    )
+    parts.roster.priorities |= priorities
+    parts.roster.me = ranked(parts.roster.me)
+    for peer in parts.roster.peers.values():
+        peer.member = ranked(peer.member)
+    if (old.failback, old.timing.failback_delay_ns) != (event.failback, event.failback_delay_ns):
+        parts.handover.restart_failback()
+    if not event.follows_service:
+        parts.sources.stop_following(LIFECHECK)
+    elif parts.lead is None:  # a coordinator leads on until the new check has a result
+        parts.sources.follow(LIFECHECK)
+    health.reconfigured(now)
