@@ -76,6 +76,8 @@ class GuardianProcess:
         self.stage = machine.stage
         self.alive = True
         self.frozen = False
+        self.has_read_clock = True
+        """False until the first step after a freeze: only then it knows that it is late."""
         self.freeze_at_act = 0
         """If not 0, freeze for this long between the next decision to go on or stay on and its
         action."""
@@ -169,7 +171,7 @@ class GuardianProcess:
         """Run again, and process everything that has waited. The timer has fired long ago."""
         if not (self.alive and self.frozen) or self.machine.kernel.suspended:
             return
-        self.frozen = False
+        self.frozen = self.has_read_clock = False
         is_first = self.machine.rng.random() < 0.5
         if is_first:
             self.gate.thaw()  # the two threads go on in any order
@@ -198,11 +200,14 @@ class GuardianProcess:
         actions = self.deadline.step(now, event)
         for number, action in enumerate(actions):
             if isinstance(action, act.AddVips):
+                # It is a primary by now. A server that starts during a freeze is a standby.
+                self.machine.kernel.is_primary = bool(self.machine.kernel.server)
                 self.stage.watch.tell(self.stage.watch.accepted, self.machine, self._claim)
             if self.freeze_at_act and self._is_worth_a_stop(action):
                 self._stop_before(actions[number:], packet)
                 return
             self._perform(action, packet)
+        self.has_read_clock = True
         self._after_step()
 
     def _is_worth_a_stop(self, action: act.Action) -> bool:
@@ -366,7 +371,6 @@ class GuardianProcess:
         kernel, watch = self.machine.kernel, self.stage.watch
         ok = self.machine.vips_added()
         kernel.has_vip = ok
-        kernel.is_primary = bool(kernel.server)
         self.stage.escalations += ok
         watch.tell(watch.held, self.machine)
         self._answer(act.VipsAdded(ok, "" if ok else "RTNETLINK answers: no such device"))

@@ -388,7 +388,8 @@ class Machine:
     @property
     def has_guarded_primary(self) -> bool:
         """Whether its server takes writes, and a process runs that must end it."""
-        guards = (self.guardian, self.sentinel)
+        is_awake = self.guardian is not None and self.guardian.has_read_clock
+        guards = (self.guardian if is_awake else None, self.sentinel)
         is_guarded = any(one is not None and one.alive and not one.frozen for one in guards)
         return self.power and self.kernel.is_primary and is_guarded
 

@@ -76,7 +76,7 @@ class SentinelProcess:
 
     def thaw(self) -> None:
         """Run again, and check the guardian and the time."""
-        if self.frozen:
+        if self.frozen and not self.machine.kernel.suspended:
             self.frozen = False
             self._look()
 
