@@ -27,6 +27,7 @@ from ipc.messages import (
     PlanWork,
     Preparation,
     Register,
+    Reload,
     Report,
     Request,
     Status,
@@ -58,13 +59,15 @@ INTERNAL: Final = frozenset("dfrci")
 """Types that pgpool uses between its own processes, with a key from their shared memory."""
 VERBS: Final = (
     "status, ping, history, form, leave_out, switchover, plan_switchover, drain, pause, resume, "
-    "inform, report, answer, check_set, check_reset, service, takeover, key_rotate, key_retire, key_saved"
+    "reload, service, "
+    "inform, report, answer, check_set, check_reset, takeover, key_rotate, key_retire, key_saved"
 )
 FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "form": (),
     "key_rotate": (),
     "key_retire": ("force",),
     "key_saved": ("fingerprint",),
+    "reload": ("dry_run", "node", "file"),
     "switchover": ("to", "reason", "dry_run"),
     "plan_switchover": ("to", "in_ms", "cancel", "reason", "by"),
     "drain": ("node", "for_ms", "forever", "off", "reason", "by"),
@@ -86,6 +89,7 @@ SERVICE_ACTIONS: Final = ("restart", "reset", "stop", "start", "fenced")
 INT_MAX: Final = 2**31 - 1
 EPOCH_MAX: Final = 2**63 - 1
 ROWS_MAX: Final = 64
+PATH_MAX: Final = 4096
 NOTE_MAX: Final = 16_384
 """Characters that HELLO has for the note of the keeper."""
 VALID_DEFAULT_MS: Final = 15_000
@@ -150,6 +154,9 @@ def parse_verb(body: Mapping[str, object]) -> Verb:
             return KeyCommand("retire", force=_flag(body, "force"))
         case "key_saved":
             return KeyCommand("saved", fingerprint=_name(body, "fingerprint"))
+        case "reload":
+            file = _text(body, "file", PATH_MAX)
+            return Reload(_flag(body, "dry_run"), _text(body, "node"), file)
         case "form":
             return Form()
         case "leave_out":

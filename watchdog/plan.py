@@ -242,6 +242,12 @@ class NodePlan:
     services: tuple[ServicePlan, ...] = ()
     """In the order of their start; a witness has none."""
     fence: FencePlan | None = None
+    file: str = ""
+    """The configuration file that a reload reads; empty: the guardian cannot reload."""
+    number: int = 0
+    """How many reloads have led to this plan."""
+    file_members: tuple[MemberPlan, ...] = ()
+    """The nodes in the file when it was read last. They need not be the members."""
 
     @property
     def peers(self) -> tuple[MemberPlan, ...]:
@@ -364,6 +370,9 @@ def _node(plan: Mapping[str, Any]) -> NodePlan:
         postgresql=_postgresql(plan.get("postgresql")),
         services=tuple(service_from(row) for row in plan.get("services", ())),
         fence=fence_from(plan.get("fence")),
+        file=plan.get("source", {}).get("file", ""),
+        number=plan.get("source", {}).get("number", 0),
+        file_members=tuple(_member(row) for row in part.get("file_members", ())),
     )
 
 

@@ -48,6 +48,7 @@ class Surroundings:
     """`Punctuality.stats()`"""
     key: Mapping[str, object] = field(default_factory=dict)
     """`KeyDesk.status()`"""
+    last_reload: Mapping[str, object] | None = None
 
 
 def view(
@@ -101,6 +102,7 @@ def view(
             for vip in plan.group.vips
         ],
         "last_move": None if move is None else _move(move),
+        "last_reload": around.last_reload,
         "gate": core["gate"],
         "watchdog": core["watchdog"],
         "scheduling": around.scheduling,
@@ -212,6 +214,7 @@ def _node(
             m.name for m in plan.node.members if member.name in rows[m.name]["verdicts"]
         ],
         "vetoed": row["vetoed"],
+        "config_differs": list(row.get("config_differs", ())),
         "reason": error or row["reason"],
         "alarms": row["alarms"],
     }
