@@ -206,7 +206,7 @@ def clear_gate(config: dict[str, object]) -> str:
 
 
 def end_database(folder: str) -> str:
-    """Kill the primary that had the VIPs. Return the error text, or "".
+    """Kill the primary or the services that had the VIPs. Return the error text, or "".
 
     The guardian has stored which process it is, so a server that was started later is spared.
     """
@@ -214,10 +214,12 @@ def end_database(folder: str) -> str:
         # Imported here, because removing a VIP must work without these modules.
         from watchdog.guardian.ledger import SERVER, read_server  # noqa: PLC0415
         from watchdog.guardian.programs.database import Ender  # noqa: PLC0415
+        from watchdog.guardian.programs.service_groups import ServiceGroups  # noqa: PLC0415
     except ImportError as error:
         return str(error)
     file = Path(folder) / SERVER
-    ender = Ender.of(read_server(str(file))) if file.exists() else None
+    stored = read_server(str(file)) if file.exists() else ""
+    ender = ServiceGroups.of(stored) or Ender.of(stored)
     if ender is None:
         return ""
     left = ender.end()
@@ -240,7 +242,8 @@ def main(file: str) -> int:
         return 1
     kept = [address for address in vips(config) if not clear(address, interfaces(config, address))]
     # After the VIPs: the kernel may need seconds to end a server.
-    left = end_database(data_dir(config)) if config.get("postgresql") else ""
+    has_server = config.get("postgresql") or config.get("service")
+    left = end_database(data_dir(config)) if has_server else ""
     if left:
         say(f"COULD NOT END {left}")
     if kept:

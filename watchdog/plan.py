@@ -254,6 +254,18 @@ class NodePlan:
         """The other members."""
         return tuple(member for member in self.members if member.name != self.name)
 
+    @property
+    def has_runner(self) -> bool:
+        """True if the service runner runs here. A witness needs it only for fencing."""
+        return bool(self.services) or (self.is_witness and self.fence is not None)
+
+    @property
+    def handover_ms(self) -> int:
+        """How long a planned resignation may wait for the database server or the services."""
+        if self.postgresql:
+            return self.postgresql.handover_ms
+        return sum(service.handover_ms for service in self.services)
+
 
 @dataclass(frozen=True, slots=True)
 class GroupPlan:

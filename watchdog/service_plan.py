@@ -55,6 +55,14 @@ class ServicePlan:
     status: Literal["auto", "exit", "text"] = "auto"
     """What counts in the answer of a script to `status`."""
 
+    @property
+    def handover_ms(self) -> int:
+        """The longest time for its end: the actions, the monitors after them, and a kill."""
+        if self.where == "everywhere":
+            return 0
+        demote_ms = self.demote_timeout_ms if self.where == "promoted" else 0
+        return demote_ms + self.stop_timeout_ms + 2 * self.monitors[0].timeout_ms + 10_000
+
 
 @dataclass(frozen=True, slots=True)
 class FencePlan:

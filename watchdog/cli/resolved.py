@@ -27,8 +27,8 @@ from watchdog.config.load import Loaded
 from watchdog.config.membership import is_accepted, read_addresses, reconcile
 from watchdog.config.plan import digest_of, resolve
 from watchdog.config.postgresql import owner_of, postgresql_warnings
-from watchdog.config.services import service_problems, service_warnings
 from watchdog.config.reloading import options_of
+from watchdog.config.services import service_problems, service_warnings
 
 
 def plan_or_exit(

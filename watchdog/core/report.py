@@ -7,9 +7,9 @@ from watchdog.core.membership import FILE_OUTDATED
 from watchdog.core.messages import Work
 from watchdog.core.parts import Parts
 from watchdog.core.planned_work import DRAIN, FOREVER_MS
+from watchdog.core.services import whole_note
 from watchdog.core.sources import NOT_HERE
 from watchdog.core.states import State
-from watchdog.core.services import whole_note
 from watchdog.instant import MS, Instant
 
 Report = dict[str, Any]

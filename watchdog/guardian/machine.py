@@ -28,6 +28,8 @@ from watchdog.guardian.programs.repetition import Repetition
 from watchdog.guardian.programs.restarts import Restarts
 from watchdog.guardian.programs.server_end import ServerEnd
 from watchdog.guardian.programs.server_work import ServerWork
+from watchdog.guardian.programs.service_groups import PREFIX
+from watchdog.guardian.programs.services_end import ServicesEnd
 from watchdog.guardian.programs.users import Account
 from watchdog.guardian.reloads import Reloads
 from watchdog.guardian.rules import actions as act
@@ -89,6 +91,8 @@ class Machine:
         self._server = ServerEnd(loop, log, feed)
         self._server_work = ServerWork(plan, self._reaper, log, tag)
         desk = KeeperDesk(self._server.name, self._server_work)
+        desk.allow_vips = lambda epoch: feed(act.VipsAllowed(epoch))
+        self._services = ServicesEnd(plan, loop, log, feed, tag)
         self._helpers = Helpers(
             helpers_of(plan), loop, self._reaper, log, self._restarts, desk, tag
         )
@@ -161,6 +165,9 @@ class Machine:
         self._hooks.warn()
         self._restarts.warn()
         self._server_work.begin()
+        if node.services:
+            self._server.store(self._services.name)
+            self._feed(act.ServerNamed(self._services.name))
 
     def reap(self) -> None:
         """A child has ended."""
@@ -172,9 +179,10 @@ class Machine:
         self.reloads.stop()
         self._helpers.close()
         self._server_work.close()
+        self._services.close()
         self._restarts.close()
         self._hooks.close()
-        if self._vips.present() != 0 or self._server.is_ending:
+        if self._vips.present() != 0 or self._server.is_ending or self._services.is_ending:
             return  # something is left: the sentinel removes it, and the gate closes by itself
         if self._prepared.sentinel:
             self._loop.forget(self._prepared.sentinel.pidfd)
@@ -217,7 +225,9 @@ class Machine:
             case act.KillHooks(ticket):
                 self._hooks.kill(ticket)
             case act.EndServer(server):
-                self._server.end(server)
+                (self._services if server.startswith(PREFIX) else self._server).end(server)
+            case act.PermitServices(epoch):
+                self._services.permit(epoch)
             case act.OpenTicket() | act.ArmGate() | act.CloseGate():
                 self._perform_on_gate(action)
             case act.WatchClaim() | act.UnwatchClaim():

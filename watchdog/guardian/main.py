@@ -34,7 +34,14 @@ from watchdog.guardian.log import Log
 from watchdog.guardian.loop import Loop
 from watchdog.guardian.machine import Machine, Prepared
 from watchdog.guardian.network import gate, vip
-from watchdog.guardian.programs import children, helpers, marks, predecessor, processes
+from watchdog.guardian.programs import (
+    children,
+    helpers,
+    marks,
+    predecessor,
+    processes,
+    service_groups,
+)
 from watchdog.guardian.programs.users import Account
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
@@ -302,7 +309,13 @@ def _take_folders_over(plan: Plan, account: Account | None) -> None:
 def _check_last_resorts(plan: Plan) -> None:
     policy = policy_of(plan)
     why = fence.trial(policy.self_fence)
-    if policy.watchdog_ns:
+    is_in_use = False
+    if policy.has_services:
+        why = why or service_groups.fault()
+        name = service_groups.PREFIX + folders.group_tag_of(plan.node.data_dir)
+        is_in_use = bool(service_groups.ServiceGroups(name).owed())
+    # The trial would disarm a watchdog that must still reset this machine.
+    if policy.watchdog_ns and not is_in_use:
         seconds = policy.watchdog_ns // SECOND
         why = why or hardware_watchdog.trial(plan.node.watchdog_device, seconds)
     if why:

@@ -26,6 +26,7 @@ from watchdog.guardian.page import NEVER, NOBODY, NodeRecord, Page, Watched
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.database import Ender
 from watchdog.guardian.programs.leftovers import Leftovers
+from watchdog.guardian.programs.service_groups import ServiceGroups
 from watchdog.guardian.rules.due import Due, wake_ns
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.will import WillSender
@@ -141,7 +142,7 @@ class SentinelLife:
         self._watched = NEVER
         self._node = NOBODY
         self._server = ""
-        self._ender: Ender | None = None
+        self._ender: Ender | ServiceGroups | None = None
         self._is_off = False
         """What the page says is on was confirmed gone."""
         self._next_log_line: Due | None = None
@@ -202,9 +203,9 @@ class SentinelLife:
         self._node = self._page.read_node() or self._node
         server = self._page.read_server()
         if server is not None and server != self._server:
-            if self._ender:
+            if isinstance(self._ender, Ender):
                 self._ender.close()
-            self._server, self._ender = server, Ender.of(server)
+            self._server, self._ender = server, ServiceGroups.of(server) or Ender.of(server)
 
     def _take_off(self, node: int, *, is_again: bool) -> str:
         """Remove the VIPs, kill hooks and server, and check all. Returns what is left."""
@@ -247,6 +248,8 @@ class SentinelLife:
         return left
 
     def _send_will(self, node: NodeRecord) -> None:
+        if isinstance(self._ender, ServiceGroups) and self._ender.owed():
+            return  # shared storage is still in use, so the others must fence this node
         policy = policy_of(self._plan)
         if not node.will or not may_send_will(
             self._watched, clock.now(), has_de_escalation=policy.has_de_escalation

@@ -48,7 +48,13 @@ class Runner:
         self, plan: Plan, groups: ServiceGroups, file: SlotFile, guard: Guard, log: LogWriter
     ) -> None:
         node = plan.node
-        self._node, self._groups, self._file, self._guard, self._log = node, groups, file, guard, log
+        self._node, self._groups, self._file, self._guard, self._log = (
+            node,
+            groups,
+            file,
+            guard,
+            log,
+        )
         payload, fault = file.read()
         if fault:
             log.warning("services_not_stored", why=fault)

@@ -27,6 +27,7 @@ from watchdog.guardian.programs.hook_start import in_group
 from watchdog.guardian.programs.keeper_desk import KeeperDesk
 from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.programs.restarts import Restarts
+from watchdog.guardian.programs.server_work import is_under_systemd
 from watchdog.guardian.rules.due import Due
 from watchdog.guardian.rules.helper_life import EXIT_REFUSED, STOP_NS, HelperLife, Order
 from watchdog.instant import MS, SECOND, Instant
@@ -43,11 +44,15 @@ from watchdog.plan import Plan
 LIFECHECK: Final = "lifecheck"
 WEB: Final = "web"
 KEEPER: Final = "keeper"
+RUNNER: Final = "runner"
+"""The service runner. It takes the place of the keeper, and keeps the guardian's user."""
 COMMANDS: Final[Mapping[str, Sequence[str]]] = {
     LIFECHECK: (sys.executable, "-I", "-m", "lifecheck"),
     WEB: (sys.executable, "-I", "-m", "watchdog.web"),
     KEEPER: (sys.executable, "-I", "-m", "watchdog.keeper"),
+    RUNNER: (sys.executable, "-I", "-m", "watchdog.runner"),
 }
+OUTSIDE: Final = (sys.executable, "-I", "-m", "watchdog.runner.outside")
 PRIVILEGED: Final = (sys.executable, "-I", "-m", "watchdog.guardian.programs.privileged")
 PLAN_FD: Final = 3
 GUARD_FD: Final = 4
@@ -55,6 +60,7 @@ HISTORY_FD: Final = 5
 MEMORY_FD: Final = 6
 MEMORY: Final = "guardian.keeper"
 """File in the data directory, in which the keeper remembers which node wrote last."""
+RUNNER_MEMORY: Final = "guardian.services"
 START_FAILED: Final = 127
 PACKETS_MAX: Final = 100
 """Packets of a helper in a second. Lifecheck sends one for each restart that it wants."""
@@ -69,6 +75,7 @@ def helpers_of(plan: Plan) -> tuple[str, ...]:
         LIFECHECK: plan.node.lifecheck.is_expected,
         WEB: plan.node.http is not None,
         KEEPER: plan.node.postgresql is not None,
+        RUNNER: plan.node.has_runner,
     }
     return tuple(name for name, is_wanted in wanted.items() if is_wanted)
 
@@ -112,6 +119,7 @@ class Helper:
         self._log = log
         self._restarts = restarts
         self._desk = desk
+        self._tag = tag
         self._link: socket.socket | None = None
         self._second_began: Instant | None = None
         self._packets = 0
@@ -178,7 +186,7 @@ class Helper:
                 children.spawn(words, {PLAN_FD: given.plan}, children.ENVIRONMENT, feed=feed), given
             )
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        spawn = self._spawn_keeper if self.name == KEEPER else self._spawn_lifecheck
+        spawn = self._spawn_keeper if self.name in (KEEPER, RUNNER) else self._spawn_lifecheck
         try:
             pid = spawn(given, theirs.fileno(), feed)
         except OSError:
@@ -200,11 +208,16 @@ class Helper:
         return children.spawn(argv, handles, children.ENVIRONMENT, feed=feed)
 
     def _spawn_keeper(self, given: HelperSetup, link: int, feed: int | None) -> int:
-        """It runs as the owner of the server's data, who may not open our files."""
-        words = [*_prefix(given.keeper, has_extra_groups=True), *given.commands[KEEPER]]
+        """The keeper runs as the owner of the server's data, who may not open our files."""
+        if self.name == RUNNER:
+            command = OUTSIDE if is_under_systemd() else given.commands[RUNNER]
+            words, file = [*_prefix(None), *command, "--tag", self._tag], RUNNER_MEMORY
+        else:
+            words = [*_prefix(given.keeper, has_extra_groups=True), *given.commands[KEEPER]]
+            file = MEMORY
         words += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
         words += ["--memory-fd", str(MEMORY_FD), "--history-fd", str(HISTORY_FD)]
-        memory = ledger.open_own(os.path.join(given.data_dir, MEMORY))
+        memory = ledger.open_own(os.path.join(given.data_dir, file))
         try:
             handles = {PLAN_FD: given.plan, GUARD_FD: link, MEMORY_FD: memory}
             handles[HISTORY_FD] = given.history
@@ -257,7 +270,7 @@ class Helper:
             self.kill_for(f"more than {PACKETS_MAX} packets in a second")
             return
         try:
-            if self.name == KEEPER:
+            if self.name in (KEEPER, RUNNER):
                 self._desk.take(data, self._answer)
                 return
             wanted = unpack_from_lifecheck(data)
@@ -374,7 +387,7 @@ class Helpers:
         """
         self._is_stopping = True
         for helper in self._helpers:
-            if not (spares_keeper and helper.name == KEEPER):
+            if not (spares_keeper and helper.name in (KEEPER, RUNNER)):
                 helper.life.stop(clock.now())
         self._look()
         self._wakes.arm()

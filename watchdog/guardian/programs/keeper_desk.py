@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import assert_never
 
 from watchdog.guardian.programs.server_work import ServerWork
-from watchdog.packets import RequestEnded, ServerFound, ServerWanted, unpack_from_keeper
+from watchdog.packets import RequestEnded, ServerFound, ServerWanted, VipsWanted, unpack_from_keeper
 
 Answer = Callable[[RequestEnded], None]
 
@@ -18,6 +18,7 @@ class KeeperDesk:
     def __init__(self, name_server: Callable[[ServerFound], str], work: ServerWork) -> None:
         self._name_server = name_server
         self._work = work
+        self.allow_vips: Callable[[int], None] = lambda _: None
 
     def take(self, data: bytes, answer: Answer) -> None:
         """Carry out a request. Raises PacketError."""
@@ -28,6 +29,9 @@ class KeeperDesk:
                 answer(RequestEnded(request.ticket, not why, why))
             case ServerWanted():
                 self._work.run(request, answer)
+            case VipsWanted():
+                self.allow_vips(request.epoch)
+                answer(RequestEnded(request.ticket, ok=True, detail=""))
             case _:
                 assert_never(request)
 

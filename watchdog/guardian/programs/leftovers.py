@@ -11,7 +11,7 @@ from typing import Final
 
 from watchdog import clock
 from watchdog.guardian import scheduling
-from watchdog.guardian.programs import marks, processes
+from watchdog.guardian.programs import marks, processes, service_groups
 from watchdog.guardian.programs.hook_group import HookGroup
 from watchdog.guardian.rules.due import Due
 from watchdog.guardian.rules.policy import policy_of
@@ -78,8 +78,9 @@ class Leftovers:
 def end_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
     """SIGKILL what a dead guardian and its sentinel have left, and return the pids.
 
-    Restart actions that outlive a tenure are spared. Nothing is killed if this process was itself
-    started by one of these processes: then `inherited` is the same mark.
+    Restart actions that outlive a tenure are spared, and so are services, which end by their
+    cgroups. Nothing is killed if this process was itself started by one of these processes: then
+    `inherited` is the same mark.
     """
     if mark in {0, inherited, marks.own()}:
         return []
@@ -109,7 +110,8 @@ def _kill_marked(pid: int, mark: int) -> bool:
 
 def _is_kept(pid: int) -> bool:
     is_kept = processes.oom_score_of(pid) == processes.KEPT_OOM_SCORE
-    return is_kept or "/quorumdog-restart-" in _cgroups_of(pid)
+    groups = _cgroups_of(pid)
+    return is_kept or "/quorumdog-restart-" in groups or f"/{service_groups.PREFIX}" in groups
 
 
 def _cgroups_of(pid: int) -> str:

@@ -56,7 +56,7 @@ class ServerWork:
         self._group = HookGroup(
             f"quorumdog-restart-server-{tag}",
             lambda _: True,
-            is_used=self._is_used and not _is_under_systemd(),
+            is_used=self._is_used and not is_under_systemd(),
         )
 
     def begin(self) -> None:
@@ -129,7 +129,7 @@ class ServerWork:
             "report": os.path.join(own.run_dir, REPORT),
         }
         argv = [*COMMAND, work, *(f"--{name}={value}" for name, value in words.items())]
-        if _is_under_systemd():
+        if is_under_systemd():
             return [*SYSTEMD_RUN, f"--unit=quorumdog-server-work-{self._tag}", "--", *argv]
         return in_group(self._group, processes.KEPT_OOM_SCORE, argv)
 
@@ -141,6 +141,6 @@ class ServerWork:
             answer(RequestEnded(0, ok=code == 0, detail="" if code == 0 else f"exit code {code}"))
 
 
-def _is_under_systemd() -> bool:
+def is_under_systemd() -> bool:
     """True if systemd has started this daemon, and not only runs on the machine."""
     return "NOTIFY_SOCKET" in os.environ and os.path.isdir(SYSTEMD)

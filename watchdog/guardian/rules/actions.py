@@ -130,6 +130,12 @@ class ServerNamed(NamedTuple):
     server: str
 
 
+class VipsAllowed(NamedTuple):
+    """The service runner has done all that comes before the VIPs in this epoch."""
+
+    epoch: int
+
+
 class ServerEnded(NamedTuple):
     """Answer to EndServer: no process of this server is alive any more."""
 
@@ -238,6 +244,7 @@ Input = (
     | HooksKilled
     | ServerNamed
     | ServerEnded
+    | VipsAllowed
     | HooksChecked
     | VipsProbed
     | TicketOpened
@@ -368,6 +375,12 @@ class KillHooks(NamedTuple):
     ticket: int
 
 
+class PermitServices(NamedTuple):
+    """Let the service runner start services in this epoch, until EndServer."""
+
+    epoch: int
+
+
 class EndServer(NamedTuple):
     """SIGKILL every process of this database server. It may be repeated.
 
@@ -458,6 +471,7 @@ Action = (
     | RepeatHook
     | KillHooks
     | EndServer
+    | PermitServices
     | CheckHooks
     | ProbeVips
     | RunNotify

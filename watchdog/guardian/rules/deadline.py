@@ -142,6 +142,8 @@ class Deadline:
                 self._holding.on_hooks_killed(ticket)
             case act.ServerNamed(server):
                 self._holding.on_server_named(server)
+            case act.VipsAllowed(epoch):
+                self._holding.on_vips_allowed(epoch)
             case act.ServerEnded(server):
                 self._holding.on_server_ended(server)
             case act.HooksChecked(rid, ok, reason):

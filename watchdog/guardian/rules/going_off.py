@@ -103,7 +103,10 @@ class GoingOff:
     def resisting(self) -> str:
         """What is not off yet, for the log."""
         parts = [self.vip_fault and f"vip: {self.vip_fault}"]
-        parts.append("database server: it does not end" if self.server else "")
+        if self.server and self._policy.has_services:
+            parts.append("services: not all have stopped")
+        elif self.server:
+            parts.append("database server: it does not end")
         parts.append("" if self._step is Step.DONE else f"hooks: {self._step.value}")
         return "; ".join(part for part in parts if part)
 

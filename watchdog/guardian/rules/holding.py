@@ -85,6 +85,8 @@ class Holding:
         """The routes that the hook made may have been deleted since it began."""
         self._no_will_before: Due | None = None
         self._presence = Presence(policy, now)
+        self._awaits_runner = False
+        """In ADDING: services may start, and the VIPs wait for VipsAllowed (G13)."""
         self._server = ""
         """The primary that the keeper has named last; empty: a standby, or nothing yet."""
 
@@ -250,7 +252,7 @@ class Holding:
 
     def on_server_ended(self, server: str) -> None:
         """No process of this server is alive."""
-        if self._server == server:
+        if self._server == server and not self.policy.has_services:
             self._server = ""
         if self._going:
             self._going.on_server_ended(server)
@@ -348,6 +350,20 @@ class Holding:
     def _add(self) -> None:
         assert self._claim, "adding without a claim"
         self.phase = Phase.ADDING
+        self._awaits_runner = self.policy.has_services
+        if self._awaits_runner:  # that may take long, so the node process must extend the lease
+            self.out += [act.PermitServices(self._claim.epoch), act.Tell(Escalated(self._claim.n))]
+        else:
+            self._add_vips()
+
+    def on_vips_allowed(self, epoch: int) -> None:
+        """Go on with the claim that waits for the service runner."""
+        if self.phase is Phase.ADDING and self._awaits_runner and epoch == self.epochs.last:
+            self._awaits_runner = False
+            self._add_vips()
+
+    def _add_vips(self) -> None:
+        assert self._claim, "adding without a claim"
         if self._policy.has_vips:
             self.out.append(act.AddVips(self._claim.lifetime_s))
         else:
@@ -361,6 +377,8 @@ class Holding:
             self.out.append(act.Alarm("vip_failed", added.why))
             self.give_up("vip_failed")
             return
+        if self._awaits_runner:
+            return  # a late answer from the tenure before
         if self.phase is Phase.ADDING:
             self._is_on()
         elif added.put_back:
@@ -376,7 +394,9 @@ class Holding:
             self._store_server()
         self.out += self._presence.begin(self._now)
         n, epoch = self._claim.n, self._claim.epoch
-        self.out += [act.WriteLog("escalated", f"epoch {epoch}"), act.Tell(Escalated(n))]
+        self.out.append(act.WriteLog("escalated", f"epoch {epoch}"))
+        if not self.policy.has_services:
+            self.out.append(act.Tell(Escalated(n)))
         if not self._policy.has_escalation:
             self._end_hook(ok=True, detail="")
             return
@@ -451,6 +471,8 @@ class Holding:
 
     def clean_leftovers(self) -> None:
         """At the start: remove what a previous guardian has left, and run the hook that it owes."""
+        if self.policy.has_services:
+            self.epochs.server = self.epochs.server or self._server
         policy = self._policy
         self._begin_going(
             s=self._now,

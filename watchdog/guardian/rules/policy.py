@@ -38,6 +38,8 @@ class Policy:
     """True if restart actions of lifecheck exist that must end with the tenure."""
     has_server: bool = False
     """True if a primary database server must end with the tenure."""
+    has_services: bool = False
+    """True if that server stands for the services. The VIPs wait for their runner."""
     has_gate: bool = False
     ticket_ns: int = 0
     """How long the ticket of a round can arm the gate."""
@@ -74,13 +76,14 @@ def policy_of(plan: Plan) -> Policy:
             check.when == "escalated" and check.on_fail.kind == "restart"
             for check in node.lifecheck.checks
         ),
-        has_server=node.postgresql is not None and node.postgresql.takes_over,
+        has_server=bool(node.services or (node.postgresql and node.postgresql.takes_over)),
+        has_services=bool(node.services),
         ticket_ns=timing.ticket_ns,
         lead_ns=timing.beacon_ns - timing.repeat_ns,
         watchdog_ns=node.watchdog_timeout_ms * MS if node.watchdog_device else 0,
         self_fence=node.self_fence,
         is_hook_first=hooks.is_first,
-        stop_timeout_ns=STOP_NS + (node.postgresql.handover_ms * MS if node.postgresql else 0),
+        stop_timeout_ns=STOP_NS + node.handover_ms * MS,
     )
 
 

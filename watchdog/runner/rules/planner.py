@@ -69,6 +69,8 @@ class Planner:
         raising = self._raise(silent) if self._leads and not lowering else ""
         self.waiting = (lowering or raising) if self.facts.epoch else ""
         for life in lives:
+            if life.job and life.job.leader not in ("", self._promoted_on(life)):
+                life.job = None  # the agent may wait for a node that leads no more
             if life.job is None:
                 self._tend(life)
         if self.facts.has_vips and all(map(self._is_settled, self.needed)):
@@ -132,6 +134,10 @@ class Planner:
             if peer.name == self.facts.coordinator and peer.note:
                 return peer.note.rows.get(life.plan.name, Row())
         return Row()
+
+    def _promoted_on(self, life: Life) -> str:
+        """The other node on which it is promoted; "" if there is none."""
+        return (self.facts.coordinator or "") if self._leaders_row(life).state == "promoted" else ""
 
     def _begin(self, life: Life, verb: Verb) -> None:
         life.job = Job(verb, life.epoch, question=life.question)
@@ -205,7 +211,9 @@ class Planner:
             if life.is_left_alone:
                 skipped = skipped or f"{name} has failed; it is restarted after the pause"
             elif self.now < life.retry_ms:
-                why = "the cluster is paused" if self.facts.is_paused else "no other node can run it"
+                why = (
+                    "the cluster is paused" if self.facts.is_paused else "no other node can run it"
+                )
                 skipped = skipped or (
                     f"{name} has failed, and {why}; it is tried again later, "
                     f"or at once after `quorumdog service reset {name}`"
@@ -244,7 +252,7 @@ class Planner:
         """What needs no lease: monitors, and services that run on every node."""
         due_ms, monitor = life.next_monitor
         is_asked = life.question not in ("", life.answer) and not life.is_held
-        leader = self.facts.coordinator if self._leaders_row(life).state == "promoted" else None
+        leader = self._promoted_on(life)
         if not leader:
             life.followed = ""
         if life.state == "unknown" or is_asked:
@@ -257,10 +265,12 @@ class Planner:
             )
             if is_ready and self.now >= life.retry_ms and not self.orders.stop_of(life.plan.name):
                 self._begin(life, "start")
-        elif life.state == "running" and leader not in (None, life.followed) and (
-            self.now >= life.again_ms
+        elif (
+            life.state == "running"
+            and leader not in ("", life.followed)
+            and (self.now >= life.again_ms)
         ):
-            life.followed = leader or ""
+            life.followed = leader
             life.job = Job("follow", leader=life.followed)
         elif life.is_up and self.now >= due_ms:
             life.job = Job("monitor", monitor=monitor, question=life.question)

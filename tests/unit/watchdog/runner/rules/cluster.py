@@ -18,7 +18,7 @@ GOALS: dict[str, State] = {
 }
 
 
-def service(name: str, **more: Any) -> ServicePlan:  # noqa: ANN401 any field
+def service(name: str, **more: Any) -> ServicePlan:
     """A service with the defaults."""
     return replace(ServicePlan(name, "/agent", "program", "/agent"), **more)
 

@@ -1,6 +1,6 @@
 """What an operator is answered."""
 
-from tests.unit.watchdog.runner.rules.cluster import NAMES, Cluster, running, service
+from tests.unit.watchdog.runner.rules.cluster import running
 from watchdog.runner.rules.commands import unaware
 
 

@@ -1,6 +1,6 @@
 """Who is fenced, and who is not."""
 
-from tests.unit.watchdog.runner.rules.cluster import NAMES, Cluster, running, service
+from tests.unit.watchdog.runner.rules.cluster import Cluster, running
 
 
 def _after_the_loss_of_a() -> Cluster:

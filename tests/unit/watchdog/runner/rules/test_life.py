@@ -1,6 +1,6 @@
 """Fail counts and pauses."""
 
-from tests.unit.watchdog.runner.rules.cluster import NAMES, Cluster, running, service
+from tests.unit.watchdog.runner.rules.cluster import service
 from watchdog.runner.rules.life import Job, Life
 from watchdog.service_plan import MonitorPlan
 

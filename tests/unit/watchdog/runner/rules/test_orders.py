@@ -1,6 +1,6 @@
 """Orders reach every node, and stay."""
 
-from tests.unit.watchdog.runner.rules.cluster import NAMES, Cluster, running, service
+from tests.unit.watchdog.runner.rules.cluster import running
 
 
 def test_a_stop_counts_on_a_node_that_was_away_and_after_restarts() -> None:

@@ -1,6 +1,6 @@
 """What status shows."""
 
-from tests.unit.watchdog.runner.rules.cluster import NAMES, Cluster, running, service
+from tests.unit.watchdog.runner.rules.cluster import Cluster
 from watchdog.runner.rules import view
 
 
@@ -11,7 +11,12 @@ def test_a_standby_shows_the_failure_of_the_coordinator() -> None:
     cluster.settle()
     planner = cluster.nodes["b"]
     data, app = view.status_of(planner, view.note_of(planner, 0), cluster.now, {})["list"]
-    assert (data["state"], data["node"], app["node"], app["fail_count"]) == ("running", "a", None, 1)
+    assert (data["state"], data["node"], app["node"], app["fail_count"]) == (
+        "running",
+        "a",
+        None,
+        1,
+    )
     assert app["nodes"]["a"]["barred_s"] == 599
     assert list(view.alarms_of(cluster.nodes["a"])) == ["SERVICE_FAILED"]
     assert view.alarms_of(planner) == {}
