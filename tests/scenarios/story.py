@@ -21,6 +21,7 @@ from watchdog.core.messages import Work
 from watchdog.core.planned_work import FOREVER_MS
 from watchdog.core.settings import Member
 from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.actions import VipsAllowed
 from watchdog.instant import MS, SECOND
 
 DURATION: Final = re.compile(r"(\d+(?:\.\d+)?)(ms|s)$")
@@ -230,6 +231,18 @@ class Story:
         """`database 60ms`: every node has a database server. To end it takes this long."""
         for machine in self.world.machines.values():
             machine.server_ns = duration_ns(ending)
+
+    def do_services(self, ending: str) -> None:
+        """`services 60ms`: every node has services. To end them takes this long."""
+        self.do_database(ending)
+        for machine in self.world.machines.values():
+            machine.has_services = True
+
+    def do_services_ready(self, name: str) -> None:
+        """`services-ready a`: its service runner asks for the VIPs."""
+        machine = self.machine(name)
+        assert machine.guardian is not None
+        machine.to_guardian(VipsAllowed(machine.guardian.last_epoch))
 
     def do_guardian_says_off(self, name: str, number: str) -> None:
         """`guardian-says-off a 0`: an OFF with this number arrives from its guardian."""

@@ -23,6 +23,7 @@ from watchdog.guardian.rules.holding import GOING, Phase
 from watchdog.guardian.rules.policy import Policy
 from watchdog.instant import MS
 
+SERVICES: Final = "services"
 LEDGER: Final = struct.Struct(">Q?")
 
 
@@ -106,9 +107,11 @@ class GuardianProcess:
     def begin(self) -> None:
         """Start. Until it has cleaned up, only what the machine serves counts."""
         self.machine.kernel.exempt = True
+        if self._policy.has_services:
+            self.post(act.ServerNamed(SERVICES))
         self.post(act.Started())
         self.machine.kernel.exempt &= self.is_on
-        if self.machine.has_server:
+        if self.machine.has_server and not self._policy.has_services:
             self._look_at_server()
 
     def _look_at_server(self) -> None:
@@ -301,6 +304,8 @@ class GuardianProcess:
                 self._answer(act.HookRepeated(True, ""))
             case act.KillHooks(ticket):
                 self._kill_hooks(ticket)
+            case act.PermitServices(epoch):
+                self._permit_services(epoch)
             case act.EndServer(server):
                 self._end_server(server)
             case act.CheckHooks(rid):
@@ -366,6 +371,14 @@ class GuardianProcess:
         if isinstance(packet, packets.Extend) and packet.s == s:
             watch.tell(watch.accepted, machine, packet)
             watch.tell(watch.held, machine)
+
+    def _permit_services(self, epoch: int) -> None:
+        """They start at once, and the runner asks for the VIPs a while later."""
+        kernel, watch = self.machine.kernel, self.stage.watch
+        kernel.server, kernel.is_primary = SERVICES, True
+        watch.tell(watch.held, self.machine)
+        late_ns = self.machine.rng.randrange(MS, self._policy.soft_ns // 4)
+        self.stage.heap.after(late_ns, self.post, act.VipsAllowed(epoch))
 
     def _add_vips(self) -> None:
         kernel, watch = self.machine.kernel, self.stage.watch

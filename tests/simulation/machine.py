@@ -69,6 +69,7 @@ class Machine:
         """Whether the configuration asks for a gate."""
         self.has_server = False
         """Whether a database server runs here, which must end with the tenure as a primary."""
+        self.has_services = False
         self.stored_server = ""
         """What the guardian has stored of it. It is lost with the power, as the server is."""
         self._servers = 0
@@ -136,6 +137,7 @@ class Machine:
             lead_ns=timing.beacon_ns - timing.repeat_ns,
             has_sentinel=True,
             has_server=self.has_server,
+            has_services=self.has_services,
             self_fence=self.self_fence,
         )
         self._end_sentinel()

@@ -129,6 +129,8 @@ class Mix:
     """Whether the VIP has a gate in the kernel."""
     has_server: bool = False
     """Whether a primary database server ends with the tenure."""
+    has_services: bool = False
+    """Whether that server stands for services, which start before the VIPs."""
     has_keeper: bool = False
     """Whether work must end in order before a planned resignation."""
 
@@ -184,6 +186,7 @@ def draw(seed: int, *, profile: str | None = None, topology: str | None = None) 
         on_loss_release=rng.random() < 0.3,
         is_gated=rng.random() < 0.7,
         has_server=Random(f"server/{seed}").random() < 0.4,
+        has_services=Random(f"services/{seed}").random() < 0.4,
         has_keeper=Random(f"keeper/{seed}").random() < 0.5,
     )
     if "membership edit" in kinds and mix.topology != "3":

@@ -91,6 +91,7 @@ class World:
         for machine in self.machines:
             machine.is_gated = mix.is_gated
             machine.has_server = mix.has_server
+            machine.has_services = mix.has_server and mix.has_services
         self.excuse = checkers.Excuse(self.stage)
         self._watch_outcomes()
         if not outcomes_only:

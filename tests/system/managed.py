@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
+from ipc.client import call
 from tests.system.cluster import SystemCluster, run_cluster
 from tests.system.operating import quorumdog
 from tests.system.programs import put_script
@@ -48,7 +49,7 @@ esac
 exit 0
 """
 FENCE: Final = """
-all=$(dirname "$0")/..
+all=$(dirname "$0")
 if [ -e "$all/fence_fails" ]; then echo "no power switch"; exit 1; fi
 echo "fence $*" >> "$all/events"
 """
@@ -144,6 +145,12 @@ class Managed:
         done = quorumdog(self.cluster, node, *words)
         assert done.returncode == 0, done.stdout + done.stderr
 
+    def order(self, node: str, action: str, name: str = "") -> None:
+        """Give an order about a service, without waiting for its result."""
+        self.wait(lambda: self.row(node))
+        fields = {"action": action, "name": name}
+        call(self.cluster.cluster.socket(node), "service", fields, timeout_s=PATIENCE_MS / 1000)
+
     def groups(self, node: str) -> ServiceGroups:
         """The cgroups of its services."""
         return ServiceGroups(PREFIX + group_tag_of(str(self.file(node, "data"))))
@@ -153,10 +160,12 @@ class Managed:
 def managed(tables: str, cluster: str = "") -> Iterator[Managed]:
     """Three nodes. At the end no service has run twice, and none is left."""
     with run_cluster(3, start=False, tables=tables, cluster=cluster) as made:
+        lab = Managed(made)
+        put_script(lab.shared / "fence", FENCE)
         for name in made.names:
             put_script(home(made, name) / "agent", AGENT)
-            put_script(home(made, name) / "fence", FENCE)
-        lab = Managed(made)
+            file = home(made, name) / "quorumdog.conf"
+            file.write_text(file.read_text().replace("{shared}", str(lab.shared)))
         made.cluster.start_all()
         try:
             yield lab

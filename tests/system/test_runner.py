@@ -38,7 +38,7 @@ def running() -> Iterator[Managed]:
 def lab(running: Managed) -> Iterator[Managed]:
     """The cluster; afterwards without the failures of the test."""
     yield running
-    running.command(running.cluster.names[0], "service", "reset")
+    running.order(running.cluster.names[0], "reset")
     running.settled()
 
 
@@ -51,7 +51,7 @@ def _alarms(lab: Managed, node: str) -> str:
 
 
 def _switch(lab: Managed, old: str, new: str) -> None:
-    lab.command(old, "switchover", "--to", new, "--no-wait")
+    lab.command(old, "switchover", "--to", new)
 
 
 def test_a_planned_move_keeps_the_order_and_waits_for_a_slow_stop(lab: Managed) -> None:
@@ -106,7 +106,7 @@ def test_an_unstartable_service_is_tried_once_on_each_node(lab: Managed) -> None
     leader, names = lab.settled(), lab.cluster.names
     for name in names:
         lab.file(name, "app.unstartable").touch()
-    lab.command(leader, "service", "restart", "app", "--no-wait")
+    lab.order(leader, "restart", "app")
     lab.wait(lambda: all(lab.row(name)["barred_s"] for name in names))
     lab.wait(lambda: "no other node can run it" in lab.view(leader)["waiting"])
     lab.cluster.pause(1)
@@ -184,12 +184,12 @@ def test_a_service_that_runs_on_a_standby_is_stopped_there_first(lab: Managed) -
     """It was started by hand while an operator had stopped it in the cluster."""
     leader = lab.settled()
     standby = _other(lab, leader)
-    lab.command(standby, "service", "stop", "app")
+    lab.order(standby, "stop", "app")
     lab.wait(lambda: lab.row(leader)["state"] == "stopped")
     names = {"QUORUMDOG_NODE": standby, "QUORUMDOG_SERVICE": "app"}
     subprocess.run([lab.file(standby, "agent"), "start"], env=os.environ | names, check=True)
     lab.forget()
-    lab.command(leader, "service", "start", "app")
+    lab.order(leader, "start", "app")
     assert lab.serving(standby) == leader
     assert lab.events() == [f"{standby} app stops", f"{leader} app starts"]
     assert "SERVICE_STRAY" in _alarms(lab, standby)

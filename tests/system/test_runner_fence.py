@@ -12,7 +12,7 @@ pytestmark = pytest.mark.root
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Managed]:
     """Three nodes."""
-    with managed(table("app", "shared_storage = true"), 'fence = ["{home}/fence"]') as made:
+    with managed(table("app", "shared_storage = true"), 'fence = ["{shared}/fence"]') as made:
         yield made
 
 
@@ -61,6 +61,8 @@ def test_an_operator_can_confirm_that_a_node_is_off(lab: Managed) -> None:
     (lab.shared / "fence_fails").touch()
     lab.cluster.kill(old, "guardian")
     lab.wait(lambda: f"until {old} is fenced" in lab.view(other)["waiting"])
-    lab.command(other, "service", "fenced", old)
+    lab.order(other, "fenced", old)
     new = lab.serving(old)
     assert lab.events() == [f"{new} app starts"]
+    (lab.shared / "fence_fails").unlink()
+    lab.cluster.start(old)

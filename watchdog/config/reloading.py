@@ -47,6 +47,8 @@ def options_of(config: Config) -> Options:
     found |= {f"vip.{name}": vip.model_dump() for name, vip in config.vip.items()}
     for name, check in config.check.items():
         found[f"check.{name}"] = {"digest": digest_of(check_row(name, check))}
+    for name, service in config.service.items():
+        found[f"service.{name}"] = {"digest": digest_of(service.model_dump())}
     found["http"] = http_part(config)
     found["postgresql"] = config.postgresql and config.postgresql.model_dump()
     return dict(json.loads(json.dumps(found)))  # as the plan gives them back: lists, not tuples
@@ -68,6 +70,13 @@ def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator
             "the hooks and checks of the file may rely on that change",
             RESTART,
         )
+    if bool(wanted.get("services")) != bool(running.get("services")):
+        yield Problem(
+            ("service",),
+            "the first service cannot be added, nor the last one removed, while the daemon runs",
+            "the hooks and checks of the file may rely on that change",
+            RESTART,
+        )
     if bool(wanted["hooks"]["de_escalation"]) != bool(running["hooks"]["de_escalation"]):
         yield Problem(
             ("hooks", "de_escalation"),
@@ -81,7 +90,7 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     """Return the next plan. `wanted` is the plan with which `config` would start."""
     old, new = running["source"]["options"], wanted["source"]["options"]
     differing = [name for name in {**old, **new} if _differs(name, old, new)]
-    kept = {name: old[name] for name in differing if _needs_restart(name, running)}
+    kept = {name: old.get(name) for name in differing if _needs_restart(name, running)}
     plan = copy.deepcopy(dict(running))
     plan |= {key: copy.deepcopy(wanted[key]) for key in _LIVE_KEYS}
     plan["timing_ms"] |= {key: wanted["timing_ms"][key] for key in _LIVE_TIMING}
@@ -104,7 +113,7 @@ def _differs(name: str, old: Options, new: Options) -> bool:
     """Options that only one side has do not count: those of a node, or of another version."""
     if name == "cluster.tie_breaker":
         return False  # it gives the weights, so it belongs to the membership
-    is_comparable = name.startswith(("vip.", "check.")) or (name in old and name in new)
+    is_comparable = name.startswith(("vip.", "check.", "service.")) or (name in old and name in new)
     return is_comparable and old.get(name) != new.get(name)
 
 
@@ -114,7 +123,7 @@ def _needs_restart(name: str, running: Mapping[str, Any]) -> bool:
         return key not in _LIVE_CLUSTER
     if name == "ipc.group":
         return running["postgresql"] is not None  # the keeper reaches the socket by this group
-    return table in ("timing", "postgresql") or name == "hooks.de_escalation_timeout"
+    return table in ("timing", "postgresql", "service") or name == "hooks.de_escalation_timeout"
 
 
 def _of_table(table: str, options: Options) -> Options:

@@ -54,7 +54,8 @@ def main() -> int:
     try:
         asyncio.run(_run(plan, options.tag, given, link, log))
     except Exception as error:  # noqa: BLE001 a crash is logged and ends the process
-        log.error("crashed", why="".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:])
+        why = "".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:]
+        log.error("crashed", why=why)  # noqa: TRY400 not the logging module
         return 1
     finally:
         log.close()

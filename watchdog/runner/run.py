@@ -67,12 +67,13 @@ class Runner:
         self._addresses = {one.name: one.address for one in node.members if not one.is_witness}
         self._site = Site(node.name, self._addresses, f"/run/{groups.name}")
         self._units = Units(groups)
+        self._tasks = asyncio.TaskGroup()
+        shared = self._site, groups, self._units, log, self._tasks
         self._workers = {
-            name: Worker(life.plan, self._site, groups, self._units, log, partial(self._died, life))
+            name: Worker(life.plan, *shared, partial(self._died, life))
             for name, life in self._planner.lives.items()
         }
         self._link = NodeLink(node.ipc.path, node.ipc.authkey_file, REPEAT_S, self, log, SOURCE)
-        self._tasks = asyncio.TaskGroup()
         self._running: dict[str, tuple[object, asyncio.Task[None]]] = {}
         self._council: dict[str, Any] = {}
         self._facts = Facts()

@@ -43,6 +43,7 @@ class Worker:
         groups: ServiceGroups,
         units: Units,
         log: LogWriter,
+        tasks: asyncio.TaskGroup,
         died: Callable[[str], None],
     ) -> None:
         self.agent = Agent(plan, site, self._run)
@@ -54,6 +55,7 @@ class Worker:
         self._units = units
         self._log = log
         self._died = died
+        self._tasks = tasks
         self._enter = ""
         """The cgroup of the next call. Monitors enter none, because that takes milliseconds."""
         self._home = ""
@@ -164,15 +166,13 @@ class Worker:
             groups.link(plan.name, groups.kept(plan.name))
         if plan.shared_storage:
             groups.owe(plan.name)
-        held = groups.held(plan.name, epoch)
-        Path(held).mkdir(exist_ok=True)  # fails if the lease has ended
-        return held
+        return groups.hold(plan.name, epoch)
 
     async def _stop(self, epoch: int, *, is_up: bool) -> Outcome:
         plan, groups = self._plan, self._groups
         cgroups = groups.all_of(plan.name)
-        held = groups.held(plan.name, epoch)
-        self._enter = held if Path(held).is_dir() else ""
+        if epoch and groups.epoch_of(plan.name) == epoch:
+            self._enter = groups.held(plan.name, epoch)
         until_ms = clock.now_ms() + plan.stop_timeout_ms
         stop = await self.agent.stop()
         found = None
@@ -225,7 +225,7 @@ class Worker:
         if self._home and not self.agent.unit and stat.start >= self._began_ticks:
             await self._confine(pid)
         if watches:
-            self.pid, self._watching = pid, asyncio.create_task(self._watch(pid))
+            self.pid, self._watching = pid, self._tasks.create_task(self._watch(pid))
 
     async def _confine(self, pid: int) -> None:
         path = f"{self._groups.mount}/{escaped.cgroup_of(pid)}"

@@ -74,7 +74,8 @@ def view(
         "escalated": is_on,
         "coordinator_ready": core["coordinator_ready"],
         "hook_runs_s": None if hook_ms is None else round(hook_ms / 1000, 1),
-        "hook_timeout_s": plan.group.timing.escalation_timeout_ns / SECOND,
+        "hook_timeout_s": plan.group.timing.escalation_timeout_ns / SECOND
+        + plan.node.start_ms / 1000,
         "handover_timeout_s": plan.node.handover_ms / 1000,
         "memory": core["memory"],
         "sitout_left_ms": core["sitout_left_ms"],

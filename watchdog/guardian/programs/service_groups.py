@@ -125,6 +125,13 @@ class ServiceGroups:
         """The cgroup of a service that ends with the lease."""
         return f"{self.root}/{HELD}{epoch}/{_entry(name)}"
 
+    def hold(self, name: str, epoch: int) -> str:
+        """Create that cgroup, and return it. Raises OSError if the lease has ended."""
+        path = self.held(name, epoch)
+        with contextlib.suppress(FileExistsError):
+            os.mkdir(path, 0o755)
+        return path
+
     def kept(self, name: str) -> str:
         """The cgroup of a service that runs on every node."""
         return f"{self.root}/kept/{_entry(name)}"
@@ -161,7 +168,7 @@ def make(path: str) -> None:
         make(os.path.dirname(path))
         with contextlib.suppress(FileExistsError):
             os.mkdir(path)
-        os.chmod(path, 0o755)
+        os.chmod(path, 0o755)  # noqa: S103 as systemd does
 
 
 def remove(path: str) -> None:

@@ -252,7 +252,7 @@ class Holding:
 
     def on_server_ended(self, server: str) -> None:
         """No process of this server is alive."""
-        if self._server == server and not self.policy.has_services:
+        if self._server == server and not self._policy.has_services:
             self._server = ""
         if self._going:
             self._going.on_server_ended(server)
@@ -350,7 +350,7 @@ class Holding:
     def _add(self) -> None:
         assert self._claim, "adding without a claim"
         self.phase = Phase.ADDING
-        self._awaits_runner = self.policy.has_services
+        self._awaits_runner = self._policy.has_services
         if self._awaits_runner:  # that may take long, so the node process must extend the lease
             self.out += [act.PermitServices(self._claim.epoch), act.Tell(Escalated(self._claim.n))]
         else:
@@ -395,7 +395,7 @@ class Holding:
         self.out += self._presence.begin(self._now)
         n, epoch = self._claim.n, self._claim.epoch
         self.out.append(act.WriteLog("escalated", f"epoch {epoch}"))
-        if not self.policy.has_services:
+        if not self._policy.has_services:
             self.out.append(act.Tell(Escalated(n)))
         if not self._policy.has_escalation:
             self._end_hook(ok=True, detail="")
@@ -471,7 +471,7 @@ class Holding:
 
     def clean_leftovers(self) -> None:
         """At the start: remove what a previous guardian has left, and run the hook that it owes."""
-        if self.policy.has_services:
+        if self._policy.has_services:
             self.epochs.server = self.epochs.server or self._server
         policy = self._policy
         self._begin_going(

@@ -123,3 +123,31 @@ def test_the_server_of_a_killed_guardian_is_ended_at_the_start() -> None:
     rig.feed(act.ServerEnded(OLD))
     assert rig.deadline.phase is Phase.OFF
     assert only(act.SaveLedger, rig.seen)[-1].ledger == act.Ledger(5, False)
+
+
+def _permitted() -> Rig:
+    """A node with services that has the lease of epoch 5, and no VIP yet."""
+    rig = Rig(policy(**VIP_ONLY, has_server=True, has_services=True))
+    rig.feed(act.ServerNamed(OLD))
+    rig.start()
+    rig.open()
+    got = rig.escalate()
+    assert [permit.epoch for permit in only(act.PermitServices, got)] == [5]
+    assert "AddVips" not in names(got)
+    return rig
+
+
+def test_with_services_the_vips_wait_for_the_runner_of_this_epoch() -> None:
+    """A new runner asks again, which changes nothing (G13)."""
+    rig = _permitted()
+    assert names(rig.feed(act.VipsAllowed(4))) == []
+    assert "AddVips" in names(rig.feed(act.VipsAllowed(5)))
+    assert names(rig.feed(act.VipsAllowed(5))) == []
+
+
+def test_services_end_with_the_lease_also_before_the_vips_are_up() -> None:
+    """While a stop is owed, the node is not off."""
+    rig = _permitted()
+    rig.silent = {act.EndServer}
+    assert told(rig.wait(1800)) == [OffFailed(1, "services: not all have stopped")]
+    assert "AddVips" not in names(rig.feed(act.VipsAllowed(5)))

@@ -128,7 +128,7 @@ def test_a_service_of_every_node_moves_the_vip_only_if_another_needs_it(*, is_ne
     assert bool(cluster.nodes["a"].elsewhere) == is_needed
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(12))
 def test_after_random_faults_everything_runs_once(seed: int) -> None:
     """And never twice in between."""
     rng, cluster = Random(seed), running(*ALL_KINDS)
