@@ -6,11 +6,13 @@ accepts: these are the cases in docs/election.md, section 4, rules 4 and 6. The 
 are in `promise_checkers`.
 """
 
+from bisect import bisect_left
 from typing import Protocol
 
 from tests.simulation.guardian_process import GuardianProcess
 from tests.simulation.keeper import Keeper
 from tests.simulation.kernel import Kernel
+from tests.simulation.member_checkers import is_majority
 from tests.simulation.node_process import NodeProcess
 from tests.simulation.stage import Stage, Violation
 from watchdog import packets
@@ -235,20 +237,20 @@ class TermNeverFalls:
     """The term on a disk never falls, unless the disk was changed from outside."""
 
     def __init__(self, stage: Stage) -> None:
-        self._terms: dict[str, int] = {}
+        self._terms: dict[int, int] = {}
         stage.watch.saved.append(self.saw_save)
         stage.watch.state_gone.append(self.gone)
 
     def saw_save(self, machine: Watched, record: fx.HardState) -> None:
         """A record is durable."""
-        last = self._terms.get(machine.name, 0)
+        last = self._terms.get(machine.index, 0)
         if record.term < last:
             raise Violation("terms only rise", f"{machine.name} saved {record.term} after {last}")
-        self._terms[machine.name] = record.term
+        self._terms[machine.index] = record.term
 
     def gone(self, machine: Watched, _: str) -> None:
         """The disk was changed from outside."""
-        self._terms.pop(machine.name, None)
+        self._terms.pop(machine.index, None)
 
 
 class ReleaseAfterOff:
@@ -337,8 +339,8 @@ class LeaseIsCovered:
         self._lent[process.inc] = self._claimed.get(process.inc, 0)
         newest = self._newest.setdefault(grant.tenure, {})
         sent = grant.sent.raw_ns
-        if newest.get(process.name, -1) < sent:
-            newest[process.name] = sent
+        if newest.get(process.machine.address, -1) < sent:
+            newest[process.machine.address] = sent
 
     def saw_claim(self, machine: Watched, claim: packets.Extend | packets.Escalate) -> None:
         """A guardian counts its lease from `s`."""
@@ -346,13 +348,13 @@ class LeaseIsCovered:
         if node is None:
             return
         newest = self._newest.get(Tenure(node.name, node.inc, claim.no), {})
-        weights = {m.name: m.weight for m in node.settings.members}
-        is_lent = claim.no <= self._lent.get(node.inc, -1)
-        have = 0 if is_lent else weights[node.name]
-        for name, sent in newest.items():
-            if name in weights and sent >= claim.s.raw_ns:
-                have += weights[name]
-        if 2 * have <= sum(weights.values()):
+        have = {address for address, sent in newest.items() if sent >= claim.s.raw_ns}
+        if claim.no > self._lent.get(node.inc, -1):
+            have.add(machine.address)
+        # The last lease under a list may reach the guardian after the next list was made. So the
+        # list before counts too, but not for a round that was sent after that.
+        lists = node.lists[max(0, bisect_left(node.listed_ns, claim.s.raw_ns) - 1) :]
+        if not any(is_majority(have, membership) for membership in lists):
             raise Violation(
                 "lease is covered", f"{node.name} counts from {claim.s}, grants: {newest}"
             )

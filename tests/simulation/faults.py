@@ -8,7 +8,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Final
 
-from tests.simulation import cuts, orders
+from tests.simulation import cuts, members, orders
 from tests.simulation.machine import Machine
 from tests.simulation.mix import KINDS
 from tests.simulation.victims import (
@@ -378,5 +378,6 @@ _ALL: Final[tuple[Fault, ...]] = (
     orders.switchover_planned,
     orders.keeper_gone,
     switchover_in_trouble,
+    members.changed,
 )
 FAULTS: Final[dict[str, Fault]] = dict(zip(KINDS, _ALL, strict=True))

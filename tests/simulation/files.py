@@ -18,6 +18,7 @@ from watchdog.instant import SECOND
 _GREEK = ("alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta")
 NAMES = (*_GREEK, *(f"node{number}" for number in range(len(_GREEK), 128)))
 CLUSTER_ID = hashlib.sha256(b"quorumdog\0simulated").digest()
+PORT = 9000
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +32,11 @@ class ConfigFile:
     failback: bool = False
     on_loss_release: bool = False
     has_keeper: bool = False
+
+
+def address_of(index: int) -> str:
+    """The address of a machine."""
+    return f"10.0.0.{index + 1}"
 
 
 def digest_of(members: tuple[Member, ...]) -> bytes:
@@ -50,6 +56,8 @@ def members_of(topology: str) -> tuple[Member, ...]:
             priority=max(1, 100 - 10 * i),
             witness=kind == "w" and i == total - 1,
             order=i,
+            address=address_of(i),
+            port=PORT,
         )
         for i in range(total)
     )
@@ -58,12 +66,15 @@ def members_of(topology: str) -> tuple[Member, ...]:
 def grown(members: tuple[Member, ...], by: int) -> tuple[Member, ...]:
     """The members after a change that adds `by` nodes."""
     total = len(members)
-    added = (Member(NAMES[i], 1, 100 - 10 * i, False, i) for i in range(total, total + by))
+    added = (
+        Member(NAMES[i], 1, 100 - 10 * i, False, i, address_of(i), PORT)
+        for i in range(total, total + by)
+    )
     return members + tuple(added)
 
 
 def settings_for(
-    file: ConfigFile, name: str, stored: HardState | None, *, accept: bool
+    file: ConfigFile, name: str, stored: HardState | None, *, accept: bool, is_damaged: bool = False
 ) -> Settings | None:
     """The settings of a new process; None if it refuses to start (exit code 2)."""
     is_witness = any(member.witness for member in file.members if member.name == name)
@@ -80,9 +91,12 @@ def settings_for(
         has_keeper=file.has_keeper and not is_witness,
         consent_wait_ns=CONSENT_NS,
         preparation_ns=PREPARATION_NS,
+        file_seats=tuple(member.seat for member in file.members),
     )
     if stored is None:
         return settings
+    if stored.membership is not None:
+        return replace(settings, membership=stored.membership)
     if stored.digest == settings.digest:
         return replace(settings, old_members=stored.old_members or None)
     if accept:
@@ -90,7 +104,7 @@ def settings_for(
     kept = tuple(m for m in file.members if m.name in dict(stored.members))
     kept = tuple(replace(m, weight=dict(stored.members)[m.name]) for m in kept)
     if digest_of(kept) != stored.digest:
-        return None
+        return settings if is_damaged else None
     return replace(
         settings, members=kept, digest=stored.digest, old_members=stored.old_members or None
     )

@@ -9,7 +9,7 @@ from typing import Final
 
 from tests.simulation.clocks import ClockPair, wall_ms
 from tests.simulation.disk import Disk
-from tests.simulation.files import CLUSTER_ID, ConfigFile, settings_for
+from tests.simulation.files import CLUSTER_ID, NAMES, ConfigFile, address_of, settings_for
 from tests.simulation.guardian_process import GuardianProcess
 from tests.simulation.keeper import Keeper
 from tests.simulation.kernel import Kernel
@@ -21,6 +21,7 @@ from watchdog import slots
 from watchdog.core import effects as fx
 from watchdog.core import events
 from watchdog.core.events import Command
+from watchdog.core.membership import MemberChange, Seat, Seats
 from watchdog.core.messages import Work
 from watchdog.core.vip_links import USABLE
 from watchdog.guardian.rules import actions as act
@@ -46,8 +47,9 @@ class Machine:
         self.stage = stage
         self.index = index
         self.name = name
+        self.address = address_of(index)
         self.file = file
-        self.rng = stage.rng("machine", name)
+        self.rng = stage.rng("machine", NAMES[index])
         rates = [self.rng.choice((-10_000, 10_000, self._ppm())) for _ in range(2)]
         boot_ns = self.rng.randrange(1000 * SECOND)
         self.clock = ClockPair(boot_ns, self.rng.randrange(boot_ns + 1), *rates)
@@ -230,7 +232,13 @@ class Machine:
             return
         self._kill_node_process()
         loaded = self._load()
-        settings = settings_for(self.file, self.name, loaded.record, accept=self.accept_membership)
+        settings = settings_for(
+            self.file,
+            self.name,
+            loaded.record,
+            accept=self.accept_membership,
+            is_damaged=loaded.amnesiac,
+        )
         if settings is None:
             guardian.post(act.NodeExited(REFUSED))
             return
@@ -301,7 +309,7 @@ class Machine:
         """Send a will to every peer."""
         for other in self.stage.machines:
             if other is not self:
-                self.stage.network.send_will(self.index, self.name, inc, other.node)
+                self.stage.network.send_will(self.index, inc, other.node)
 
     def hook_time(self, action: act.StartHook) -> tuple[int, bool]:
         """How long a hook runs, and whether it succeeds."""
@@ -368,6 +376,16 @@ class Machine:
         """An operator orders planned work on this machine, or ends it (0 ms)."""
         work = Work(kind, node, self.wall_ms(), self.name, for_ms, 0, "root", "simulated")
         self._post(events.CommandReceived(OPERATOR_RID, Command.PLAN, node, work=work))
+
+    def order_members(self, seats: Seats) -> None:
+        """An operator orders on this machine that these are the members."""
+        change = MemberChange(self.node.node.membership.seats, seats)
+        self._post(events.CommandReceived(OPERATOR_RID, Command.CHANGE_MEMBERS, change=change))
+
+    @property
+    def seat(self) -> Seat:
+        """This machine, as its own file has it."""
+        return next(member.seat for member in self.file.members if member.name == self.name)
 
     def _post(self, event: events.Event) -> None:
         if self.node is not None:

@@ -16,7 +16,7 @@ class LostMemoryWaits:
     """A node without intact state sits out, recovers, and only then promises anything."""
 
     def __init__(self, stage: Stage) -> None:
-        self._blank: dict[str, NodeProcess] = {}
+        self._blank: dict[int, NodeProcess] = {}
         stage.watch.process_started.append(self.saw_start)
         stage.watch.sent.setdefault(Grant, []).append(self.said)
         stage.watch.sent.setdefault(Vote, []).append(self.said)
@@ -25,26 +25,26 @@ class LostMemoryWaits:
 
     def saw_start(self, process: NodeProcess) -> None:
         """A process has started, with its state or without."""
-        self._blank.pop(process.name, None)
+        self._blank.pop(process.index, None)
         if process.loaded.amnesiac:
-            self._blank[process.name] = process
+            self._blank[process.index] = process
 
     def saw_save(self, machine: Watched, record: fx.HardState) -> None:
         """The first record of such a node is its recovery."""
-        process = self._blank.get(machine.name)
+        process = self._blank.get(machine.index)
         if process is None or record.voted_for is None:
             return
         self._sat_out(process, "recovers")
-        del self._blank[machine.name]
+        del self._blank[machine.index]
 
     def asks(self, process: NodeProcess, _: str, request: StateRequest) -> None:
         """Such a node asks for the state of the others."""
-        if self._blank.get(process.name) is process:
+        if self._blank.get(process.index) is process:
             self._sat_out(process, "asks")
 
     def said(self, process: NodeProcess, _: str, message: Vote | Grant) -> None:
         """A node votes or grants."""
-        if self._blank.get(process.name) is process:
+        if self._blank.get(process.index) is process:
             text = f"{process.name} has no memory and says {type(message).__name__}"
             raise Violation("lost memory waits", text)
 
@@ -56,23 +56,28 @@ class LostMemoryWaits:
 
 
 class MembersAgree:
-    """A GRANT answers only requests with the members digest of its voter."""
+    """A voter promises a tenure only if the two have had the same list of members."""
 
     def __init__(self, stage: Stage) -> None:
-        self._digests: dict[Tenure, bytes] = {}
+        self._digests: dict[Tenure, set[bytes]] = {}
+        self._agreed: set[tuple[bytes, Tenure]] = set()
         stage.watch.sent.setdefault(Vote, []).append(self.asked)
         stage.watch.sent.setdefault(Beacon, []).append(self.asked)
         stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
 
     def asked(self, process: NodeProcess, _: str, message: Vote | Beacon) -> None:
         """A node claims a tenure, under its own digest."""
-        self._digests[message.tenure] = process.settings.digest
+        self._digests.setdefault(message.tenure, set()).add(message.digest)
 
     def saw_grant(self, process: NodeProcess, _: str, grant: Grant) -> None:
         """A voter promises."""
-        if self._digests.get(grant.tenure, process.settings.digest) != process.settings.digest:
+        if (process.inc, grant.tenure) in self._agreed:
+            return
+        own = {used.digest(process.settings.cluster_id) for used in process.lists}
+        if own.isdisjoint(self._digests.get(grant.tenure, own)):
             text = f"{process.name} grants {grant.tenure.node} under another list of members"
             raise Violation("members agree", text)
+        self._agreed.add((process.inc, grant.tenure))
 
 
 class MembershipMovesTogether:
@@ -80,22 +85,22 @@ class MembershipMovesTogether:
 
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
-        self._old: dict[str, NodeProcess] = {}
+        self._old: dict[int, NodeProcess] = {}
         stage.watch.process_started.append(self.saw_start)
         stage.watch.saved.append(self.saw_save)
 
     def saw_start(self, process: NodeProcess) -> None:
         """A process has started in the middle of a change of members."""
-        self._old.pop(process.name, None)
+        self._old.pop(process.index, None)
         if process.settings.old_members and not process.loaded.amnesiac:
-            self._old[process.name] = process
+            self._old[process.index] = process
 
     def saw_save(self, machine: Watched, record: fx.HardState) -> None:
         """A record without the old list: from now on the node uses the new one."""
-        process = self._old.get(machine.name)
+        process = self._old.get(machine.index)
         if process is None or record.old_members:
             return
-        del self._old[machine.name]
+        del self._old[machine.index]
         old = dict(process.settings.old_members or ())
         left = sum(w for name, w in old.items() if not self._has_moved(name, record.digest))
         if 2 * left > sum(old.values()):
@@ -103,7 +108,7 @@ class MembershipMovesTogether:
             raise Violation("membership moves together", text)
 
     def _has_moved(self, name: str, digest: bytes) -> bool:
-        machine: Watched = self._stage.machines[self._stage.index_of[name]]
+        machine: Watched = next(m for m in self._stage.machines if m.name == name)
         if machine.durable is not None:
             return machine.durable.digest == digest
         node = machine.node

@@ -13,6 +13,7 @@ from watchdog.config.timing import timing_for
 from watchdog.core.settings import Timing
 from watchdog.instant import MS, SECOND
 
+MEMBERS: Final = "members changed"
 KINDS: Final = (
     "node crash",
     "guardian crash",
@@ -74,6 +75,7 @@ KINDS: Final = (
     "planned switchover",
     "keeper gone",
     "switchover in trouble",
+    MEMBERS,
 )
 
 HEAVY: Final = (
@@ -147,6 +149,11 @@ class Mix:
         """Machines that only a change of the members starts."""
         return 2 if "membership edit" in self.kinds else 0
 
+    @property
+    def room(self) -> int:
+        """How many machines commands may add while the cluster runs."""
+        return 3 if MEMBERS in self.kinds else 0
+
 
 def timing_of(profile: str, *, has_hook: bool) -> Timing:
     """The timing of a profile, with shorter limits for failback and the escalation hook."""
@@ -168,7 +175,7 @@ def draw(seed: int, *, profile: str | None = None, topology: str | None = None) 
     place, _ = _weighted(rng, TOPOLOGIES)
     if profile is not None:
         drawn, hook = profile.removesuffix("-H"), profile.endswith("-H") or profile == "watchdog"
-    kinds = tuple(k for k in KINDS if rng.random() < (0.3 if k in HEAVY else 0.5))
+    kinds = tuple(k for k in KINDS if k != MEMBERS and rng.random() < (0.3 if k in HEAVY else 0.5))
     mix = Mix(
         seed=seed,
         profile=drawn,
@@ -188,6 +195,9 @@ def draw(seed: int, *, profile: str | None = None, topology: str | None = None) 
     )
     if "membership edit" in kinds and mix.topology != "3":
         mix = replace(mix, kinds=tuple(k for k in kinds if k != "membership edit") or kinds)
+    if not mix.spare and Random(f"members/{seed}").random() < 0.3:
+        # Six times as often as other faults: most orders are refused while the cluster is broken.
+        mix = replace(mix, kinds=(*mix.kinds, *[MEMBERS] * 6))
     pace = mix.timing.promise_ns
     density = rng.choice((1.5, 2.5, 4.0))
     return replace(

@@ -51,7 +51,7 @@ class Process(Protocol):
     def datagram_arrived(self, peer: int, datagram: Datagram) -> None:
         """A datagram has arrived from the address of machine `peer`."""
 
-    def will_arrived(self, peer: str, inc: bytes) -> None:
+    def will_arrived(self, peer: int, inc: bytes) -> None:
         """A datagram with a will has arrived."""
 
 
@@ -269,14 +269,14 @@ class Network:
         if sink.alive:
             sink.datagram_arrived(source, datagram)
 
-    def send_will(self, source: int, name: str, inc: bytes, sink: Process | None) -> None:
+    def send_will(self, source: int, inc: bytes, sink: Process | None) -> None:
         """Send one copy of a will by UDP."""
         for late in self._fates(source, sink):
-            self._heap.after(late, self._will, sink, name, inc)
+            self._heap.after(late, self._will, sink, source, inc)
 
-    def _will(self, sink: Process, name: str, inc: bytes) -> None:
+    def _will(self, sink: Process, source: int, inc: bytes) -> None:
         if sink.alive:
-            sink.will_arrived(name, inc)
+            sink.will_arrived(source, inc)
 
     def _fates(self, source: int, sink: Process | None) -> list[int]:
         """The delay of each copy of a datagram that arrives; [] if none does."""

@@ -22,10 +22,15 @@ from watchdog.core.health import Health
 from watchdog.core.lead import Lead
 from watchdog.core.lease import Lease
 from watchdog.core.ledger import Ledger
+from watchdog.core.member_changes import MemberChanges
+from watchdog.core.member_lists import MemberLists
+from watchdog.core.membership import Membership, votes_of
 from watchdog.core.messages import Release
 from watchdog.core.node import Node
 from watchdog.core.planned_work import PlannedWork
 from watchdog.core.preparation import Preparation
+from watchdog.core.quorum import Weights
+from watchdog.core.roster import Roster
 from watchdog.core.states import Row, Trigger
 from watchdog.core.vote_removal import VoteRemoval
 from watchdog.core.voter import Voter
@@ -360,7 +365,69 @@ def _before_it_is_done(right: Function) -> Function:
     return finished
 
 
+def _only_the_new_list(right: Function) -> Function:
+    return staticmethod(lambda membership: right(membership._replace(before=())))
+
+
+def _removed_still_vote(right: Function) -> Function:
+    def use(lists: MemberLists, membership: Membership, now: Any) -> None:
+        roster = lists._parts.roster
+        was, peers = roster.membership, dict(roster.peers)
+        right(lists, membership, now)
+        if was.before and not membership.before:
+            roster.peers, roster.weights = peers, Weights(dict(votes_of(was.before)))
+
+    return use
+
+
+def _known_by_name(right: Function) -> Function:
+    def make(changes: MemberChanges, seats: Any, lead: Lead, now: Any) -> None:
+        was = changes._parts.roster.membership
+        if {seat.name for seat in seats} != {seat.name for seat in was.seats}:
+            right(changes, seats, lead, now)
+            return
+        voting = tuple(seat._replace(joining=False) for seat in seats)
+        changes._lists.use(was._replace(number=was.number + 1, seats=voting), now)
+
+    return make
+
+
 PLANTS: Final = (
+    Plant(
+        "the new list is obeyed too early",
+        MemberChanges,
+        "_is_committed",
+        _always,
+        "members: removed behind a cut",
+    ),
+    Plant(
+        "the old quorum is not asked",
+        Roster,
+        "_weights_of",
+        _only_the_new_list,
+        "members: removed behind a cut",
+    ),
+    Plant(
+        "a removed node still votes",
+        MemberLists,
+        "use",
+        _removed_still_vote,
+        "members: only the removed are left",
+    ),
+    Plant(
+        "a machine at another address counts as the former one",
+        MemberChanges,
+        "_make",
+        _known_by_name,
+        "members: replaced behind a cut",
+    ),
+    Plant(
+        "a node with an empty disk counts as the former one",
+        Formation,
+        "_is_list_known",
+        _always,
+        "members: an empty disk and an old list",
+    ),
     Plant("VIPs without the consent of the keeper", Fitness, "has_consent", _no_consent),
     Plant("a planned resignation that prepares nothing", Preparation, "prepare", _unprepared),
     Plant("resigning before the work has ended", Preparation, "finished", _before_it_is_done),

@@ -41,8 +41,8 @@ class PromiseIsKept:
     """While a promise stands, the voter grants no other node and sends no round of its own."""
 
     def __init__(self, stage: Stage) -> None:
-        self._debts: dict[str, dict[str, Debt]] = {}
-        self._asked: dict[str, dict[Round, tuple[Instant, int]]] = {}
+        self._debts: dict[int, dict[str, Debt]] = {}
+        self._asked: dict[int, dict[Round, tuple[Instant, int]]] = {}
         """When each round arrived first, and how long its holder may be on."""
         watch = stage.watch
         watch.handled.setdefault(events.MessageReceived, []).append(self.handled)
@@ -54,8 +54,8 @@ class PromiseIsKept:
 
     def saw_start(self, process: NodeProcess) -> None:
         """A new process has forgotten its promises. `SitsOut` checks its sit-out instead."""
-        self._debts[process.name] = {}
-        self._asked[process.name] = {}
+        self._debts[process.index] = {}
+        self._asked[process.index] = {}
 
     def handled(self, process: NodeProcess, event: events.MessageReceived) -> None:
         """A request may lead to a promise, and a RELEASE ends one."""
@@ -71,7 +71,7 @@ class PromiseIsKept:
     def _note(self, process: NodeProcess, message: Beacon | Vote) -> None:
         if isinstance(message, Vote) and message.transfer is not None:
             self._forgive(process, message.transfer)
-        asked = self._asked[process.name]
+        asked = self._asked[process.index]
         key = (message.tenure, message.round)
         if key not in asked:
             now = process.machine.clock.read(process.stage.heap.now)
@@ -80,7 +80,7 @@ class PromiseIsKept:
                 del asked[next(iter(asked))]
 
     def _forgive(self, process: NodeProcess, over: Tenure) -> None:
-        debts = self._debts[process.name]
+        debts = self._debts[process.index]
         debt = debts.get(over.node)
         if debt is not None and debt.tenure.inc == over.inc and debt.tenure.no <= over.no:
             del debts[over.node]
@@ -88,7 +88,7 @@ class PromiseIsKept:
     def saw_grant(self, process: NodeProcess, _: str, grant: Grant) -> None:
         """A voter promises."""
         now = process.machine.clock.read(process.stage.heap.now)
-        asked = self._asked[process.name].get((grant.tenure, grant.round))
+        asked = self._asked[process.index].get((grant.tenure, grant.round))
         if asked is None:
             raise Violation("promise is kept", f"{process.name} grants what it was not asked")
         self._check_other_debts(process, grant.tenure, now)
@@ -105,7 +105,7 @@ class PromiseIsKept:
         self._forgive(process, release.tenure)
 
     def _check_other_debts(self, process: NodeProcess, tenure: Tenure, now: Instant) -> None:
-        for node, debt in self._debts[process.name].items():
+        for node, debt in self._debts[process.index].items():
             if node in {process.name, tenure.node}:
                 continue
             left = debt.length_ns - elapsed_lo(now, debt.since)
@@ -117,7 +117,7 @@ class PromiseIsKept:
 
     def _owe(self, process: NodeProcess, tenure: Tenure, since: Instant, hard_ns: int) -> None:
         length_ns = owed_ns(process.settings.timing.promise_ns, hard_ns)
-        debts = self._debts[process.name]
+        debts = self._debts[process.index]
         debt = debts.get(tenure.node)
         if debt is None or debt.since < since:
             debts[tenure.node] = Debt(tenure, since, length_ns)
@@ -200,7 +200,7 @@ class ForgottenPromises:
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
         self._hard: dict[Tenure, int] = {}
-        self._given: dict[str, dict[bytes, dict[Tenure, tuple[Instant, int]]]] = {}
+        self._given: dict[int, dict[bytes, dict[Tenure, tuple[Instant, int]]]] = {}
         stage.watch.sent.setdefault(Vote, []).append(self.asks)
         stage.watch.sent.setdefault(Beacon, []).append(self.asks)
         stage.watch.sent.setdefault(Grant, []).append(self.grants)
@@ -217,18 +217,18 @@ class ForgottenPromises:
         if grant.is_vote:
             self._look(process, grant.tenure.node)
         now = process.machine.clock.read(self._stage.heap.now)
-        given = self._given.setdefault(process.name, {}).setdefault(process.inc, {})
+        given = self._given.setdefault(process.index, {}).setdefault(process.inc, {})
         given[grant.tenure] = now, self._hard.get(grant.tenure, 0)
 
     def state_gone(self, machine: Watched, how: str) -> None:
         """An old copy may know only of shorter promises, and perhaps no peer knows better."""
         if how == "old copy":
-            self._given.pop(machine.name, None)
+            self._given.pop(machine.index, None)
 
     def _look(self, process: NodeProcess, supported: str) -> None:
         now = process.machine.clock.read(self._stage.heap.now)
         fast, slow = RATES
-        for inc, given in self._given.get(process.name, {}).items():
+        for inc, given in self._given.get(process.index, {}).items():
             for tenure, (since, hard_ns) in given.items():
                 if inc == process.inc or tenure.node == supported or self._is_gone(tenure):
                     continue
@@ -239,8 +239,7 @@ class ForgottenPromises:
                     )
 
     def _is_gone(self, tenure: Tenure) -> bool:
-        node = self._stage.machines[self._stage.index_of[tenure.node]].node
-        return node is None or node.inc != tenure.inc
+        return all(m.node is None or m.node.inc != tenure.inc for m in self._stage.machines)
 
 
 class PromiseCoversHard:

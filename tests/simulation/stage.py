@@ -40,6 +40,8 @@ class Watch:
         """(machine, record), once it is durable."""
         self.process_started: list[Look] = []
         """(process): a node process has started."""
+        self.used_list: list[Look] = []
+        """(process, Membership): it counts by another list from now on."""
         self.changed_state: list[Look] = []
         """(process, StateChanged)."""
         self.accepted: list[Look] = []
@@ -96,6 +98,7 @@ class Stage:
     network: Network
     watch: Watch
     index_of: dict[str, int]
+    """Address -> the place of its machine. Two machines may have the same name."""
     wall_offsets_ms: list[int]
     machines: list[Any] = field(default_factory=list)
     log: Callable[[str, str, str], None] | None = None

@@ -17,10 +17,13 @@ from tests.simulation.faults import FAULTS
 from tests.simulation.files import NAMES, ConfigFile, digest_of, grown, members_of
 from tests.simulation.heap import Heap
 from tests.simulation.machine import Machine
+from tests.simulation.member_checkers import QuorumsIntersect
+from tests.simulation.members import Caretaker
 from tests.simulation.mix import Mix
 from tests.simulation.network import REDIAL_MAX_NS, Network
 from tests.simulation.orders import WORK_MAX_MS
 from tests.simulation.stage import Stage, Violation, Watch
+from watchdog.core.membership import Membership
 from watchdog.core.planned_work import DRAIN
 from watchdog.core.settings import Timing
 from watchdog.core.vip_links import USABLE
@@ -61,16 +64,15 @@ class World:
         size = mix.size + mix.spare
         members = members_of(mix.topology)
         names = NAMES[:size]
-        network = Network(self.heap, _stream(mix.seed, "network"), size)
+        network = Network(self.heap, _stream(mix.seed, "network"), size + mix.room)
         self.rng = _stream(mix.seed, "faults")
-        half = mix.wall_spread_ms // 2
         self.stage = Stage(
             seed=mix.seed,
             heap=self.heap,
             network=network,
             watch=Watch(),
-            index_of={name: index for index, name in enumerate(names)},
-            wall_offsets_ms=[self.rng.randint(-half, half) for _ in names],
+            index_of={},
+            wall_offsets_ms=[],
             log=log,
         )
         self.network = network
@@ -86,11 +88,10 @@ class World:
         self.slowest = mix.timing
         """The slowest timing that a node may still have: a change is rolled out node by node."""
         self.edited = replace(self.file, members=grown(members, mix.spare))
-        self.machines = [Machine(self.stage, i, n, self.file) for i, n in enumerate(names)]
-        self.stage.machines.extend(self.machines)
-        for machine in self.machines:
-            machine.is_gated = mix.is_gated
-            machine.has_server = mix.has_server
+        self.machines: list[Machine] = self.stage.machines
+        for name in names:
+            self.add_machine(name)
+        self._caretaker = Caretaker(self)
         self.excuse = checkers.Excuse(self.stage)
         self._watch_outcomes()
         if not outcomes_only:
@@ -102,6 +103,16 @@ class World:
         self.live_after_ns: list[int] = []
         for machine in self.voters:
             self.heap.after(self.rng.randrange(SECOND), machine.power_on)
+
+    def add_machine(self, name: str) -> Machine:
+        """Make one more machine, without power."""
+        stage, machine = self.stage, Machine(self.stage, len(self.machines), name, self.file)
+        machine.is_gated, machine.has_server = self.mix.is_gated, self.mix.has_server
+        stage.index_of[machine.address] = machine.index
+        half = self.mix.wall_spread_ms // 2
+        stage.wall_offsets_ms.append(self.rng.randint(-half, half))
+        self.machines.append(machine)
+        return machine
 
     def _watch_outcomes(self) -> None:
         checkers.NeverTwoOn(self.stage)
@@ -122,6 +133,7 @@ class World:
         memory_checkers.LostMemoryWaits(stage)
         memory_checkers.MembersAgree(stage)
         memory_checkers.MembershipMovesTogether(stage)
+        QuorumsIntersect(stage, Membership(0, 0, 0, tuple(m.seat for m in self.file.members)))
         planned_checkers.PlannedWorkIsObeyed(stage)
         promise_checkers.PromiseIsKept(stage)
         promise_checkers.PromiseIsNewer(stage)
@@ -132,8 +144,8 @@ class World:
 
     @property
     def voters(self) -> list[Machine]:
-        """The machines that are members at present."""
-        return self.machines if self.is_edited else self.machines[: self.mix.size]
+        """The machines that are members at present; with changes by command, all."""
+        return self.machines if self.is_edited or self.mix.room else self.machines[: self.mix.size]
 
     @property
     def holder(self) -> Machine | None:
@@ -210,7 +222,7 @@ class World:
         self.heals += 1
         self.stage.strangers.clear()
         self.network.heal()
-        if any(m.file.members != self.file.members for m in self.machines):
+        if not self.mix.room and any(m.file.members != self.file.members for m in self.machines):
             self.finish_edit()
         for machine in self.voters:
             machine.disk.is_slow = machine.disk.fails = False
@@ -236,6 +248,8 @@ class World:
         file = self.edited if self.is_edited else self.file
         node = machine.node
         is_obeyed = node is None or node.settings.digest == digest_of(file.members)
+        if self.mix.room:  # files change no members
+            file, is_obeyed = replace(file, members=machine.file.members), True
         if machine.file != file or not is_obeyed:
             machine.file = file
             machine.crash_guardian()
@@ -251,6 +265,7 @@ class World:
         self._wait_for_drains()
         timing = self.slowest
         bound = liveness_bound(timing, escalation_failed=self.escalation_failed)
+        self._caretaker.help_after_losses(bound)
         self.live_after_ns.append(self._wait_for_holder(bound))
         self.advance(timing.promise_ns + SECOND)
         settled = timing.promise_ns + timing.window_ns + 2 * SECOND

@@ -89,7 +89,7 @@ class Fitness:
         if ctx.roster.me.witness:
             return "witness"
         if ctx.roster.standing is not Standing.MEMBER:
-            return ctx.roster.standing.value
+            return str(ctx.roster.standing.value)
         if ctx.voter.is_amnesiac:
             return "state lost"
         if ctx.voter.is_sitting_out(now):

@@ -1,0 +1,62 @@
+"""The checker of changes by command: two lists that can both elect have quorums that intersect.
+
+It counts machines by their addresses, and tries every way to split them into two sides.
+"""
+
+from collections.abc import Collection
+from functools import lru_cache
+from itertools import combinations
+
+from tests.simulation.node_process import NodeProcess
+from tests.simulation.stage import Stage, Violation
+from watchdog.core.effects import HardState
+from watchdog.core.membership import Membership
+
+
+def is_majority(addresses: Collection[str], membership: Membership) -> bool:
+    """True if these machines have more than half of the votes in each part of the list."""
+    for seats in (membership.seats, membership.before):
+        votes = [s.weight if s.address in addresses else -s.weight for s in seats if not s.joining]
+        if seats and sum(votes) <= 0:
+            return False
+    return True
+
+
+@lru_cache(maxsize=1024)
+def _split(one: Membership, other: Membership) -> tuple[str, ...] | None:
+    """A quorum of `one` whose rest is a quorum of `other`; None if there is none."""
+    every = {seat.address for each in (one, other) for seat in (*each.seats, *each.before)}
+    sides = (side for size in range(len(every)) for side in combinations(sorted(every), size))
+    split = (s for s in sides if is_majority(s, one) and is_majority(every - set(s), other))
+    return next(split, None)
+
+
+class QuorumsIntersect:
+    """When a coordinator makes a list, no list that can still elect has a quorum apart from it."""
+
+    def __init__(self, stage: Stage, first: Membership) -> None:
+        self._stage = stage
+        self._lists = [first]
+        self._newest: dict[str, Membership] = {}
+        """Address -> the newest list that the machine has stored."""
+        stage.watch.saved.append(self._saw_save)
+        stage.watch.used_list.append(self._saw_list)
+
+    def _saw_save(self, machine, record: HardState) -> None:
+        if stored := record.membership:
+            self._newest[machine.address] = max(stored, self._newest.get(machine.address, stored))
+
+    def _can_elect(self, membership: Membership) -> bool:
+        voting = [a for a in self._stage.index_of if self._newest.get(a, membership) <= membership]
+        return is_majority(voting, membership)
+
+    def _saw_list(self, process: NodeProcess, made: Membership) -> None:
+        if made in self._lists:
+            return
+        # A list that is only confirmed makes no new quorum.
+        is_new = made[3:] != process.lists[-1][3:]
+        for other in self._lists if is_new else ():
+            if self._can_elect(other) and (side := _split(made, other)):
+                text = f"{side} are a quorum of {made}, and the others of {other}"
+                raise Violation("quorums intersect", text)
+        self._lists.append(made)

@@ -1,0 +1,128 @@
+"""Members: an operator adds, removes and replaces nodes by command, in the middle of all faults.
+
+Removed machines keep running, and files are not corrected. One case is left out, because no node
+can notice it (docs/election.md, "Changes without a stop"): a machine that loses its state gets the
+file of its last list, and no copy of the state from before that list is put back.
+"""
+
+from dataclasses import replace
+from random import Random
+from typing import Any, Final
+
+from tests.simulation.files import NAMES, PORT, address_of
+from tests.simulation.machine import Machine
+from tests.simulation.victims import down_ns
+from watchdog.core.effects import HardState
+from watchdog.core.events import Command
+from watchdog.core.membership import Membership, Seat, Seats
+from watchdog.core.settings import Member
+from watchdog.instant import SECOND
+
+World = Any
+"""tests.simulation.world.World, which imports this module."""
+TROUBLES: Final = ("power loss", "node crash", "node freeze", "symmetric partition", "fsync delay")
+
+
+def changed(world: World, rng: Random) -> bool:
+    """One or two operators order a change on any node. Often a fault interrupts it."""
+    running = [machine for machine in world.machines if machine.node is not None]
+    for machine in rng.sample(running, min(len(running), rng.choice((1, 1, 2)))):
+        _order(world, machine, rng)
+    if rng.random() < 0.4:
+        late_ns = rng.randrange(5 * world.mix.timing.beacon_ns)
+        world.later(late_ns, world.inject, rng.choice(TROUBLES))
+    return bool(running)
+
+
+def _order(world: World, typed_on: Machine, rng: Random) -> None:
+    seats = list(typed_on.node.node.membership.seats)
+    what, count = rng.choice(("add", "add", "remove", "replace")), rng.choice((1, 1, 2))
+    free = list(range(len(world.machines), len(world.network.up)))
+    if what == "add" or len(seats) <= count:
+        for _ in range(count):
+            seats += _one_more(world, seats, free, rng)
+    elif what == "replace" and free:
+        at = rng.randrange(len(seats))
+        seats[at] = seats[at]._replace(address=address_of(free[0]))
+    else:
+        for seat in rng.sample(seats, count):
+            seats.remove(seat)
+    for machine in set_up(world, tuple(seats)):
+        world.later(rng.choice((0, down_ns(rng))), machine.power_on)
+    typed_on.order_members(tuple(seats))
+
+
+def _one_more(world: World, seats: list[Seat], free: list[int], rng: Random) -> list[Seat]:
+    """A machine that is no member now, or else a new one; none if there is no room."""
+    names = {seat.name for seat in seats}
+    if outside := [machine.seat for machine in world.machines if machine.name not in names]:
+        return [rng.choice(outside)]
+    if not free:
+        return []
+    index, weight = free.pop(0), min(seat.weight for seat in seats)
+    return [Seat(NAMES[index], address_of(index), PORT, weight, rng.random() < 0.2)]
+
+
+def set_up(world: World, seats: Seats) -> list[Machine]:
+    """Make the machines of `seats` that do not exist yet, with these members in their files."""
+    made = [world.add_machine(s.name) for s in seats if s.address not in world.stage.index_of]
+    for machine in made:
+        write_file(machine, seats)
+    return made
+
+
+def write_file(machine: Machine, seats: Seats) -> None:
+    """Give a machine a file with these members. It always has the machine itself."""
+    if all(seat.address != machine.address for seat in seats):
+        others = [seat for seat in seats if seat.name != machine.name]
+        if not others:
+            return  # with such a file it would be a cluster of its own
+        seats = (*others, machine.seat)
+    members = tuple(
+        Member(seat.name, seat.weight, 100 - 10 * i, seat.witness, i, seat.address, seat.port)
+        for i, seat in enumerate(seats)
+    )
+    machine.file = replace(machine.file, members=members)
+
+
+class Caretaker:
+    """What an operator does for machines that have lost their state."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._last: dict[int, Membership] = {}
+        self._has_lost = False
+        world.stage.watch.saved.append(self._saw_save)
+        world.stage.watch.state_gone.append(self._state_gone)
+
+    def _saw_save(self, machine: Machine, record: HardState) -> None:
+        if record.membership is not None and record.membership != self._last.get(machine.index):
+            self._last[machine.index] = record.membership
+            del machine.disk.node_file.history[:-1]
+
+    def _state_gone(self, machine: Machine, _: str) -> None:
+        self._has_lost = True
+        if machine.index in self._last:
+            write_file(machine, self._last[machine.index].seats)
+
+    def help_after_losses(self, wait_ns: int) -> None:
+        """If the healed cluster finds no coordinator: correct files, then `quorumdog form`."""
+        world = self._world
+        if not (self._has_lost and self._last) or self._is_led_within(wait_ns):
+            return
+        world.stage.excused["an operator helped after a change of members"] += 1
+        newest = max(self._last.values())
+        for machine in world.machines:
+            if machine.durable is None:
+                write_file(machine, newest.seats)
+                machine.kill_node()
+        if not self._is_led_within(wait_ns):
+            for machine in world.machines:
+                machine.command(Command.FORM)
+
+    def _is_led_within(self, wait_ns: int) -> bool:
+        for _ in range(wait_ns // SECOND):
+            if self._world.holder is not None:
+                return True
+            self._world.advance(SECOND)
+        return False
