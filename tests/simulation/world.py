@@ -108,6 +108,7 @@ class World:
         """Make one more machine, without power."""
         stage, machine = self.stage, Machine(self.stage, len(self.machines), name, self.file)
         machine.is_gated, machine.has_server = self.mix.is_gated, self.mix.has_server
+        machine.has_services = self.mix.has_server and self.mix.has_services
         stage.index_of[machine.address] = machine.index
         half = self.mix.wall_spread_ms // 2
         stage.wall_offsets_ms.append(self.rng.randint(-half, half))

@@ -35,7 +35,8 @@ start)
     exec 9> "$lock"; flock -n 9 || say twice
     setsid sleep 600 > /dev/null 2>&1 &
     echo $! > "$own.pid"
-    [ -e "$own.escapes" ] && echo $! > "$(cat "$own.escapes")/cgroup.procs"
+    [ -e "$own.escapes" ] &&
+        echo $! > "$(findmnt -nft cgroup2 -o TARGET)/$(cat "$own.escapes")/cgroup.procs"
     ip -o address > "$own.addresses"
     say starts; hold slow_start ;;
 stop)

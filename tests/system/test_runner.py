@@ -137,7 +137,7 @@ def test_a_lost_lease_ends_a_slow_stop_and_a_process_in_another_cgroup(lab: Mana
     old = lab.settled()
     starts, elsewhere = lab.row(old)["starts"], f"{lab.groups(old).root}/elsewhere"
     service_groups.make(elsewhere)
-    lab.file(old, "data.escapes").write_text(elsewhere)
+    lab.file(old, "data.escapes").write_text(os.path.relpath(elsewhere, lab.groups(old).mount))
     lab.kill(old, "data")
     lab.wait(lambda: lab.row(old)["starts"] > starts)
     lab.file(old, "data.escapes").unlink()

@@ -75,3 +75,9 @@ def as_user(uid: int, gid: int) -> Iterator[None]:
     finally:
         _LIBC.setfsuid(0)
         _LIBC.setfsgid(os.getegid())
+
+
+def mount(kind: str, place: str, options: str) -> None:
+    """Mount a file system that has no device. Raises OSError."""
+    name = kind.encode()
+    _checked(_LIBC.mount(name, place.encode(), name, ctypes.c_ulong(0), options.encode()), "mount")

@@ -311,7 +311,7 @@ def _check_last_resorts(plan: Plan) -> None:
     why = fence.trial(policy.self_fence)
     is_in_use = False
     if policy.has_services:
-        why = why or service_groups.fault()
+        why = why or service_groups.provide()
         name = service_groups.PREFIX + folders.group_tag_of(plan.node.data_dir)
         is_in_use = bool(service_groups.ServiceGroups(name).owed())
     # The trial would disarm a watchdog that must still reset this machine.

@@ -27,7 +27,7 @@ class Units:
 
     def __init__(self, groups: ServiceGroups) -> None:
         self._file = f"zz-{groups.name}.conf"
-        self._permit = f"{groups.root.removeprefix('/proc/1/root')}/{PERMIT}"
+        self._permit = f"{groups.root}/{PERMIT}"
         self._bound: set[str] = set()
 
     async def bind(self, unit: str) -> None:

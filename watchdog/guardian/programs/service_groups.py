@@ -15,11 +15,17 @@ import os
 from typing import Final, Self
 
 from watchdog import clock
+from watchdog.guardian import libc
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.hook_group import find_mount
 from watchdog.instant import MS
 
 PREFIX: Final = "quorumdog-services-"
+USUAL_MOUNT: Final = "/sys/fs/cgroup"
+NEEDED: Final = (
+    "services need cgroups, so that all their processes can be killed, but {}; "
+    "run quorumdog as root, and give a container a writable cgroup2"
+)
 PERMIT: Final = "permit-"
 HELD: Final = "held-"
 SLASH: Final = "|"
@@ -30,24 +36,35 @@ commands, so it counts only after this time."""
 
 
 def mount() -> str:
-    """Where cgroup2 is; "" if nowhere. `ip netns exec` hides it, but process 1 still has it."""
-    for process, root in (("self", ""), ("1", "/proc/1/root")):
-        found = find_mount(_read(f"/proc/{process}/mountinfo"))
-        if found and os.path.exists(f"{root}{found}/cgroup.procs"):
-            return root + found
-    return ""
+    """Where cgroup2 is; "" if nowhere."""
+    found = find_mount(_read("/proc/self/mountinfo"))
+    return found if found and os.path.exists(f"{found}/cgroup.procs") else ""
+
+
+def provide() -> str:
+    """Mount cgroup2 if its place is empty, as it is after `ip netns exec`. Returns `fault`."""
+    if _is_mountable():
+        # Its options apply to the whole machine, so those that are in use must be repeated.
+        lines = _read("/proc/1/mountinfo").splitlines()
+        options = next((line.split()[-1] for line in lines if " - cgroup2 " in line), "")
+        try:
+            libc.mount("cgroup2", USUAL_MOUNT, options)
+        except OSError as error:
+            return NEEDED.format(f"cgroup2 cannot be mounted: {error.strerror}")
+    return fault()
 
 
 def fault() -> str:
     """Why services cannot run on this machine; "" if they can."""
     place = mount()
-    if place and os.access(place, os.W_OK):
+    if (place and os.access(place, os.W_OK)) or _is_mountable():
         return ""
-    why = f"{place} is not writable" if place else "cgroup2 is not mounted"
-    return (
-        f"services need cgroups, so that all their processes can be killed, but {why}; "
-        f"run quorumdog as root, and give a container a writable cgroup2"
-    )
+    return NEEDED.format(f"{place} is not writable" if place else "cgroup2 is not mounted")
+
+
+def _is_mountable() -> bool:
+    is_free = not mount() and os.path.isdir(USUAL_MOUNT) and not os.listdir(USUAL_MOUNT)
+    return is_free and os.geteuid() == 0
 
 
 class ServiceGroups:
@@ -55,7 +72,7 @@ class ServiceGroups:
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self.mount = mount() or "/sys/fs/cgroup"
+        self.mount = mount() or USUAL_MOUNT
         self.root = f"{self.mount}/{name}"
         self.has_killed = False
         self._empty_ns: dict[str, int] = {}
