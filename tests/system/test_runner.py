@@ -125,6 +125,7 @@ def test_the_coordinator_is_killed_while_a_service_starts(lab: Managed) -> None:
     lab.kill(old)
     lab.wait(lambda: f"{old} app starts" in lab.events())
     lab.cluster.kill(old, "guardian")
+    lab.cluster.stop(old)
     lab.serving(old)
     lab.file(old, "app.slow_start").unlink()
     lab.cluster.start(old)

@@ -31,6 +31,7 @@ def test_nothing_starts_until_the_fence_succeeds_also_after_restarts(lab: Manage
     others = [name for name in cluster.names if name != old]
     (lab.shared / "fence_fails").touch()
     cluster.kill(old, "guardian")
+    cluster.stop(old)
 
     def wait_for_the_alarm() -> None:
         lab.wait(lambda: any("no power switch" in str(lab.status(x).get("alarms")) for x in others))
@@ -60,6 +61,7 @@ def test_an_operator_can_confirm_that_a_node_is_off(lab: Managed) -> None:
     other = next(name for name in lab.cluster.names if name != old)
     (lab.shared / "fence_fails").touch()
     lab.cluster.kill(old, "guardian")
+    lab.cluster.stop(old)
     lab.wait(lambda: f"until {old} is fenced" in lab.view(other)["waiting"])
     lab.order(other, "fenced", old)
     new = lab.serving(old)
