@@ -6,6 +6,7 @@ is left on any interface: until then it blocks their traffic. Only the addresses
 [nodes] and `data_dir` are read, so this also works if the last edit has broken the configuration.
 Other addresses must stay: a node's own address that is in [vip] by mistake, and addresses that the
 kernel would delete together with the first one of their subnet. Only `ip` is needed to remove VIPs.
+Those that the file has lost since the last reload are found in the guardian's stored list.
 """
 
 import contextlib
@@ -205,6 +206,22 @@ def clear_gate(config: dict[str, object]) -> str:
     return clear(tag_of(data_dir(config)))
 
 
+def clear_stored(config: dict[str, object]) -> str | None:
+    """Remove the VIPs in the guardian's stored list. Return what is left; None without a list."""
+    try:
+        # Imported here, because removing the VIPs of the file must work without these modules.
+        from watchdog.guardian import locks, stored_vips  # noqa: PLC0415
+    except ImportError:
+        return None
+    stored = stored_vips.read(data_dir(config))
+    if stored is None or locks.is_running(data_dir(config)):
+        return None
+    left = stored_vips.remove(stored, set(addresses(config, "nodes")))
+    if not left:
+        stored_vips.forget(data_dir(config))
+    return left
+
+
 def end_database(folder: str) -> str:
     """Kill the primary that had the VIPs. Return the error text, or "".
 
@@ -239,6 +256,8 @@ def main(file: str) -> int:
         say(f"{file}: {error}; no VIP was looked for")
         return 1
     kept = [address for address in vips(config) if not clear(address, interfaces(config, address))]
+    stored = clear_stored(config)
+    kept += [stored] if stored else []
     # After the VIPs: the kernel may need seconds to end a server.
     left = end_database(data_dir(config)) if config.get("postgresql") else ""
     if left:
@@ -246,7 +265,7 @@ def main(file: str) -> int:
     if kept:
         say(f"the gate is kept for {', '.join(kept)}: its lease lapses by itself, so it is closed")
         return 1
-    fault = clear_gate(config) if config.get("vip") else ""
+    fault = clear_gate(config) if config.get("vip") or stored is not None else ""
     if fault:
         say(f"the gate is left, closed: {fault}")
     return 1 if fault or left else 0

@@ -206,6 +206,12 @@ class Story:
         if not disk.fails:
             disk.delay_ns = duration_ns(how)
 
+    def do_add_vip(self, name: str) -> None:
+        """`add-vip a`: its guardian gets a plan with one more VIP."""
+        machine = self.machine(name)
+        assert machine.guardian is not None, f"{name} does not run"
+        machine.to_guardian(act.ChangeAsked(machine.guardian._policy, added="a VIP"))
+
     def do_freeze_guardian(self, name: str) -> None:
         """`freeze-guardian a`: stop its guardian. The kernel's gate closes at soft by itself."""
         machine = self.machine(name)

@@ -1,5 +1,6 @@
 """The gate's thread: it answers everything, in order, and only it waits for the kernel."""
 
+import re
 import resource
 import signal
 import subprocess
@@ -218,3 +219,32 @@ def test_a_renewal_is_cheap(made: Gate) -> None:
     used_ms = (after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) * 1000
     print(f"{used_ms / RENEWALS:.3f} ms of processor time for a renewal")
     assert used_ms / RENEWALS <= 1
+
+
+def test_other_vips_neither_end_nor_prolong_the_lease(made: Gate) -> None:
+    """Its time runs on, a ticket stays valid, and a table that is new has no lease."""
+
+    def left_ms() -> int:
+        found = re.search(r"timeout 50s expires (\d+)s(?:(\d+)ms)?", listed())
+        assert found
+        return int(found[1]) * 1000 + int(found[2] or 0)
+
+    made.open_ticket(1, 1, 60_000 * MS)
+    answers(made, 1)
+    made.arm(1, 1, 50_000 * MS, 2, 60_000 * MS)
+    answers(made, 1)
+    while left_ms() > 49_700:
+        pass
+    for vips in ((), VIPS[1:], VIPS):
+        outcomes: list[str] = []
+        made.change(vips, outcomes.append)
+        while not outcomes:
+            assert readable(PATIENCE_S, made.fd)
+            made.take_answers(lambda answer: pytest.fail(f"unexpected: {answer}"))
+        assert outcomes == [""]
+        assert left_ms() <= 49_700
+        assert listed().count("timeout 50s") == 2
+        assert tuple(vip for vip in VIPS if vip.address in listed()) == vips
+    made.arm(1, 2, 40_000 * MS)
+    assert answers(made, 1) == [act.GateArmed(1, 2, True, "")]
+    assert listed().count("timeout 40s") == 3

@@ -167,6 +167,11 @@ class Saver:
 
 def read_server(path: str) -> str:
     """The database server that must be ended; empty: none."""
+    return read_own(path, SERVER_SIZE)
+
+
+def read_own(path: str, size_max: int) -> str:
+    """The text of a file that only the guardian may write; empty if there is no such file."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK)
     except OSError:
@@ -174,7 +179,7 @@ def read_server(path: str) -> str:
     try:
         if _fault_of(os.fstat(fd)):
             return ""
-        return os.pread(fd, SERVER_SIZE, 0).decode("utf-8", "replace").rstrip("\0")
+        return os.pread(fd, size_max, 0).decode("utf-8", "replace").rstrip("\0")
     finally:
         os.close(fd)
 

@@ -16,8 +16,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from watchdog import clock, remedies
-from watchdog.guardian.network.addresses import is_link_local
-from watchdog.guardian.network.vip import packed_of
+from watchdog.guardian.network.vip import identity_of
 from watchdog.guardian.programs import leftovers, predecessor, processes
 from watchdog.plan import Vip
 
@@ -120,17 +119,14 @@ def reserve_vips(vips: Iterable[Vip]) -> list[socket.socket]:
     """
     reserved = []
     for vip in vips:
-        # A link-local address may be a VIP on each interface.
-        place = f"%{vip.interface}" if is_link_local(packed_of(vip)) else ""
-        name = f"\0quorumdog-vip-{vip.address}{place}"
         one = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         reserved.append(one)
         try:
             one.setblocking(False)
-            one.bind(name)
+            one.bind(name_of(vip))
             one.listen()
         except OSError:
-            if _owner_of(name) == os.geteuid():
+            if is_reserved(vip):
                 for other in reserved:
                     other.close()
                 raise LockedError(
@@ -138,6 +134,16 @@ def reserve_vips(vips: Iterable[Vip]) -> list[socket.socket]:
                     f"([vip.{vip.name}]): stop it first, or give this cluster a VIP of its own"
                 ) from None
     return reserved
+
+
+def name_of(vip: Vip) -> str:
+    """The name of the socket that reserves a VIP."""
+    return f"\0quorumdog-vip-{identity_of(vip)}"
+
+
+def is_reserved(vip: Vip) -> bool:
+    """True if a running guardian, also this one, has reserved the VIP."""
+    return _owner_of(name_of(vip)) == os.geteuid()
 
 
 def drop_askers(reserved: Iterable[socket.socket]) -> None:

@@ -9,7 +9,9 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple, assert_never
 
-from watchdog.guardian import fence, hardware_watchdog, libc, locks
+from watchdog.guardian import fence, hardware_watchdog, libc
+from watchdog.guardian.cover import Cover
+from watchdog.guardian.errands import Errands
 from watchdog.guardian.folders import tag_of
 from watchdog.guardian.ledger import Saver
 from watchdog.guardian.log import Log
@@ -17,6 +19,7 @@ from watchdog.guardian.loop import Loop
 from watchdog.guardian.network.changes import Changes
 from watchdog.guardian.network.gate import Gate, clear
 from watchdog.guardian.network.vip import Vips
+from watchdog.guardian.plan_change import Means, PlanChange
 from watchdog.guardian.programs.children import Handles, NodeProcess, keeper_account
 from watchdog.guardian.programs.feeds import NODE, Feeds
 from watchdog.guardian.programs.helpers import COMMANDS, Helpers, HelperSetup, helpers_of
@@ -32,7 +35,7 @@ from watchdog.guardian.programs.users import Account
 from watchdog.guardian.reloads import Reloads
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
-from watchdog.guardian.rules.policy import policy_of
+from watchdog.guardian.rules.policy import needs_restart, policy_of
 from watchdog.guardian.sentinel import Sentinel
 from watchdog.guardian.supervisor import Supervisor
 from watchdog.guardian.will import WillSender
@@ -82,7 +85,11 @@ class Machine:
         self._reaper = Reaper()
         self._wills = WillSender()
         self._vips = Vips(plan.held_vips, loop.watch, loop.forget, self._on_claim)
-        starter = HookStarter(plan, loop, log)
+        self._errands = Errands(loop, plan.node.scheduling)
+        self._cover = Cover(plan, loop, log, feed, self._errands)
+        self._changes: Changes | None = None
+        self._plan_change: PlanChange | None = None
+        starter = self._starter = HookStarter(plan, loop, log)
         self._hooks = Hooks(plan, loop, self._reaper, log, feed, starter, self._is_no_hook, tag)
         self._restarts = Restarts(plan, loop, self._reaper, log, self._hooks, starter, tag)
         self._repetition = Repetition(plan.group.hooks.escalation, loop, self._hooks, feed)
@@ -108,15 +115,20 @@ class Machine:
         needs = policy_of(self._plan).has_hooks and not self._hooks.has_cgroup
         return needs or self._helpers.needs_subreaper
 
-    def clean(self) -> None:
-        """Remove what an earlier guardian has left (G8).
+    @property
+    def has_gate(self) -> bool:
+        """True if there is a kernel gate. The first VIP of a new plan may bring it."""
+        return self._cover.gate is not None
+
+    def clean(self, *, had_vips: bool) -> None:
+        """Remove what an earlier guardian has left (G8). If it `had_vips`, that may be a gate.
 
         This starts no process, so `node.lock` is not needed yet.
         """
         fault = self._vips.remove()
         if fault:
             self._log.alarm("leftover", vip=fault)
-        elif self._plan.held_vips:
+        elif self._plan.held_vips or had_vips:
             self._warn_if("leftover_gate", clear(tag_of(self._plan.node.data_dir)))
         self._hooks.clean()
         self._helpers.clean()
@@ -147,9 +159,8 @@ class Machine:
         self._restarts.epoch = lambda: deadline.last_epoch
         self._repetition.is_settled = lambda: deadline.is_settled
         self._loop.watch(prepared.saver.fd, lambda: prepared.saver.take_answer(self._feed))
-        gate, sentinel = prepared.gate, prepared.sentinel
-        if gate:
-            self._loop.watch(gate.fd, lambda: gate.take_answers(self._feed))
+        sentinel = prepared.sentinel
+        self._cover.begin(sentinel, prepared.gate, prepared.reserved)
         if sentinel:
             self._server.store = sentinel.name_server
             self._reaper.expect(sentinel.pid, self._on_sentinel_exited)
@@ -161,6 +172,33 @@ class Machine:
         self._hooks.warn()
         self._restarts.warn()
         self._server_work.begin()
+
+    def change(self, plan: Plan, done: Callable[[str], None]) -> None:
+        """Take the VIPs and hooks of another plan (G13).
+
+        `done` is called once, maybe at once: with "", or with the reason why nothing has changed.
+        """
+        why = needs_restart(self._plan, plan)
+        if self._plan_change and not self._plan_change.is_over:
+            why = "the previous change of VIPs or hooks has not ended yet; try again"
+        if why:
+            done(why)
+            return
+        means = Means(self._vips, self._cover, self._errands, self._log, self._feed, self._follow)
+        self._plan_change = PlanChange(self._plan, plan, means, done)
+        self._plan_change.begin()
+
+    def _follow(self, plan: Plan, hook_user: Account | None) -> None:
+        self._plan = plan
+        self._starter.follow(plan, hook_user)
+        self._hooks.follow(plan)
+        self._repetition.follow(plan.group.hooks.escalation)
+        if policy_of(plan).has_hooks:
+            self._cover.add_hooks()
+        if self.needs_subreaper:
+            libc.become_subreaper()
+        self._warn_if("vip_interface", self._vips.open_links())
+        self._watch_changes()
 
     def reap(self) -> None:
         """A child has ended."""
@@ -179,9 +217,7 @@ class Machine:
         if self._prepared.sentinel:
             self._loop.forget(self._prepared.sentinel.pidfd)
             self._prepared.sentinel.end()
-        if self._prepared.gate:
-            self._loop.forget(self._prepared.gate.fd)
-            self._prepared.gate.end()
+        self._cover.end()
 
     def abandon(self) -> None:
         """After a bug in the guardian: remove everything, as far as possible."""
@@ -243,11 +279,21 @@ class Machine:
                 self._log.alarm(name, why=text)
             case act.Exit():
                 self.exit = self.exit or action
+            case (
+                act.Cover()
+                | act.ProbeAddedVips()
+                | act.SwitchVips()
+                | act.TakePlan()
+                | act.Uncover()
+                | act.AnswerChange()
+            ):
+                assert self._plan_change, "an action of a change that was not asked for"
+                self._plan_change.perform(action)
             case _:
                 assert_never(action)
 
     def _perform_on_gate(self, action: act.OpenTicket | act.ArmGate | act.CloseGate) -> None:
-        gate = self._prepared.gate
+        gate = self._cover.gate
         assert gate, "a policy with a gate that was not made"
         match action:
             case act.OpenTicket(no, number, timeout_ns):
@@ -290,9 +336,7 @@ class Machine:
         known = present >= 0
         absent = len(self._vips.usable) - present if known else 0
         self._feed(act.MachineChecked(present if known else 0, absent))
-        locks.drop_askers(self._prepared.reserved)
-        if self._prepared.gate:
-            self._prepared.gate.check()
+        self._cover.check()
 
     def _on_sentinel_exited(self, code: int) -> None:
         assert self._prepared.sentinel, "a sentinel that was not forked has ended"
@@ -421,10 +465,12 @@ class Machine:
 
     def _watch_changes(self) -> None:
         """Watch for changes of the VIPs and their interfaces by other programs."""
-        if not self._plan.held_vips:
+        if self._changes:
+            self._changes.follow(self._plan.held_vips)
+        if self._changes or not self._plan.held_vips:
             return
         try:
-            changes = Changes(
+            changes = self._changes = Changes(
                 self._plan.held_vips,
                 lambda: self._feed(act.AddressRemoved()),
                 lambda how, was_down: self._feed(act.InterfaceChanged(how, was_down)),

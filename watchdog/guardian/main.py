@@ -26,6 +26,7 @@ from watchdog.guardian import (
     memory,
     scheduling,
     sentinel,
+    stored_vips,
     supervisor,
 )
 from watchdog.guardian.history_process import HistoryProcess
@@ -199,7 +200,7 @@ def _run(
     guardian = Guardian(plan, log)
     inherited = marks.own()
     mark = marks.put_on()  # before any start of a process: only marked ones may be killed
-    guardian.machine.clean()
+    guardian.machine.clean(had_vips=_remove_former_vips(plan))
     if guardian.machine.needs_subreaper:
         libc.become_subreaper()
     node_lock, killed = locks.take_node_lock(plan.node.data_dir, plan.node.run_dir, inherited)
@@ -218,6 +219,7 @@ def _run(
         if the_sentinel:
             the_sentinel.end()  # otherwise it reports the death of a guardian that only refused
         raise
+    _store_vips(plan, log)
     policy = replace(
         policy_of(plan), has_gate=the_gate is not None, has_sentinel=the_sentinel is not None
     )
@@ -251,7 +253,8 @@ def _run(
 def _fork_sentinel(
     plan: Plan, tag: str, node_lock: int, guardian_lock: int, mark: int, entries: socket.socket
 ) -> sentinel.Sentinel | None:
-    if not sentinel.is_needed(plan):
+    # Also without VIPs and hooks: a reload may bring some, and then it is too late for a fork.
+    if plan.node.is_witness and not sentinel.is_needed(plan):
         return None
     return sentinel.start(plan, tag, node_lock, guardian_lock, mark, entries)
 
@@ -269,19 +272,30 @@ def _make_gate(plan: Plan, tag: str, log: Log) -> gate.Gate | None:
     """Create the kernel gate, closed, if it is configured and possible."""
     if not plan.held_vips or plan.node.gate == "none":
         return None
-    why = gate.trial(plan.held_vips, tag)
-    if not why:
-        try:
-            return gate.Gate(plan.held_vips, tag, plan.node.scheduling)
-        except OSError as error:
-            why = error.strerror or str(error)
-    if plan.node.gate == "nft":
-        raise StartError(
-            f'cluster.gate = "nft", but this kernel cannot: {why}; a Linux of 5.16 or newer with '
-            f'nf_tables is needed, or gate = "auto" or "none" on all nodes (docs/operations.md)'
-        )
-    log.warning("gate_unavailable", why=f"{why}; a frozen machine may answer beyond its lease")
-    return None
+    made, why = gate.attempt(plan.held_vips, tag, plan.node.scheduling)
+    if not made and plan.node.gate == "nft":
+        raise StartError(gate.REQUIRED.format(why=why))
+    if not made:
+        log.warning("gate_unavailable", why=gate.MISSED.format(why=why))
+    return made
+
+
+def _remove_former_vips(plan: Plan) -> bool:
+    """Remove VIPs of a dead guardian that the plan does not have. True if it has left a list."""
+    former = stored_vips.read(plan.node.data_dir)
+    left = stored_vips.remove(former or (), {member.address for member in plan.node.members})
+    if left:  # its gate stays, and the lifetime of the address ends within seconds
+        why = f"a VIP of the previous run cannot be removed: {left}; start the daemon again"
+        raise StartError(why, EXIT_FAULT)
+    return former is not None
+
+
+def _store_vips(plan: Plan, log: Log) -> None:
+    """If this fails, a clean-up still finds the VIPs in the configuration file."""
+    stored_vips.forget(plan.node.data_dir)
+    why = stored_vips.write(plan.node.data_dir, plan.held_vips) if plan.held_vips else ""
+    if why:
+        log.warning("vips_not_stored", why=why)
 
 
 def _lock_folders(plan: Plan) -> tuple[int, int]:

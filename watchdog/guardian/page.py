@@ -1,6 +1,6 @@
 """The memory that guardian and sentinel share: what is on, until when, and the will.
 
-It also has the database server that must end with the tenure.
+It also has the database server that must end with the tenure, and the VIPs after a reload.
 
 The guardian may be killed or stopped in the middle of a write. So a record has two slots, written
 in turn, and a slot counts only if it is complete (number, size and CRC). The reader gets the newest
@@ -8,6 +8,7 @@ complete one. At worst that is the one before, whose deadline is earlier. Writin
 call.
 """
 
+import json
 import mmap
 import struct
 from binascii import crc32
@@ -15,6 +16,7 @@ from typing import Final, NamedTuple
 
 from watchdog.instant import Instant
 from watchdog.packets import PACKET_SIZE_MAX
+from watchdog.plan import Vip
 
 READS_MAX: Final = 16
 """Attempts to read a record while it is being written. Each write leaves one slot alone."""
@@ -27,6 +29,8 @@ _NODE: Final = struct.Struct("=QQ")
 WATCHED_SIZE: Final = _WATCHED.size
 NODE_SIZE: Final = _NODE.size + PACKET_SIZE_MAX
 SERVER_SIZE: Final = 1024
+DUTIES_SIZE: Final = 16384
+"""Enough for the VIPs of two plans."""
 
 
 class Watched(NamedTuple):
@@ -46,6 +50,15 @@ class NodeRecord(NamedTuple):
     start: int
     will: bytes
     """Empty: there is none."""
+
+
+class Duties(NamedTuple):
+    """What the sentinel has to remove, if that is not what the plan of the start says."""
+
+    vips: tuple[Vip, ...]
+    has_hooks: bool
+    had_vips: bool
+    """There may be a gate and a stored list, even if `vips` is empty now."""
 
 
 NEVER: Final = Watched(is_on=False, s=Instant(0, 0), hard_ns=0)
@@ -103,10 +116,13 @@ class Page:
     def __init__(self) -> None:
         watched_size = record_size(WATCHED_SIZE)
         node_end = watched_size + record_size(NODE_SIZE)
-        memory = memoryview(mmap.mmap(-1, node_end + record_size(SERVER_SIZE)))
+        server_end = node_end + record_size(SERVER_SIZE)
+        memory = memoryview(mmap.mmap(-1, server_end + record_size(DUTIES_SIZE)))
         self._watched = Record(memory[:watched_size], WATCHED_SIZE)
         self._node = Record(memory[watched_size:node_end], NODE_SIZE)
-        self._server = Record(memory[node_end:], SERVER_SIZE)
+        self._server = Record(memory[node_end:server_end], SERVER_SIZE)
+        self._duties = Record(memory[server_end:], DUTIES_SIZE)
+        self._duties.write(b"")
         self.write_watched(NEVER)
         self.write_node(NOBODY)
         self.write_server("")
@@ -143,3 +159,15 @@ class Page:
         """The database server; None if that cannot be read at this moment."""
         payload = self._server.read()
         return None if payload is None else payload.decode()
+
+    def write_duties(self, duties: Duties) -> None:
+        """Store what the sentinel has to remove from now on."""
+        self._duties.write(json.dumps(duties).encode())
+
+    def read_duties(self) -> Duties | None:
+        """The duties; None if they have never changed, or cannot be read at this moment."""
+        payload = self._duties.read()
+        if not payload:
+            return None
+        vips, has_hooks, had_vips = json.loads(payload)
+        return Duties(tuple(Vip(*row) for row in vips), has_hooks, had_vips)

@@ -14,7 +14,7 @@ import socket
 from typing import Final
 
 from watchdog.guardian import scheduling
-from watchdog.guardian.page import NOBODY, NodeRecord, Page, Watched
+from watchdog.guardian.page import NOBODY, Duties, NodeRecord, Page, Watched
 from watchdog.guardian.programs import processes
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.sentinel_life import READY, Inherited, be_sentinel
@@ -139,6 +139,11 @@ class Sentinel:
         self._page.write_server(server)
         if self._watched:  # it holds a descriptor of the server's first process
             os.eventfd_write(self._wake, 1)
+
+    def assign(self, duties: Duties) -> None:
+        """Give it other duties. It reads them before it acts, so they count at once."""
+        self._page.write_duties(duties)
+        os.eventfd_write(self._wake, 1)
 
     def end(self) -> None:
         """Kill it before it acts, even if it is stopped. Call it only when everything is off."""

@@ -15,7 +15,7 @@ import sys
 from typing import Final, NamedTuple, Never
 
 from watchdog import clock
-from watchdog.guardian import scheduling
+from watchdog.guardian import scheduling, stored_vips
 from watchdog.guardian.folders import tag_of
 from watchdog.guardian.forks import separate
 from watchdog.guardian.log import Log
@@ -134,7 +134,8 @@ class SentinelLife:
         self._page = given.page
         self._wake = given.wake
         self._log = log
-        self._vips = Vips(given.plan.held_vips, lambda *_: None, lambda _: None, lambda *_: None)
+        self._vips = Vips.unwatched(given.plan.held_vips)
+        self._had_vips = bool(given.plan.held_vips)
         self._leftovers = Leftovers(given.plan, given.tag, given.mark, given.guardian)
         self._timer = Timer()
         self._guardian = guardian
@@ -200,6 +201,12 @@ class SentinelLife:
         """Read the page. If that fails now, the last state counts: its deadline is earlier."""
         self._watched = self._page.read_watched() or self._watched
         self._node = self._page.read_node() or self._node
+        duties = self._page.read_duties()
+        if duties:
+            self._vips.follow(duties.vips)
+            self._had_vips = duties.had_vips
+            if duties.has_hooks:
+                self._leftovers.expect_hooks()
         server = self._page.read_server()
         if server is not None and server != self._server:
             if self._ender:
@@ -233,11 +240,14 @@ class SentinelLife:
             clock.pause((EAGER_NS if looks <= EAGER_LOOKS else RETRY_NS) / SECOND)
         self._log.alarm("sentinel_acted", why="the guardian is dead")
         self._send_will(self._node)
-        if not self._plan.held_vips or self._plan.node.gate == "none":
+        if not self._had_vips:
             return
-        fault = gate.clear(self._tag)  # last, because the rules of other programs may delay it
+        # These come last, because the rules of other programs, or the disk, may delay them.
+        fault = "" if self._plan.node.gate == "none" else gate.clear(self._tag)
         if fault:
             self._log.warning("gate_left", why=fault)
+        else:
+            stored_vips.forget(self._plan.node.data_dir)
 
     def _end_everything(self) -> str:
         left = self._take_off(0, is_again=False)

@@ -6,12 +6,14 @@ and the file that triggers a reset.
 
 import json
 import os
+import socket
 import sys
 from pathlib import Path
 
 from watchdog.guardian import fence, hardware_watchdog
-from watchdog.guardian.main import run
+from watchdog.guardian.main import Guardian, run
 from watchdog.guardian.network import vip
+from watchdog.plan import PLAN_SIZE_MAX, parse_plan
 
 DRIVER = "QUORUMDOG_TEST_DRIVER"
 """Simulate a driver with magic close for the device in the plan."""
@@ -48,8 +50,29 @@ def replace() -> None:
         vip.Vips.remove = remove  # type: ignore[method-assign]
 
 
+def take_plans(folder: Path) -> None:
+    """Let the guardian take plans from the socket `change`, and answer in the file `changed`."""
+    honest = Guardian.run
+
+    def answer(why: str) -> None:
+        (folder / "changed").write_text(why + "\n")
+
+    def run_with_socket(self: Guardian, *given: object) -> object:
+        def take() -> None:
+            self.machine.change(parse_plan(plans.recv(PLAN_SIZE_MAX)), answer)
+
+        (folder / "change").unlink(missing_ok=True)
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as plans:
+            plans.bind(str(folder / "change"))
+            self._loop.watch(plans.fileno(), take)
+            return honest(self, *given)
+
+    Guardian.run = run_with_socket  # type: ignore[method-assign]
+
+
 if __name__ == "__main__":
     plan, relay, path, *helpers = sys.argv[1:]
     replace()
+    take_plans(Path(path).parent)
     node = [sys.executable, "-I", relay, path]
     sys.exit(run(os.open(plan, os.O_RDONLY), node, json.loads(helpers[0] if helpers else "{}")))

@@ -78,6 +78,12 @@ class Changes:
         """Readable when there are messages."""
         return self._socket.fileno()
 
+    def follow(self, vips: tuple[Vip, ...]) -> None:
+        """Report about other VIPs from now on."""
+        self._packed = {packed_of(vip) for vip in vips}
+        known, names = self._states, [vip.interface for vip in vips]
+        self._states = {name: known[name] if name in known else self._look(name) for name in names}
+
     def take(self) -> None:
         """Read the messages, and report what concerns the VIPs."""
         is_removed = is_link = False

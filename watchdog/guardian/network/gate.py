@@ -15,7 +15,7 @@ from typing import Final
 
 from watchdog.guardian import scheduling
 from watchdog.guardian.network.nft import ruleset, tables
-from watchdog.guardian.network.nft.backlog import Backlog, End, Job
+from watchdog.guardian.network.nft.backlog import Backlog, Change, End, Job
 from watchdog.guardian.network.nft.kernel import Kernel
 from watchdog.guardian.network.nft.leasing import TIMEOUT_MAX_MS, TIMEOUT_MIN_MS
 from watchdog.guardian.rules import actions as act
@@ -31,6 +31,22 @@ _TRIAL_VIPS: Final = {4: ("192.0.2.1", 32), 6: ("2001:db8::1", 128)}
 """Addresses for documentation: a trial drops no real packets, even beside a node that is on."""
 _ABSENT: Final = (errno.EPROTONOSUPPORT, errno.EOPNOTSUPP, errno.EAFNOSUPPORT, errno.EINVAL)
 """Errors of a kernel without nf_tables."""
+REQUIRED: Final = (
+    'cluster.gate = "nft", but this kernel cannot: {why}; a Linux of 5.16 or newer with '
+    'nf_tables is needed, or gate = "auto" or "none" on all nodes (docs/operations.md)'
+)
+MISSED: Final = "{why}; a frozen machine may answer beyond its lease"
+
+
+def attempt(vips: tuple[Vip, ...], tag: str, scheduling_class: str) -> "tuple[Gate | None, str]":
+    """A new gate, closed; or None, and why this machine cannot have one."""
+    why = trial(vips, tag)
+    if why:
+        return None, why
+    try:
+        return Gate(vips, tag, scheduling_class), ""
+    except OSError as error:
+        return None, error.strerror or str(error)
 
 
 def trial(vips: tuple[Vip, ...], tag: str) -> str:
@@ -86,7 +102,9 @@ class Gate:
         self._class = scheduling_class
         self._backlog = Backlog()
         self._lock = _thread.allocate_lock()
-        self._answers: deque[act.Input] = deque()
+        self._answers: deque[act.Input | str] = deque()
+        """A text is the outcome of a change."""
+        self._changed: deque[Callable[[str], None]] = deque()
         self._running = _thread.allocate_lock()
         self._running.acquire()
         self._is_done = False
@@ -114,13 +132,23 @@ class Gate:
         """Check that the tables are still there. GateChecked follows only if they were not."""
         self._ask(act.CheckMachine())
 
+    def change(self, vips: tuple[Vip, ...], done: Callable[[str], None]) -> None:
+        """Cover these VIPs; the lease stays. `take_answers` calls `done` with the error text."""
+        assert not self._changed, "two changes at once"
+        self._changed.append(done)
+        self._ask(Change(vips))
+
     def take_answers(self, feed: Callable[[act.Input], None]) -> None:
         """Feed the answers that have come."""
         if not self._is_ended:
             with contextlib.suppress(BlockingIOError):
                 os.read(self.fd, COUNT_SIZE)
         for _ in range(len(self._answers)):
-            feed(self._answers.popleft())
+            answer = self._answers.popleft()
+            if isinstance(answer, str):
+                self._changed.popleft()(answer)
+            else:
+                feed(answer)
 
     def end(self) -> None:
         """Delete the tables. If the kernel takes too long they stay, and are closed soon."""
@@ -170,6 +198,10 @@ class Gate:
                 self._report(self._tables.close())
             case act.CheckMachine():
                 self._report(self._tables.check())
+            case Change(vips):
+                checked = self._tables.check()
+                self._report(checked)
+                self._answer(checked.why or self._tables.change(vips))
             case End():
                 self._remove()
                 return False
@@ -205,6 +237,6 @@ class Gate:
         except OSError as error:
             self._answer(act.GateChecked(False, f"not removed: {error.strerror or error}"))
 
-    def _answer(self, answer: act.Input) -> None:
+    def _answer(self, answer: act.Input | str) -> None:
         self._answers.append(answer)
         os.eventfd_write(self.fd, 1)

@@ -58,6 +58,12 @@ class PacketSocket:
         mac: bytes = self._socket.getsockname()[4]
         return mac
 
+    def follow(self, addresses: list[bytes]) -> None:
+        """Serve other addresses of the same family from now on. Raises OSError."""
+        if addresses != self._addresses:
+            attach_filter(self._socket, arp.claim_filter(addresses))
+            self._addresses = addresses
+
     def announce(self) -> None:
         """Announce the addresses. Raises OSError."""
         mac = self._current_mac()

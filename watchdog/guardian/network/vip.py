@@ -10,18 +10,39 @@ import contextlib
 import errno
 import os
 import socket
-from collections.abc import Callable, Iterable
-from typing import Final
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, NamedTuple
 
 from watchdog.guardian.network import arp, ipv6
 from watchdog.guardian.network.addresses import Address, Addresses, Standing, is_link_local
 from watchdog.guardian.network.link import PacketSocket
-from watchdog.guardian.rules.actions import VipsAdded
+from watchdog.guardian.rules.actions import VipsAdded, VipsSwitched
 from watchdog.plan import Vip
 
 _GONE: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
 _LOOKS_MAX: Final = 5
 _NEEDED: Final = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
+
+
+class Difference(NamedTuple):
+    """Between two lists of VIPs. One with another prefix or interface is removed and added."""
+
+    added: tuple[Vip, ...]
+    removed: tuple[Vip, ...]
+    fresh: tuple[Vip, ...]
+    """Those of `added` whose address was no VIP before."""
+
+
+def difference(old: tuple[Vip, ...], new: tuple[Vip, ...]) -> Difference:
+    """What changes on the interfaces from `old` to `new`. The name of a VIP does not count."""
+    added, known = _without(new, old), set(map(identity_of, old))
+    fresh = tuple(vip for vip in added if identity_of(vip) not in known)
+    return Difference(added, _without(old, new), fresh)
+
+
+def _without(vips: tuple[Vip, ...], others: tuple[Vip, ...]) -> tuple[Vip, ...]:
+    nameless = {vip._replace(name="") for vip in others}
+    return tuple(vip for vip in vips if vip._replace(name="") not in nameless)
 
 
 class Vips:
@@ -42,6 +63,84 @@ class Vips:
         self._netlink = Addresses() if vips else None
         self._put_link_locals: set[Address] = set()
         """Link-local VIPs that were added. Their interface may have been renamed since."""
+        self._retired: list[PacketSocket] = []
+
+    @staticmethod
+    def unwatched(vips: tuple[Vip, ...]) -> "Vips":
+        """For a user that only looks at the addresses, or removes them."""
+        return Vips(vips, lambda *_: None, lambda _: None, lambda *_: None)
+
+    def follow(self, vips: tuple[Vip, ...]) -> None:
+        """These are the VIPs from now on. No address is added or removed."""
+        self._vips = vips
+        if vips and not self._netlink:
+            self._netlink = Addresses()
+        for key, link in list(self._links.items()):
+            addresses = self._addresses_of(key)
+            with contextlib.suppress(OSError):  # then the next use opens another socket
+                if addresses:
+                    link.follow(addresses)
+                    continue
+            self._forget(link.fd)
+            self._retired.append(self._links.pop(key))
+
+    def switch(self, vips: tuple[Vip, ...], lifetime_s: int) -> VipsSwitched:
+        """Perform SwitchVips. The VIPs that stay are not touched.
+
+        After a failure an old VIP may be missing. The next refresh puts it back.
+        """
+        added, removed, fresh = difference(self._vips, vips)
+        if added and not self._netlink:
+            self._netlink = Addresses()
+        tried = fresh
+        why = self._add_only(fresh, lifetime_s) or self._remove_only(removed)
+        if not why:
+            tried = added
+            why = self._add_only(_without(added, fresh), lifetime_s)
+        if not why:
+            self.follow(vips)
+            return VipsSwitched("")
+        left = self._remove_only(tried) if lifetime_s else ""
+        if left:
+            self.follow(self._vips + added)
+            return VipsSwitched(f"{why}; {left}", is_stuck=True)
+        return VipsSwitched(why)
+
+    def _add_only(self, vips: tuple[Vip, ...], lifetime_s: int) -> str:
+        with self._only(vips):
+            return self.add(lifetime_s).why if lifetime_s else ""
+
+    def _remove_only(self, vips: tuple[Vip, ...]) -> str:
+        with self._only(_without(self._vips, vips)):
+            staying = self._put_link_locals.intersection(self._configured())
+        self._put_link_locals -= staying  # one may have the same address, on another interface
+        with self._only(vips):
+            left, gone = self.remove(), self._ours
+        put = self._put_link_locals
+        self._put_link_locals = staying | {one for one in put if left or one.packed not in gone}
+        return left and f"a VIP cannot be removed: {left}"
+
+    @contextlib.contextmanager
+    def _only(self, vips: tuple[Vip, ...]) -> Iterator[None]:
+        """Let the other methods act on these VIPs alone."""
+        whole, self._vips = self._vips, vips
+        try:
+            yield
+        finally:
+            self._vips = whole
+
+    def close_retired(self) -> str:
+        """Close the sockets that `follow` has given up. This waits, so it is an errand."""
+        while self._retired:
+            self._retired.pop().close()
+        return ""
+
+    def close(self) -> None:
+        """Close all sockets. The addresses stay."""
+        self.follow(())
+        self.close_retired()
+        if self._netlink:
+            self._netlink.close()
 
     def fault(self) -> str:
         """Why a VIP could not be added now, as far as that can be seen; empty if it could."""
@@ -140,7 +239,7 @@ class Vips:
         Only a complete list without VIPs proves that they are gone. But any list shows where to
         remove.
         """
-        if not self._netlink:
+        if not self._netlink or not self._vips:
             return ""
         faults, unsure = self._remove_each(self._configured()), ""
         for _ in range(_LOOKS_MAX):
@@ -160,7 +259,7 @@ class Vips:
 
     def present(self) -> int:
         """How many of the VIPs are on an interface here; -1 if that cannot be found out."""
-        if not self._netlink:
+        if not self._netlink or not self._vips:
             return 0
         try:
             here = self._without_foreign_link_locals(self._netlink.addresses(self._ours))
@@ -253,10 +352,12 @@ class Vips:
     def _link(self, vip: Vip) -> PacketSocket:
         key = (vip.interface, vip.family)
         if key not in self._links:
-            addresses = [packed_of(v) for v in self._vips if (v.interface, v.family) == key]
-            link = self._links[key] = PacketSocket(vip.interface, addresses)
+            link = self._links[key] = PacketSocket(vip.interface, self._addresses_of(key))
             self._watch(link.fd, lambda: self._read_claims(vip, link))
         return self._links[key]
+
+    def _addresses_of(self, key: tuple[str, int]) -> list[bytes]:
+        return [packed_of(vip) for vip in self._vips if (vip.interface, vip.family) == key]
 
     def _read_claims(self, vip: Vip, link: PacketSocket) -> None:
         try:
@@ -329,6 +430,11 @@ def _obstacle(vips: Iterable[Vip]) -> str:
         if owner:
             return f"{_title(vip)}: that is a port of {owner}, which takes all that comes in there"
     return ""
+
+
+def identity_of(vip: Vip) -> str:
+    """The address; with its interface if it is link-local, because each link may have that one."""
+    return f"{vip.address}%{vip.interface}" if is_link_local(packed_of(vip)) else vip.address
 
 
 def packed_of(vip: Vip) -> bytes:

@@ -56,8 +56,16 @@ class HookGroup:
         self._is_spared = is_spared
         self._events = -1
         mount = find_mount(_read("/proc/self/mountinfo"))
-        if mount:
-            self._open(os.path.join(mount, own_path(_read("/proc/self/cgroup")), name), is_used)
+        self._place = mount and os.path.join(mount, own_path(_read("/proc/self/cgroup")), name)
+        self._is_used = is_used
+        if self._place:
+            self._open(self._place, is_used)
+
+    def use(self) -> None:
+        """Create the cgroup of a group that was not used so far. Call `watch` again afterwards."""
+        if self._place and not self.path and not self._is_used:
+            self._open(self._place, is_used=True)
+        self._is_used = True
 
     def _open(self, path: str, is_used: bool) -> None:
         try:

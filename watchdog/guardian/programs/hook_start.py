@@ -66,7 +66,7 @@ def in_group(group: HookGroup, oom_score: int, argv: list[str]) -> list[str]:
 
 
 def user_of(plan: Plan) -> users.Account | None:
-    """The user who runs the hooks, if not the guardian's own. Called once: it may take long."""
+    """The user who runs the hooks, if not the guardian's own. It may take long."""
     return users.find(plan.group.hooks.user) if plan.group.hooks.user else None
 
 
@@ -119,6 +119,10 @@ class HookStarter:
         self._log = log
         self._account = user_of(plan)
         self._outputs: set[HookOutput] = set()
+
+    def follow(self, plan: Plan, account: users.Account | None) -> None:
+        """Use another plan from now on. `account`: its `user_of`."""
+        self._plan, self._account = plan, account
 
     def fault(self, argv: tuple[str, ...]) -> str:
         """Why the hook would not be started, and what to do; empty if it would."""

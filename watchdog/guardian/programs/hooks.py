@@ -83,6 +83,17 @@ class Hooks:
         """True if hooks run in a cgroup. Otherwise the guardian must be a subreaper."""
         return bool(self._group.path)
 
+    def follow(self, plan: Plan) -> None:
+        """Start the hooks of another plan from now on. What runs goes on."""
+        self._plan = plan
+        if policy_of(plan).has_hooks:
+            self._group.use()
+            self._group.watch(self._loop.watch, self.look)
+        if plan.group.hooks.state_change:
+            self._notify_group.use()
+        else:
+            self._notifies.clear()
+
     def fault(self) -> str:
         """Why an escalation or de-escalation hook would fail; empty if the files are in order."""
         plan = self._plan.group.hooks

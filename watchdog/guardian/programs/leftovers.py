@@ -35,6 +35,12 @@ class Leftovers:
         self._group = HookGroup(name, lambda _: True, is_used=self._has_hooks)
         self._rescan: Due | None = None
 
+    def expect_hooks(self) -> None:
+        """A reload has brought hooks."""
+        if not self._has_hooks:
+            self._has_hooks = True
+            self._group.use()
+
     def kill(self, node: int, *, is_again: bool) -> str:
         """SIGKILL all processes of hooks, but not the `node` process. Returns what is left."""
         if not self._has_hooks:

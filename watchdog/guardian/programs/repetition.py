@@ -31,6 +31,12 @@ class Repetition:
         self._next: RepeatHook | None = None
         self._wakes = Wakes(loop, lambda: [self._kill_at] if self._kill_at else [], self._look)
 
+    def follow(self, argv: tuple[str, ...]) -> None:
+        """Run another escalation hook from now on; empty: none."""
+        self._argv = argv
+        if not argv:
+            self._next = None
+
     def run(self, order: RepeatHook) -> None:
         """Run the hook, or once more after the present run. HookRepeated follows."""
         if self._pid:

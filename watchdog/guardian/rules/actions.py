@@ -10,6 +10,7 @@ covers it.
 from enum import Enum
 from typing import NamedTuple
 
+from watchdog.guardian.rules.policy import Policy
 from watchdog.instant import Instant
 from watchdog.packets import ArmWill, Notify, ToGuardian, ToNode
 
@@ -222,6 +223,43 @@ class StopRequested(NamedTuple):
     """SIGTERM: stop in order. A second one kills the node process."""
 
 
+class ChangeAsked(NamedTuple):
+    """A new plan shall be taken; no other change is in progress. The VIPs are given in words."""
+
+    policy: Policy
+    added: str = ""
+    removed: str = ""
+    takeover: bool = False
+    """Add a VIP even if another machine answers for it."""
+
+
+class Covered(NamedTuple):
+    """Answer to Cover. `why`: the error, if it failed. The first VIP may have brought a gate."""
+
+    why: str
+    has_gate: bool
+
+
+class AddedVipsProbed(NamedTuple):
+    """Answer to ProbeAddedVips. `why` they must not be taken; empty if no machine has answered."""
+
+    why: str
+
+
+class VipsSwitched(NamedTuple):
+    """Answer to SwitchVips. `why`: the error, if it failed; then the old VIPs still count."""
+
+    why: str
+    is_stuck: bool = False
+    """It failed, and an added VIP could not be removed again. RemoveVips includes that one."""
+
+
+class Uncovered(NamedTuple):
+    """Answer to Uncover."""
+
+
+ChangeAnswer = Covered | AddedVipsProbed | VipsSwitched | Uncovered
+
 Input = (
     Started
     | Ticked
@@ -250,6 +288,8 @@ Input = (
     | WatchdogFailed
     | VipClaimed
     | StopRequested
+    | ChangeAsked
+    | ChangeAnswer
 )
 
 
@@ -438,6 +478,39 @@ class Exit(NamedTuple):
     why: str
 
 
+class Cover(NamedTuple):
+    """Have all backstops cover the VIPs of the new plan, beside those of the old one."""
+
+
+class ProbeAddedVips(NamedTuple):
+    """Ask the network whether another machine has a VIP that the new plan adds."""
+
+
+class SwitchVips(NamedTuple):
+    """Add the VIPs that are new, and remove those that the new plan lacks: all of this, or none.
+
+    `lifetime_s`: as in AddVips; 0: this node is off, so nothing is added.
+    """
+
+    lifetime_s: int
+
+
+class TakePlan(NamedTuple):
+    """Use the new plan from now on, also for hooks."""
+
+
+class Uncover(NamedTuple):
+    """Have the backstops cover only the VIPs of the valid plan. The others are confirmed gone."""
+
+
+class AnswerChange(NamedTuple):
+    """Answer ChangeAsked. `why` it was refused; empty if the new plan is valid."""
+
+    why: str
+
+
+ChangeAction = Cover | ProbeAddedVips | SwitchVips | TakePlan | Uncover | AnswerChange
+
 Action = (
     Tell
     | SaveLedger
@@ -468,4 +541,5 @@ Action = (
     | WriteLog
     | Alarm
     | Exit
+    | ChangeAction
 )

@@ -10,6 +10,7 @@ G1-G7, G9).
 from typing import Final, assert_never
 
 from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.changing import Changing
 from watchdog.guardian.rules.due import wake_for_next_ns
 from watchdog.guardian.rules.holding import WAITING, Holding, Phase
 from watchdog.guardian.rules.node_life import NodeLife
@@ -50,14 +51,18 @@ class Deadline:
     """
 
     def __init__(self, policy: Policy, ledger: act.Ledger, now: Instant) -> None:
-        self._policy = policy
         self._now = now
         self._holding = Holding(policy, ledger, now)
         self._life = NodeLife(policy, now)
+        self._changing: Changing | None = None
         self._out = self._holding.out
         self._asked: set[tuple[str, int]] = set()
         self.next_deadline: int | None = None
         """BOOTTIME in ns; None if no timer is needed."""
+
+    @property
+    def _policy(self) -> Policy:
+        return self._holding.policy
 
     @property
     def phase(self) -> Phase:
@@ -96,6 +101,8 @@ class Deadline:
         self._holding.expire(now)
         self._take(event)
         self._holding.look()
+        if self._changing:
+            self._changing.look(now, is_stopping=self._life.is_stopping)
         self._look_at_node()
         self._holding.check()
         self.next_deadline = self._look_ahead()
@@ -106,7 +113,8 @@ class Deadline:
         return tuple([a for a in self._out if not isinstance(a, act.Tell)])
 
     def _look_ahead(self) -> int | None:
-        return wake_for_next_ns(self._now, self._life.dues + self._holding.dues)
+        changing = self._changing.dues if self._changing else []
+        return wake_for_next_ns(self._now, self._life.dues + self._holding.dues + changing)
 
     def _look_at_node(self) -> None:
         is_off = self.phase is Phase.OFF
@@ -155,8 +163,8 @@ class Deadline:
                 self._holding.on_vip_claimed(detail)
             case act.TicketOpened():
                 self._holding.on_ticket_opened(event)
-            case act.GateArmed(no, number, ok, why):
-                self._holding.on_gate_armed(no, number, ok=ok, why=why)
+            case act.GateArmed():
+                self._on_gate_armed(event)
             case act.GateChecked(ok, why):
                 self._on_gate_checked(ok=ok, why=why)
             case act.MachineChecked(present, absent):
@@ -182,8 +190,27 @@ class Deadline:
                 self._on_node_exited(code)
             case act.StopRequested():
                 self._on_stop()
+            case act.ChangeAsked():
+                assert not self._changing, "two changes at once"
+                self._changing = Changing(event, self._holding, self._now)
+            case act.Covered() | act.AddedVipsProbed() | act.VipsSwitched() | act.Uncovered():
+                self._on_change_answer(event)
             case _:
                 assert_never(event)
+
+    def _on_gate_armed(self, armed: act.GateArmed) -> None:
+        self._holding.on_gate_armed(armed.no, armed.round, ok=armed.ok, why=armed.why)
+        if armed.ok and self._changing:
+            self._changing.on_gate_armed()
+
+    def _on_change_answer(self, answer: act.ChangeAnswer) -> None:
+        assert self._changing, "an answer without a change"
+        self._changing.take(answer)
+        if self._changing.is_done:
+            self._changing = None
+        if isinstance(answer, act.VipsSwitched) and answer.is_stuck:
+            self._out.append(act.Alarm("vip_failed", answer.why))
+            self._on_backstop_lost("a VIP of a refused plan cannot be removed")
 
     def _on_node_started(self) -> None:
         self._life.on_started(self._now)

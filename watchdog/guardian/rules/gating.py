@@ -97,6 +97,10 @@ class Gating:
         """When the gate closes."""
         return [self._open_until] if self._open_until else []
 
+    def follow(self, policy: Policy) -> None:
+        """Use another policy. With a new gate, `arm_again` gets a ticket for an older round."""
+        self._policy = policy
+
     # --- rounds
 
     def open_round(self, no: int, number: int, now: Instant) -> list[act.Action]:

@@ -25,6 +25,7 @@ from watchdog.packets import (
     Escalated,
     Extend,
     HookEnded,
+    Notify,
     Off,
     OffFailed,
     Warned,
@@ -72,7 +73,7 @@ class Holding:
         """Number of the last command of the node process."""
         self.epochs = Epochs(ledger)
         self.lateness = Lateness()
-        self._policy = policy
+        self.policy = policy
         self._now = now
         self._claim: Claim | None = None
         self._going: GoingOff | None = None
@@ -158,7 +159,7 @@ class Holding:
         if self.phase in (Phase.ADDING, Phase.ON) and not is_old:
             assert durable is not None
             assert durable.last_epoch == self.epochs.last, "on before its epoch was durable"
-            assert durable.dirty or not self._policy.has_de_escalation
+            assert durable.dirty or not self.policy.has_de_escalation
         if self.phase is not Phase.ON:
             assert self._hook_by is None, "an escalation hook may run only while on"
             assert not self._presence.is_announcing, "announcing what is off"
@@ -193,7 +194,7 @@ class Holding:
         if self.phase in (Phase.ARMING, Phase.ADDING, Phase.ON):
             self.give_up("escalate_while_on")
             return
-        policy = self._policy
+        policy = self.policy
         claim = Claim(*packet, soft_ns=policy.soft_ns, hard_ns=policy.hard_ns)
         fault = self._fault(claim)
         if policy.has_server and not self._server:
@@ -202,7 +203,7 @@ class Holding:
             self._refuse(fault)
             return
         self._claim, self.phase = claim, Phase.SAVING
-        self.epochs.claim(claim.epoch, claim.no, owes_hook=self._policy.has_de_escalation)
+        self.epochs.claim(claim.epoch, claim.no, owes_hook=self.policy.has_de_escalation)
         self.epochs.server = self._server
         self.out += self.epochs.save()
         if self.epochs.is_durable:
@@ -222,7 +223,7 @@ class Holding:
     def _fault(self, claim: Claim) -> str:
         """Why the claim is refused at this moment (G1); empty if it is not."""
         return (
-            claim.fault(self._now, self._policy)
+            claim.fault(self._now, self.policy)
             or self.gating.rounds.fault(claim.no, claim.round, claim.s)
             or self.epochs.fault(claim.epoch, claim.no)
         )
@@ -236,6 +237,30 @@ class Holding:
         if self.epochs.server:  # it had no clients under this claim, so it may go on
             self.epochs.server = ""
             self.out += self.epochs.save()
+
+    # --- a new plan
+
+    @property
+    def lifetime_s(self) -> int:
+        """Lifetime for an address that is added now; 0 without a claim."""
+        return self._claim.lifetime_s if self._claim else 0
+
+    def follow(self, policy: Policy) -> None:
+        """Use a policy with the same times of the lease. A going off keeps the one that it has."""
+        self.policy = policy
+        self.gating.follow(policy)
+        self._presence.follow(policy, self._now)
+        self._is_hook_stale &= policy.has_escalation
+
+    def on_vips_changed(self, how: str, *, is_any_added: bool) -> None:
+        """While on, inform the hooks. An added VIP needs the same as one that was put back."""
+        if self.phase is not Phase.ON:
+            return
+        if is_any_added:
+            self.reannounce()
+            self._lose_routes()
+        packet = Notify("", "", "", "", self.epochs.last, how)
+        self.out.append(act.RunNotify(packet, "vips_changed"))
 
     # --- the database server
 
@@ -269,7 +294,7 @@ class Holding:
     def on_gate_made_anew(self) -> None:
         """The gate was created again, closed: clients wait until the lease is back."""
         self.gating.made_anew()
-        if self._claim and self.phase in (Phase.ADDING, Phase.ON):
+        if self._claim and self.policy.has_gate and self.phase in (Phase.ADDING, Phase.ON):
             self.out += self.gating.arm_again(self._claim)
 
     def on_gate_armed(self, no: int, number: int, *, ok: bool, why: str) -> None:
@@ -339,7 +364,7 @@ class Holding:
             self._refuse(fault)
             return
         self.out += self.backstops.stand_behind(self._claim, self._now)
-        if self._policy.has_gate:
+        if self.policy.has_gate:
             self.phase = Phase.ARMING
             self.out += self.gating.arm(self._claim)
         else:
@@ -348,7 +373,7 @@ class Holding:
     def _add(self) -> None:
         assert self._claim, "adding without a claim"
         self.phase = Phase.ADDING
-        if self._policy.has_vips:
+        if self.policy.has_vips:
             self.out.append(act.AddVips(self._claim.lifetime_s))
         else:
             self._is_on()
@@ -377,10 +402,10 @@ class Holding:
         self.out += self._presence.begin(self._now)
         n, epoch = self._claim.n, self._claim.epoch
         self.out += [act.WriteLog("escalated", f"epoch {epoch}"), act.Tell(Escalated(n))]
-        if not self._policy.has_escalation:
+        if not self.policy.has_escalation:
             self._end_hook(ok=True, detail="")
             return
-        bound_ns = self._policy.escalation_timeout_ns
+        bound_ns = self.policy.escalation_timeout_ns
         self._hook_by = Due(self._now, bound_ns)
         self.out.append(act.StartHook(act.HookKind.ESCALATION, epoch, bound_ns, "elected"))
 
@@ -408,14 +433,14 @@ class Holding:
 
     def _lose_routes(self) -> None:
         """The routes that the escalation hook made are gone, so it must run again."""
-        self._is_hook_stale = self._policy.has_escalation
+        self._is_hook_stale = self.policy.has_escalation
         self._repeat_hook()
 
     def _repeat_hook(self) -> None:
         """Run the escalation hook again if needed, but only after its first run has succeeded."""
         if self._is_hook_stale and self._is_hook_ok:
             self._is_hook_stale = False
-            bound_ns = self._policy.escalation_timeout_ns
+            bound_ns = self.policy.escalation_timeout_ns
             self.out.append(act.RepeatHook(self.epochs.last, bound_ns, "vip_put_back"))
 
     def on_hook_repeated(self, *, ok: bool, detail: str) -> None:
@@ -451,7 +476,7 @@ class Holding:
 
     def clean_leftovers(self) -> None:
         """At the start: remove what a previous guardian has left, and run the hook that it owes."""
-        policy = self._policy
+        policy = self.policy
         self._begin_going(
             s=self._now,
             hard_ns=policy.deesc_ns + policy.drop_ns + policy.slack_ns,
@@ -473,13 +498,13 @@ class Holding:
         self._claim = self._hook_by = None
         self.phase = Phase.GOING_OFF
         self._going = GoingOff(
-            self._policy,
+            self.policy,
             self._now,
             s=s,
             hard_ns=hard_ns,
             epoch=self.epochs.last,
             why=why,
-            is_hook_owed=self.epochs.is_dirty and self._policy.has_de_escalation,
+            is_hook_owed=self.epochs.is_dirty and self.policy.has_de_escalation,
             is_escalation_running=is_escalation_running,
             ticket=self._kill_ticket + 1,
         )

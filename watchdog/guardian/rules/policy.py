@@ -50,11 +50,14 @@ class Policy:
     """How the machine is reset if it cannot go off: `watchdog` or `sysrq`; `off`: not at all."""
     stop_timeout_ns: int = STOP_NS
     """How long the node process may take to stop before it is killed."""
+    had_hooks: bool = False
+    """True if another plan of this guardian had hooks, whose processes may still run."""
 
     @property
     def has_hooks(self) -> bool:
         """True if processes of hooks must have ended before OFF is confirmed."""
-        return self.has_escalation or self.has_de_escalation or self.has_escalated_restarts
+        has_hook = self.has_escalation or self.has_de_escalation
+        return has_hook or self.has_escalated_restarts or self.had_hooks
 
 
 def policy_of(plan: Plan) -> Policy:
@@ -82,6 +85,27 @@ def policy_of(plan: Plan) -> Policy:
         is_hook_first=hooks.is_first,
         stop_timeout_ns=STOP_NS + (node.postgresql.handover_ms * MS if node.postgresql else 0),
     )
+
+
+def needs_restart(old: Plan, new: Plan) -> str:
+    """Why a guardian that runs with `old` cannot take `new`; empty if it can.
+
+    The other nodes have given their promises for the `hard` of the running plan.
+    """
+    was, now = policy_of(old), policy_of(new)
+    if was.has_de_escalation != now.has_de_escalation:
+        what = "adding or removing hooks.de_escalation"
+    elif was.deesc_ns != now.deesc_ns:
+        what = "another hooks.de_escalation_timeout"
+    elif _lease_times(was) != _lease_times(now):
+        what = "another timing"
+    else:
+        return ""
+    return f"{what} changes the times of the lease: restart the daemon, standbys first"
+
+
+def _lease_times(of: Policy) -> tuple[int, ...]:
+    return of.soft_ns, of.hard_ns, of.drop_ns, of.slack_ns, of.ticket_ns, of.lead_ns
 
 
 @dataclass(frozen=True, slots=True)

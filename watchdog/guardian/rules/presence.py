@@ -58,6 +58,12 @@ class Presence:
         check = Due(self._check.since, CHECK_BY_NS) if self._check else None
         return [due for due in (self._announce, check, self._extra_check) if due]
 
+    def follow(self, policy: Policy, now: Instant) -> None:
+        """Use another policy. The checks begin with the first VIP."""
+        self._policy = policy
+        if policy.has_vips and not self._check:
+            self._check = Due(now, CHECK_GAP_NS)
+
     def begin(self, now: Instant) -> list[act.Action]:
         """The VIPs are up: announce them."""
         self._refresh = Due(now, REFRESH_GAP_NS)

@@ -1,14 +1,15 @@
 """Backlog: the jobs that wait for the gate's thread, the urgent ones first.
 
-The order is: end, close, arm, tickets, check. A newer arming replaces a waiting one. Closing
-refuses all armings and tickets that wait, so none of them can open the gate again afterwards. The
-number of jobs is limited. Pure; the caller holds the lock.
+The order is: end, close, arm, tickets, change, check. A newer arming replaces a waiting one.
+Closing refuses all armings and tickets that wait, so none of them can open the gate again
+afterwards. The number of jobs is limited. Pure; the caller holds the lock.
 """
 
 from collections import deque
 from typing import Final, NamedTuple
 
 from watchdog.guardian.rules import actions as act
+from watchdog.plan import Vip
 
 TICKETS_MAX: Final = 64
 REFUSED_MAX: Final = 1024
@@ -18,7 +19,13 @@ class End(NamedTuple):
     """Delete the tables, and end the thread."""
 
 
-Job = act.OpenTicket | act.ArmGate | act.CloseGate | act.CheckMachine | End
+class Change(NamedTuple):
+    """Give the tables the rules for these VIPs."""
+
+    vips: tuple[Vip, ...]
+
+
+Job = act.OpenTicket | act.ArmGate | act.CloseGate | act.CheckMachine | Change | End
 Refused = tuple[act.OpenTicket | act.ArmGate, str]
 
 
@@ -29,6 +36,7 @@ class Backlog:
         self.refused: deque[Refused] = deque(maxlen=REFUSED_MAX)
         self._arm: act.ArmGate | None = None
         self._tickets: deque[act.OpenTicket] = deque()
+        self._change: Change | None = None
         self._closes = False
         self._checks = False
         self._ends = False
@@ -49,6 +57,8 @@ class Backlog:
                 self._drop("the gate was closed meanwhile")
             case act.CheckMachine():
                 self._checks = True
+            case Change():
+                self._change = job
             case End():
                 self._ends = True
                 self._drop("the guardian ends")
@@ -65,6 +75,9 @@ class Backlog:
             return job
         if self._tickets:
             return self._tickets.popleft()
+        if self._change:
+            change, self._change = self._change, None
+            return change
         if self._checks:
             self._checks = False
             return act.CheckMachine()

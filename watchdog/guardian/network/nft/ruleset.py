@@ -3,7 +3,7 @@
 They drop what would reach a VIP on *this* machine, and what would leave with a VIP as its source.
 Packets to and from a VIP on another machine pass, so a standby can be a client
 (docs/operations.md). Tables are always created closed, and in one transaction with the deletion of
-the old ones.
+the old ones. For other VIPs only the rules are replaced, so lease and tickets stay as they are.
 """
 
 import socket
@@ -16,6 +16,8 @@ from watchdog.guardian.network.nft import expressions as on
 from watchdog.guardian.network.nft.attributes import nest, raw, s32, text, u32
 from watchdog.guardian.network.nft.batch import (
     ARP,
+    DELCHAIN,
+    DELRULE,
     DELTABLE,
     INET,
     NETDEV,
@@ -100,6 +102,25 @@ def creation(setup: Setup) -> list[Request]:
         requests += [table, *removal(setup.table, [family]), table, _set(setup, family, LEASE)]
     requests.append(_set(setup, INET, TICKETS))
     return requests + _inet(setup) + _arp(setup) + _netdev(setup)
+
+
+def replacement(old: Setup, new: Setup) -> list[Request]:
+    """Give the tables of `old` the rules of `new`. A table that is added has no lease."""
+    table = text(1, new.table)
+    kept = [family for family in old.families if family in new.families]
+    requests = removal(old.table, [family for family in old.families if family not in kept])
+    requests += [Request(DELRULE, 0, family, table) for family in kept]
+    kept_chains = set(kept)
+    if set(old.interfaces) != set(new.interfaces):
+        kept_chains.remove(NETDEV)  # on older kernels the interfaces of a chain cannot change
+        names = chains(NETDEV) if old.interfaces else ()
+        requests += [Request(DELCHAIN, 0, NETDEV, table + text(3, name)) for name in names]
+    return requests + [
+        request
+        for request in creation(new)
+        if request.kind == NEWRULE
+        or request.family not in (kept_chains if request.kind == NEWCHAIN else kept)
+    ]
 
 
 def _table(table: str, family: int) -> Request:

@@ -36,15 +36,10 @@ class Tables:
 
     def __init__(self, table: str, vips: tuple[Vip, ...], kernel: Kernel) -> None:
         self._table = table
-        self._vips = vips
         self._kernel = kernel
         self._interfaces: dict[str, int] = {}
         """Interfaces with their numbers when the tables were made. A new one has another number."""
-        self._families = ruleset.Setup(table, vips, ()).families
-        self._opening = leasing.Template(leasing.opening(table))
-        self._arming = leasing.Template(leasing.arming(table, self._families))
-        self._renewing = leasing.Template(leasing.arming(table, self._families, is_ahead=True))
-        self._closing = leasing.Template(leasing.closing(table, self._families))
+        self._prepare(vips)
         self._made: tuple[listing.Thing, ...] = ()
         self._generation = 0
         self._commits = 0
@@ -55,21 +50,51 @@ class Tables:
         self._unanswered = 0
         """Checks in a row without an answer from the kernel."""
 
+    def _prepare(self, vips: tuple[Vip, ...]) -> None:
+        table, self._vips = self._table, vips
+        self._families = ruleset.Setup(table, vips, ()).families
+        self._opening = leasing.Template(leasing.opening(table))
+        self._arming = leasing.Template(leasing.arming(table, self._families))
+        self._renewing = leasing.Template(leasing.arming(table, self._families, is_ahead=True))
+        self._closing = leasing.Template(leasing.closing(table, self._families))
+
     def make(self) -> None:
         """Create all tables, closed. Raises OSError that says what the kernel refused."""
-        self._interfaces = self._present()
+        self._interfaces = _present(self._vips)
         setup = ruleset.Setup(self._table, self._vips, tuple(self._interfaces))
-        requests = ruleset.creation(setup)
+        self._do(ruleset.creation(setup))
+        self._remember(setup)
+
+    def change(self, vips: tuple[Vip, ...]) -> str:
+        """Replace the rules by those for `vips`, in one transaction. Returns the error text.
+
+        Call `check` first: what another program has changed would count as ours afterwards.
+        """
+        interfaces = _present(vips)
+        old = ruleset.Setup(self._table, self._vips, tuple(self._interfaces))
+        new = ruleset.Setup(self._table, vips, tuple(interfaces))
+        try:
+            self._do(ruleset.replacement(old, new))
+            self._interfaces, self._made = interfaces, ()
+            self._prepare(vips)
+            self._remember(new)
+        except OSError as error:
+            return _text_of(error)
+        return ""
+
+    def _do(self, requests: list[batch.Request]) -> None:
         try:
             self._kernel.do(requests)
         except RefusedError as error:
             seq, code = error.faults[0]
             what = listing.describe(requests[seq - 1]) if seq else "the transaction"
             raise OSError(code, f"{what}: {os.strerror(code)}") from None
+
+    def _remember(self, setup: ruleset.Setup) -> None:
         self._is_proven = False
         self._count_from(self._read_generation())
         self._made = self._list()
-        expected = len(requests) - 2 * len(self._families)
+        expected = len(ruleset.creation(setup)) - 2 * len(self._families)
         if len(self._made) != expected:
             self._made = ()  # changed already by another program; the next check creates it again
 
@@ -141,7 +166,7 @@ class Tables:
         remove(self._kernel, self._table)
 
     def _missing(self) -> str:
-        moved = _interface_difference(self._interfaces, self._present())
+        moved = _interface_difference(self._interfaces, _present(self._vips))
         if moved:
             return moved
         generation = self._read_generation()
@@ -191,14 +216,6 @@ class Tables:
         self._kernel.transact(how.data, how.size)
         self._commits += 1
 
-    def _present(self) -> dict[str, int]:
-        """The existing interfaces, with their numbers."""
-        found = {}
-        for interface in dict.fromkeys(vip.interface for vip in self._vips):
-            with contextlib.suppress(OSError):
-                found[interface] = socket.if_nametoindex(interface)
-        return found
-
     def _read_generation(self) -> int:
         try:
             return listing.generation(self._kernel.ask(listing.GENERATION))
@@ -230,6 +247,15 @@ def remove(kernel: Kernel, table: str) -> None:
             found.append(family)
     if found:
         kernel.do(ruleset.removal(table, found))
+
+
+def _present(vips: tuple[Vip, ...]) -> dict[str, int]:
+    """The existing interfaces of these VIPs, with their numbers."""
+    found = {}
+    for interface in dict.fromkeys(vip.interface for vip in vips):
+        with contextlib.suppress(OSError):
+            found[interface] = socket.if_nametoindex(interface)
+    return found
 
 
 def _interface_difference(made: Mapping[str, int], present: Mapping[str, int]) -> str:

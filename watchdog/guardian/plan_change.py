@@ -1,0 +1,102 @@
+"""PlanChange: performs the actions with which a running guardian takes other VIPs and hooks.
+
+It makes no decisions: `rules.changing` has their order.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple, assert_never
+
+from watchdog.guardian.cover import Cover, Done
+from watchdog.guardian.errands import Errands
+from watchdog.guardian.log import Log
+from watchdog.guardian.network import newcomers
+from watchdog.guardian.network.vip import Vips, difference
+from watchdog.guardian.programs import hook_start
+from watchdog.guardian.programs.users import Account
+from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.policy import policy_of
+from watchdog.plan import Plan, Vip
+
+
+class Means(NamedTuple):
+    """The parts of the machine that a change uses."""
+
+    vips: Vips
+    cover: Cover
+    errands: Errands
+    log: Log
+    feed: Callable[[act.Input], None]
+    take: Callable[[Plan, Account | None], None]
+    """Gives the new plan, and the user of its hooks, to all other parts."""
+
+
+class PlanChange:
+    """One change from `old` to `new`. `done` gets why it was refused, or ""."""
+
+    def __init__(self, old: Plan, new: Plan, means: Means, done: Done) -> None:
+        self.is_over = False
+        self._valid = old
+        self._new = new
+        self._means = means
+        self._done = done
+        self._account: Account | None = None
+        self._difference = difference(old.held_vips, new.held_vips)
+
+    def begin(self) -> None:
+        """Ask the deadline for the change."""
+        added, removed = _in_words(self._difference.added), _in_words(self._difference.removed)
+        new = self._new
+        self._means.feed(act.ChangeAsked(policy_of(new), added, removed, new.group.takeover))
+
+    def perform(self, action: act.ChangeAction) -> None:
+        """Perform one action. Its outcome is fed as an input."""
+        means = self._means
+        match action:
+            case act.Cover():
+                means.errands.run(self._examine, self._on_examined)
+            case act.ProbeAddedVips():
+                means.errands.run(self._probe, lambda why: means.feed(act.AddedVipsProbed(why)))
+            case act.SwitchVips(lifetime_s):
+                means.feed(means.vips.switch(self._new.held_vips, lifetime_s))
+            case act.TakePlan():
+                self._valid = self._new
+                means.take(self._new, self._account)
+            case act.Uncover():
+                means.errands.run(means.vips.close_retired, self._uncover)
+            case act.AnswerChange(why):
+                self._done(why)
+            case _:
+                assert_never(action)
+
+    def _examine(self) -> str:
+        self._account = hook_start.user_of(self._new)
+        user = self._new.group.hooks.user
+        if user != self._valid.group.hooks.user and user and not self._account:
+            return f"hooks.user: there is no user {user}; create it, or name another one"
+        return newcomers.fault(self._difference.added, self._difference.fresh)
+
+    def _on_examined(self, why: str) -> None:
+        if why or not self._difference.added:
+            self._on_covered(why)
+            return
+        self._means.cover.change(self._valid.held_vips + self._difference.added, self._on_covered)
+
+    def _on_covered(self, why: str) -> None:
+        self._means.feed(act.Covered(why, has_gate=self._means.cover.gate is not None))
+
+    def _probe(self) -> str:
+        return newcomers.conflict(self._difference.added, self._new.group.timing.probe_ns)
+
+    def _uncover(self, _: str) -> None:
+        self._means.cover.change(self._valid.held_vips, self._on_uncovered)
+
+    def _on_uncovered(self, why: str) -> None:
+        if why:
+            log = self._means.log
+            log.warning("vips_not_released", why=why)
+        self.is_over = True
+        self._means.feed(act.Uncovered())
+
+
+def _in_words(vips: tuple[Vip, ...]) -> str:
+    return ", ".join(f"{vip.address}/{vip.prefix} on {vip.interface}" for vip in vips)
