@@ -42,9 +42,9 @@ def main() -> None:
             os._exit(0)
         family.append(child)
         pids += [child, int(os.read(readable, 20))]
-    signal.signal(signal.SIGTERM, lambda *_: None)
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})  # it may come before the wait
     print(*pids, flush=True)
-    signal.pause()
+    signal.sigwait({signal.SIGTERM})
     for pid in pids[1:]:
         os.kill(pid, signal.SIGKILL)
     for child in family:
