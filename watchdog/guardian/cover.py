@@ -34,7 +34,9 @@ class Cover:
         self._log = log
         self._feed = feed
         self._errands = errands
-        self._duties = Duties(plan.held_vips, policy_of(plan).has_hooks, bool(plan.held_vips))
+        self._duties = Duties(
+            plan.held_vips, policy_of(plan).has_hooks, bool(plan.held_vips), plan.node.log_json
+        )
         self._is_gate_tried = bool(plan.held_vips) or plan.node.gate == "none"
         self._is_complete = True
         """False if a backstop may have other VIPs than `_duties`."""
@@ -56,9 +58,10 @@ class Cover:
         if self.gate:
             self.gate.check()
 
-    def add_hooks(self) -> None:
-        """From now on the sentinel kills processes of hooks."""
-        self._tell_sentinel(self._duties._replace(has_hooks=True))
+    def follow(self, plan: Plan) -> None:
+        """Tell the sentinel about the hooks and the log format of a new plan."""
+        has_hooks = self._duties.has_hooks or policy_of(plan).has_hooks
+        self._tell_sentinel(self._duties._replace(has_hooks=has_hooks, log_json=plan.node.log_json))
 
     def change(self, vips: tuple[Vip, ...], done: Done) -> None:
         """Cover exactly these VIPs; all others must be gone. `done` gets the error text."""

@@ -129,11 +129,16 @@ def reserve_vips(vips: Iterable[Vip]) -> list[socket.socket]:
             if is_reserved(vip):
                 for other in reserved:
                     other.close()
-                raise LockedError(
-                    f"another quorumdog on this machine has the VIP {vip.address} "
-                    f"([vip.{vip.name}]): stop it first, or give this cluster a VIP of its own"
-                ) from None
+                raise vip_taken(vip) from None
     return reserved
+
+
+def vip_taken(vip: Vip) -> LockedError:
+    """The error for a VIP that another guardian has reserved."""
+    return LockedError(
+        f"another quorumdog on this machine has the VIP {vip.address} "
+        f"([vip.{vip.name}]): stop it first, or give this cluster a VIP of its own"
+    )
 
 
 def name_of(vip: Vip) -> str:

@@ -173,33 +173,6 @@ class Machine:
         self._restarts.warn()
         self._server_work.begin()
 
-    def change(self, plan: Plan, done: Callable[[str], None]) -> None:
-        """Take the VIPs and hooks of another plan (G13).
-
-        `done` is called once, maybe at once: with "", or with the reason why nothing has changed.
-        """
-        why = needs_restart(self._plan, plan)
-        if self._plan_change and not self._plan_change.is_over:
-            why = "the previous change of VIPs or hooks has not ended yet; try again"
-        if why:
-            done(why)
-            return
-        means = Means(self._vips, self._cover, self._errands, self._log, self._feed, self._follow)
-        self._plan_change = PlanChange(self._plan, plan, means, done)
-        self._plan_change.begin()
-
-    def _follow(self, plan: Plan, hook_user: Account | None) -> None:
-        self._plan = plan
-        self._starter.follow(plan, hook_user)
-        self._hooks.follow(plan)
-        self._repetition.follow(plan.group.hooks.escalation)
-        if policy_of(plan).has_hooks:
-            self._cover.add_hooks()
-        if self.needs_subreaper:
-            libc.become_subreaper()
-        self._warn_if("vip_interface", self._vips.open_links())
-        self._watch_changes()
-
     def reap(self) -> None:
         """A child has ended."""
         self._reaper.reap()
@@ -369,13 +342,33 @@ class Machine:
     # --- reloads
 
     def take_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
-        """Take the VIPs and hooks of `plan`. `done` gets "", or why nothing has changed."""
-        del is_dry
-        is_same = (
-            policy_of(plan) == policy_of(self._plan) and plan.held_vips == self._plan.held_vips
-        )
-        is_same = is_same and plan.group.hooks == self._plan.group.hooks
-        done("" if is_same else "other VIPs or hooks need a restart, standbys first")
+        """Take the VIPs and hooks of another plan (G13), or only examine them.
+
+        `done` is called once, maybe at once: with "", or with the reason why nothing has changed.
+        """
+        why = needs_restart(self._plan, plan)
+        if self._plan_change and not self._plan_change.is_over:
+            why = "the previous change of VIPs or hooks has not ended yet; try again"
+        if why:
+            done(why)
+            return
+        means = Means(self._vips, self._cover, self._errands, self._log, self._feed, self._follow)
+        self._plan_change = PlanChange(self._plan, plan, means, done)
+        if is_dry:
+            self._plan_change.try_out()
+        else:
+            self._plan_change.begin()
+
+    def _follow(self, plan: Plan, hook_user: Account | None) -> None:
+        self._plan = plan
+        self._starter.follow(plan, hook_user)
+        self._hooks.follow(plan)
+        self._repetition.follow(plan.group.hooks.escalation)
+        self._cover.follow(plan)
+        if self.needs_subreaper:
+            libc.become_subreaper()
+        self._warn_if("vip_interface", self._vips.open_links())
+        self._watch_changes()
 
     def hand_on(self, plan: Plan, sealed: int) -> None:
         """Run the helpers of `plan`, and give `sealed` to each child that starts from now on."""

@@ -59,6 +59,7 @@ class Duties(NamedTuple):
     has_hooks: bool
     had_vips: bool
     """There may be a gate and a stored list, even if `vips` is empty now."""
+    log_json: bool
 
 
 NEVER: Final = Watched(is_on=False, s=Instant(0, 0), hard_ns=0)
@@ -169,5 +170,5 @@ class Page:
         payload = self._duties.read()
         if not payload:
             return None
-        vips, has_hooks, had_vips = json.loads(payload)
-        return Duties(tuple(Vip(*row) for row in vips), has_hooks, had_vips)
+        vips, *flags = json.loads(payload)
+        return Duties(tuple(Vip(*row) for row in vips), *flags)

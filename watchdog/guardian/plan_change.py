@@ -6,6 +6,7 @@ It makes no decisions: `rules.changing` has their order.
 from collections.abc import Callable
 from typing import NamedTuple, assert_never
 
+from watchdog.guardian import locks
 from watchdog.guardian.cover import Cover, Done
 from watchdog.guardian.errands import Errands
 from watchdog.guardian.log import Log
@@ -48,6 +49,15 @@ class PlanChange:
         new = self._new
         self._means.feed(act.ChangeAsked(policy_of(new), added, removed, new.group.takeover))
 
+    def try_out(self) -> None:
+        """Only look for what this machine has against the change. The network is not asked."""
+
+        def on_examined(why: str) -> None:
+            self.is_over = True
+            self._done(why)
+
+        self._means.errands.run(self._examine, on_examined)
+
     def perform(self, action: act.ChangeAction) -> None:
         """Perform one action. Its outcome is fed as an input."""
         means = self._means
@@ -73,6 +83,9 @@ class PlanChange:
         user = self._new.group.hooks.user
         if user != self._valid.group.hooks.user and user and not self._account:
             return f"hooks.user: there is no user {user}; create it, or name another one"
+        for vip in self._difference.fresh:
+            if locks.is_reserved(vip):
+                return str(locks.vip_taken(vip))
         return newcomers.fault(self._difference.added, self._difference.fresh)
 
     def _on_examined(self, why: str) -> None:

@@ -205,6 +205,7 @@ class SentinelLife:
         if duties:
             self._vips.follow(duties.vips)
             self._had_vips = duties.had_vips
+            self._log.use_json(is_json=duties.log_json)
             if duties.has_hooks:
                 self._leftovers.expect_hooks()
         server = self._page.read_server()

@@ -59,7 +59,7 @@ def take_plans(folder: Path) -> None:
 
     def run_with_socket(self: Guardian, *given: object) -> object:
         def take() -> None:
-            self.machine.change(parse_plan(plans.recv(PLAN_SIZE_MAX)), answer)
+            self.machine.take_plan(parse_plan(plans.recv(PLAN_SIZE_MAX)), is_dry=False, done=answer)
 
         (folder / "change").unlink(missing_ok=True)
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as plans:
