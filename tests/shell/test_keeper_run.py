@@ -177,6 +177,23 @@ class SleepingEyes:
         await asyncio.Event().wait()
 
 
+def test_nothing_is_reported_before_the_first_look(descriptor: int) -> None:
+    """A coordinator would resign for such a report, and kill a primary that is well."""
+
+    async def story(stage: Stage) -> None:
+        eyes = SleepingEyes()
+        keeper = Keeper(stage.judge, stage.file, eyes, stage.keeper._log)
+        keeper._link = stage.keeper._link
+        keeper.pushed(COUNCIL)
+        keeper.registered()
+        watching = asyncio.get_running_loop().create_task(keeper._watch(eyes))
+        await eyes.has_looked.wait()
+        watching.cancel()
+        assert [one["elsewhere"] for one in stage.link.sent] == ["PostgreSQL: a standby"]
+
+    play(descriptor, story)
+
+
 def test_a_successor_looks_at_once_when_its_position_is_asked_for(descriptor: int) -> None:
     """The clients of the old primary are waiting."""
 

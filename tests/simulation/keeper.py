@@ -126,12 +126,11 @@ class Keeper:
             self._tell(event)
 
     def replay(self) -> None:
-        """A new node process knows nothing."""
+        """Register anew. The node process sends its facts first, and the report follows them."""
         self._life += 1
         self._seen, self._said, self._note = None, (), ""
         self._council = Council(0, None, 1, (), 0)
         self._done = events.PreparationReported()  # its preparations are numbered from 1 again
-        self._report()
 
     def stop(self) -> None:
         """The process dies."""

@@ -3,6 +3,8 @@
 The client inserts numbered rows through the VIP. What it has seen confirmed must be there later.
 """
 
+import os
+import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -108,6 +110,21 @@ def test_a_standby_takes_over_from_a_killed_primary(synchronous: str) -> None:
         cluster.pause(2)
         assert databases.name_at(VIP) == holder
         assert databases.ask(cluster.lab.places[first].address, "select pg_is_in_recovery()") == "t"
+
+
+def test_a_restart_of_the_keeper_leaves_the_primary_alone() -> None:
+    """The new keeper knows nothing before its first look. That is no reason for a failover."""
+    with site("auto") as (cluster, databases):
+        first = cluster.names[0]
+        started = databases.ask(VIP, "select pg_postmaster_start_time()")
+        known = len(cluster.log(first))
+        os.kill(cluster.helper_pid(first, b"watchdog.keeper"), signal.SIGKILL)
+        cluster.cluster.interrupt.wait(
+            "the next keeper", lambda: "event=lifecheck_reports" in cluster.log(first)[known:], 30
+        )
+        wait_for_insert(cluster, databases, 1)
+        assert "event=resigns" not in cluster.log(first)[known:]
+        assert databases.ask(VIP, "select pg_postmaster_start_time()") == started
 
 
 def lose(cluster: SystemCluster, databases: Databases, name: str) -> None:

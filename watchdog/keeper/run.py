@@ -101,6 +101,7 @@ class Keeper:
         self._surveyor = surveyor
         self._log = log
         self._link: NodeLink | None = None
+        self._has_looked = eyes is None
         self._reported: Statement | None = None
         self._progress: Callable[[], str] = str
         """What a long order does, or why it has failed, for `status`."""
@@ -138,6 +139,7 @@ class Keeper:
         """Look at the server again and again."""
         while True:
             self._judge.looked(await eyes.look(), clock.now_ms())
+            self._has_looked = True
             self._go_on()
             await self._rest(eyes)
 
@@ -228,6 +230,8 @@ class Keeper:
         self._may_act.set()
 
     def _report(self, *, is_repeat: bool = False) -> None:
+        if not self._has_looked:
+            return  # the last report of an earlier keeper stays valid, so a coordinator leads on
         said = self._judge.decide()
         work = self._progress()
         if work and not said.warning:
