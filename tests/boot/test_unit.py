@@ -3,6 +3,7 @@
 The files are those of `make install`; systemd is the first process of namespaces of its own.
 """
 
+import json
 import os
 import signal
 import time
@@ -272,3 +273,24 @@ def test_a_witness_needs_no_right_at_all(tmp_path: Path, stage: Path) -> None:
         assert witness.guardian() == guardian, witness.log()
         assert "-m lifecheck" not in witness.run("ps", "-eo", "args"), "it has no checks"
         assert "event=helper_exited" not in witness.log()
+
+
+def test_the_key_is_rotated_under_the_unit(tmp_path: Path, stage: Path) -> None:
+    """The node process can neither read nor write the key file. A restart keeps the new key."""
+    with booted(tmp_path, stage) as machine:
+
+        def key_after_restart() -> dict[str, object]:
+            machine.run("systemctl", "restart", UNIT)
+            wait_on(machine)
+            return json.loads(machine.run("quorumdog", "status", "--json", check=False))["key"]
+
+        configure(machine, MEMBER)
+        before = key_after_restart()
+        machine.run("quorumdog", "--cluster", "unit", "key", "rotate")
+        machine.run("quorumdog", "key", "retire")
+        assert machine.run("stat", "-c%U %a", "/var/lib/quorumdog/keys").strip() == "quorumdog 600"
+        after = key_after_restart()
+        assert after["used"] != before["used"]
+        assert (after["old"], after["unsaved"], after["fault"]) == (None, ["alpha"], "")
+        machine.run("quorumdog", "key", "save")
+        assert key_after_restart() == after | {"unsaved": []}

@@ -47,7 +47,11 @@ class KeyStore:
         done: Future[str] = Future()
         done.set_running_or_notify_cancel()
         # Not asyncio's executor: the end of the process would wait for a disk that hangs.
-        threading.Thread(target=self._write, args=(ring, done), name="keys", daemon=True).start()
+        writer = threading.Thread(target=self._write, args=(ring, done), name="keys", daemon=True)
+        try:
+            writer.start()
+        except RuntimeError as error:  # a limit of tasks or memory must not end the election
+            done.set_result(f"{self.path}: {error}")
         self.fault = await asyncio.wrap_future(done)
         if not self.fault:
             self.ring, self.damage = ring, ""
