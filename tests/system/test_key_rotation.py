@@ -92,6 +92,8 @@ def test_the_key_is_replaced_while_the_vip_stays(three: SystemCluster) -> None:
         (new,) = {key_file(three, name).read_bytes() for name in three.names}
         assert authkey.fingerprint(new) == used == three.status(first)["authkey_fingerprint"]
         told.wait("all have saved", lambda: not three.status(first)["key"]["unsaved"])
+        reloaded = quorumdog(three, told.leader, "reload")
+        assert (reloaded.returncode, "restart" in reloaded.stdout) == (0, False), reloaded
         assert not any("peer_refused" in told.log(name) for name in three.names)
         expect_no_outage(told)
 
