@@ -378,6 +378,6 @@ _ALL: Final[tuple[Fault, ...]] = (
     orders.switchover_planned,
     orders.keeper_gone,
     switchover_in_trouble,
-    members.changed,
+    members.change_ordered,
 )
 FAULTS: Final[dict[str, Fault]] = dict(zip(KINDS, _ALL, strict=True))

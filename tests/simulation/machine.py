@@ -383,7 +383,7 @@ class Machine:
         self._post(events.CommandReceived(OPERATOR_RID, Command.CHANGE_MEMBERS, change=change))
 
     @property
-    def seat(self) -> Seat:
+    def own_seat(self) -> Seat:
         """This machine, as its own file has it."""
         return next(member.seat for member in self.file.members if member.name == self.name)
 

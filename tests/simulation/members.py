@@ -23,7 +23,7 @@ World = Any
 TROUBLES: Final = ("power loss", "node crash", "node freeze", "symmetric partition", "fsync delay")
 
 
-def changed(world: World, rng: Random) -> bool:
+def change_ordered(world: World, rng: Random) -> bool:
     """One or two operators order a change on any node. Often a fault interrupts it."""
     running = [machine for machine in world.machines if machine.node is not None]
     for machine in rng.sample(running, min(len(running), rng.choice((1, 1, 2)))):
@@ -55,7 +55,7 @@ def _order(world: World, typed_on: Machine, rng: Random) -> None:
 def _one_more(world: World, seats: list[Seat], free: list[int], rng: Random) -> list[Seat]:
     """A machine that is no member now, or else a new one; none if there is no room."""
     names = {seat.name for seat in seats}
-    if outside := [machine.seat for machine in world.machines if machine.name not in names]:
+    if outside := [machine.own_seat for machine in world.machines if machine.name not in names]:
         return [rng.choice(outside)]
     if not free:
         return []
@@ -77,7 +77,7 @@ def write_file(machine: Machine, seats: Seats) -> None:
         others = [seat for seat in seats if seat.name != machine.name]
         if not others:
             return  # with such a file it would be a cluster of its own
-        seats = (*others, machine.seat)
+        seats = (*others, machine.own_seat)
     members = tuple(
         Member(seat.name, seat.weight, 100 - 10 * i, seat.witness, i, seat.address, seat.port)
         for i, seat in enumerate(seats)
