@@ -138,7 +138,7 @@ def _permitted() -> Rig:
 
 
 def test_with_services_the_vips_wait_for_the_runner_of_this_epoch() -> None:
-    """A new runner asks again, which changes nothing (G13)."""
+    """A new runner asks again, which changes nothing (G14)."""
     rig = _permitted()
     assert names(rig.feed(act.VipsAllowed(4))) == []
     assert "AddVips" in names(rig.feed(act.VipsAllowed(5)))
