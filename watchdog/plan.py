@@ -269,10 +269,7 @@ class NodePlan:
     @property
     def start_ms(self) -> int:
         """How long fencing and the start of all services may take."""
-        times = [
-            one.start_timeout_ms + (one.promote_timeout_ms if one.where == "promoted" else 0)
-            for one in self.services
-        ]
+        times = [service.start_ms for service in self.services]
         return sum(times) + (self.fence.timeout_ms if self.fence and times else 0)
 
 

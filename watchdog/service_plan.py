@@ -63,6 +63,11 @@ class ServicePlan:
         demote_ms = self.demote_timeout_ms if self.where == "promoted" else 0
         return demote_ms + self.stop_timeout_ms + 2 * self.monitors[0].timeout_ms + 10_000
 
+    @property
+    def start_ms(self) -> int:
+        """The longest time until it is as the coordinator needs it."""
+        return self.start_timeout_ms + (self.promote_timeout_ms if self.where == "promoted" else 0)
+
 
 @dataclass(frozen=True, slots=True)
 class FencePlan:

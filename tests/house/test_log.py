@@ -11,6 +11,7 @@ from typing import Final
 
 from tests.house.sources import Module, parse, product
 from tests.support import REPOSITORY
+from watchdog.core import services
 from watchdog.core.states import Trigger
 from watchdog.shell.refusals import Refusal
 
@@ -21,6 +22,7 @@ ROOMS: Final = (
     "watchdog/log/",
     "watchdog/web/",
     "watchdog/keeper/",
+    "watchdog/runner/",
     "lifecheck/",
 )
 LOGGERS: Final = re.compile(r"((self\.)?(_?log\.)?(info|warning|error|alarm)|say|self\._warn_if)$")
@@ -103,6 +105,7 @@ def _explained() -> list[str]:
 def test_the_page_of_the_log_is_equal_to_the_code() -> None:
     """An operator who reads an alarm at night may not be able to read the code."""
     wanted = _names() | {trigger.value for trigger in Trigger} | {kind.value for kind in Refusal}
+    wanted |= set(services.ALARMS)
     wanted -= {"alarm"}  # this line carries the alarms of the node; the page explains it above them
     explained = set(_explained())
     assert not wanted - explained, f"docs/log.md does not explain {sorted(wanted - explained)}"

@@ -33,6 +33,11 @@ PROMOTED = "PostgreSQL promotes a standby to a primary, which is no election"
 OCF = "the actions and roles of OCF agents have these names"
 QUOTES = {
     "watchdog/agents/": OCF,
+    "watchdog/runner/": OCF,
+    "watchdog/guardian/programs/service_groups.py": OCF,
+    "tests/unit/watchdog/runner/": OCF,
+    "docs/services-internals.md": OCF,
+    "docs/log.md": OCF,
     "watchdog/service": OCF,
     "watchdog/config/service": OCF,
     "tests/unit/watchdog/agents/": OCF,

@@ -9,6 +9,7 @@ from typing import Final
 import pytest
 
 from tests.system.managed import Managed, managed, table
+from tests.system.operating import quorumdog
 from watchdog.cli.demo.lab import VIP
 from watchdog.guardian.programs import processes, service_groups
 
@@ -203,6 +204,13 @@ def test_a_new_runner_and_a_reload_leave_the_services_running(lab: Managed) -> N
     os.kill(lab.cluster.helper_pid(leader, b"watchdog.runner"), signal.SIGKILL)
     lab.wait(lambda: lab.row(leader).get("starts") == 0)
     assert lab.serving() == leader
+    file = lab.file(leader, "quorumdog.conf")
+    text = file.read_text()
+    file.write_text(text.replace("restarts = 1", "restarts = 0") + table("more"))
+    said = quorumdog(lab.cluster, leader, "reload")
+    assert "service.app: changed" in said.stdout + said.stderr
+    assert "service.more: added" in said.stdout + said.stderr
+    file.write_text(text)
     lab.command(leader, "reload")
     assert lab.events() == []
     assert processes.stat_of(pid)

@@ -190,6 +190,8 @@ class Health:
             return self._why_replaced(now)  # nothing is on yet, so nothing is interrupted
         if lead.phase is not Phase.ESCALATED or not lead.is_armed:
             return ""
+        if not self._parts.services.is_steady:
+            return ""  # the service runner is at work, and decides itself whether to leave
         fault = self._sources.own_fault(lead.epoch)
         if fault and self._penalised != lead.tenure.no:
             self._penalised = lead.tenure.no

@@ -46,17 +46,20 @@ class SlotFile:
         self._is_sound = True
 
 
-class MemoryFile(SlotFile):
+class MemoryFile:
     """The file of the keeper."""
+
+    def __init__(self, descriptor: int, cluster_id: bytes, node: str) -> None:
+        self._file = SlotFile(descriptor, cluster_id, node)
 
     def load(self) -> tuple[Memory, str]:
         """Return what was stored, and what is wrong with the file. Raises OSError."""
-        payload, fault = self.read()
+        payload, fault = self._file.read()
         return _read(payload), fault
 
     def save(self, memory: Memory) -> None:
         """Make it durable. Raises OSError."""
-        self.write(json.dumps(memory._asdict()).encode())
+        self._file.write(json.dumps(memory._asdict()).encode())
 
 
 def _read(payload: bytes | None) -> Memory:

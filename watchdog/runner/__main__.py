@@ -69,7 +69,8 @@ async def _run(
     file = SlotFile(given["memory"], plan.node.cluster_id, plan.node.name)
     guard = Guard(socket.socket(fileno=given["guard"]))
     runner = Runner(plan, ServiceGroups(PREFIX + tag), file, guard, log)
-    task = loop.create_task(runner.run())
+    task = asyncio.current_task()
+    assert task is not None, "not in a task"
 
     def end() -> None:
         if link is not None:
@@ -86,7 +87,7 @@ async def _run(
     if feed := feed_of(given.get("reload"), plan):
         feed.listen(loop, take)
     with contextlib.suppress(asyncio.CancelledError):
-        await task
+        await runner.run()
     log.info("stopped")
 
 

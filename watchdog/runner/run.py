@@ -94,7 +94,8 @@ class Runner:
                     if self._council:
                         self._step()
         except asyncio.CancelledError:
-            if not self._groups.is_permitted(self._facts.epoch):
+            # Without its drop-in, systemd could restart a unit that is only now being killed.
+            if not any(life.is_held for life in self._planner.lives.values()):
                 await self._units.release()
             raise
 

@@ -140,9 +140,9 @@ class Worker:
         if job.verb == "start":
             self._home, self._began_ticks = self._enter, began_ms * TICKS // 1000
         result = await action()
+        await self._find(watches=False)
         if not result.ok:
             return "failed", f"{job.verb}: {result.text}"
-        await self._find(watches=False)
         result = await self._await(lambda found: found.state == goal, began_ms + timeout_ms)
         if result.state != goal:
             return "failed", f"after {job.verb}, monitor says {result.state}: {result.text}"
