@@ -25,6 +25,9 @@ TABLES: Final = (
         'stop_timeout = "3s"',
     )
     + table("local", 'where = "everywhere"')
+    # It would move the VIP at each start and restart, if it counted then.
+    + '[check.started]\ncommand = ["/usr/bin/test", "-e", "{home}/app.pid"]\n'
+    + 'when = "escalated"\nevery = "500ms"\ntimeout = "10s"\nfails = 1\n'
 )
 
 
@@ -206,11 +209,12 @@ def test_a_new_runner_and_a_reload_leave_the_services_running(lab: Managed) -> N
     assert lab.serving() == leader
     file = lab.file(leader, "quorumdog.conf")
     text = file.read_text()
-    file.write_text(text.replace("restarts = 1", "restarts = 0") + table("more"))
+    more = table("more").replace("{home}", str(file.parent))
+    file.write_text(text.replace("restarts = 1", "restarts = 0") + more)
     said = quorumdog(lab.cluster, leader, "reload")
+    file.write_text(text)
     assert "service.app: changed" in said.stdout + said.stderr
     assert "service.more: added" in said.stdout + said.stderr
-    file.write_text(text)
     lab.command(leader, "reload")
     assert lab.events() == []
     assert processes.stat_of(pid)
@@ -225,3 +229,19 @@ def test_a_daemon_that_stops_ends_its_services_in_order(lab: Managed) -> None:
     lab.serving(old)
     assert lab.events()[:2] == [f"{old} app stops", f"{old} data stops"]
     lab.cluster.start(old)
+
+
+def test_the_sentinel_ends_the_services_of_a_guardian_that_stands_still(lab: Managed) -> None:
+    """Node process and runner stand still, too."""
+    cluster, old = lab.cluster, lab.settled()
+    runner = cluster.helper_pid(old, b"watchdog.runner")
+    pids = (runner, cluster.node_pid(old), cluster.guardian_pid(old))
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        new = lab.serving(old)
+        assert lab.events() == [f"{new} data starts", f"{new} app starts"]
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+    lab.wait(lambda: f"{old} data stops" in lab.events())

@@ -68,3 +68,18 @@ def test_an_operator_can_confirm_that_a_node_is_off(lab: Managed) -> None:
     assert lab.events() == [f"{new} app starts"]
     (lab.shared / "fence_fails").unlink()
     lab.cluster.start(old)
+
+
+def test_the_next_guardian_ends_what_guardian_and_sentinel_have_left(lab: Managed) -> None:
+    """The fence does not work, so the others wait until the node is back and has stopped it."""
+    cluster, old = lab.cluster, lab.settled()
+    (lab.shared / "fence_fails").touch()
+    cluster.freeze(old, "guardian")
+    cluster.kill(old, "sentinel")
+    cluster.kill(old, "guardian")
+    cluster.stop(old)
+    assert not lab.is_gone()
+    cluster.start(old)
+    new = lab.serving()
+    assert lab.events() == [f"{old} app stops", f"{new} app starts"]
+    (lab.shared / "fence_fails").unlink()
