@@ -27,7 +27,7 @@ TABLES: Final = (
     + table("local", 'where = "everywhere"')
     # It would move the VIP at each start and restart, if it counted then.
     + '[check.started]\ncommand = ["/usr/bin/test", "-e", "{home}/app.pid"]\n'
-    + 'when = "escalated"\nevery = "500ms"\ntimeout = "10s"\nfails = 1\n'
+    + 'when = "escalated"\nevery = "3s"\ntimeout = "3s"\nfails = 1\n'
 )
 
 
