@@ -48,7 +48,7 @@ def test_nothing_starts_until_the_fence_succeeds_also_after_restarts(lab: Manage
     (lab.shared / "fence_fails").unlink()
     new = lab.serving(old)
     assert lab.events()[0].startswith("fence")
-    assert f"event=fenced target={old}" in cluster.log(new)
+    assert f"event=fenced level=warning node={new} part=runner target={old}" in cluster.log(new)
     assert lab.events()[-1] == f"{new} app starts"
     cluster.start(old)
     lab.wait(lambda: f"{old} app stops" in lab.events())
