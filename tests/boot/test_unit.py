@@ -243,6 +243,7 @@ def test_a_stopped_service_leaves_nothing(machine: Manager) -> None:
     assert not machine.has_vip()
     assert "quorumdog" not in machine.run("nft", "list", "tables")
     assert "sleep 1000" not in machine.run("ps", "-eo", "args")
+    assert list((machine.root / "run/quorumdog").iterdir()) == []
     assert machine.property("Result") == "success"
 
 

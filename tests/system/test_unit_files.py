@@ -51,15 +51,18 @@ def _for_an_instance(plain: str) -> str:
         "Description=quorumdog:": "Description=quorumdog, cluster %i:",
         "quorumdog run\n": f"quorumdog run --config {file}\n",
         "clear_vips.py\n": f"clear_vips.py \\\n    {file}\n",
-        "ReadWritePaths=/var/lib/quorumdog\n": (
-            "StateDirectory=quorumdog-%i\nStateDirectoryMode=0700\n"
+        "ReadWritePaths=/var/lib/quorumdog\n": "ReadWritePaths=-/var/lib/quorumdog-%i\n",
+        "# Restart without": "RequiresMountsFor=/var/lib/quorumdog-%i\n# Restart without",
+        "$MAINPID\n": f"$MAINPID \\\n    --config {file}\n",
+        "ExecStart=": (
+            """ExecStartPre=+/bin/sh -c 'install -d -m 0700 "$$0" && """
+            """chown -R "$${USER:-root}:" "$$0"' \\\n    /var/lib/quorumdog-%i\nExecStart="""
         ),
-        "RuntimeDirectory=quorumdog\n": "RuntimeDirectory=quorumdog-%i\n",
     }
     for before, after in changes.items():
         assert plain.count(before) == 1, before
         plain = plain.replace(before, after)
-    return plain
+    return plain.replace("/run/quorumdog", "/run/quorumdog-%i")
 
 
 def test_the_template_is_the_plain_unit_with_folders_of_its_own(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ import json
 import os
 import re
 import sys
+import time
 import tomllib
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -26,6 +27,9 @@ from watchdog.config.text import decode
 
 ANSWER_S: Final = 35.0
 """Longer than the daemon's own limit for an answer."""
+PID_MAX: Final = 1 << 22
+START_LOOKS: Final = 100
+START_PAUSE_S: Final = 0.1
 _PLACE: Final = re.compile(r"^\s*(?:run_dir|port)\s*=.*$", re.MULTILINE)
 
 
@@ -34,7 +38,7 @@ _PLACE: Final = re.compile(r"^\s*(?:run_dir|port)\s*=.*$", re.MULTILINE)
 @click.option("--node", metavar="NAME", help=local.NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=local.SET_HELP)
 @click.option("--socket", metavar="PATH", help=local.SOCKET_HELP)
-@click.option("--pid", type=click.IntRange(min=1), help="Find the daemon by its main process.")
+@click.option("--pid", type=click.IntRange(1, PID_MAX), help="Find the daemon by its main process.")
 @click.option("--dry-run", is_flag=True, help="Print what would change, and change nothing.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
 def command(
@@ -57,6 +61,8 @@ def command(
     """
     socket = socket or _socket_of(pid)
     daemon = _find(config, settings, socket)
+    if pid is not None:
+        _wait_for(daemon.socket)
     fields: dict[str, object] = {"dry_run": dry_run, "node": node}
     body = _ask(daemon, fields | {"file": None if socket else str(Path(config).absolute())})
     if "code" not in body:  # the daemon knows its file by another name, and has done nothing
@@ -107,15 +113,24 @@ def _ask(daemon: Daemon, fields: dict[str, object]) -> dict[str, Any]:
         fail(REFUSED_CODE, f"reload refused: {printable(error.message)}")
 
 
+def _wait_for(socket: Path) -> None:
+    """Wait a moment: for systemd the daemon has started before it has its control socket."""
+    for _ in range(START_LOOKS):
+        if os.access(socket, os.F_OK):
+            return
+        time.sleep(START_PAUSE_S)
+
+
 def _socket_of(pid: int | None) -> str | None:
     """Return the control socket in the plan of a guardian; None if we may not look at that."""
     if pid is None:
         return None
     try:
+        os.getpgid(pid)  # it exists, even if /proc hides it
         words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
         plan = Path(f"/proc/{pid}/fd/{int(words[words.index(b'--plan-fd') + 1])}")
         return str(json.loads(plan.read_bytes())["node_process"]["ipc"]["path"])
-    except PermissionError:
+    except (PermissionError, FileNotFoundError):
         return None
     except (OSError, ValueError, LookupError):
         advice = "`systemctl show -p MainPID quorumdog` has the right one"
