@@ -21,6 +21,7 @@ if [ -z "$root" ] && [ -d /run/systemd/system ]; then
     systemctl disable quorumdog@.service 2>/dev/null || true # this disables all instances
 fi
 
+rmdir "$root/run/quorumdog" "$root"/run/quorumdog-* 2>/dev/null || true
 rm -rf "$root/opt/quorumdog" "$root/opt/quorumdog.new" "$root/opt/quorumdog.old"
 rm -f "$root/usr/local/bin/quorumdog" "$root/usr/lib/systemd/system/quorumdog.service" \
     "$root/usr/lib/systemd/system/quorumdog@.service" \

@@ -159,6 +159,8 @@ def test_systemctl_reloads_and_reports_a_fault(machine: Manager) -> None:
     file.write_text(MEMBER + "[check.broken", encoding="utf-8")
     assert "code 1" in machine.run("sh", "-c", f"systemctl reload {UNIT}; echo code $?")
     assert (run.stat().st_uid, run.stat().st_gid) == (owner, 4)
+    file.write_text(MEMBER.replace("[http]", '[http]\nlisten = "127.0.0.1:80"'), encoding="utf-8")
+    assert "has no privileges" in machine.run("sh", "-c", "quorumdog reload 2>&1", check=False)
     more = '[check.more]\nprocess = "/lib/systemd/systemd"\n'
     file.write_text(MEMBER.replace('"adm"', '"tty"') + more, encoding="utf-8")
     machine.run("systemctl", "reload", UNIT)

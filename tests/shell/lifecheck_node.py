@@ -32,6 +32,9 @@ class FakeLog:
 
     warning = error = info
 
+    def use_json(self, *, is_json: bool) -> None:
+        """Events are stored without a format."""
+
     @property
     def events(self) -> list[str]:
         """The names of the events, in order."""

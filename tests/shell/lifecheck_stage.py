@@ -5,7 +5,7 @@ import os
 import signal
 import socket
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,7 @@ from tests.shell.lifecheck_node import FakeLog, FakeNode
 from tests.shell.plans import changed, plan_for
 from watchdog.packets import unpack_from_lifecheck
 from watchdog.plan import CheckPlan, IpcPlan, LifecheckPlan
+from watchdog.plan_feed import Delivery
 
 FINE = Outcome(ok=True, detail="fine")
 FAST: dict[str, Any] = {"every_ms": 50, "timeout_ms": 40}
@@ -110,10 +111,20 @@ class Stage:
         lifecheck = LifecheckPlan(True, "none", "ignore", 10_000, checks=self.checks)
         ipc = IpcPlan(str(self.node.path), None, (), None)
         whole = changed(plan_for("a", ("a",), 9000), lifecheck=lifecheck, ipc=ipc)
+        self.plan = whole
         ping_sockets = PingSockets(icmp=None, icmp6=None)
         inherited = Inherited(self.ours, ping_sockets, Accelerators())
         log: Any = self.log
         return Runner(whole, inherited, log, Makers(self._probe, self._watch))
+
+    def listen(self, _: object, take: Callable[[Delivery], None]) -> None:
+        """Be the feed of the runner."""
+        self._take = take
+
+    def reload(self, *checks: CheckPlan, **fields: Any) -> None:
+        """Give the runner a plan with these checks, and these fields of [lifecheck]."""
+        lifecheck = replace(self.plan.node.lifecheck, checks=checks, **fields)
+        self._take(Delivery(changed(self.plan, lifecheck=lifecheck), {}, None))
 
     def _probe(self, *_: object) -> FakeProbe:
         return FakeProbe(self)
@@ -148,7 +159,7 @@ def play(stage: Stage, story: Callable[[], Awaitable[None]]) -> None:
         await stage.node.start()
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(stage.runner().run())
+                group.create_task(stage.runner().run(stage))
                 await stage.node.until(lambda: len(stage.node.said("report")) > 0)
                 await story()
                 os.kill(os.getpid(), signal.SIGTERM)

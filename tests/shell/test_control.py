@@ -22,6 +22,7 @@ from ipc.messages import (
     NodeList,
     Ping,
     Register,
+    Reload,
     Reply,
     Report,
     Request,
@@ -415,3 +416,13 @@ def test_dry_run_has_the_reason_of_a_refusal(
     kind, found = message(foresee(samples.core_status() | change, target))
     assert kind == "6"
     assert str(found).startswith(text)
+
+
+def test_only_an_administrator_may_reload() -> None:
+    """Also as a dry run: its answer quotes the file, which belongs to root."""
+
+    async def story(stage: Stage) -> None:
+        reply = await stage.control.handle(REPORTER, Native(Reload(dry_run=True)))
+        assert "admin_uids" in str(reply.body)
+
+    play(story)

@@ -17,6 +17,8 @@ def test_a_switchover_and_an_orderly_stop_lose_no_row() -> None:
     with site("auto") as (cluster, databases):
         first, second, third = cluster.names
         confirmed = {row for row in range(1, 20) if insert(databases, row)}
+        assert quorumdog(cluster, first, "reload").returncode == 0
+        assert "reload_incomplete" not in cluster.log(first), "the keeper takes the plan"
         done = quorumdog(cluster, first, "switchover", "--to", second, "--wait")
         assert done.returncode == 0, done.stdout + done.stderr
         wait_for_insert(cluster, databases, 100)

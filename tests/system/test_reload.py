@@ -4,6 +4,7 @@ import grp
 import json
 import os
 import signal
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -88,6 +89,10 @@ def test_a_faulty_file_and_a_dry_run_change_nothing(three: SystemCluster) -> Non
             refused, checked = quorumdog(three, name, "reload"), quorumdog(three, name, "check")
             assert refused.returncode == checked.returncode == 2
             assert refused.stderr == checked.stdout.rstrip() + "; nothing was changed\n"
+        ip = ["ip", "-n", three.lab.places[name].namespace, "link"]
+        subprocess.run([*ip, "add", "dead0", "type", "veth", "peer", "dead1"], check=True)
+        edit(three, name, tables='[vip.new]\naddress = "10.9.0.1/24"\ninterface = "dead0"')
+        assert "dead0 is down or has no carrier" in quorumdog(three, name, "reload").stderr
         assert {row["priority"] for row in three.status(name)["nodes"]} == {1}
         edit(three, name)
         assert "last reload: failed at " in quorumdog(three, name, "status").stdout
@@ -118,6 +123,8 @@ def test_the_coordinator_gets_and_loses_checks_and_a_health_port(three: SystemCl
         assert (three.lifecheck_pid(name), health.web_pid(three, name)) == pids
         lines = [json.loads(line) for line in told.log(name).splitlines() if line[0] == "{"]
         assert {"reloaded", "check_up"} <= {line["event"] for line in lines}
+        os.kill(three.history_pids(name)[-1], signal.SIGKILL)
+        told.wait("a line in JSON", lambda: '"history_interrupted"' in told.log(name))
         metrics = health.ask(three, name, "/metrics").body
         assert "quorumdog_last_reload_successful 1.0" in metrics
         assert f'quorumdog_peer_config_differs{{peer="{other}",table="check"}} 1.0' in metrics

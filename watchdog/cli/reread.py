@@ -6,10 +6,14 @@ The next plan goes to descriptor 4, unless there is a fault, and a report to des
 """
 
 import errno
+import fcntl
 import json
 import os
+import pwd
 import socket
+import struct
 from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
 from typing import Any, Final
 
 from watchdog.cli.check_file import RELOAD_LOOKS, Findings
@@ -17,7 +21,7 @@ from watchdog.cli.configured import flags_of
 from watchdog.cli.resolved import source_of
 from watchdog.config import reloading
 from watchdog.config.errors import EXIT_FAULTS, ConfigError, Problem
-from watchdog.config.files import hook_marks, socket_key, socket_key_warnings
+from watchdog.config.files import USER, hook_marks, socket_key, socket_key_warnings
 from watchdog.config.load import load
 from watchdog.config.plan import resolve
 from watchdog.plan import PLAN_SIZE_MAX
@@ -26,6 +30,10 @@ RUNNING_FD, NEXT_FD, REPORT_FD = 3, 4, 5
 LIST_SIZE_MAX: Final = 16_000
 """Bytes of one list of the report, so that the whole fits into one message."""
 EXIT_REFUSED: Final = 1
+SIOCGIFFLAGS: Final = 0x8913
+IFF_RUNNING: Final = 0x40
+IFREQ: Final = struct.Struct("16sH22x")
+FIRST_FREE_PORT: Final = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 
 
 def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str, Any]]:
@@ -73,7 +81,8 @@ def _next(running: Mapping[str, Any], found: Findings) -> reloading.Reloaded:
     wanted["source"] = source_of(found.loaded, ())
     wanted["node_process"]["hook_marks"] = hook_marks(found.config)
     found.refuse(reloading.obstacles(running, wanted))
-    found.refuse(_taken_ports(running["http"], wanted["http"]))
+    found.refuse(_dead_links(running, wanted))
+    found.refuse(_bad_ports(running["http"], wanted["http"]))
     if found.faults:
         raise ConfigError(found.faults, EXIT_REFUSED)
     made = reloading.reloaded(running, wanted, found.config)
@@ -83,14 +92,47 @@ def _next(running: Mapping[str, Any], found: Findings) -> reloading.Reloaded:
     return made
 
 
-def _taken_ports(old: Mapping[str, Any] | None, new: Mapping[str, Any] | None) -> Iterator[Problem]:
-    """Find new ports of [http] that another program has: the old ones would close for nothing."""
+def _dead_links(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[Problem]:
+    """Find new VIPs on an interface without a link."""
+    known = {(vip["address"], vip["interface"]) for vip in running["vips"]}
+    for vip in () if running["witness"] else wanted["vips"]:
+        name = vip["interface"]
+        if (vip["address"], name) not in known and _is_dead(name):
+            what = f"{name} is down or has no carrier"
+            why = "all VIPs would move away from this node because of the new one"
+            hint = f"bring the link up (`ip link show {name}`), and reload again"
+            yield Problem(("vip", vip["name"], "interface"), what, why, hint)
+
+
+def _is_dead(interface: str) -> bool:
+    try:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
+            answer = fcntl.ioctl(asking, SIOCGIFFLAGS, IFREQ.pack(interface.encode(), 0))
+    except OSError:
+        return False  # the guardian refuses an interface that does not exist
+    return not IFREQ.unpack(answer)[1] & IFF_RUNNING
+
+
+def _bad_ports(old: Mapping[str, Any] | None, new: Mapping[str, Any] | None) -> Iterator[Problem]:
+    """Find new ports of [http] that cannot be opened: the old ones would close for nothing."""
     ours = {port for _, port in _places(old).values()}
     for option, (address, port) in _places(new).items():
         if port not in ours and _is_taken(address, port):
             what = f"another program listens on {address} port {port}"
             hint = f"choose another port, or see which program it is: `ss -ltnp sport = {port}`"
             yield Problem(("http", option), what, hint=hint)
+        elif port not in ours and port < (least := _least_port()):
+            what = f"the health port has no privileges, so it cannot listen on port {port}"
+            yield Problem(("http", option), what, hint=f"choose a port from {least} on")
+
+
+def _least_port() -> int:
+    try:
+        if os.geteuid() == 0:
+            pwd.getpwnam(USER)  # without this user the helpers run as root
+        return int(FIRST_FREE_PORT.read_text(encoding="ascii"))
+    except (KeyError, OSError):
+        return 0
 
 
 def _places(http: Mapping[str, Any] | None) -> dict[str, tuple[str, int]]:

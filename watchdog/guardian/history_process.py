@@ -6,6 +6,7 @@ of this node have ended and their entries are written.
 """
 
 import gc
+import mmap
 import os
 import select
 import socket
@@ -44,12 +45,19 @@ class HistoryProcess:
         self._asked.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, ROOM)
         self.pid = 0
         self._pidfd = -1
+        self._is_json = mmap.mmap(-1, 1)
+        """Shared with the fork."""
+
+    def use_json(self, is_json: bool) -> None:
+        """Choose the format of the lines that it logs about its writer."""
+        self._is_json[0] = is_json
 
     def start(self, plan: Plan, account: Account | None) -> None:
         """Fork it. Call it before there is a thread, and before the scheduling class is set.
 
         `account`: the user of the node process, who owns the files.
         """
+        self.use_json(plan.node.log_json)
         gc.collect()
         gc.freeze()  # as for the sentinel
         self.pid = os.fork()
@@ -78,11 +86,13 @@ class HistoryProcess:
             try:
                 _give_up_rights(account)
                 while code := self._run_writer(plan):
+                    log.use_json(is_json=bool(self._is_json[0]))
                     if code < 0:  # otherwise it has logged why
                         log.warning(INTERRUPTED, why=f"signal {-code} has ended its process")
                     clock.pause(AGAIN_S)
                 os._exit(0)
             except BaseException as error:
+                log.use_json(is_json=bool(self._is_json[0]))
                 log.alarm(INTERRUPTED, why=f"{type(error).__name__}: {error}")
                 raise
         finally:

@@ -13,6 +13,7 @@ from watchdog.guardian import fence, hardware_watchdog, libc
 from watchdog.guardian.cover import Cover
 from watchdog.guardian.errands import Errands
 from watchdog.guardian.folders import tag_of
+from watchdog.guardian.history_process import HistoryProcess
 from watchdog.guardian.ledger import Saver
 from watchdog.guardian.log import Log
 from watchdog.guardian.loop import Loop
@@ -68,7 +69,7 @@ class Prepared(NamedTuple):
     gate: Gate | None = None
     reserved: tuple[socket.socket, ...] = ()
     """One for each VIP (`locks.reserve_vips`)."""
-    history_pid: int = 0
+    history: HistoryProcess | None = None
 
 
 class Machine:
@@ -374,6 +375,8 @@ class Machine:
         """Run the helpers of `plan`, and give `sealed` to each child that starts from now on."""
         handles = self._prepared.handles._replace(plan=sealed)
         self._begun_with = self._prepared._replace(handles=handles)
+        if self._prepared.history:
+            self._prepared.history.use_json(plan.node.log_json)
         self._restarts.take_plan(plan)
         self._helpers.take_plan(helpers_of(plan), sealed)
         if self.needs_subreaper:
@@ -391,7 +394,7 @@ class Machine:
         sentinel = begun_with.sentinel if begun_with else None
         if pid in (self._node.pid if self._node else 0, sentinel.pid if sentinel else 0):
             return True
-        if begun_with and pid == begun_with.history_pid:
+        if begun_with and begun_with.history and pid == begun_with.history.pid:
             return True
         return self._restarts.keeps(pid) or self._helpers.owns(pid) or self.reloads.owns(pid)
 

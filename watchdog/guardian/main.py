@@ -239,7 +239,7 @@ def _run(
         sentinel=the_sentinel,
         gate=the_gate,
         reserved=tuple(reserved),
-        history_pid=history.pid,
+        history=history,
     )
     log.info("guardian_started", pid=os.getpid(), scheduling=plan.node.scheduling)
     code = _turn(guardian, Deadline(policy, record, clock.now()), prepared, log)
