@@ -101,6 +101,7 @@ class GuardianProcess:
         self._hook = 0
         self._was_on = False
         self._named = ""
+        self._on_changed: Callable[[str], None] | None = None
         self.gate = GateThread(self)
 
     def begin(self) -> None:
@@ -151,6 +152,12 @@ class GuardianProcess:
     def post(self, event: act.Input) -> None:
         """Process an input, now or when the process runs again."""
         self._when_running(lambda: self._step(event))
+
+    def add_vip(self, done: Callable[[str], None]) -> None:
+        """A reload adds a VIP, unless the last change is still in progress."""
+        if self._runs and self._policy.has_vips and self.deadline._changing is None:
+            self._on_changed = done
+            self.post(act.ChangeAsked(self._policy, added="a VIP"))
 
     def _when_running(self, do: Callable[[], None]) -> None:
         if not self.alive:
@@ -214,7 +221,7 @@ class GuardianProcess:
         # Several rules prevent that an old decision makes a VIP answer.
         if isinstance(action, act.AddVips):
             return True
-        is_act = isinstance(action, act.ArmGate | act.RefreshVips | act.WatchClaim)
+        is_act = isinstance(action, act.ArmGate | act.RefreshVips | act.SwitchVips | act.WatchClaim)
         return is_act and self.machine.rng.random() < 0.2
 
     def _stop_before(self, rest: tuple[act.Action, ...], packet: packets.ToGuardian | None) -> None:
@@ -328,6 +335,28 @@ class GuardianProcess:
                 raise AssertionError(f"no policy here asks for {action}")
             case act.Alarm(name, _):
                 stage.alarms[name] += 1
+            case _:
+                self._change(action)
+
+    def _change(self, action: act.ChangeAction) -> None:
+        """The kernel has one VIP here, which stands for the added one, too."""
+        after, errand_ns = self.stage.heap.after, self.machine.rng.randrange(200 * MS)
+        match action:
+            case act.Cover():
+                after(errand_ns, self.post, act.Covered("", self._policy.has_gate))
+            case act.ProbeAddedVips():
+                after(errand_ns, self.post, act.AddedVipsProbed(""))
+            case act.SwitchVips(lifetime_s):
+                if lifetime_s:
+                    self.machine.kernel.has_vip = True
+                    self.stage.watch.tell(self.stage.watch.held, self.machine)
+                self._answer(act.VipsSwitched(""))
+            case act.Uncover():
+                after(errand_ns, self.post, act.Uncovered())
+            case act.AnswerChange(why):
+                self._on_changed(why)
+            case act.TakePlan():
+                pass
             case _:
                 assert_never(action)
 

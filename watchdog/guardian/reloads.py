@@ -41,6 +41,10 @@ LOGGED_MAX: Final = 1000
 class Target(Protocol):
     """The machine, as far as a reload changes it."""
 
+    @property
+    def has_gate(self) -> bool:
+        """True if there is a kernel gate."""
+
     def take_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
         """Take the VIPs and hooks of `plan`. `done` gets "", or why nothing has changed."""
 
@@ -270,6 +274,7 @@ class Reloads:
             "dry_run": run.is_dry,
             "began_ns": run.began_ns,
             "ok": not run.report["code"],
+            "has_gate": self._target.has_gate,
             "faults": [],
             "changes": [],
             "warnings": [],

@@ -44,6 +44,8 @@ class ReloadDesk:
         self._logged: dict[str, list[str]] = {}
         self.last: dict[str, Any] | None = None
         """How the last reload has ended; None if there was none since the daemon started."""
+        self.has_gate = False
+        """The guardian had a kernel gate after the last reload. The first VIP brings one."""
         if feed is not None:
             feed.on_outcome = self._ended
 
@@ -92,6 +94,7 @@ class ReloadDesk:
             yield f"these changes of the file need a restart, standbys first: {options}"
 
     def _ended(self, outcome: dict[str, Any]) -> None:
+        self.has_gate = outcome.get("has_gate", False)
         if not outcome["dry_run"]:
             self.last = {key: outcome[key] for key in SHOWN}
         for ended, (is_dry, asked_ns) in self._waiting.items():
