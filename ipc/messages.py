@@ -203,7 +203,7 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class CheckSet:
-    """Change settings of the check `name` until lifecheck restarts."""
+    """Change settings of the check `name` until a reload, or until lifecheck restarts."""
 
     name: str
     settings: Mapping[str, str]
@@ -214,6 +214,14 @@ class CheckReset:
     """Clear the counters of the check `name`, and undo its CheckSet changes."""
 
     name: str
+
+
+@dataclass(frozen=True, slots=True)
+class CheckEverywhere:
+    """CheckSet on every node; without settings, CheckReset."""
+
+    name: str
+    settings: Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,6 +269,7 @@ Verb = (
     | KeyCommand
     | CheckSet
     | CheckReset
+    | CheckEverywhere
     | TakeOver
 )
 

@@ -12,6 +12,7 @@ from ipc.framing import Frame, parse_body
 from ipc.messages import (
     Answer,
     BadRequestError,
+    CheckEverywhere,
     CheckReset,
     CheckSet,
     Form,
@@ -59,7 +60,8 @@ INTERNAL: Final = frozenset("dfrci")
 VERBS: Final = (
     "status, ping, history, form, leave_out, switchover, plan_switchover, drain, pause, resume, "
     "reload, "
-    "inform, report, answer, check_set, check_reset, takeover, key_rotate, key_retire, key_saved"
+    "inform, report, answer, check_set, check_reset, check_set_all, check_reset_all, "
+    "takeover, key_rotate, key_retire, key_saved"
 )
 FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "form": (),
@@ -76,6 +78,8 @@ FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "report": ("own", "peers", "valid_ms", "mute"),  # `mute` is accepted and ignored
     "check_set": ("name", "settings"),
     "check_reset": ("name",),
+    "check_set_all": ("name", "settings"),
+    "check_reset_all": ("name",),
     "takeover": ("accept_loss",),
 }
 """The fields of each verb that changes something."""
@@ -187,6 +191,10 @@ def parse_verb(body: Mapping[str, object]) -> Verb:
             return CheckSet(_name(body, "name"), _settings(body))
         case "check_reset":
             return CheckReset(_name(body, "name"))
+        case "check_set_all":
+            return CheckEverywhere(_name(body, "name"), _settings(body))
+        case "check_reset_all":
+            return CheckEverywhere(_name(body, "name"), {})
         case "takeover":
             return TakeOver(_flag(body, "accept_loss"))
         case None:

@@ -1,4 +1,4 @@
-"""The settings that `check set NAME key=value` changes in a running check, until a restart. Pure.
+"""The settings that `check set NAME key=value` changes in a running check, for a while. Pure.
 
 Keys for probes: every, timeout, fails, rises, window. They apply to all probes of the check or,
 with a number in front (`2.every=10s`), to one. The limits are those of the configuration.

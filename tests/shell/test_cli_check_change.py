@@ -106,3 +106,33 @@ def test_the_answer_to_a_change_has_its_end(
         found = run("set", "pg", *words, "--socket", str(tmp_path / "s"))
     assert found.exit_code == 0
     assert f"pg: {said}" in found.stdout
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "code", "said"),
+    [
+        ("done", "done", 0, "b: pg: every=1s until"),
+        ("done", "absent", 0, "b: not changed: because"),
+        ("done", "unasked", 1, "not confirmed by: b"),
+        ("done", "silent", 1, "b: unknown: because"),
+        ("absent", "absent", 1, "no node has a check called pg"),
+    ],
+)
+def test_all_prints_a_line_for_each_node(
+    tmp_path: Path, own: str, other: str, code: int, said: str
+) -> None:
+    """A node without this check, such as a witness, is no failure."""
+    nodes = {"a": {"outcome": own, "why": ""}, "b": {"outcome": other, "why": "because"}}
+    with ScriptedDaemon(tmp_path / "s", lambda body: ok({"nodes": nodes})) as daemon:
+        found = run("set", "pg", "every=1s", "--all", "--socket", str(tmp_path / "s"))
+    assert daemon.heard == [{"verb": "check_set_all", "name": "pg", "settings": {"every": "1s"}}]
+    assert found.exit_code == code
+    assert said in found.output
+
+
+def test_all_names_a_daemon_of_an_earlier_version(tmp_path: Path) -> None:
+    """It must not change only its own check."""
+    with ScriptedDaemon(tmp_path / "s", lambda body: bad("unknown verb; known verbs: status")):
+        found = run("reset", "pg", "--all", "--socket", str(tmp_path / "s"))
+    assert found.exit_code == 1
+    assert "earlier version" in found.stderr

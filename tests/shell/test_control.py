@@ -10,6 +10,7 @@ import pytest
 
 from ipc.messages import (
     Answer,
+    CheckEverywhere,
     CheckReset,
     CheckSet,
     Client,
@@ -76,6 +77,7 @@ class Stage:
             core=samples.core_status,
             lifecheck=self.lifecheck,
             subscribers=self.subscribers,
+            checks=_checks,
             history=_history,
             keys=_keys,
             reload=ReloadDesk(None, lambda: plan, samples.core_status, self.log).ask,
@@ -102,6 +104,10 @@ class Stage:
         self.log.close()
         for descriptor in self._descriptors:
             os.close(descriptor)
+
+
+async def _checks(wanted: CheckEverywhere, _: int) -> Reply:
+    return Reply("7", {"MESSAGE": wanted.name})
 
 
 async def _history(wanted: History) -> Reply:
@@ -310,6 +316,17 @@ def test_status_asks_the_lifecheck_first_and_changes_of_checks_reach_it() -> Non
         assert [body["verb"] for body in requests] == ["details", "check_set", "check_reset"]
         assert requests[1]["settings"] == {"every": "1s"}
         assert requests[2]["name"] == "db"
+
+    play(story)
+
+
+def test_only_an_administrator_changes_a_check_on_all_nodes() -> None:
+    """The peers trust this node to have checked that."""
+
+    async def story(stage: Stage) -> None:
+        request = Native(CheckEverywhere("db", {}))
+        assert (await stage.control.handle(REPORTER, request)).kind == "6"
+        assert message(await stage.control.handle(OPERATOR, request)) == ("7", "db")
 
     play(story)
 

@@ -65,6 +65,22 @@ def test_only_a_peer_that_says_so_is_asked_for_its_history() -> None:
     asyncio.run(story())
 
 
+def test_only_a_peer_that_says_so_may_be_asked_to_change_a_check() -> None:
+    """An earlier version would close the link."""
+
+    async def story() -> None:
+        pair = nodes("alpha", "beta")
+        alpha, beta = pair["alpha"], pair["beta"]
+        assert alpha.peers.for_checks()["beta"].startswith("not reachable: ")
+        async with alpha.running(), beta.running():
+            await linked(alpha, beta)
+            assert alpha.peers.for_checks() == {"beta": "it runs an earlier version"}
+            beta.say("alpha", replace(hello(beta.core.inc), sets_checks=True))
+            await until(lambda: alpha.peers.for_checks() == {"beta": ""})
+
+    asyncio.run(story())
+
+
 def test_many_nodes_keep_exactly_one_connection_for_each_pair() -> None:
     """Both sides dial at the same moment. No link may be reported as lost."""
 

@@ -87,13 +87,20 @@ def try_check(
 @command.command("set")
 @click.argument("name")
 @click.argument("changes", nargs=-1, required=True, metavar="KEY=VALUE...")
+@click.option("--all", "is_all", is_flag=True, help="On every node; prints a line for each.")
 @click.option("--config", "file", metavar="FILE", help=AGAIN_HELP)
 @click.option("--socket", metavar="PATH", help=SOCKET_HELP)
 @click.pass_context
 def change(
-    ctx: click.Context, *, name: str, changes: tuple[str, ...], file: str | None, socket: str | None
+    ctx: click.Context,
+    *,
+    name: str,
+    changes: tuple[str, ...],
+    is_all: bool,
+    file: str | None,
+    socket: str | None,
 ) -> None:
-    """Change the running check NAME on this node, until it is reset or lifecheck is restarted.
+    """Change the running check NAME on this node, until a reset, a reload or a restart.
 
     Keys: every, timeout, fails, rises, window. Example: quorumdog check set postgres every=1s
     timeout=500ms. With several probes, 2.every=10s is for the second one alone.
@@ -103,25 +110,29 @@ def change(
     quorumdog check set postgres on_fail=report for=10m
 
     Exit code: 0 done, 1 refused (the reason is printed), 2 no such key or value, 3 no daemon.
+    With --all, 1 also if a node has not confirmed it; the others are changed then.
     """
     from watchdog.cli.check_change import set_check
 
-    set_check(_daemon(ctx, file, socket), name, changes)
+    set_check(_daemon(ctx, file, socket), name, changes, is_all=is_all)
 
 
 @command.command("reset")
 @click.argument("name")
+@click.option("--all", "is_all", is_flag=True, help="On every node; prints a line for each.")
 @click.option("--config", "file", metavar="FILE", help=AGAIN_HELP)
 @click.option("--socket", metavar="PATH", help=SOCKET_HELP)
 @click.pass_context
-def restore(ctx: click.Context, *, name: str, file: str | None, socket: str | None) -> None:
+def restore(
+    ctx: click.Context, *, name: str, is_all: bool, file: str | None, socket: str | None
+) -> None:
     """Give the running check NAME its configured pace back, and clear its fail count.
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 no daemon.
     """
     from watchdog.cli.check_change import reset_check
 
-    reset_check(_daemon(ctx, file, socket), name)
+    reset_check(_daemon(ctx, file, socket), name, is_all=is_all)
 
 
 def _daemon(ctx: click.Context, file: str | None, socket: str | None) -> Daemon:

@@ -9,20 +9,24 @@ from typing import Any, Final, NoReturn
 import click
 
 from lifecheck.settings import ALL_KEYS, DAY_MS, FOR, TIMEOUT_MIN_MS, SettingError, read
-from watchdog.cli.local import Daemon, fail, printable
+from watchdog.cli.local import REFUSED_CODE, Daemon, fail, printable
 from watchdog.cli.status import rough_duration
 from watchdog.plan import ProbePlan
 
 WRONG_CODE: Final = 2
 PROBES_MAX: Final = 16
 ANSWER_S: Final = 10.0
+RESET: Final = "as configured again, fail count 0"
 _ANY: Final = ProbePlan("", DAY_MS, TIMEOUT_MIN_MS, 1, 1, 0, 0, {})
 """A probe for which every single setting is valid; lifecheck compares with the real one."""
 
 
-def set_check(daemon: Daemon, name: str, changes: tuple[str, ...]) -> None:
+def set_check(daemon: Daemon, name: str, changes: tuple[str, ...], *, is_all: bool) -> None:
     """Request the changes; ends the program if one is invalid (2) or refused (1)."""
     settings = settings_of(changes)
+    if is_all:
+        _everywhere(daemon, name, settings)
+        return
     answer = daemon.ask("check_set", {"name": name, "settings": settings}, timeout_s=ANSWER_S)
     click.echo(printable(f"{name}: {_said(settings, answer)}"))
 
@@ -32,14 +36,42 @@ def _said(settings: Mapping[str, str], answer: Mapping[str, Any]) -> str:
     shown = " ".join(f"{key}={value}" for key, value in settings.items() if key != FOR)
     left_s = answer.get("changed_left_s")
     if left_s is None:
-        return f"{shown} until it is reset or lifecheck starts again"
+        return f"{shown} until it is reset, or until the next reload or restart"
     return f"{shown or answer['changed']} for {rough_duration(left_s)}, then as configured again"
 
 
-def reset_check(daemon: Daemon, name: str) -> None:
+def reset_check(daemon: Daemon, name: str, *, is_all: bool) -> None:
     """Request a return to the configured settings."""
+    if is_all:
+        _everywhere(daemon, name, {})
+        return
     daemon.ask("check_reset", {"name": name}, timeout_s=ANSWER_S)
-    click.echo(printable(f"{name}: as configured again, fail count 0"))
+    click.echo(printable(f"{name}: {RESET}"))
+
+
+def _everywhere(daemon: Daemon, name: str, settings: Mapping[str, str]) -> None:
+    """Print the outcome of each node; ends the program (1) if one has not confirmed the change."""
+    if settings:
+        fields: dict[str, object] = {"name": name, "settings": settings}
+        answer = daemon.ask_new("check_set_all", fields, "check set --all", ANSWER_S)
+    else:
+        answer = daemon.ask_new("check_reset_all", {"name": name}, "check reset --all", ANSWER_S)
+    rows = dict(sorted(answer["nodes"].items()))
+    for node, row in rows.items():
+        if row["outcome"] == "done":
+            said = f"{name}: {_said(settings, row) if settings else RESET}"
+        elif row["outcome"] == "silent":
+            said = f"unknown: {row['why']}; it may still take the change"
+        else:
+            said = f"not changed: {row['why']}"
+        click.echo(printable(f"{node}: {said}"))
+    missing = [node for node, row in rows.items() if row["outcome"] not in ("done", "absent")]
+    if missing:
+        advice = "remove the cause and repeat the command, or run it there without --all"
+        fail(REFUSED_CODE, printable(f"not confirmed by: {', '.join(missing)}"), advice)
+    if all(row["outcome"] == "absent" for row in rows.values()):
+        advice = "choose one of the checks above"
+        fail(REFUSED_CODE, printable(f"no node has a check called {name}"), advice)
 
 
 def settings_of(changes: tuple[str, ...]) -> dict[str, str]:

@@ -69,9 +69,14 @@ class Daemon:
 
         `typed` is the name of the verb for the user, if it is another one.
         """
-        typed = typed or verb
+        return printable(self.ask_new(verb, fields, typed or verb).get("MESSAGE") or "done")
+
+    def ask_new(
+        self, verb: str, fields: dict[str, object], typed: str, timeout_s: float = 5.0
+    ) -> dict[str, Any]:
+        """As `ask`, for a verb that a daemon of an earlier version does not know."""
         try:
-            body = client.call(self.socket, verb, fields, key=self.key)
+            return client.call(self.socket, verb, fields, key=self.key, timeout_s=timeout_s)
         except UnreachableError as error:
             self.give_up(error)
         except RefusedError as error:
@@ -79,7 +84,6 @@ class Daemon:
                 advice = "restart it, one node after the other, standbys first"
                 fail(REFUSED_CODE, f"the daemon is of an earlier version: no {typed}", advice)
             fail(REFUSED_CODE, f"{typed} refused: {printable(error.message)}")
-        return printable(body.get("MESSAGE") or "done")
 
     def history(self, fields: dict[str, object]) -> dict[str, Any]:
         """Return pages of the nodes' histories; ends the program if the daemon keeps none.

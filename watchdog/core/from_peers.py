@@ -17,6 +17,8 @@ from watchdog.core.member_lists import MemberLists
 from watchdog.core.messages import (
     GONE_NO,
     Beacon,
+    CheckReply,
+    CheckRequest,
     Grant,
     Hello,
     HistoryReply,
@@ -131,7 +133,7 @@ class FromPeers:
                 self._from_operators.work_requested(peer, message, now)
             case Hello() | KeyState() | KeyOffer():  # handled in `receive`, or by the shell
                 pass
-            case HistoryRequest() | HistoryReply():  # for the shell, which does not pass them on
+            case HistoryRequest() | HistoryReply() | CheckRequest() | CheckReply():  # for the shell
                 pass
             case _:
                 assert_never(message)

@@ -152,6 +152,7 @@ class HelloSender:
             hook_runs=announced.hook_runs,
             left_out=ctx.roster.left_out,
             history=True,
+            sets_checks=True,
             rotates=True,
             note=announced.note,
             work=announced.work,

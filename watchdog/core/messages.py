@@ -98,6 +98,8 @@ class Hello:
     """The node's own address and port; "": its version cannot change the members while it runs."""
     membership: Membership | None = None
     """Its list of members; None: that of the files, or one that it is still accepting."""
+    sets_checks: bool = False
+    """The node answers CHECK_REQUEST. Others would close the link."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -328,6 +330,29 @@ class MembersRequest:
     """The user who typed it, as text for people."""
 
 
+@dataclass(frozen=True, slots=True)
+class CheckRequest:
+    """Asks for `check set`, or for `check reset` without settings. The election never sees it."""
+
+    rid: int
+    check: str
+    settings: tuple[tuple[str, str], ...]
+    uid: int
+    """The operator on the sending node, for the log."""
+
+
+@dataclass(frozen=True, slots=True)
+class CheckReply:
+    """The outcome of a CHECK_REQUEST. The election never sees this message."""
+
+    rid: int
+    outcome: str
+    text: str
+    """All present changes of the check if it is done; otherwise the reason."""
+    left_ms: int | None = None
+    """When the changes end; None: at a reset, a reload or a restart."""
+
+
 Message = (
     Hello
     | PreVote
@@ -346,6 +371,8 @@ Message = (
     | HistoryRequest
     | HistoryReply
     | WorkRequest
+    | CheckRequest
+    | CheckReply
     | KeyState
     | KeyOffer
     | MembersRequest

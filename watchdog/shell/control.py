@@ -14,6 +14,7 @@ from typing import Any, Final, assert_never
 from ipc.messages import (
     Answer,
     Channel,
+    CheckEverywhere,
     CheckReset,
     CheckSet,
     Client,
@@ -61,7 +62,9 @@ REFUSAL_GAP_S: Final = 1.0
 """Shortest time between two log lines about refused commands."""
 
 Readings = Callable[[], dict[str, object]]
-Change = Form | LeaveOut | Switchover | PlanWork | CheckSet | CheckReset | TakeOver
+Change = (
+    Form | LeaveOut | Switchover | PlanWork | CheckSet | CheckReset | CheckEverywhere | TakeOver
+)
 
 
 class Control:
@@ -76,6 +79,7 @@ class Control:
         core: Callable[[], Mapping[str, Any]],
         lifecheck: LifecheckDesk,
         subscribers: Subscribers,
+        checks: Callable[[CheckEverywhere, int], Awaitable[Reply]],
         history: Callable[[History], Awaitable[Reply]],
         keys: Callable[[KeyCommand, int], Awaitable[Reply]],
         reload: Callable[[Client, Reload], Awaitable[Reply]],
@@ -92,6 +96,7 @@ class Control:
         self._core = core
         self._lifecheck = lifecheck
         self._subscribers = subscribers
+        self._checks = checks
         self._history = history
         self._keys = keys
         self._reload = reload
@@ -172,7 +177,7 @@ class Control:
                 return self._verdict(client, verb)
             case Form() | LeaveOut() | Switchover() | PlanWork() | CheckSet() | CheckReset():
                 return await self._command(client, verb)
-            case TakeOver():
+            case TakeOver() | CheckEverywhere():
                 return await self._command(client, verb)
             case _:
                 assert_never(verb)
@@ -228,6 +233,8 @@ class Control:
                 return await self._change_check(client, "check_set", name, settings)
             case CheckReset(name):
                 return await self._change_check(client, "check_reset", name, {})
+            case CheckEverywhere():
+                return await self._checks(verb, client.uid)
             case TakeOver(accept_loss):
                 return await self._lifecheck.take_over(accept_loss=accept_loss)
             case _:

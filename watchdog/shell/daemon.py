@@ -39,6 +39,7 @@ from watchdog.plan import Plan
 from watchdog.plan_feed import Delivery, Feed
 from watchdog.recording import Start
 from watchdog.shell import control_socket, identity, key_view
+from watchdog.shell.check_desk import CheckDesk
 from watchdog.shell.control import STOP_RID, Control
 from watchdog.shell.datagrams import Datagrams
 from watchdog.shell.distances import Distances
@@ -157,6 +158,10 @@ class Daemon:
             self._key_store, self._peers, routes.send, self._rekey, self._core_status, log
         )
         self._peers.on_keys = self._keys.heard
+        self._checks = CheckDesk(
+            lambda: self._plan, self._lifecheck.change, routes.send, self._peers.for_checks, log
+        )
+        self._peers.on_checks = self._checks.received
         self._subscribers = Subscribers(self._glance, self._nodes, self._council)
         self._feed = inputs.feed
         self._reloads = ReloadDesk(self._feed, lambda: self._plan, self._core_status, log)
@@ -168,6 +173,7 @@ class Daemon:
             core=self._core_status,
             lifecheck=self._lifecheck,
             subscribers=self._subscribers,
+            checks=self._checks.ask,
             history=desk.ask,
             keys=self._keys.command,
             reload=self._reloads.ask,
@@ -221,6 +227,7 @@ class Daemon:
                     tasks.create_task(self._peers.run(), name="peers"),
                     tasks.create_task(self._datagrams.run(), name="datagrams"),
                     tasks.create_task(self._keys.run(), name="keys"),
+                    tasks.create_task(self._checks.run(), name="checks"),
                     tasks.create_task(self._uplink.run(), name="uplink"),
                     tasks.create_task(self._distances.run(), name="distances"),
                     tasks.create_task(self._hook_marks.run(), name="hook marks"),
@@ -283,10 +290,11 @@ class Daemon:
             warnings=[*self._warnings(), *self._lifecheck.warnings(), *key_view.warnings(key)],
             last_reload=self._reloads.last,
         )
-        return view(self._plan, self._election.node.status(clock.now()), around, self._moves.last)
+        return view(self._plan, self._core_status(), around, self._moves.last)
 
     def _core_status(self) -> dict[str, object]:
-        return self._election.node.status(clock.now())
+        status = self._election.node.status(clock.now())
+        return status | {"gate": "nft"} if self._reloads.has_gate else status
 
     def _glance(self) -> Glance:
         return self._election.node.glance()

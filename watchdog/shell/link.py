@@ -78,6 +78,8 @@ class Link:
         self.replaced: deque[bytes] = deque(maxlen=REPLACED_MAX)
         self.last_inc: bytes | None = None
         self.error = NEVER_TRIED
+        self.sets_checks = False
+        """Its HELLO says that it answers CheckRequest."""
         self.has_history = False
         """The process at the other end answers questions about its history."""
         self.delay_ns = 0

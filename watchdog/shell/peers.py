@@ -15,7 +15,16 @@ from collections.abc import Callable
 from typing import Final, assert_never
 
 from watchdog.core.events import LinkClosed, LinkOpened, MessageReceived
-from watchdog.core.messages import Hello, HistoryReply, HistoryRequest, KeyOffer, KeyState, Message
+from watchdog.core.messages import (
+    CheckReply,
+    CheckRequest,
+    Hello,
+    HistoryReply,
+    HistoryRequest,
+    KeyOffer,
+    KeyState,
+    Message,
+)
 from watchdog.instant import MS, SECOND
 from watchdog.plan import Plan
 from watchdog.shell.admission import Admission
@@ -73,6 +82,8 @@ class Peers:
         }
         self._admission = Admission([link.address for link in self._links.values()])
         self._unauthenticated: set[Connection] = set()
+        self.on_checks: Callable[[str, CheckRequest | CheckReply], None] = lambda *_: None
+        """Gets the messages of `check set --all`."""
         self.on_history: Callable[[str, HistoryRequest | HistoryReply], None] = lambda *_: None
         """Gets the messages about histories, which are not for the core."""
         self.on_keys: OnKeys = lambda *_: None
@@ -138,6 +149,10 @@ class Peers:
             return f"not reachable: {link.error}"
         return "" if link.has_history else EARLIER
 
+    def for_checks(self) -> dict[str, str]:
+        """For each peer: why it cannot be asked to change a check; "" if it can."""
+        return {link.name: _no_checks_of(link) for link in self.links()}
+
     def links(self) -> list[Link]:
         """The links to the present members."""
         return list(self._links.values())
@@ -189,12 +204,16 @@ class Peers:
         if isinstance(message, HistoryRequest | HistoryReply):
             self.on_history(link.name, message)
             return
+        if isinstance(message, CheckRequest | CheckReply):
+            self.on_checks(link.name, message)
+            return
         if isinstance(message, KeyState | KeyOffer):
             self.on_keys(connection, message)
             return
         if isinstance(message, Hello):
             self.on_keys(connection, message)
             link.has_history = message.history
+            link.sets_checks = message.sets_checks
         self._inbox.put_peer(MessageReceived(link.name, connection.inc, message))
 
     def ended(self, connection: Connection, end: End) -> None:
@@ -319,3 +338,9 @@ class Peers:
     def _close_all(self, end: End) -> None:
         for connection in self.connections():
             connection.close(end)
+
+
+def _no_checks_of(link: Link) -> str:
+    if link.current is None:
+        return f"not reachable: {link.error}"
+    return "" if link.sets_checks else "it runs an earlier version"

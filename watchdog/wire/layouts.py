@@ -101,6 +101,7 @@ LAYOUTS: Final = (
         rotates=added(FLAG),
         address=added(TEXT),
         membership=added(maybe(MEMBERSHIP)),
+        sets_checks=added(FLAG),
     ),
     _layout(
         2,
@@ -187,6 +188,10 @@ LAYOUTS: Final = (
         fault=TEXT,
     ),
     _layout(17, messages.WorkRequest, rid=U64, work=WORK),
+    _layout(
+        18, messages.CheckRequest, rid=U64, check=TEXT, settings=many(pair(TEXT, TEXT)), uid=U64
+    ),
+    _layout(19, messages.CheckReply, rid=U64, outcome=NAME, text=TEXT, left_ms=maybe(MS)),
     _layout(
         22,
         messages.KeyState,

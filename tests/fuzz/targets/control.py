@@ -66,6 +66,8 @@ BODIES: Final[tuple[tuple[str, dict[str, Any]], ...]] = (
     ("q", {"verb": "check_set", "name": "db", "settings": {"every": "1s", "deadtime": "3s"}}),
     ("q", {"verb": "key_retire", "force": True}),
     ("q", {"verb": "key_saved", "fingerprint": "3f2a-91bc"}),
+    ("q", {"verb": "check_set_all", "name": "db", "settings": {"every": "1s"}}),
+    ("q", {"verb": "check_reset_all", "name": "db"}),
     ("q", {"verb": "check_reset", "name": "db"}),
     ("q", {"verb": "takeover", "accept_loss": True}),
     ("d", {"FailoverRequest": 1}),

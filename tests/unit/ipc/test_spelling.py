@@ -23,6 +23,8 @@ WHOLE: dict[str, dict[str, object]] = {
     "inform": {"node": "b", "verdict": "dead", "message": "x"},
     "report": {"own": {"verdict": "alive"}, "peers": {}, "valid_ms": 9000, "mute": 0},
     "check_set": {"name": "db", "settings": {"fails": "5"}},
+    "check_set_all": {"name": "db", "settings": {"fails": "5"}},
+    "check_reset_all": {"name": "db"},
     "check_reset": {"name": "db"},
     "takeover": {"accept_loss": True},
 }

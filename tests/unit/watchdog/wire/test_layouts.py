@@ -51,6 +51,8 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "history"): False,
         ("Hello", "rotates"): False,
         ("Hello", "note"): "",
+        ("Hello", "sets_checks"): False,
+        ("CheckReply", "left_ms"): None,
         ("Hello", "heir"): False,
         ("Hello", "address"): "",
         ("Hello", "membership"): None,

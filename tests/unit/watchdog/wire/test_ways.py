@@ -28,6 +28,8 @@ BY_TCP_ONLY = {
     "ResignReply",
     "StateRequest",
     "StateReply",
+    "CheckRequest",
+    "CheckReply",
     "HistoryRequest",
     "HistoryReply",
     "KeyState",
