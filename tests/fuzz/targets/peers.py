@@ -7,7 +7,7 @@ from typing import Final
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target, brief
 from tests.fuzz.mutate import Mutator, damaged, noise, pick
 from tests.fuzz.packs import POOL, sample
-from tests.wire.samples import BARE, FULL
+from tests.wire.samples import BARE, FULL, GROWN
 from watchdog.wire.codec import _decode, decode, decode_numbered, encode
 from watchdog.wire.errors import ProtocolError
 from watchdog.wire.frames import FRAME_SIZE_MAX, LENGTH_SIZE, Splitter, pack
@@ -98,7 +98,11 @@ def _same_from_memory(data: bytes) -> None:
 
 def codec() -> Target:
     """The payload of a frame: every field of every message."""
-    mutate = Mutator([sample(encode(message)) for message in (*FULL, *BARE)], POOL, damage=0.15)
+    mutate = Mutator(
+        [sample(encode(message)) for message in (*FULL, *BARE, GROWN["Hello-membership"])],
+        POOL,
+        damage=0.15,
+    )
     names = {layout.number: layout.name for layout in LAYOUTS}
     kinds: Counter[str] = Counter()
 

@@ -10,7 +10,7 @@ import msgpack
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, damaged, noise, pick
 from tests.fuzz.packs import POOL, sample
-from tests.wire.samples import CLUSTER_ID, DRAIN, RECORD, TERM
+from tests.wire.samples import CLUSTER_ID, DRAIN, RECORD, RECORD_WITH_LIST, TERM
 from watchdog import slots
 from watchdog.core.rotation import Ring
 from watchdog.guardian.ledger import LedgerError, LedgerFile
@@ -50,7 +50,10 @@ def _whole(data: bytes) -> bytes:
 
 def slots_and_record() -> Target:
     """The state of the node: a slot may have a valid checksum, but invalid content."""
-    mutate = Mutator([sample(pack_record(RECORD))], [part for part in POOL if len(part) < 600])
+    mutate = Mutator(
+        [sample(pack_record(one)) for one in (RECORD, RECORD_WITH_LIST)],
+        [part for part in POOL if len(part) < 600],
+    )
     genuine = [_slot(seq, pack_record(RECORD)) for seq in (1, 7, 8)]
     genuine += [b"", _slot(8, b""), _slot(7, pack_record(RECORD), owner=bytes(32))]
     genuine += [_slot(9, pack_record(RECORD), name="beta")]
