@@ -203,7 +203,7 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class CheckSet:
-    """Change settings of the check `name` until lifecheck restarts."""
+    """Change settings of the check `name` until a reload, or until lifecheck restarts."""
 
     name: str
     settings: Mapping[str, str]
@@ -225,6 +225,14 @@ class ServiceOrder:
     """The service, or the node. "" resets all services."""
     by: str = ""
     reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class CheckEverywhere:
+    """CheckSet on every node; without settings, CheckReset."""
+
+    name: str
+    settings: Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -273,6 +281,7 @@ Verb = (
     | CheckSet
     | CheckReset
     | ServiceOrder
+    | CheckEverywhere
     | TakeOver
 )
 

@@ -10,6 +10,7 @@ import pytest
 
 from ipc.messages import (
     Answer,
+    CheckEverywhere,
     CheckReset,
     CheckSet,
     Client,
@@ -22,6 +23,7 @@ from ipc.messages import (
     NodeList,
     Ping,
     Register,
+    Reload,
     Reply,
     Report,
     Request,
@@ -75,6 +77,7 @@ class Stage:
             core=samples.core_status,
             lifecheck=self.lifecheck,
             subscribers=self.subscribers,
+            checks=_checks,
             history=_history,
             keys=_keys,
             reload=ReloadDesk(None, lambda: plan, samples.core_status, self.log).ask,
@@ -101,6 +104,10 @@ class Stage:
         self.log.close()
         for descriptor in self._descriptors:
             os.close(descriptor)
+
+
+async def _checks(wanted: CheckEverywhere, _: int) -> Reply:
+    return Reply("7", {"MESSAGE": wanted.name})
 
 
 async def _history(wanted: History) -> Reply:
@@ -313,6 +320,17 @@ def test_status_asks_the_lifecheck_first_and_changes_of_checks_reach_it() -> Non
     play(story)
 
 
+def test_only_an_administrator_changes_a_check_on_all_nodes() -> None:
+    """The peers trust this node to have checked that."""
+
+    async def story(stage: Stage) -> None:
+        request = Native(CheckEverywhere("db", {}))
+        assert (await stage.control.handle(REPORTER, request)).kind == "6"
+        assert message(await stage.control.handle(OPERATOR, request)) == ("7", "db")
+
+    play(story)
+
+
 def test_only_an_administrator_rotates_the_key() -> None:
     """A client that may report must not be able to lock out a member."""
 
@@ -415,3 +433,13 @@ def test_dry_run_has_the_reason_of_a_refusal(
     kind, found = message(foresee(samples.core_status() | change, target))
     assert kind == "6"
     assert str(found).startswith(text)
+
+
+def test_only_an_administrator_may_reload() -> None:
+    """Also as a dry run: its answer quotes the file, which belongs to root."""
+
+    async def story(stage: Stage) -> None:
+        reply = await stage.control.handle(REPORTER, Native(Reload(dry_run=True)))
+        assert "admin_uids" in str(reply.body)
+
+    play(story)

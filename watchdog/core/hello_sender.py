@@ -153,6 +153,7 @@ class HelloSender:
             hook_runs=announced.hook_runs,
             left_out=ctx.roster.left_out,
             history=True,
+            sets_checks=True,
             rotates=True,
             note=announced.note[:SHORT_NOTE_SIZE],
             note_rest=rest_of(announced.note),

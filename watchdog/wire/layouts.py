@@ -102,6 +102,7 @@ LAYOUTS: Final = (
         address=added(TEXT),
         membership=added(maybe(MEMBERSHIP)),
         note_rest=added(many(PIECE)),
+        sets_checks=added(FLAG),
     ),
     _layout(
         2,
@@ -188,6 +189,10 @@ LAYOUTS: Final = (
         fault=TEXT,
     ),
     _layout(17, messages.WorkRequest, rid=U64, work=WORK),
+    _layout(
+        18, messages.CheckRequest, rid=U64, check=TEXT, settings=many(pair(TEXT, TEXT)), uid=U64
+    ),
+    _layout(19, messages.CheckReply, rid=U64, outcome=NAME, text=TEXT, left_ms=maybe(MS)),
     _layout(
         22,
         messages.KeyState,
