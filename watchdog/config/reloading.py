@@ -99,7 +99,8 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     part, given = plan["node_process"], wanted["node_process"]
     part |= {key: given[key] for key in _LIVE_NODE_KEYS}
     part["ipc"] = given["ipc"] | {"path": part["ipc"]["path"]} | _of_table("ipc", kept)
-    part["config_digests"] = _digests(config, kept, plan["timing_ms"])
+    services = {key: one for key, one in part["config_digests"].items() if key == "service"}
+    part["config_digests"] = _digests(config, kept, plan["timing_ms"]) | services
     part["file_members"] = [row | {"port": plan["port"]} for row in given["file_members"]]
     in_file = {member["name"]: member for member in given["members"]}
     for member in part["members"]:

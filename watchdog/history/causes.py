@@ -434,7 +434,9 @@ def _won(scene: _Scene) -> tuple[Entry, ...]:
 
 
 def _vips_up(scene: _Scene) -> Entry | None:
-    return next((e for e in _won(scene) if e.event == "escalated"), None)
+    """With services the node process logs this early, and the guardian when the VIPs are up."""
+    found = [e for e in _won(scene) if e.event == "escalated"]
+    return next((e for e in found if e.part == "guardian"), found[0] if found else None)
 
 
 def _gave_up(scene: _Scene) -> Entry | None:

@@ -288,6 +288,7 @@ class Runner:
     def pushed(self, push: dict[str, Any]) -> None:
         """The facts of the election have changed, or an operator wants something."""
         if push.get("event") == "council":
+            self._addresses.update(push.get("servers", ()))
             self._council, self._facts = push, note.facts_of(self._node.name, push)
             self._changed.set()
         elif push.get("verb") == "service":

@@ -447,7 +447,7 @@ class LifecheckDesk:
                     "verdicts": dict(source.said),
                 }
                 for source in self._sources.values()
-                if source.is_current
+                if source.is_current and not (source is self._keeper and self._plan.node.has_runner)
             ],
         )
 
