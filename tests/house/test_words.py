@@ -40,6 +40,8 @@ QUOTES = {
     "docs/log.md": OCF,
     "watchdog/service": OCF,
     "watchdog/config/service": OCF,
+    "watchdog/cli/service": OCF,
+    "tests/unit/watchdog/test_service_view.py": OCF,
     "tests/unit/watchdog/agents/": OCF,
     "tests/shell/test_agents_": OCF,
     "tests/shell/test_config_services.py": OCF,

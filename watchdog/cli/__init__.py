@@ -38,6 +38,7 @@ VERBS: Final = {
     "drain": ("watchdog.cli.drain", "Keep a node from leading while you work on it."),
     "pause": ("watchdog.cli.pause", "Let no check move the VIPs while you work."),
     "resume": ("watchdog.cli.resume", "End a pause."),
+    "service": ("watchdog.cli.service", "List, restart, stop, start or test the services."),
     "takeover": ("watchdog.cli.takeover", "Let a standby lead although rows may be lost."),
     "form": ("watchdog.cli.form", "Go on without nodes that will not come."),
     "accept": ("watchdog.cli.accept", "Obey the members of the file from the next start on."),
@@ -56,6 +57,8 @@ INSTEAD: Final = {
     **dict.fromkeys(("unpause", "unfreeze", "continue"), "quorumdog resume"),
     **dict.fromkeys(("standby", "cordon", "evacuate"), "quorumdog drain NODE --for 2h"),
     **dict.fromkeys(("undrain", "unstandby", "uncordon"), "quorumdog drain NODE --off"),
+    **dict.fromkeys(("resource", "resources"), "quorumdog service"),
+    "cleanup": "quorumdog service reset",
     **dict.fromkeys(("validate", "configtest", "test", "config"), "quorumdog check"),
 }
 """Verbs of other programs, and what to type instead."""

@@ -79,7 +79,8 @@ def command(
 def _wait(daemon: Daemon, name: str) -> None:
     """Wait until another node than `name` leads."""
     body = daemon.status()
-    for _ in range(int(WAIT_S / POLL_S)):
+    bound_s = WAIT_S + body.get("handover_timeout_s", 0.0)  # services stop first
+    for _ in range(int(bound_s / POLL_S)):
         if body["coordinator"] not in {None, name}:
             click.echo(f"coordinator is {printable(body['coordinator'])}")
             return
@@ -87,7 +88,7 @@ def _wait(daemon: Daemon, name: str) -> None:
         body = daemon.status()
     fail(
         REFUSED_CODE,
-        f"{name} still leads: no other node was ready within {WAIT_S:g} s",
+        f"{name} still leads: no other node was ready within {bound_s:g} s",
         "it hands over as soon as one is; `quorumdog status` has the reasons",
         f"`quorumdog drain {name} --off` takes the drain back",
     )

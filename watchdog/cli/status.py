@@ -13,7 +13,8 @@ from typing import Any, Final
 
 import click
 
-from watchdog.cli import planned, server_lines
+from watchdog import service_view
+from watchdog.cli import planned, server_lines, service_lines
 from watchdog.cli.local import (
     CONFIG_FILE,
     CONFIG_HELP,
@@ -142,6 +143,8 @@ def problems(body: Mapping[str, Any]) -> Iterator[str]:
         yield "no coordinator" if body["quorum"]["ok"] else "no coordinator is known here"
     elif not body.get("coordinator_ready", True):
         yield f"{leader} is still taking over"
+    for what, why in service_view.problems(body):
+        yield f"{what}: {why}" if why else what
     working = [row for row in body["nodes"] if not row.get("drained")]
     for row in sorted(working, key=lambda row: bool(row["reachable"])):  # missing ones first
         yield from _node_problems(row)
@@ -189,6 +192,7 @@ def render(body: dict[str, Any], width: int = WIDTH) -> str:
     nodes = fitted(HEADINGS, rows, width, SPARE, indent="")
     lines = textwrap.wrap(_headline(body), width, subsequent_indent="    ")
     lines += [cut(line, width) for line in (*nodes, *_check_table(body, width))]
+    lines += [cut(line, width) for line in service_lines.table(body, width)]
     for text in _footer(body):
         lines += textwrap.wrap(
             text, width, subsequent_indent="    ", max_lines=TEXT_LINES_MAX, placeholder="..."
@@ -295,7 +299,9 @@ def _footer(body: dict[str, Any]) -> Iterator[str]:
         if row["reason"] and not _is_said_elsewhere(row, body):
             place = "" if row["reachable"] else "not reachable: "
             yield f"{row['name']}: {place}{_reason(row)}"
-    yield from _hook(body)
+    yield from service_lines.lines(body)
+    if not service_view.waiting(body):
+        yield from _hook(body)
     yield from _health(body)
     for vip in body["vips"]:
         place = "held here" if vip["held"] else "not held here"

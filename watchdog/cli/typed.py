@@ -18,6 +18,7 @@ HINTS: Final = {
     "run": "which node this is: `--node {word}`",
 }
 GROUP_HINTS: Final = {
+    "service": "the name comes last: `quorumdog service restart NAME`",
     "hook": "to try one: `quorumdog hook test escalation`",
     "key": "to make one: `quorumdog key gen`; to replace it: `quorumdog key rotate`",
 }

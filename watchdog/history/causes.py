@@ -32,6 +32,8 @@ AT_START: Final = "start"
 
 DATABASE: Final = "not here: PostgreSQL: "
 """Begins the reason with which the keeper takes the VIPs away from a node."""
+SERVICE: Final = "not here: service "
+"""The same for the service runner; the name of the service follows."""
 PROMOTED: Final = "promote the server"
 """The `order` of the keeper that makes a primary."""
 KILLED: Final = "the guardian of {giver} was killed or crashed; the machine itself went on"
@@ -231,6 +233,10 @@ def _resigned(scene: _Scene, reason: str, end: Entry | None) -> _Found:
         why_not = reason.removeprefix(DATABASE)
         text = "has ended" if why_not == "it does not run" else f"could not be used: {why_not}"
         return _Found(f"PostgreSQL on {giver} {text}", f"the log of PostgreSQL on {giver}")
+    if reason.startswith(SERVICE):
+        failures = tuple(entry for entry in scene.entries if entry.event == "service_failed")
+        look = f"the log of the service on {giver}; after the repair: `quorumdog service reset`"
+        return _Found(f"on {giver}, the service {reason.removeprefix(SERVICE)}", look, failures)
     if reason.startswith("drained "):
         return _Found(f"{giver} was {reason}", "", _planned(scene, "drain"))
     if reason.startswith("planned switchover "):
@@ -397,6 +403,7 @@ def _then(scene: _Scene) -> tuple[str, ...]:
         said.append(f"PostgreSQL on {move.taker} was promoted{why}")
         if promoted.text("lost"):
             said.append(f"{promoted.whole('lost')} bytes were lost")
+    said += [f"{move.taker} fenced {e.text('target')}" for e in _won(scene) if e.event == "fenced"]
     up = _vips_up(scene)
     hook = next((e for e in _won(scene) if e.event == "hook_exited"), None)
     if up is not None:
@@ -407,13 +414,27 @@ def _then(scene: _Scene) -> tuple[str, ...]:
         said.append(
             f"its escalation hook ended after {_seconds(hook.whole('ms'))}: {hook.text('why')}"
         )
-    return tuple(said)
+    return (*said, *_services(scene))
+
+
+def _services(scene: _Scene) -> tuple[str, ...]:
+    """The first start of each service on the new coordinator; later ones are restarts."""
+    said: dict[str, str] = {}
+    for entry in _won(scene):
+        if entry.event in ("service_started", "service_promoted"):
+            what = f"{entry.event.removeprefix('service_')} the service {entry.text('service')}"
+            said.setdefault(
+                what, f"{scene.move.taker} {what} in {_seconds(entry.whole('took_ms'))}"
+            )
+    return tuple(said.values())
 
 
 def _in_words(reason: str, giver: str) -> str:
     """The reason with which a node gave up the lead, as the end of a sentence."""
     if reason == "not_escalated":
         return " in time"
+    if reason.startswith(SERVICE):
+        return f": the service {reason.removeprefix(SERVICE)}"
     word, _, rest = reason.partition(": ")
     why = REASONS.get(word)
     text = why.text.format(giver=giver, rest=rest or word, votes="") if why else reason

@@ -53,6 +53,10 @@ def _check_elsewhere(entry: Entry) -> str:
     return f"the check {entry.text('check')} found the service elsewhere: {entry.text('reason')}"
 
 
+def _service_failed(entry: Entry) -> str:
+    return f"the service {entry.text('service')} failed: {entry.text('why')}"
+
+
 def _network_lost(entry: Entry) -> str:
     return f"the network was lost: {entry.text('reason') or 'its interface or address is gone'}"
 
@@ -62,7 +66,7 @@ def _alarm(entry: Entry) -> str:
     return "" if name in _SAID_BY_OTHERS else f"there was the alarm {name}: {text}"
 
 
-_SAID_BY_OTHERS: Final = ("HOOK_FAILED", "GUARDIAN_LOST")
+_SAID_BY_OTHERS: Final = ("HOOK_FAILED", "GUARDIAN_LOST", "SERVICE_FAILED")
 """Alarms that another entry explains better."""
 
 
@@ -140,6 +144,7 @@ _SAY: Final[Mapping[str, Callable[[Entry], str]]] = {
     "node_exited": _node_exited,
     "check_down": _check_down,
     "check_elsewhere": _check_elsewhere,
+    "service_failed": _service_failed,
     "network_lost": _network_lost,
     "alarm": _alarm,
     "hook_ended": _hook_ended,

@@ -8,6 +8,7 @@ while the promises of a quorum are valid, even if the status arrived late.
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
+from watchdog import service_view
 from watchdog.web.status import Status, rows
 
 
@@ -38,7 +39,9 @@ def serving(status: Status, age_s: float) -> Answer:
     """Like `leader`, and the escalation hook has succeeded."""
     found = leader(status, age_s)
     if found.is_yes and status.body.get("hook_runs_s") is not None:
-        return Answer(False, f"{status.local} is the coordinator, but its escalation hook runs")
+        is_starting = service_view.waiting(status.body)
+        what = "its services do not run yet" if is_starting else "its escalation hook runs"
+        return Answer(False, f"{status.local} is the coordinator, but {what}")
     return found
 
 

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from watchdog import __version__
+from watchdog import __version__, service_view
 from watchdog.web.series import SERIES
 from watchdog.web.status import ROWS_MAX, Status, amount, rows, text
 
@@ -50,6 +50,7 @@ def page(status: Status | None, age_s: float, counts: Counts) -> bytes:
     if status is not None:
         found += [*_node(status, age_s), *_peers(status), *_lifecheck(status.body)]
         found += _server(status.body)
+        found += _services(status)
     registry = CollectorRegistry(auto_describe=False)
     registry.register(_Page(found))
     return generate_latest(registry)
@@ -161,6 +162,23 @@ def _server(body: Mapping[str, Any]) -> Iterator[Sample]:
         standby = (text(row.get("node")),)
         yield Sample("postgresql_standby_behind_bytes", standby, row.get("behind_bytes"))
         yield Sample("postgresql_standby_behind_seconds", standby, row.get("behind_s"))
+
+
+def _services(status: Status) -> Iterator[Sample]:
+    for service in service_view.services(status.body):
+        name = (service.name,)
+        yield Sample("service_up", name, service.is_up)
+        yield Sample("service_stopped_by_operator", name, service.stop is not None)
+        yield Sample("service_probe_seconds", name, _scaled(service.probe_ms, 0.001))
+        yield Sample(
+            "service_probe_timeout_seconds", name, _scaled(service.probe_timeout_ms, 0.001)
+        )
+        if here := service.places.get(status.local):
+            for state in dict.fromkeys((*service_view.UP, "stopped", "failed", here.state)):
+                yield Sample("service_state", (*name, state), state == here.state)
+            yield Sample("service_failures", name, here.fail_count)
+            yield Sample("service_barred_seconds", name, here.barred_s or 0)
+            yield Sample("service_starts_total", name, here.starts)
 
 
 def _peers(status: Status) -> Iterator[Sample]:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
+from watchdog import service_view
 from watchdog.history.causes import Explanation
 from watchdog.web.status import Status, amount, rows, text
 
@@ -73,7 +74,7 @@ class Work(NamedTuple):
 
     kind: str
     node: str
-    """The drained node, or the next coordinator; "" if there is none, or any."""
+    """The drained node, stopped service or next coordinator; "" if there is none, or any."""
     by: str
     reason: str
     until: str
@@ -199,6 +200,8 @@ def _problems(
     nodes = rows(base.body.get("nodes"))
     yield from _leadership(base, nodes)
     yield from _absent_vips(views.get(base.coordinator or ""))
+    for what, why in service_view.problems(base.body):
+        yield Problem(Level.CARE, f"The {what}", why)
     missing = {
         text(row.get("name")) for row in nodes if row.get("drained") or not row.get("reachable")
     }
@@ -244,7 +247,9 @@ def _leadership(base: Status, nodes: Sequence[Mapping[str, Any]]) -> Iterator[Pr
         yield Problem(Level.FAULT, title, f"No node has the virtual addresses. {known}".strip())
     elif base.body.get("coordinator_ready") is False:
         why = "Its virtual addresses are not up yet, or its escalation hook has not succeeded."
-        yield Problem(Level.CARE, f"{leader} is still taking over", why)
+        yield Problem(
+            Level.CARE, f"{leader} is still taking over", service_view.waiting(base.body) or why
+        )
 
 
 def _absent_vips(leader: View | None) -> Iterator[Problem]:
@@ -315,7 +320,7 @@ def _nodes(base: Status, views: Mapping[str, View]) -> Iterator[Node]:
     for row in rows(base.body.get("nodes")):
         name, role, state = (text(row.get(key)) for key in ("name", "role", "state"))
         view = views.get(name, View(name, None, "it is no member in this node's file"))
-        checks, is_reached = tuple(_checks(view)), bool(row.get("reachable"))
+        checks, is_reached = (*_services(base, name), *_checks(view)), bool(row.get("reachable"))
         is_well = is_reached and state in SETTLED and row.get("healthy") is not False
         has_alarms = bool(row.get("alarms") or _alarms(view))
         failed = [check for check in checks if check.level is Level.CARE]
@@ -341,6 +346,17 @@ def _nodes(base: Status, views: Mapping[str, View]) -> Iterator[Node]:
             checks_why=_no_checks(view) if is_reached and not checks and role != WITNESS else "",
             is_drained=bool(row.get("drained")),
         )
+
+
+def _services(base: Status, node: str) -> Iterator[Check]:
+    """The services of a node, which are shown like its checks."""
+    for service in service_view.services(base.body):
+        if place := service.places.get(node):
+            level = Level.WELL if place.state in service_view.UP else Level.NOTE
+            level = Level.CARE if place.state in service_view.BROKEN else level
+            failures = f"fail count {place.fail_count}" if place.fail_count else ""
+            says = "; ".join(filter(None, (place.why, failures))) or service.agent
+            yield Check(level, service.name, place.state.replace("_", " "), says)
 
 
 def _no_checks(view: View) -> str:
@@ -400,6 +416,9 @@ def _works(base: Status) -> Iterator[Work]:
             text(row.get(key)) for key in ("kind", "node", "by", "reason", "until")
         )
         yield Work(kind, node, by, reason, until)
+    for service in service_view.services(base.body):
+        if service.stop is not None:
+            yield Work("service", service.name, service.stop.by, service.stop.reason, "")
 
 
 def _leader(base: Status | None) -> str | None:

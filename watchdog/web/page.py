@@ -177,6 +177,7 @@ def _work(work: Work, seen: Overview) -> Iterator[Inside]:
     until = _moment(work.until, seen.at_ms) if work.until else ""
     title = {
         "drain": f"{work.node} is drained",
+        "service": f"The service {work.node} is stopped",
         "pause": "A pause: no check moves the VIPs",
         "switchover": f"The VIPs move to {work.node or 'another node'} at {until}",
     }.get(work.kind, f"{work.kind} {work.node}")

@@ -89,6 +89,19 @@ SERIES: Final[dict[str, Series]] = {
     "peer_healthy": _gauge("0 while the peer says that it is unhealthy.", "peer"),
     "peer_eligible": _gauge("1 if the peer may lead.", "peer"),
     "peer_alarms": _gauge("Alarms that stand on the peer.", "peer"),
+    # Services.
+    "service_up": _gauge("1 if the service runs where it should, as this node sees it.", "service"),
+    "service_state": _gauge(
+        "1 for the present state of the service on this node.", "service", "state"
+    ),
+    "service_stopped_by_operator": _gauge(
+        "1 from `service stop` until `service start`.", "service"
+    ),
+    "service_failures": _gauge("Fail count on this node; `service reset` clears it.", "service"),
+    "service_barred_seconds": _gauge("How long this node is not asked to run it.", "service"),
+    "service_starts_total": _counter("Starts of the service on this node.", "service"),
+    "service_probe_seconds": _gauge("How long the last monitor took on this node.", "service"),
+    "service_probe_timeout_seconds": _gauge("How long it may take.", "service"),
     # The lifecheck of this node.
     "lifecheck_expected": _gauge("1 if the configuration has a lifecheck for this node."),
     "lifecheck_running": _gauge("1 if the lifecheck process is there."),

@@ -398,3 +398,16 @@ def test_nodes_that_were_called_dead_by_others() -> None:
     found = why(cluster)
     assert found.cause == "on b, user 0 called a dead: no answer"
     assert found.besides == ("on c, user 0 called a dead: no answer",)
+
+
+def test_a_service_that_failed_too_often() -> None:
+    """A later restart on the next node is no part of the move."""
+    cluster = Cluster()
+    reason = "not here: service app failed 4 times"
+    cluster.resign("a", 5, reason, "b")
+    cluster.elect("b", 6, "a", reason)
+    for took_ms in (250, 900):
+        cluster.b.say("service_started", part="runner", service="app", took_ms=took_ms)
+    found = why(cluster)
+    assert found.cause == "on a, the service app failed 4 times"
+    assert found.then[-1] == "b started the service app in 0.25 s"

@@ -57,6 +57,23 @@ BODY: Final[dict[str, Any]] = {
         "standbys": [{"node": "beta", "behind_bytes": 300, "behind_s": 0.1}],
     },
     "last_reload": {"at": "2026-01-01T00:00:00.000Z", "ok": True, "restart": []},
+    "services": {
+        "waiting": "",
+        "list": [
+            {
+                "name": "app",
+                "agent": "lsb:app",
+                "where": "coordinator",
+                "state": "running",
+                "node": "alpha",
+                "fail_count": 1,
+                "stopped": None,
+                "probe_ms": 12.0,
+                "probe_timeout_ms": 20_000,
+                "nodes": {"alpha": {"state": "running", "fail_count": 1, "starts": 2}},
+            }
+        ],
+    },
     "last_move": {
         "from": "beta",
         "to": "alpha",

@@ -164,3 +164,11 @@ def test_a_label_cannot_break_the_page() -> None:
     found = values(status(alarms=[{"name": odd}]))
     assert found["up"] == 1
     assert found[f"alarm|{odd}"] == 1
+
+
+def test_a_service_has_its_fail_count_and_the_time_of_its_probe() -> None:
+    """A probe that nears its timeout will soon cause a restart."""
+    found = values(status())
+    assert found["service_up|app"] == found["service_state|app|running"] == 1
+    assert (found["service_failures|app"], found["service_starts_total|app"]) == (1, 2)
+    assert found["service_probe_seconds|app"] == pytest.approx(0.012)

@@ -189,3 +189,14 @@ def test_a_status_of_odd_types_is_no_error() -> None:
     for key in well()["nodes"][1]:
         for value in odd:
             look(row(well(), "beta", **{key: value}))
+
+
+def test_a_service_that_does_not_run_is_a_problem_unless_it_is_planned_work() -> None:
+    """The page agrees with the exit code of `status`."""
+    body = well()
+    (app,) = body["services"]["list"]
+    app |= {"state": "failed", "nodes": {"alpha": {"state": "failed"}}}
+    assert (titles(look(body)), exit_code(body)) == (["The service app has failed on alpha"], 1)
+    app["stopped"] = {"by": "ann", "reason": "upgrade"}
+    assert (titles(look(body)), exit_code(body)) == ([], 0)
+    assert Work("service", "app", "ann", "upgrade", "") in look(body).works
