@@ -22,6 +22,7 @@ from bench import (
     procd,
     report,
     scale,
+    services,
 )
 from bench.ha import measure as ha
 from bench.peers import measure as peers
@@ -79,6 +80,7 @@ MORE: Final = {
     "detection": Part(_detection, report.detection),
     "scale": Part(lambda _: scale.measure(), scale.table),
     "peers": Part(_peers, peers_table.text),
+    "services": Part(lambda chosen: services.measure(chosen.reps or services.REPS), services.table),
     "postgres ha": Part(_ha, ha.table),
 }
 PARTS: Final = (*failover.FAULTS, "idle", "status", *MORE)

@@ -68,7 +68,10 @@ def problems(body: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     drained = {
         _get(row, "name", str) for row in rows if isinstance(row, dict) and row.get("drained")
     }
+    has_stop = False
     for service in services(body):
+        has_stop |= service.stop is not None  # those that are `after` it stop, too
+        is_planned = service.stop is not None or (has_stop and not waiting(body))
         found = [
             (
                 f"service {service.name} {BROKEN.get(place.state, BROKEN['failed'])} on {node}",
@@ -78,7 +81,7 @@ def problems(body: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             if node not in drained and _is_broken(service, place)
         ]
         yield from found
-        if not found and not service.is_up and service.stop is None and body.get("coordinator"):
+        if not found and not service.is_up and not is_planned and body.get("coordinator"):
             state = "not promoted" if service.state == "running" else service.state
             yield f"service {service.name} is {state}", waiting(body)
 

@@ -18,6 +18,11 @@ from watchdog.cli.demo.processes import Running
 PACKAGES: Final = ("corosync", "pacemaker", "resource-agents")
 LOOK_S: Final = 0.5
 """Its own word is asked for no more often: each look is a program."""
+NO_PROFILE: Final = (
+    "for one in .profile .bash_profile .bash_login .bashrc; do "
+    "[ ! -f ~root/$one ] || mount --bind /dev/null ~root/$one; done"
+)
+"""The agent starts its program by a login shell: nothing of root's own shall run in it."""
 HOMES: Final = {
     "/var/lib/pacemaker": ("blackbox", "cib", "cores", "pengine"),
     "/var/lib/corosync": (),
@@ -91,13 +96,25 @@ def resources(program: str, settings: Settings) -> str:
 {vip}{_operation("vip", settings.monitor_s)}</primitive></resources>"""
 
 
+def group(program: str, settings: Settings) -> str:
+    """The VIP, then the answering process beside it; its second failure moves both."""
+    service = _pairs("instance_attributes", "service", binfile=program, pidfile="/run/peer/pid")
+    threshold = _pairs("meta_attributes", "service", migration_threshold="2")
+    vip = _pairs("instance_attributes", "vip", ip=VIP, cidr_netmask="24", nic="eth0")
+    return f"""<resources><group id="both">
+<primitive id="vip" class="ocf" provider="heartbeat" type="IPaddr2">
+{vip}{_operation("vip", settings.monitor_s)}</primitive>
+<primitive id="service" class="ocf" provider="heartbeat" type="anything">
+{service}{threshold}{_operation("service", settings.monitor_s)}</primitive></group></resources>"""
+
+
 CONSTRAINTS: Final = """<constraints>
 <rsc_colocation id="together" rsc="vip" with-rsc="services" score="INFINITY"/></constraints>"""
 OPTIONS: Final = {"stonith-enabled": "false", "no-quorum-policy": "stop"}
 STICKINESS: Final = "100"
 
 
-def is_well(monitor: str) -> bool:
+def is_well(monitor: str, services: int = len(NODES)) -> bool:
     """Whether `crm_mon` says that three nodes are online and everything runs; pure."""
     root = ET.fromstring(monitor)  # noqa: S314 - it comes from the program that we started
     online = root.findall(".//nodes/node[@online='true'][@pending='false']")
@@ -106,13 +123,14 @@ def is_well(monitor: str) -> bool:
         for one in root.findall(".//resources//resource[@active='true'][@failed='false']")
         if one.get("role") == "Started"
     ]
-    return len(online) == len(NODES) and len(running) == len(NODES) + 1
+    return len(online) == len(NODES) and len(running) == services + 1
 
 
 class Pacemaker:
     """Three nodes of corosync and Pacemaker on a stage."""
 
-    def __init__(self, stage: Stage, settings: Settings) -> None:
+    def __init__(self, stage: Stage, settings: Settings, *, is_group: bool = False) -> None:
+        self._is_group = is_group
         self._stage = stage
         self._settings = settings
         self._running: dict[str, Running] = {}
@@ -143,9 +161,7 @@ class Pacemaker:
             lines += [f"mkdir -p {own} {' '.join(str(own / one) for one in inner)}"]
             lines += [f"mount --bind {own} {folder}"]
         lines += ["chown -R hacluster:haclient /var/lib/pacemaker /var/log/pacemaker"]
-        # The agent starts its program by a login shell: nothing of root's own shall run in it.
-        lines += ["for one in .profile .bash_profile .bash_login .bashrc; do"]
-        lines += ["[ ! -f ~root/$one ] || mount --bind /dev/null ~root/$one; done"]
+        lines += [NO_PROFILE]
         lines += [f"corosync -f -c {self._stage.folder}/corosync.conf >>{home}/corosync.log 2>&1 &"]
         lines += ["n=0; until corosync-cmapctl -g runtime.votequorum.this_node_id >/dev/null 2>&1"]
         lines += ["do n=$((n+1)); [ $n -lt 100 ] || exit 1; sleep 0.1; done"]
@@ -190,7 +206,8 @@ class Pacemaker:
         sticky = ("crm_attribute", "--type", "rsc_defaults", "--name", "resource-stickiness")
         self._tool(*sticky, "--update", STICKINESS)
         program = str(self._stage.folder / "serve")
-        for text in (resources(program, self._settings), CONSTRAINTS):
+        clone = [resources(program, self._settings), CONSTRAINTS]
+        for text in [group(program, self._settings)] if self._is_group else clone:
             section = text[1 : text.index(">")]
             self._tool("cibadmin", "--modify", "-o", section, "--xml-text", text)
 
@@ -198,7 +215,8 @@ class Pacemaker:
         """Three nodes online, everything runs."""
         if time.monotonic() - self._looked_at > LOOK_S:
             try:
-                self._was_well = is_well(self._tool("crm_mon", "--output-as=xml", "-1"))
+                monitor = self._tool("crm_mon", "--output-as=xml", "-1")
+                self._was_well = is_well(monitor, 1 if self._is_group else len(NODES))
             except LabError:
                 self._was_well = False
             self._looked_at = time.monotonic()

@@ -40,6 +40,7 @@ QUOTES = {
     "docs/log.md": OCF,
     "watchdog/service": OCF,
     "watchdog/config/service": OCF,
+    "tests/system/test_real_agents.py": OCF,
     "watchdog/cli/service": OCF,
     "tests/unit/watchdog/test_service_view.py": OCF,
     "tests/unit/watchdog/agents/": OCF,

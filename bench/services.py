@@ -1,0 +1,138 @@
+"""From SIGKILL of a service to its next answer on the VIP, under quorumdog and under Pacemaker.
+
+Both run the same program with the same agent, ocf:heartbeat:anything.  The first kill leads to a
+restart on the same node, the second one to a move; then the fail count is cleared.  The kills are
+spread evenly over the interval of the monitor.  The two Pacemaker clusters mostly wait, so they run
+at the same time.
+"""
+
+import os
+import statistics
+import time
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final
+
+from bench.peers import pacemaker
+from bench.peers.judge import judge
+from bench.peers.stage import NODES, Stage, stage
+from ipc.client import call
+from watchdog.cli.demo.cluster import Cluster, Layout
+from watchdog.cli.demo.interrupt import Interrupt
+from watchdog.cli.demo.lab import VIP, LabError
+from watchdog.cli.demo.processes import Running
+from watchdog.cli.privileges import best_scheduling
+
+REPS: Final = 5
+ASK_MS: Final = 2.0
+CALM_S: Final = 1.0
+READY_S: Final = 120.0
+CASES: Final = ("restart", "move")
+SERVICE: Final = """
+[service.app]
+agent = "ocf:heartbeat:anything"
+params = { binfile = "{home}/serve", pidfile = "{home}/agent.pid" }
+restarts = 1
+"""
+
+
+class Ours:
+    """Three nodes of quorumdog with default timing, and the agent's own interval."""
+
+    def __init__(self, where: Stage) -> None:
+        self._stage = where
+        addresses = {name: place.address for name, place in where.lab.places.items()}
+        layout = Layout(addresses, (f"{VIP}/24",), best_scheduling(), tables=SERVICE)
+        self._cluster = Cluster(where.folder, layout, where.lab, where.interrupt)
+
+    def start_all(self) -> None:
+        """Start the nodes, without root's profile, as those of Pacemaker."""
+        cluster = self._cluster
+        private = ["unshare", "--mount", "sh", "-c", f'{pacemaker.NO_PROFILE}; exec "$@"', "sh"]
+        for node in NODES:
+            serve = self._stage.home(node) / "serve"
+            serve.write_text(f"#!/bin/sh\nexec {' '.join(self._stage.service_command(node))}\n")
+            serve.chmod(0o755)
+            run = cluster.command(node, "run", "--config", str(cluster.config(node)))
+            cluster.running[node] = Running([*private, *run], cluster.log(node), {})
+
+    def is_ready(self) -> bool:
+        """True if every node says that all is well."""
+        return self._cluster.is_healthy()
+
+    def restore_service(self, node: str) -> None:
+        """Clear the fail counts."""
+        call(self._cluster.socket(node), "service", {"action": "reset"})
+
+    def stop(self) -> None:
+        """Stop the nodes, and with them the service."""
+        self._cluster.stop_all()
+
+
+def measure(reps: int) -> dict[str, Any]:
+    """Return a row for quorumdog, and one for each setting of Pacemaker."""
+    interrupt = Interrupt()
+    try:
+        rows = [_row(None, reps, interrupt)]
+        with ThreadPoolExecutor(2) as pool:
+            both = (pacemaker.DEFAULT, pacemaker.TUNED)
+            rows += pool.map(lambda settings: _row(settings, reps, interrupt), both)
+    finally:
+        interrupt.release()
+    return {"holders_most": 2 if rows[0]["two_holders_s"] else 1, "rows": rows}
+
+
+def _row(settings: pacemaker.Settings | None, reps: int, interrupt: Interrupt) -> dict[str, Any]:
+    peer = "quorumdog" if settings is None else "pacemaker"
+    monitor_s = (settings or pacemaker.DEFAULT).monitor_s
+    spread_s = monitor_s if settings else CALM_S  # quorumdog does not wait for its monitor
+    outages: dict[str, list[float]] = {case: [] for case in CASES}
+    two_holders_s = 0.0
+    with stage(f"qs{os.getpid()}{peer[0]}{monitor_s}", interrupt) as where:
+        cluster = pacemaker.Pacemaker(where, settings, is_group=True) if settings else Ours(where)
+        try:
+            where.ask(ASK_MS)
+            cluster.start_all()
+            interrupt.wait(f"{peer}: an answer", lambda: bool(where.answered_by()), READY_S)
+            since = time.monotonic()
+            for rep in range(reps):
+                interrupt.wait(f"{peer}: all is well", cluster.is_ready, READY_S)
+                node = where.answered_by()
+                for case in CASES:
+                    due = since + (rep + 0.5) / reps * spread_s
+                    interrupt.pause((due - time.monotonic()) % spread_s)
+                    begin, since = _kill(where, node, case)
+                    verdict = judge(where.observations(), VIP, begin, where.mark("end"))
+                    if not verdict.outage_ms or (where.answered_by() != node) != (case == "move"):
+                        raise LabError(f"{peer}: no {case} after the kill on {node}: {where.say()}")
+                    outages[case].append(verdict.outage_ms)
+                    two_holders_s += verdict.two_holders_s
+                cluster.restore_service(node)
+        finally:
+            cluster.stop()
+    row = {"peer": peer, "monitor_s": monitor_s, "two_holders_s": two_holders_s}
+    return {**row, "outage_ms": outages}
+
+
+def _kill(where: Stage, node: str, case: str) -> tuple[int, float]:
+    """Kill the service. Return the mark of that, and when the next process was there."""
+    old = {0, where.service_pid(node)}
+    begin = where.mark(case)
+    where.kill_service(node)
+    where.interrupt.wait(f"a {case}", lambda: bool({*map(where.service_pid, NODES)} - old), READY_S)
+    started = time.monotonic()
+    where.interrupt.pause(CALM_S / 2)
+    where.interrupt.wait("an answer", lambda: bool(where.answered_by()), READY_S)
+    return begin, started
+
+
+def table(run: Mapping[str, Any]) -> str:
+    """Return the figures as text."""
+    head = "".join(f"{case + ' median':>16}{'worst':>8}" for case in CASES)
+    lines = ["", "SIGKILL of a service to its next answer, in ms", f"{'':30}{'n':>3}{head}"]
+    for row in run["rows"]:
+        times = [row["outage_ms"][case] for case in CASES]
+        cells = "".join(f"{statistics.median(ms):>16.0f}{max(ms):>8.0f}" for ms in times)
+        title = f"{row['peer']}, monitor each {row['monitor_s']} s"
+        lines.append(f"{title:30}{len(times[0]):>3}{cells}")
+    return "\n".join(lines)

@@ -1,0 +1,102 @@
+"""Services under the installed unit with all its restrictions, on booted machines."""
+
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.boot.test_postgresql import ADDRESSES, CONFIGURATION, connect
+from tests.system.manager import UNIT, Manager, booted
+from tests.system.test_real_agents import disk
+
+__all__ = ["disk"]
+pytestmark = pytest.mark.root
+APP = """
+[Unit]
+DefaultDependencies=no
+AssertPathIsMountPoint=/srv/app
+[Service]
+WorkingDirectory=/srv/app
+ExecStartPre=/bin/sh -c 'echo start >> starts'
+ExecStart=/bin/sleep infinity
+Restart=always
+"""
+SERVICES = """
+[service.data]
+agent = "ocf:heartbeat:Filesystem"
+params = { device = "DEVICE", directory = "/srv/app", fstype = "ext4" }
+[service.app]
+agent = "systemd:app.service"
+after = ["data"]
+every = "1h"
+[service.web]
+agent = "lsb:nginx"
+every = "1h"
+[service.role]
+agent = "ocf:heartbeat:Stateful"
+"""
+FENCE = 'fence = ["/usr/bin/touch", "/run/fenced-{node}"]\n[nodes]'
+
+
+@pytest.fixture
+def machines(tmp_path: Path, stage: Path, disk: str) -> Iterator[list[Manager]]:
+    """The coordinator and the standby, which share a disk. A third machine is the witness."""
+    text = CONFIGURATION.partition("[postgresql]")[0].replace("[nodes]", FENCE)
+    key = os.urandom(32)
+    with ExitStack() as stack:
+        found: dict[str, Manager] = {}
+        for name in ADDRESSES:
+            (tmp_path / name).mkdir()
+            found[name] = stack.enter_context(booted(tmp_path / name, stage))
+        connect(found)
+        for machine in found.values():
+            os.mknod(f"{machine.root}{disk}", stat.S_IFBLK | 0o600, Path(disk).stat().st_rdev)
+            etc = machine.root / "etc"
+            (etc / "systemd/system/app.service").write_text(APP)
+            (etc / "quorumdog/quorumdog.conf").write_text(text + SERVICES.replace("DEVICE", disk))
+            (etc / "quorumdog/authkey").write_bytes(key)
+            (etc / "quorumdog/authkey").chmod(0o600)
+            machine.run("systemctl", "daemon-reload")
+            machine.run("systemctl", "start", UNIT)
+        found["alpha"].run("quorumdog", "wait", "--ready", "--timeout", "100s")
+        yield sorted((found["alpha"], found["beta"]), key=lambda one: main_pid(one, "app") == "0")
+
+
+def main_pid(machine: Manager, unit: str) -> str:
+    """The main process of a unit, as systemd knows it."""
+    return machine.run("systemctl", "show", "-P", "MainPID", unit).strip()
+
+
+def held(machine: Manager) -> list[bool]:
+    """Whether systemd sees the mount, the unit and nginx."""
+    is_mounted = " /srv/app " in machine.run("cat", "/proc/1/mounts")
+    return [is_mounted, *(main_pid(machine, unit) != "0" for unit in ("app", "nginx"))]
+
+
+def test_units_and_a_mount_restart_and_move(machines: list[Manager]) -> None:
+    """The mount is one of the whole machine, and the init script passes its work on to a unit."""
+    first, second = machines
+    assert (held(first), held(second)) == ([True] * 3, [False] * 3)
+    scores = first.run("find", "/run", "-path", "*/attributes/*-role", "-exec", "cat", "{}", "+")
+    assert scores == "10\n", "the installed stand-in of crm_attribute can be run"
+    for unit in ("app", "nginx"):
+        before = main_pid(first, unit)
+        first.run("kill", "-KILL", before)
+        first.wait("a restart", lambda u=unit, b=before: main_pid(first, u) not in {"0", b})
+
+    first.run("quorumdog", "switchover", "--wait")
+    assert (held(first), held(second)) == ([False] * 3, [True] * 3)
+    assert second.run("cat", "/srv/app/starts").split() == ["start"] * 3
+    assert not list(second.root.glob("run/fenced-*"))
+
+    second.run("quorumdog", "service", "stop", "web")
+    assert "keeps the conventions" in first.run("quorumdog", "service", "test", "web")
+    second.run("quorumdog", "service", "start", "web")
+
+    second.run("ip", "link", "set", "eth1", "down")
+    first.wait("all services", lambda: all(held(first)))
+    assert len(list(first.root.glob("run/fenced-*"))) == 1
+    assert held(second)[1:] == [False, False]
