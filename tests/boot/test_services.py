@@ -93,7 +93,7 @@ def test_units_and_a_mount_restart_and_move(machines: list[Manager]) -> None:
     assert not list(second.root.glob("run/fenced-*"))
 
     second.run("quorumdog", "service", "stop", "web")
-    assert "keeps the conventions" in first.run("quorumdog", "service", "test", "web")
+    assert "keeps the conventions" in second.run("quorumdog", "service", "test", "web")
     second.run("quorumdog", "service", "start", "web")
 
     second.run("ip", "link", "set", "eth1", "down")

@@ -47,6 +47,7 @@ QUOTES = {
     "tests/shell/test_agents_": OCF,
     "tests/shell/test_config_services.py": OCF,
     "docs/configuration.md": OCF,
+    "docs/services.md": OCF,
     "docs/migrate.md": "it translates the options of keepalived, whose words they are",
     "bench/peers/pgpool.py": "an option of pgpool has that name",
     "watchdog/web/server.py": "aiohttp's name for how long an idle connection is kept",

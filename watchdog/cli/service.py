@@ -179,6 +179,8 @@ def _carry_out(action: str, *, name: str, reason: str, no_wait: bool, **where: A
             return
         if failure := _failure(action, before, now):
             fail(REFUSED_CODE, printable(failure), "`quorumdog service` shows what happens next")
+        if passed_s > TELL_S and action == "start" and (cause := _hindrance(body, now)):
+            fail(REFUSED_CODE, printable(f"{name} cannot start yet: {cause}"))
         if passed_s > TELL_S and (waiting := service_view.waiting(body)) not in told:
             told.add(waiting)
             click.echo(printable(waiting), err=True)
@@ -193,6 +195,19 @@ def _is_done(action: str, before: Service, now: Service) -> bool:
     starts = {node: place.starts for node, place in before.places.items()}
     is_new = any(p.state in UP and p.starts != starts.get(node) for node, p in now.places.items())
     return now.is_up and (action == "start" or is_new)
+
+
+def _hindrance(body: Mapping[str, Any], now: Service) -> str:
+    """Return why a start does not begin, if waiting would not help; otherwise ""."""
+    place = now.places.get(body["local" if now.where == "everywhere" else "coordinator"])
+    if place is None:
+        return "" if body["quorum"]["ok"] else "there is no quorum"
+    if now.state != "stopped":
+        return ""
+    if place.barred_s is not None:
+        return f"it has failed before; after the repair, type `quorumdog service reset {now.name}`"
+    stopped = ", ".join(other.name for other in _known(body) if other.stop)
+    return f"an operator has stopped {stopped}" if stopped and not service_view.waiting(body) else ""
 
 
 def _failure(action: str, before: Service, now: Service) -> str:

@@ -13,7 +13,7 @@ import click
 
 from ipc.client import RefusedError, UnreachableError, call
 from watchdog import service_view
-from watchdog.agents.agent import Agent
+from watchdog.agents.agent import Agent, unit_of
 from watchdog.agents.calls import Site
 from watchdog.agents.trial import Step, Trial
 from watchdog.cli.configured import loaded_or_exit, refuse
@@ -80,6 +80,9 @@ def _refuse_if_in_use(service: ServicePlan, daemon: Daemon) -> None:
             f"the cluster manages {name}, so the test could make it run twice",
             f"type `quorumdog service stop {name}` before the test, and `start` after it",
         )
+    if found and unit_of(service) and service.where != "everywhere" and not body["escalated"]:
+        what = f"while the daemon runs, {unit_of(service)} can start only on the coordinator"
+        fail(REFUSED_CODE, what, "run the test there, or stop quorumdog on this node")
     if service.shared_storage and not (found and all(row["reachable"] for row in body["nodes"])):
         fail(
             REFUSED_CODE,

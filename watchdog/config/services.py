@@ -167,8 +167,9 @@ def _is_usable(level: int, service: Service, meta: MetaData) -> bool:
     """True if the level has an interval, and needs no preparation.
 
     Level 10 of nginx has parameters such as `status10url`, and fails without a status page.
+    That of proftpd fails without a `test_user`.
     """
-    own = {key for key in meta.parameters if str(level) in re.findall(r"\d+", key)}
+    own = {key for key in meta.parameters if re.search(rf"^test_|\D{level}(?!\d)", key)}
     return meta.monitors[level].every_ms > 0 and (not own or not own.isdisjoint(service.params))
 
 
