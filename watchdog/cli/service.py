@@ -207,7 +207,9 @@ def _hindrance(body: Mapping[str, Any], now: Service) -> str:
     if place.barred_s is not None:
         return f"it has failed before; after the repair, type `quorumdog service reset {now.name}`"
     stopped = ", ".join(other.name for other in _known(body) if other.stop)
-    return f"an operator has stopped {stopped}" if stopped and not service_view.waiting(body) else ""
+    return (
+        f"an operator has stopped {stopped}" if stopped and not service_view.waiting(body) else ""
+    )
 
 
 def _failure(action: str, before: Service, now: Service) -> str:
