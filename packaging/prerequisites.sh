@@ -57,6 +57,7 @@ for group in "$@"; do
         need redis-server redis-server
         need haproxy haproxy
         need /usr/lib/ocf/resource.d/heartbeat/redis resource-agents
+        need modprobe kmod # its agent Filesystem needs these two
         need fuser psmisc
         need promtool prometheus
         set -- /usr/lib/postgresql/*/bin/postgres

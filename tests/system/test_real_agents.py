@@ -75,6 +75,7 @@ def machines(tables: str, cluster: str = "") -> Iterator[Managed]:
     nodes = {"gamma": 'role = "witness"'}
     with run_cluster(3, start=False, nodes=nodes, tables=tables, cluster=cluster) as made:
         lab = Managed(made)
+        put_script(lab.shared / "fence", FENCE)
         try:
             for name in made.names:
                 boot(lab, name)
@@ -91,7 +92,8 @@ def boot(lab: Managed, name: str) -> None:
     """Write the files of a node, and start it."""
     home, cluster = lab.file(name, ""), lab.cluster.cluster
     put_script(home / "agent", AGENT)
-    put_script(home / "fence", FENCE)
+    config = cluster.config(name)
+    config.write_text(config.read_text().replace("{shared}", str(lab.shared)))
     for file, text in {
         "agent.conf": NGINX.format(pid="/run/web.pid", port=80, root=home / "disk"),
         "init.conf": NGINX.format(pid="/run/nginx.pid", port=80, root=home),
@@ -100,7 +102,7 @@ def boot(lab: Managed, name: str) -> None:
     }.items():
         (home / file).write_text(text)
         (home / file).chmod(0o644)
-    daemon = [sys.executable, "-I", "-m", "watchdog", "run", "--config", str(cluster.config(name))]
+    daemon = [sys.executable, "-I", "-m", "watchdog", "run", "--config", str(config)]
     private = ["unshare", "--mount", "sh", "-ec", MACHINE, str(home), *daemon]
     cluster.running[name] = Running(cluster.lab.command(name, private), cluster.log(name), {})
 
@@ -151,7 +153,7 @@ def disk(tmp_path: Path) -> Iterator[str]:
 
 def test_nginx_moves_with_its_disk(disk: str) -> None:
     """Its workers outlive a killed main process, and would keep the port and the mount."""
-    with machines(WEB.replace("DEVICE", disk), 'fence = ["{home}/fence", "{node}"]') as lab:
+    with machines(WEB.replace("DEVICE", disk), 'fence = ["{shared}/fence", "{node}"]') as lab:
 
         def mounted() -> list[str]:
             tables = {n: Path(f"/proc/{lab.cluster.guardian_pid(n)}/mounts") for n in MEMBERS}
