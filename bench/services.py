@@ -95,31 +95,35 @@ def _row(settings: pacemaker.Settings | None, reps: int, interrupt: Interrupt) -
             cluster.start_all()
             interrupt.wait(f"{peer}: an answer", lambda: bool(where.answered_by()), READY_S)
             since = time.monotonic()
-            for rep in range(reps):
+            for number in range(2 * reps):
                 interrupt.wait(f"{peer}: all is well", cluster.is_ready, READY_S)
-                node = where.answered_by()
-                for case in CASES:
-                    due = since + (rep + 0.5) / reps * spread_s
-                    interrupt.pause((due - time.monotonic()) % spread_s)
-                    begin, since = _kill(where, node, case)
-                    verdict = judge(where.observations(), VIP, begin, where.mark("end"))
-                    if not verdict.outage_ms or (where.answered_by() != node) != (case == "move"):
-                        raise LabError(f"{peer}: no {case} after the kill on {node}: {where.say()}")
-                    outages[case].append(verdict.outage_ms)
-                    two_holders_s += verdict.two_holders_s
-                cluster.restore_service(node)
+                due = since + (number // 2 + 0.5) / reps * spread_s
+                interrupt.pause((due - time.monotonic()) % spread_s)
+                (node,) = where.holders()
+                begin, since = _kill(where, node)
+                verdict = judge(where.observations(), VIP, begin, where.mark("end"))
+                if not verdict.outage_ms:
+                    raise LabError(f"{peer}: no end of the outage was seen: {where.say()}")
+                # Now and then Pacemaker restarts once more, so a kill counts as what it led to.
+                has_moved = node not in where.holders()
+                outages["move" if has_moved else "restart"].append(verdict.outage_ms)
+                two_holders_s += verdict.two_holders_s
+                if has_moved:
+                    cluster.restore_service(node)
         finally:
             cluster.stop()
+    if not all(outages.values()):
+        raise LabError(f"{peer}: the kills did not lead to both a restart and a move")
     row = {"peer": peer, "monitor_s": monitor_s, "two_holders_s": two_holders_s}
     return {**row, "outage_ms": outages}
 
 
-def _kill(where: Stage, node: str, case: str) -> tuple[int, float]:
+def _kill(where: Stage, node: str) -> tuple[int, float]:
     """Kill the service. Return the mark of that, and when the next process was there."""
     old = {0, where.service_pid(node)}
-    begin = where.mark(case)
+    begin = where.mark("kill")
     where.kill_service(node)
-    where.interrupt.wait(f"a {case}", lambda: bool({*map(where.service_pid, NODES)} - old), READY_S)
+    where.interrupt.wait("a start", lambda: bool({*map(where.service_pid, NODES)} - old), READY_S)
     started = time.monotonic()
     where.interrupt.pause(CALM_S / 2)
     where.interrupt.wait("an answer", lambda: bool(where.answered_by()), READY_S)
@@ -128,11 +132,13 @@ def _kill(where: Stage, node: str, case: str) -> tuple[int, float]:
 
 def table(run: Mapping[str, Any]) -> str:
     """Return the figures as text."""
-    head = "".join(f"{case + ' median':>16}{'worst':>8}" for case in CASES)
-    lines = ["", "SIGKILL of a service to its next answer, in ms", f"{'':30}{'n':>3}{head}"]
+    head = "".join(f"{case + 's':>10}{'median':>8}{'worst':>8}" for case in CASES)
+    lines = ["", "SIGKILL of a service to its next answer, in ms", f"{'':30}{head}"]
     for row in run["rows"]:
         times = [row["outage_ms"][case] for case in CASES]
-        cells = "".join(f"{statistics.median(ms):>16.0f}{max(ms):>8.0f}" for ms in times)
+        cells = "".join(
+            f"{len(ms):>10}{statistics.median(ms):>8.0f}{max(ms):>8.0f}" for ms in times
+        )
         title = f"{row['peer']}, monitor each {row['monitor_s']} s"
-        lines.append(f"{title:30}{len(times[0]):>3}{cells}")
+        lines.append(f"{title:30}{cells}")
     return "\n".join(lines)

@@ -30,6 +30,7 @@ exec "$@"
 """
 NGINX = """
 pid {pid};
+error_log /var/log/nginx/error.log;
 events {{}}
 http {{ access_log off; server {{ listen {port}; root {root}; }} }}
 """

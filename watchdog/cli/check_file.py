@@ -49,7 +49,7 @@ from watchdog.config.numbers import final_weights, socket_path
 from watchdog.config.plan import resolve, timing_ms
 from watchdog.config.postgresql import postgresql_warnings
 from watchdog.config.schema import Config
-from watchdog.config.services import service_problems, service_warnings
+from watchdog.config.services import cgroup_problem, service_problems, service_warnings
 from watchdog.round_trips import too_long
 from watchdog.wire.keyring import KeyringError, RetiredKeyError
 
@@ -212,6 +212,7 @@ def _certificates(found: Findings) -> None:
 
 def _rights(found: Findings) -> None:
     found.refuse_as_root([vip_problem(found.config, found.name)])
+    found.refuse_as_root([cgroup_problem(found.config, found.name)])
     if found.is_here and os.geteuid() == 0:
         found.refuse([scheduling_problem(found.config)])
 

@@ -28,7 +28,7 @@ from watchdog.config.membership import is_accepted, read_addresses, reconcile
 from watchdog.config.plan import digest_of, resolve
 from watchdog.config.postgresql import owner_of, postgresql_warnings
 from watchdog.config.reloading import options_of
-from watchdog.config.services import service_problems, service_warnings
+from watchdog.config.services import cgroup_problem, service_problems, service_warnings
 
 
 def plan_or_exit(
@@ -103,6 +103,10 @@ def _unfit(loaded: Loaded, node: str) -> Iterator[Problem]:
     yield from key_problems(loaded.config, os.environ)
     yield from pki_problems(loaded.config)
     yield from service_problems(loaded.config, node)
-    for problem in (scheduling_problem(loaded.config), vip_problem(loaded.config, node)):
+    for problem in (
+        scheduling_problem(loaded.config),
+        vip_problem(loaded.config, node),
+        cgroup_problem(loaded.config, node),
+    ):
         if problem is not None:
             yield problem

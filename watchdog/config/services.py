@@ -22,7 +22,7 @@ from watchdog.config.errors import Path, Problem
 from watchdog.config.schema import Config
 from watchdog.config.service_rules import is_on_shared_storage, start_order
 from watchdog.config.service_schema import AgentName, Service
-from watchdog.guardian.programs import hook_files
+from watchdog.guardian.programs import hook_files, service_groups
 from watchdog.service_plan import MonitorPlan, ServicePlan
 
 ACTION_MS: Final = 60_000
@@ -99,6 +99,13 @@ def service_problems(config: Config, node: str | None) -> Iterator[Problem]:
         for name, service in config.service.items():
             yield from agent_problems(name, service)
         yield from _fence_problems(config)
+
+
+def cgroup_problem(config: Config, node: str | None) -> Problem | None:
+    """Return why this process could not kill the services of `node`."""
+    fault = service_groups.fault() if config.service and not _is_witness(config, node) else ""
+    what, _, hint = fault.partition("; ")
+    return Problem(("service",), what, "", hint) if fault else None
 
 
 def agent_problems(name: str, service: Service) -> Iterator[Problem]:
