@@ -4,7 +4,7 @@ import pytest
 
 from tests.shell import test_agents_trial
 from tests.shell.test_agents_agent import script
-from tests.shell.test_cli_service import run
+from tests.shell.test_cli_service_commands import run
 from tests.unit.watchdog.config.samples import written
 from tests.unit.watchdog.config.test_service_rules import in_cluster
 from tests.unit.watchdog.test_service_view import with_app

@@ -38,7 +38,7 @@ VERBS: Final = {
     "drain": ("watchdog.cli.drain", "Keep a node from leading while you work on it."),
     "pause": ("watchdog.cli.pause", "Let no check move the VIPs while you work."),
     "resume": ("watchdog.cli.resume", "End a pause."),
-    "service": ("watchdog.cli.service", "List, restart, stop, start or test the services."),
+    "service": ("watchdog.cli.service_commands", "List, restart, stop, start or test services."),
     "takeover": ("watchdog.cli.takeover", "Let a standby lead although rows may be lost."),
     "form": ("watchdog.cli.form", "Go on without nodes that will not come."),
     "accept": ("watchdog.cli.accept", "Obey the members of the file from the next start on."),
