@@ -93,6 +93,21 @@ class LeaveOut:
 
 
 @dataclass(frozen=True, slots=True)
+class ChangeMembers:
+    """Change the members of the running cluster. `add` and `replace` have addresses by name."""
+
+    add: Mapping[str, str]
+    remove: tuple[str, ...]
+    replace: Mapping[str, str]
+    witness: bool = False
+    """The added nodes never lead."""
+    tie_breaker: str | None = None
+    """None: it stays, as long as it is a member."""
+    dry_run: bool = False
+    by: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Switchover:
     """Move the coordinator to node `to`; None: to the best other node."""
 
@@ -260,6 +275,7 @@ Verb = (
     | Reload
     | Form
     | LeaveOut
+    | ChangeMembers
     | Switchover
     | PlanWork
     | Inform

@@ -12,6 +12,7 @@ from ipc.framing import Frame, parse_body
 from ipc.messages import (
     Answer,
     BadRequestError,
+    ChangeMembers,
     CheckEverywhere,
     CheckReset,
     CheckSet,
@@ -59,7 +60,7 @@ INTERNAL: Final = frozenset("dfrci")
 """Types that pgpool uses between its own processes, with a key from their shared memory."""
 VERBS: Final = (
     "status, ping, history, form, leave_out, switchover, plan_switchover, drain, pause, resume, "
-    "reload, "
+    "reload, change_members, "
     "inform, report, answer, check_set, check_reset, check_set_all, check_reset_all, "
     "takeover, key_rotate, key_retire, key_saved"
 )
@@ -69,6 +70,7 @@ FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "key_retire": ("force",),
     "key_saved": ("fingerprint",),
     "reload": ("dry_run", "node", "file"),
+    "change_members": ("add", "remove", "replace", "witness", "tie_breaker", "dry_run", "by"),
     "switchover": ("to", "reason", "dry_run"),
     "plan_switchover": ("to", "in_ms", "cancel", "reason", "by"),
     "drain": ("node", "for_ms", "forever", "off", "reason", "by"),
@@ -162,6 +164,8 @@ def parse_verb(body: Mapping[str, object]) -> Verb:
             return Form()
         case "leave_out":
             return LeaveOut(_names(body, "nodes"))
+        case "change_members":
+            return _change_members(body)
         case "switchover":
             reason = _text(body, "reason") or "operator"
             return Switchover(_text(body, "to"), reason, _flag(body, "dry_run"))
@@ -275,6 +279,28 @@ def _verdict(body: Mapping[str, object]) -> Verdict:
     if verdict not in ("alive", "dead", "unknown"):
         raise BadRequestError('verdict must be "alive", "dead" or "unknown"')
     return verdict
+
+
+def _change_members(body: Mapping[str, object]) -> ChangeMembers:
+    change = ChangeMembers(
+        add=_addresses(body, "add"),
+        remove=() if find(body, "remove") in (None, []) else _names(body, "remove"),
+        replace=_addresses(body, "replace"),
+        witness=_flag(body, "witness"),
+        tie_breaker=_text(body, "tie_breaker"),
+        dry_run=_flag(body, "dry_run"),
+        by=_text(body, "by") or "",
+    )
+    if not (change.add or change.remove or change.replace or change.tie_breaker):
+        raise BadRequestError("change_members needs add, remove, replace or tie_breaker")
+    return change
+
+
+def _addresses(body: Mapping[str, object], field: str) -> dict[str, str]:
+    given = _object(body, field)
+    if len(given) > ROWS_MAX:
+        raise BadRequestError(f'{field} must hold up to {ROWS_MAX} nodes, as {{"d": "10.0.0.14"}}')
+    return {_name({field: name}, field): _name({field: at}, field) for name, at in given.items()}
 
 
 def _settings(body: Mapping[str, object]) -> dict[str, str]:

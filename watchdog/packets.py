@@ -248,7 +248,7 @@ class ServerWanted(NamedTuple):
     work: str
     """adopt, start, resume or rejoin (`watchdog.keeper.outside`)."""
     node: str
-    """The node from which it receives; empty: none."""
+    """The node from which it receives, or its address if it came after the start; empty: none."""
 
 
 # --- guardian -> keeper

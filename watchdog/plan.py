@@ -22,6 +22,9 @@ PLAN_SIZE_MAX: Final = 1 << 20
 HANDOVER_MS: Final = 60_000
 """For the shutdown of a server and for its successor, after its clients were waited for."""
 
+STORED_NOTICE: Final = "running with the stored membership, not the file's: "
+"""The beginning of the notice that ends with the first `quorumdog node` command."""
+
 When = Literal["always", "escalated"]
 
 
@@ -237,6 +240,8 @@ class NodePlan:
     """Most space that the history of this node may take."""
     outage_ms: int
     """How long the VIPs are away at most after a silent death, as `check` prints; 0: not known."""
+    stored_list: tuple[int, ...] = ()
+    """Era and number of the stored list of members when the daemon started; () without one."""
     postgresql: PostgresqlPlan | None = None
     file: str = ""
     """The configuration file that a reload reads; empty: the guardian cannot reload."""
@@ -342,6 +347,7 @@ def _node(plan: Mapping[str, Any]) -> NodePlan:
         digest=bytes.fromhex(part["digest"]),
         accept_membership=part["accept_membership"],
         stored_term=part.get("stored_term", 0),
+        stored_list=tuple(part.get("stored_list", ())),
         config_digests=_digests(part["config_digests"]),
         hook_marks=_digests(part.get("hook_marks", {})),
         is_witness=plan["witness"],

@@ -10,6 +10,7 @@ import pytest
 
 from ipc.messages import (
     Answer,
+    ChangeMembers,
     CheckEverywhere,
     CheckReset,
     CheckSet,
@@ -441,5 +442,24 @@ def test_only_an_administrator_may_reload() -> None:
     async def story(stage: Stage) -> None:
         reply = await stage.control.handle(REPORTER, Native(Reload(dry_run=True)))
         assert "admin_uids" in str(reply.body)
+
+    play(story)
+
+
+def test_only_a_real_change_of_an_administrator_reaches_the_core() -> None:
+    """The refusal of the coordinator goes back to the client."""
+
+    async def story(stage: Stage) -> None:
+        verb, handle = ChangeMembers({}, ("beta",), {}), stage.control.handle
+        assert "admin_uids" in (await handle(REPORTER, Native(verb))).body["MESSAGE"]
+        assert (await handle(OPERATOR, Native(replace(verb, remove=("x",))))).kind == "6"
+        assert (await handle(OPERATOR, Native(replace(verb, dry_run=True)))).body["lines"]
+        assert stage.inbox.take() is None
+        async with asyncio.TaskGroup() as tasks:
+            asked = tasks.create_task(handle(OPERATOR, Native(verb)))
+            command = await stage.command()
+            assert [seat.name for seat in command.change.seats] == ["alpha", "gamma"]
+            stage.control.answer(command.rid, False, "busy")
+        assert await asked == Reply("6", {"MESSAGE": "busy"})
 
     play(story)

@@ -383,3 +383,30 @@ def test_stopping_also_closes_unfinished_connections() -> None:
         assert not alpha.refusals.snapshot()
 
     asyncio.run(story())
+
+
+def test_a_peer_is_removed_and_added_again_while_both_run() -> None:
+    """Meanwhile it gets the list, and reaches no core. No number of a datagram is used twice."""
+
+    async def story() -> None:
+        alpha, beta = nodes("alpha", "beta").values()
+        last, listing = hello(alpha.core.inc, 2), hello(alpha.core.inc, 3)
+        async with alpha.running(), beta.running():
+            await linked(alpha, beta)
+            alpha.routes.send("beta", beacon(alpha, 1))
+            sent = alpha.paths.to("beta").ways.sent
+            alpha.say("beta", last)
+            assert alpha.peers.use_members((), lambda: listing, is_outside=False) == ["beta"]
+            alpha.core.events.clear()
+            alpha.routes.send("beta", last)
+            beta.routes.send("alpha", beacon(beta, 1))
+            await until(lambda: beta.core.said("alpha", listing))
+            assert beta.core.said("alpha", last)
+            assert "it was removed" in alpha.refusals.snapshot()["not_a_member"]["detail"]
+            assert alpha.core.events == []
+            alpha.peers.use_members(alpha.plan.node.peers, lambda: listing, is_outside=False)
+            assert alpha.paths.to("beta").ways.sent == sent > 0
+            await linked(alpha, beta)
+        assert alpha.peers._admission.total == 0
+
+    asyncio.run(story())

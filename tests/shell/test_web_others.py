@@ -12,6 +12,7 @@ from watchdog.plan import HttpPlan, MemberPlan, parse_plan
 from watchdog.web import others
 from watchdog.web.others import OtherNodes
 from watchdog.web.overview import View
+from watchdog.web.status import parse
 
 PEERS = parse_plan(json.dumps(plan_json("alpha", ["alpha", "beta"], 9000))).node.peers
 GOOD = json.dumps(samples.body() | {"local": "beta"}).encode()
@@ -98,3 +99,16 @@ def test_ports_on_loopback_are_not_asked() -> None:
     nodes = OtherNodes(HttpPlan("127.0.0.1", 8780), (peer,))
     (view,) = asyncio.run(nodes.latest())
     assert "listen only on their own machines" in view.why
+
+
+def test_the_present_members_are_asked() -> None:
+    """The plan of the health port has those of the start."""
+
+    async def test(nodes: OtherNodes, requests: list[bytes]) -> None:
+        body = samples.body()
+        body["nodes"][1:] = [{"name": "delta", "address": PEERS[0].address}]
+        assert nodes.follow(parse(body)) == ("alpha", "delta")
+        assert [view.name for view in await nodes.latest()] == ["delta"]
+        assert len(requests) == 1
+
+    asyncio.run(asked(GOOD, test))

@@ -32,6 +32,7 @@ VERBS: Final = {
     "why": ("watchdog.cli.why", "Explain why the VIPs moved."),
     "history": ("watchdog.cli.history", "List what happened on all nodes."),
     "nodes": ("watchdog.cli.nodes", "List the nodes as pgpool's clients see them."),
+    "node": ("watchdog.cli.node", "Add, remove or replace a node while the cluster runs."),
     "wait": ("watchdog.cli.wait", "Wait for a state, a coordinator or a quorum."),
     "inform": ("watchdog.cli.inform", "Tell the daemon that a node is dead or alive."),
     "switchover": ("watchdog.cli.switchover", "Move the VIPs to another node, in order."),
@@ -56,6 +57,7 @@ INSTEAD: Final = {
     **dict.fromkeys(("unpause", "unfreeze", "continue"), "quorumdog resume"),
     **dict.fromkeys(("standby", "cordon", "evacuate"), "quorumdog drain NODE --for 2h"),
     **dict.fromkeys(("undrain", "unstandby", "uncordon"), "quorumdog drain NODE --off"),
+    **dict.fromkeys(("add", "remove", "replace", "join", "member"), "quorumdog node --help"),
     **dict.fromkeys(("validate", "configtest", "test", "config"), "quorumdog check"),
 }
 """Verbs of other programs, and what to type instead."""

@@ -36,8 +36,8 @@ NEXT: Final = "on every node the same; then `systemctl restart quorumdog` on all
 def command(*, file: str, node: str | None, settings: tuple[str, ...]) -> None:
     """Obey the members of the file from the next start of the daemon on.
 
-    For every node that is to be added, removed, moved or weighed anew, and to give nodes that were
-    left out their votes back. Nothing changes before the restart.
+    For any change of the members, with a restart of all nodes. Nothing changes before the restart.
+    `quorumdog node` adds, removes and replaces nodes without one.
 
     Exit code: 0 done, or nothing to do; 2 refused (the reason is printed), 3 no file.
     """
@@ -52,22 +52,26 @@ def command(*, file: str, node: str | None, settings: tuple[str, ...]) -> None:
             click.echo("nothing is stored here yet: the node takes the members of the file")
             return
         addresses = membership.read_addresses(plan["data_dir"], plan["cluster_id"])
-        difference = membership.compare(plan["node_process"]["members"], memory.members, addresses)
+        members = plan["node_process"]["members"]
+        if memory.listed is None:
+            difference = membership.compare(members, memory.members, addresses)
+        else:
+            difference = membership.compare_list(members, memory.listed)
         if not difference:
             click.echo("the members of the file are obeyed already")
             return
-        membership.reconcile(plan, memory.members, addresses)
+        membership.reconcile(plan, memory.members, addresses, memory.listed)
     except ConfigError as error:
         refuse(error)
     try:
-        membership.accept(plan, memory.members, memory.term)
+        membership.accept(plan, memory.members, memory.term, memory.listed)
     except OSError as error:
         way = "run it as root"
         path = Path(plan["data_dir"], membership.ACCEPTED_FILE)
         fail(REFUSED, f"cannot write {path}: {error.strerror}", remedies.remedy(error, way))
     for line in difference.lines():
         click.echo(line)
-    lost = [name for name in difference.dropped if not dict(memory.members)[name]]
+    lost = [name for name in difference.dropped if dict(memory.members).get(name) == 0]
     if lost:
         click.echo(NEVER_AGAIN.format(names=", ".join(lost)))
     click.echo(f"accepted from the next start on; {NEXT}")

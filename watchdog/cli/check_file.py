@@ -302,11 +302,11 @@ def _membership(found: Findings) -> None:
         found.faults.append(Fault(file, memory.foreign, "the daemon would not start", hint))
     if found.is_reload:
         return
-    if is_accepted(plan, memory.members, memory.term):
+    if is_accepted(plan, memory.members, memory.term, memory.listed):
         plan["node_process"]["accept_membership"] = True
     addresses = read_addresses(plan["data_dir"], plan["cluster_id"])
     try:
-        _, alarm = reconcile(plan, memory.members, addresses)
+        _, alarm = reconcile(plan, memory.members, addresses, memory.listed)
     except ConfigError as error:
         found.faults += error.faults
         return

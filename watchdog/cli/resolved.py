@@ -24,7 +24,7 @@ from watchdog.config.files import (
     socket_key,
 )
 from watchdog.config.load import Loaded
-from watchdog.config.membership import is_accepted, read_addresses, reconcile
+from watchdog.config.membership import is_accepted, read_addresses, reconcile, version_of
 from watchdog.config.plan import digest_of, resolve
 from watchdog.config.postgresql import owner_of, postgresql_warnings
 from watchdog.config.reloading import options_of
@@ -63,10 +63,11 @@ def plan_or_exit(
             plan["postgresql"]["uid"] = owner_of(plan["postgresql"]["data"])
         memory = memory_of(plan)  # other faults of the record are handled by the node process
         plan["node_process"]["stored_term"] = memory.term
-        if is_accepted(plan, memory.members, memory.term):
+        plan["node_process"]["stored_list"] = version_of(memory.listed)
+        if is_accepted(plan, memory.members, memory.term, memory.listed):
             plan["node_process"]["accept_membership"] = True
         addresses = read_addresses(plan["data_dir"], plan["cluster_id"])
-        return reconcile(plan, memory.members, addresses)
+        return reconcile(plan, memory.members, addresses, memory.listed)
     except ConfigError as error:
         refuse(error)
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import click
 
-from watchdog.cli import planned, server_lines
+from watchdog.cli import member_lines, planned, server_lines
 from watchdog.cli.local import (
     CONFIG_FILE,
     CONFIG_HELP,
@@ -136,6 +136,9 @@ def exit_code(body: dict[str, Any]) -> int:
 def problems(body: Mapping[str, Any]) -> Iterator[str]:
     """Yield each reason for another exit code than 0, the worst first."""
     leader = body["coordinator"]
+    if member_lines.is_outside(body):
+        yield f"{body['local']} is no member of the cluster"
+        return
     if not body["quorum"]["ok"]:
         yield f"{body['local']} hears no quorum"
     if leader is None:
@@ -290,6 +293,9 @@ def _count(value: object) -> str:
 
 
 def _footer(body: dict[str, Any]) -> Iterator[str]:
+    yield from member_lines.lines(body)
+    if member_lines.is_outside(body):
+        return  # the advice for a member without a quorum would be wrong here
     yield from planned.lines(body)
     for row in body["nodes"]:
         if row["reason"] and not _is_said_elsewhere(row, body):

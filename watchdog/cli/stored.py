@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from watchdog import slots
 from watchdog.config.membership import Stored
+from watchdog.core.membership import Membership
 from watchdog.wire.record import RecordError, unpack_record
 
 FILE_NAME: Final = "state"
@@ -25,6 +26,8 @@ class Memory:
     """Which node or cluster the file belongs to, if not to this one: then the node cannot start."""
     hidden: str = ""
     """Why the file could not be read."""
+    listed: Membership | None = None
+    """The whole list, from the first `quorumdog node` command on."""
 
 
 def memory_of(plan: Mapping[str, Any]) -> Memory:
@@ -44,7 +47,7 @@ def memory_of(plan: Mapping[str, Any]) -> Memory:
         return Memory()
     try:
         record = unpack_record(loaded.payload)
-        return Memory(record.members or None, record.term)
+        return Memory(record.members or None, record.term, listed=record.membership)
     except RecordError:
         return Memory()
 

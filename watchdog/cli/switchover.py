@@ -100,9 +100,9 @@ def command(
     when = "" if at_ms is None else f"{_shown(at_ms)}, as things are now: "
     click.echo(when + printable(answer.get("MESSAGE") or "accepted"))
     if wait and not dry_run:
-        taker = _wait(daemon, before)
+        taker = wait_for_taker(daemon, before)
         if to in {None, taker}:
-            _wait_for_hook(daemon, taker)
+            wait_for_hook(daemon, taker)
         click.echo(f"coordinator is {printable(taker)}")
         if to not in {None, taker}:
             advice = f"`quorumdog status` on {to} has the reason"
@@ -132,7 +132,7 @@ def _plan(daemon: Daemon, to: str | None, at_ms: int, reason: str) -> None:
     click.echo(f"{answer} {_shown(at_ms)}; `{planned.ENDS['switchover']}` takes it back")
 
 
-def _wait(daemon: Daemon, before: str | None) -> str:
+def wait_for_taker(daemon: Daemon, before: str | None) -> str:
     """Wait for another coordinator. The old one may have to end a database server first."""
     started_s = time.monotonic()
     while True:
@@ -159,7 +159,7 @@ def _failure(body: Mapping[str, Any], before: str | None) -> str:
     return next(texts, f"{before} leads on: `quorumdog status` there says why")
 
 
-def _wait_for_hook(daemon: Daemon, taker: str) -> None:
+def wait_for_hook(daemon: Daemon, taker: str) -> None:
     """Wait until `taker` has the VIPs and its hook has succeeded; ends the program on a failure.
 
     The guardian ends a hook that takes too long. Daemons of earlier versions do not report hooks.

@@ -12,12 +12,13 @@ import click
 
 HINTS: Final = {
     "status": "it shows the cluster as this machine's node sees it: run it on the other node",
-    "nodes": "it lists all nodes",
+    "nodes": "it lists all nodes; to change them: `quorumdog node --help`",
     "wait": "for a coordinator: `quorumdog wait --coordinator {word}`",
     "form": "it is about this machine's node, and takes no name",
     "run": "which node this is: `--node {word}`",
 }
 GROUP_HINTS: Final = {
+    "node": "to list the members: `quorumdog status`",
     "hook": "to try one: `quorumdog hook test escalation`",
     "key": "to make one: `quorumdog key gen`; to replace it: `quorumdog key rotate`",
 }

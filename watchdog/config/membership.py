@@ -4,7 +4,8 @@ The stored list counts, not the file: nodes with different lists can have two se
 example {a,b} of 3 and {c,d,e} of 5 while a file is copied from node to node.
 Rule: if the file still has every stored member at its address, the node keeps the stored list and
 raises an alarm. Any other change needs `quorumdog accept` before the start, or
-`run --accept-membership`.
+`run --accept-membership`. After a `quorumdog node` command the record has the whole list with its
+addresses (`listed`). Then the node starts with that list, whichever members the file has.
 """
 
 import contextlib
@@ -12,21 +13,27 @@ import json
 import os
 import tempfile
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
 from watchdog.config.errors import ConfigError, Fault
 from watchdog.config.numbers import members_digest
+from watchdog.core.membership import Membership
 from watchdog.core.settings import is_before_left_out
+from watchdog.plan import STORED_NOTICE
 
 Stored = Sequence[tuple[str, int]]
 """(name, weight) of each member, as in the state record."""
 
 WAY_OUT: Final = (
-    "to change the membership: install the same file on every node, then on each of them "
+    "to change the membership while the cluster runs: `quorumdog node --help`; with a stop: "
+    "install the same file on every node, then on each of them "
     "`quorumdog accept` and `systemctl restart quorumdog` (without systemd: start it once with "
     "`quorumdog run --accept-membership`)"
+)
+CORRECT_IT: Final = (
+    "correct the file, then `quorumdog reload`; only `quorumdog node` changes the members"
 )
 ACCEPTED_FILE: Final = "accepted.json"
 _WHY: Final = "nodes that obey different lists can elect two coordinators"
@@ -44,10 +51,12 @@ class Difference:
     """(name, stored address, address in the file)"""
     reweighed: tuple[tuple[str, int, int], ...]
     """(name, stored weight, weight in the file)"""
+    others: tuple[str, ...] = ()
+    """Sentences about roles and the port, which only a whole list has."""
 
     def __bool__(self) -> bool:
         """True if there is a difference."""
-        return bool(self.added or self.dropped or self.moved or self.reweighed)
+        return bool(self.added or self.dropped or self.moved or self.reweighed or self.others)
 
     def lines(self) -> list[str]:
         """Return one line for each difference, for users."""
@@ -61,6 +70,7 @@ class Difference:
                 for name, was, now in self.reweighed
             ),
             *(f"{name} is in the file, but not stored" for name in self.added),
+            *self.others,
         ]
 
 
@@ -86,8 +96,31 @@ def compare(
     )
 
 
+def compare_list(members: Sequence[Mapping[str, Any]], listed: Membership) -> Difference:
+    """Compare the members of the plan with a whole stored list."""
+    seats = {seat.name: seat for seat in listed.seats}
+    weights = [(name, seat.weight) for name, seat in seats.items()]
+    found = compare(members, weights, {name: seat.address for name, seat in seats.items()})
+    others = [
+        f"{m['name']} is a witness only in the {'file' if m['witness'] else 'stored list'}"
+        for m in members
+        if m["name"] in seats and m["witness"] != seats[m["name"]].witness
+    ]
+    if (was := listed.seats[0].port) != (now := members[0]["port"]):
+        others.append(f"the members are stored with port {was}, the file has {now}")
+    return replace(found, others=tuple(others))
+
+
+def version_of(listed: Membership | None) -> list[int]:
+    """What tells a stored list from all later ones. An election alone does not change it."""
+    return [] if listed is None else [listed.era, listed.number]
+
+
 def reconcile(
-    plan: Mapping[str, Any], stored: Stored | None, addresses: Mapping[str, str]
+    plan: Mapping[str, Any],
+    stored: Stored | None,
+    addresses: Mapping[str, str],
+    listed: Membership | None = None,
 ) -> tuple[dict[str, Any], str | None]:
     """Return the plan to start with, and an alarm text if it differs from the file.
 
@@ -98,6 +131,8 @@ def reconcile(
     made = dict(plan)
     if stored is None:
         return made, None
+    if listed is not None:
+        return made, _against_list(plan, stored, listed)
     if plan["node_process"]["accept_membership"]:
         _refuse_too_many_dropped(plan, stored)
         return made, None
@@ -108,8 +143,30 @@ def reconcile(
         what = "the file's membership is not the stored one: " + "; ".join(difference.lines())
         raise ConfigError([Fault(str(plan["config_file"]), what, _WHY, WAY_OUT)])
     made["node_process"] = _with_stored(plan, dict(stored))
-    text = "running with the stored membership, not the file's: " + "; ".join(difference.lines())
+    text = STORED_NOTICE + "; ".join(difference.lines())
     return made, f"{text}; {WAY_OUT}"
+
+
+def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -> str | None:
+    """Return the warning about a file that differs. The node process puts the list in force."""
+    part, file = plan["node_process"], str(plan["config_file"])
+    difference = compare_list(part["members"], listed)
+    if not difference:
+        return None
+    if part["accept_membership"]:
+        if listed.before:
+            what = "a `quorumdog node` command is not finished here, so no other change can begin"
+            way = (
+                "start the daemon without accepting, and the change is finished; if its quorum is "
+                "lost for good, `quorumdog form --without` ends it"
+            )
+            raise ConfigError([Fault(file, what, _WHY, way)])
+        _refuse_too_many_dropped(plan, stored)
+        return None
+    if plan["port"] != listed.seats[0].port:
+        way = "write the stored port, or on every node `quorumdog accept` and a restart"
+        raise ConfigError([Fault(file, difference.others[-1], "no member could reach it", way)])
+    return f"{STORED_NOTICE}{'; '.join(difference.lines())}; {CORRECT_IT}"
 
 
 def _refuse_too_many_dropped(plan: Mapping[str, Any], stored: Stored) -> None:
@@ -147,13 +204,17 @@ def _digest(plan: Mapping[str, Any], stored: Iterable[tuple[str, int]]) -> str:
     return members_digest(bytes.fromhex(plan["cluster_id"]), stored).hex()
 
 
-def accept(plan: Mapping[str, Any], stored: Stored, term: int) -> None:
+def accept(
+    plan: Mapping[str, Any], stored: Stored, term: int, listed: Membership | None = None
+) -> None:
     """Make the next start accept exactly this change. OSError if the file cannot be written."""
-    text = json.dumps({**_change(plan, stored), "term": term})
+    text = json.dumps({**_change(plan, stored, listed), "term": term})
     _write_anew(Path(plan["data_dir"], ACCEPTED_FILE), text)
 
 
-def is_accepted(plan: Mapping[str, Any], stored: Stored | None, term: int) -> bool:
+def is_accepted(
+    plan: Mapping[str, Any], stored: Stored | None, term: int, listed: Membership | None = None
+) -> bool:
     """True if an operator accepted exactly this change, and no node was left out since then."""
     try:
         text = Path(plan["data_dir"], ACCEPTED_FILE).read_text(encoding="utf-8")
@@ -161,14 +222,15 @@ def is_accepted(plan: Mapping[str, Any], stored: Stored | None, term: int) -> bo
         said_term = int(said.pop("term"))
     except (OSError, ValueError, LookupError, TypeError, AttributeError):
         return False
-    is_same = stored is not None and said == _change(plan, stored)
+    is_same = stored is not None and said == _change(plan, stored, listed)
     return is_same and not is_before_left_out(said_term, term)
 
 
-def _change(plan: Mapping[str, Any], stored: Stored) -> dict[str, Any]:
+def _change(plan: Mapping[str, Any], stored: Stored, listed: Membership | None) -> dict[str, Any]:
     """Describe a change: the old list, the new list, and the addresses of its members."""
     part = plan["node_process"]
     return {
+        **({} if listed is None else {"list": version_of(listed)}),
         "replaced": _digest(plan, stored),
         "digest": part["digest"],
         "addresses": {member["name"]: member["address"] for member in part["members"]},

@@ -28,9 +28,12 @@ from watchdog.instant import SECOND, Instant
 WAIT_NS: Final = 4 * SECOND
 """How long a change waits for the disks of the voters, in addition to four leases."""
 BY_MAX: Final = 128
+LINE_WORDS: Final = 5
+"""The first words of a keeper's note say which database server has written last."""
 NO_LEADER: Final = (
     "no coordinator is known here, and only a quorum can change the members: see `quorumdog status`"
 )
+NOT_STORED: Final = "no quorum has stored the list in time"
 BUSY: Final = "another change of the members is under way; try again in a moment"
 OUTDATED: Final = "the members have changed in the meantime; look at them, and try again"
 UNCONFIRMED: Final = "it may still take effect: `quorumdog status` shows the members"
@@ -44,6 +47,8 @@ class _Order:
     request: MembersRequest
     until_ns: int
     is_begun: bool = False
+    delay: str = NOT_STORED
+    """The answer if its time ends."""
 
 
 class MemberChanges:
@@ -140,7 +145,7 @@ class MemberChanges:
             text = f"the coordinator did not answer; {UNCONFIRMED}"
             self._answer(self._passed_on, text, now, ok=False)
         if order is not None and (lead is None or now.boot_ns >= order.until_ns):
-            why = "no quorum has stored the list in time" if lead else "the coordinator has changed"
+            why = order.delay if lead else "the coordinator has changed"
             result = UNCONFIRMED if order.is_begun else "nothing was changed"
             self._answer(order, f"{why}; {result}", now, ok=False)
         elif lead is not None:
@@ -161,7 +166,7 @@ class MemberChanges:
         elif self._order is not None:
             self._begin(self._order, lead, now)
         else:
-            self._give_votes(stored_by, lead, now)
+            self._give_votes(stored_by & self._knowing_the_line(lead), lead, now)
 
     @staticmethod
     def _is_confirmed(membership: Membership, lead: Lead) -> bool:
@@ -176,10 +181,26 @@ class MemberChanges:
         if objection := self._objection_to(request, lead, now):
             self._answer(order, objection, now, ok=False)
             return
-        order.is_begun = True
+        votes = dict(votes_of(self._with_joining(request.seats)))
+        if not Weights(votes).has_quorum(knowing := self._knowing_the_line(lead)):
+            names = ", ".join(name for name in votes if name not in knowing)
+            order.delay = f"the keeper of {names} has not stored which server is the primary"
+            return
+        order.is_begun, order.delay = True, NOT_STORED
         members = listed(request.seats)
         self._parts.out.note("members_ordered", members=members, by=request.by, on=order.asker)
         self._make(self._with_joining(request.seats), lead, now)
+
+    def _knowing_the_line(self, lead: Lead) -> set[str]:
+        """The members whose keepers remember the primary of this node; all, without a keeper.
+
+        They must be a quorum of the next voters. Otherwise those could agree to an old primary.
+        """
+        parts, line = self._parts, _line_in(self._parts.note)
+        if not parts.fitness.has_consent(lead.epoch):
+            return set()
+        notes = {n: peer.hello.note if peer.hello else "" for n, peer in parts.roster.peers.items()}
+        return {parts.ctx.me, *(n for n, note in notes.items() if line in ([], _line_in(note)))}
 
     def _give_votes(self, stored_by: set[str], lead: Lead, now: Instant) -> None:
         """Give their votes to the new machines that have stored the list and follow this node."""
@@ -193,6 +214,11 @@ class MemberChanges:
         was = self._parts.roster.membership
         before = () if _voters(seats) == _voters(was.seats) else was.seats
         self._lists.use(Membership(was.era, lead.term, was.number + 1, seats, before), now)
+
+
+def _line_in(note: str) -> list[str]:
+    words = note.split()[:LINE_WORDS]
+    return words if len(words) == LINE_WORDS else []
 
 
 def _voters(seats: Seats) -> dict[tuple[str, str, int], int]:

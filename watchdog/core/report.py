@@ -3,7 +3,7 @@
 from typing import Any, NamedTuple
 
 from watchdog.core.lead import Phase
-from watchdog.core.membership import FILE_OUTDATED
+from watchdog.core.membership import FILE_OUTDATED, votes_of
 from watchdog.core.messages import Work
 from watchdog.core.parts import Parts
 from watchdog.core.planned_work import DRAIN, FOREVER_MS
@@ -78,6 +78,8 @@ class Council(NamedTuple):
     """The last epoch whose coordinator prepared its resignation for this node; 0: none."""
     paused: bool = False
     """An operator has paused the cluster."""
+    coming: tuple[tuple[str, int], ...] = ()
+    """While the voters change: name and weight of the next ones. Their quorum is needed too."""
 
 
 def council(parts: Parts, now: Instant) -> Council:
@@ -99,6 +101,7 @@ def council(parts: Parts, now: Instant) -> Council:
         must=plan is not None and plan.must,
         inherited=parts.inherited,
         paused=parts.planned.is_paused,
+        coming=votes_of(roster.membership.seats) if roster.membership.before else (),
     )
 
 
@@ -224,6 +227,7 @@ def _own(parts: Parts, now: Instant) -> Report:
         "priority": parts.fitness.priority,
         "weight": me.weight,
         "eligible": parts.fitness.is_fit(now),
+        "heir": parts.fitness.is_waiting and parts.fitness.is_heir(now),
         "healthy": parts.fitness.is_healthy,
         "elsewhere": bool(parts.fitness.elsewhere),
         "drained": parts.planned.drain is not None,
@@ -249,6 +253,7 @@ def _peer(parts: Parts, name: str, now: Instant) -> Report:
         "priority": hello.priority if hello else peer.member.priority,
         "weight": peer.member.weight,
         "eligible": bool(hello and hello.eligible and lost is None),
+        "heir": bool(hello and hello.heir),
         "healthy": hello.healthy if hello else None,
         "elsewhere": bool(hello and hello.unfit.startswith(NOT_HERE)),
         "drained": parts.planned.find(DRAIN, name) is not None,

@@ -438,6 +438,8 @@ class Machine:
             self._loop.forget(self._node.fd)
             self._feed(act.NodeClosed(f"bad packet: {error}"))
             return
+        if isinstance(packet, ArmWill):
+            self._server_work.peers = packet.addresses
         if isinstance(packet, ArmWill) and self._prepared.sentinel:
             self._prepared.sentinel.arm_will(packet)
         self._feed(act.FromNode(packet))

@@ -27,6 +27,7 @@ from watchdog.keeper.rules.line import words
 from watchdog.keeper.rules.survey import Limits
 from watchdog.keeper.rules.takeover import Takeover
 from watchdog.keeper.run import NAME, Keeper
+from watchdog.keeper.servers import Servers
 from watchdog.keeper.survey import Survey
 from watchdog.keeper.tending import Tending
 from watchdog.log.writer import LogWriter
@@ -86,34 +87,33 @@ async def _run(
     user = _owner_of(data)
     informant = Informant(guard) if node.postgresql.takes_over else None
     eyes = Looker(data, user, informant) if data else None
+    servers = Servers(node.members)
     hand = takeover = tending = None
     if node.postgresql.takes_over:
-        errands = Errands(guard, node.run_dir)
-        servers = {member.name: member.address for member in node.members if not member.is_witness}
+        errands = Errands(guard, node.run_dir, servers.for_guardian)
         keep = node.postgresql.wal_keep_mib
-        tending = Tending(data, user, node.name, servers, keep, errands, log)
-        hand = Hand(data, user, node.name, servers, informant, errands)
+        tending = Tending(data, user, node.name, servers.addresses, keep, errands, log)
+        hand = Hand(data, user, node.name, servers.addresses, informant, errands)
         lag_mib = node.postgresql.lag_max_mib
         lag_max = None if lag_mib is None else lag_mib << 20
-        takeover = Takeover(node.name, list(servers), node.postgresql.drain_ms, lag_max)
+        takeover = Takeover(node.name, servers.addresses, node.postgresql.drain_ms, lag_max)
     judge = Judge(node.name, memory, has_server=bool(data), takeover=takeover)
     if tending is not None:
         tending.is_paused = lambda: judge.is_paused
     log.info("keeper_started", data=data, line=words(memory.line))
     async with asyncio.TaskGroup() as group:
         beside = [group.create_task(tending.run())] if tending else []
-        surveyor = _surveyor(plan, user) if data else None
-        await Keeper(judge, file, eyes, log, hand, surveyor).run(node.ipc, feed)
+        surveyor = _surveyor(plan, user, servers) if data else None
+        await Keeper(judge, file, eyes, log, hand, surveyor, servers).run(node.ipc, feed)
         for task in beside:
             task.cancel()
 
 
-def _surveyor(plan: Plan, user: str) -> Survey:
+def _surveyor(plan: Plan, user: str, servers: Servers) -> Survey:
     timing, server = plan.group.timing, plan.node.postgresql
     assert server is not None, "a server without [postgresql]"
     limits = Limits(timing.soft_ns // MS, timing.slack_ns // MS, timing.hard_ms)
-    members = [member.name for member in plan.node.members if not member.is_witness]
-    return Survey(server.data, user, members, limits, ends_it=server.takes_over)
+    return Survey(server.data, user, servers.addresses, limits, ends_it=server.takes_over)
 
 
 def _owner_of(data: str) -> str:

@@ -4,6 +4,7 @@ The program `watchdog.keeper.outside` does it, and reports in a file.
 """
 
 import asyncio
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -18,7 +19,9 @@ REPORT_SIZE_MAX: Final = 4096
 class Errands:
     """One at a time."""
 
-    def __init__(self, guard: Guard, run_dir: str) -> None:
+    def __init__(self, guard: Guard, run_dir: str, named: Callable[[str], str] = str) -> None:
+        """`named` returns the word by which the guardian knows a node."""
+        self._named = named
         self._guard = guard
         self._report = Path(run_dir) / REPORT
         self._turn = asyncio.Lock()
@@ -26,7 +29,7 @@ class Errands:
     async def run(self, work: str, node: str = "") -> None:
         """Wait until it is done. Raises OSError with the reason if it failed."""
         async with self._turn:
-            why = await self._guard.ask(ServerWanted(0, work, node))
+            why = await self._guard.ask(ServerWanted(0, work, self._named(node)))
             if why:
                 raise OSError(self.progress or why)
 

@@ -104,6 +104,8 @@ class Hand:
                 place = await identify(self._data, self._user)
                 return Stopped(*place, synchronous.read(names or ""))
             case Follow(node):
+                if node not in self._servers:
+                    raise ValueError(f"{node} is no member any more")
                 await self._point(session, self._servers[node], server.port)
             case Leave():
                 if self._informant is not None:

@@ -29,6 +29,7 @@ from watchdog.keeper.rules.orders import (
 )
 from watchdog.keeper.rules.orders import words as words_of
 from watchdog.keeper.rules.server import Server
+from watchdog.keeper.servers import Servers
 from watchdog.keeper.session import RefusedError
 from watchdog.log.writer import LogWriter
 from watchdog.plan import IpcPlan
@@ -93,7 +94,9 @@ class Keeper:
         log: LogWriter,
         hand: Hand | None = None,
         surveyor: Surveyor | None = None,
+        servers: Servers | None = None,
     ) -> None:
+        self._servers = servers or Servers()
         self._judge = judge
         self._file = file
         self._eyes = eyes
@@ -270,6 +273,8 @@ class Keeper:
         if push.get("verb") == "takeover":
             self._take_over(push)
         if push.get("event") == "council":
+            if "servers" in push:
+                self._servers.use(push["servers"])
             self._judge.convened(council_of(push))
             self._go_on()
 
@@ -280,6 +285,7 @@ def council_of(push: dict[str, Any]) -> Council:
         Delegate(**{key: row[key] for key in Delegate._fields}) for row in push["others"]
     )
     facts = {key: push[key] for key in Council._fields if key in push and key != "others"}
+    facts["coming"] = tuple((name, weight) for name, weight in push.get("coming", ()))
     return Council(others=others, **facts)
 
 

@@ -59,7 +59,7 @@ class Tending:
         self._data = Path(data)
         self._user = user
         self._node = node
-        self._names = {address: name for name, address in servers.items()}
+        self._servers = servers
         self._wal_keep_mib = wal_keep_mib
         self._errands = errands
         self._log = log
@@ -123,7 +123,8 @@ class Tending:
         if not found:
             return
         place, present = found[0] or "", found[1] or ""
-        primary = self._names.get(conninfo.read(place).get("host", ""))
+        host = conninfo.read(place).get("host", "")
+        primary = next((name for name, at in self._servers.items() if at == host), None)
         if primary is None:
             return
         names = await upstream.setting(server, place, "synchronous_standby_names")

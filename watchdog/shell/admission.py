@@ -18,11 +18,15 @@ class Admission:
     """Counts connections from accept to the end of their handshake."""
 
     def __init__(self, members: Collection[str]) -> None:
+        self._by_address: Counter[str] = Counter()
+        self.reserve_for(members)
+
+    def reserve_for(self, members: Collection[str]) -> None:
+        """These addresses have places of their own from now on."""
         self._members = frozenset(members)
         reserved = PER_ADDRESS_MAX * len(self._members)
         self._strangers_max = max(STRANGERS_MIN, TOTAL_MAX - reserved)
-        self._by_address: Counter[str] = Counter()
-        self._strangers = 0
+        self._strangers = sum(n for at, n in self._by_address.items() if at not in self._members)
 
     @property
     def total(self) -> int:

@@ -20,6 +20,7 @@ from watchdog.wire.errors import ProtocolError
 HANDSHAKE_TIMEOUT_S: Final = 2.0
 HELLO_TIMEOUT_S: Final = 2.0
 FRAME_TIMEOUT_S: Final = 2.0
+DISMISS_S: Final = 0.5
 UNSENT_SIZE_MAX: Final = 16_384
 """Bytes that the kernel may hold unsent. The rest stays where a newer beacon can replace it."""
 
@@ -79,6 +80,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._is_paused = False
+        self._is_dismissed = False
         self._end: End | None = None
         self.finished: asyncio.Future[End] = asyncio.get_running_loop().create_future()
         self.address = address
@@ -122,6 +124,11 @@ class Connection(asyncio.BufferedProtocol):
         """The first HELLO was accepted, so its time limit ends."""
         self.inc, self.up_ns = inc, now_ns
         self._set_timer(0, End(""))
+
+    def dismiss(self, end: End) -> None:
+        """Ignore the peer, and close soon. After a close at once it could miss our last frame."""
+        self._set_timer(DISMISS_S, end)
+        self._is_dismissed = True
 
     def close(self, end: End) -> None:
         """End the connection. The owner is informed once, from here."""
@@ -167,7 +174,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         """Take `nbytes` from the buffer."""
-        if self._end is not None:
+        if self._end is not None or self._is_dismissed:
             return
         try:
             self._receive(self._buffer[:nbytes])
@@ -213,7 +220,7 @@ class Connection(asyncio.BufferedProtocol):
                 return
             self._finish_handshake()
         for payload in self._splitter.feed(plain) if plain else ():
-            if self._end is not None:
+            if self._end is not None or self._is_dismissed:
                 return
             self.frames_in += 1
             self._owner.frame_received(self, payload)

@@ -13,6 +13,7 @@ from typing import Any, Final, assert_never
 
 from ipc.messages import (
     Answer,
+    ChangeMembers,
     Channel,
     CheckEverywhere,
     CheckReset,
@@ -44,13 +45,15 @@ from ipc.messages import (
 from ipc.words import BAD, DEAD_STATUS, OK, STARTED_STATUS
 from watchdog import clock
 from watchdog.core.events import KEEPER, Command, CommandReceived
+from watchdog.core.membership import MemberChange
 from watchdog.core.messages import Work
 from watchdog.core.planned_work import FOREVER_MS
 from watchdog.log.writer import LogWriter
 from watchdog.plan import Plan
-from watchdog.shell import pgpool_view
+from watchdog.shell import member_order, pgpool_view
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.lifecheck_desk import LifecheckDesk
+from watchdog.shell.member_edit import EditError
 from watchdog.shell.subscribers import Subscribers
 from watchdog.wire.fields import BY_SIZE_MAX
 
@@ -173,6 +176,8 @@ class Control:
                 return await self._reload(client, verb)
             case History():
                 return await self._history(verb)
+            case ChangeMembers():
+                return await self._change_members(client, verb)
             case Inform() | Report() | Answer():
                 return self._verdict(client, verb)
             case Form() | LeaveOut() | Switchover() | PlanWork() | CheckSet() | CheckReset():
@@ -263,6 +268,19 @@ class Control:
         )
         return await self._command_core(client, Command.PLAN, verb.node, verb.reason, work=work)
 
+    async def _change_members(self, client: Client, verb: ChangeMembers) -> Reply:
+        if not self._may_administer(client):
+            return self._refuse(client, "change_members", "admin_uids")
+        try:
+            change, body = member_order.prepare(verb, self._plan, self._core())
+        except EditError as error:
+            return bad(str(error))
+        if verb.dry_run:
+            return ok(body)
+        by = verb.by or f"uid {client.uid}"
+        reply = await self._command_core(client, Command.CHANGE_MEMBERS, reason=by, change=change)
+        return ok(body) if reply.kind == OK else reply
+
     async def _switchover(self, client: Client, verb: Switchover) -> Reply:
         if fault := self._unknown(verb.to):
             return bad(fault)
@@ -290,6 +308,7 @@ class Control:
         reason: str = "",
         nodes: tuple[str, ...] = (),
         work: Work | None = None,
+        change: MemberChange | None = None,
     ) -> Reply:
         self._rid += 1
         rid = self._rid
@@ -301,7 +320,7 @@ class Control:
             uid=client.uid,
         )
         self._waiting[rid] = asyncio.get_running_loop().create_future()
-        self._inbox.put_local(CommandReceived(rid, command, target, reason, nodes, work))
+        self._inbox.put_local(CommandReceived(rid, command, target, reason, nodes, work, change))
         try:
             return await self._waiting[rid]
         finally:

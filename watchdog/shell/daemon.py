@@ -31,6 +31,7 @@ from watchdog.core.events import (
     UplinkChanged,
     WorkLoaded,
 )
+from watchdog.core.membership import Membership
 from watchdog.core.messages import INC_SIZE, Beacon
 from watchdog.core.report import Council, Glance
 from watchdog.instant import SECOND
@@ -53,6 +54,7 @@ from watchdog.shell.key_desk import KeyDesk
 from watchdog.shell.key_store import KeyStore
 from watchdog.shell.lifecheck_desk import LifecheckDesk
 from watchdog.shell.listener import ListenError
+from watchdog.shell.members import is_outside, with_members
 from watchdog.shell.moves import Moves
 from watchdog.shell.paths import Paths
 from watchdog.shell.peers import Peers
@@ -145,7 +147,7 @@ class Daemon:
         self._lifecheck = LifecheckDesk(plan, self._inbox, log)
         self._history = HistoryLink(inputs.questions)
         routes = Routes(self._peers, self._datagrams, self._paths, _boot_ns)
-        desk = HistoryDesk(
+        desk = self._history_desk = HistoryDesk(
             plan.node.name,
             self._history,
             routes.send,
@@ -197,7 +199,9 @@ class Daemon:
             log=log,
             will=self._will(),
             epoch=self._epoch,
+            use_members=self._use_members,
         )
+        self._use_members(self._election.node.membership)
         self._keys.apply()
         self._election.begin(self._performer, self._recorder, self._after_step)
 
@@ -260,7 +264,7 @@ class Daemon:
 
     def _take_plan(self, control: ipc_server.Server, delivery: Delivery) -> None:
         """Go on with the plan of a reload."""
-        plan = self._plan = delivery.plan
+        plan = self._plan = with_members(delivery.plan, self._election.node.membership)
         control.key = None if delivery.ipc_key is None else delivery.ipc_key.encode()
         self._log.use_json(is_json=plan.node.log_json)
         self._control.take_plan(plan)
@@ -402,6 +406,20 @@ class Daemon:
     def _stop(self) -> None:
         self._log.info("stop_requested")
         self._inbox.put_local(CommandReceived(STOP_RID, Command.STOP, None, "SIGTERM"))
+
+    def _use_members(self, membership: Membership) -> None:
+        """Give all parts the members of a stored list."""
+        if not membership.is_stored:
+            return
+        plan = self._plan = with_members(self._plan, membership)
+        peers, hello = plan.node.peers, self._election.node.hello
+        for name in self._peers.use_members(peers, hello, is_outside=is_outside(plan, membership)):
+            self._inbox.forget(name)
+        self._performer.rearm(self._will())
+        self._control.take_plan(plan)
+        self._lifecheck.take_plan(plan)
+        self._history_desk.peers = tuple(peer.name for peer in peers)
+        self._subscribers.use_members(plan.node.members)
 
     def _rekey(self, authkeys: tuple[Secret, ...]) -> None:
         self._datagrams.rekey(authkeys)

@@ -55,7 +55,6 @@ class Datagrams:
         self._refusals = refusals
         self._paths = paths
         self._now_ns = now_ns
-        self._peers = frozenset(peer.name for peer in plan.node.peers)
         self._socket: socket.socket | None = None
         self._garbage = 0
         self._garbage_ns = 0
@@ -183,7 +182,7 @@ class Datagrams:
             cost = SEALED_WILL if datagram[:1] == bytes([seal.WILL_VERSION]) else CHEAP
             self._refuse(Refusal.BAD_WILL, address, error.what, cost * len(self._authkeys))
             return
-        if node not in self._peers:
+        if node not in self._paths:
             what = f"will of {node}, which is no peer"
             self._refuse(Refusal.BAD_WILL, address, what, SEALED_WILL)
             return

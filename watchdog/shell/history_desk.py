@@ -43,7 +43,7 @@ class HistoryDesk:
         self._link = link
         self._send = send
         self._objection = objection
-        self._peers = peers
+        self.peers = peers
         self._rid = 0
         self._waiting: dict[tuple[str, int], asyncio.Future[Found]] = {}
         self._answering: set[str] = set()
@@ -51,7 +51,7 @@ class HistoryDesk:
 
     async def ask(self, wanted: History) -> Reply:
         """Pages of all nodes, or of the one that is named."""
-        known = (self._node, *self._peers)
+        known = (self._node, *self.peers)
         if wanted.node is not None and wanted.node not in known:
             return bad(f"no node is called {wanted.node}; the nodes are: {', '.join(known)}")
         names = known if wanted.node is None else (wanted.node,)

@@ -61,6 +61,8 @@ class Identity:
     members: frozenset[str]
     public_key: bytes
     leaf: Leaf | None = None
+    names_others: bool = False
+    """Also name a machine of this cluster that is no member, so that it can be told so."""
 
     @property
     def is_from_files(self) -> bool:
@@ -78,6 +80,8 @@ class Identity:
         """The one member among a certificate's DNS names. Raises WrongNameError."""
         suffix = f".{self.cluster}.{DOMAIN}"
         found = {name.removesuffix(suffix) for name in names} & self.members
+        if not found and self.names_others:
+            found = {name.removesuffix(suffix) for name in names if name.endswith(suffix)}
         if len(found) != 1:
             listed = ", ".join(sorted(names)) or "nobody"
             raise WrongNameError(f"its certificate names {listed}, which is not one member")

@@ -9,7 +9,7 @@ import asyncio
 from collections import Counter, deque
 from typing import Final
 
-from watchdog.core.events import Event, MessageReceived
+from watchdog.core.events import Event, LinkClosed, LinkOpened, MessageReceived
 
 PER_PEER_MAX: Final = 256
 LOCAL_MAX: Final = 4096
@@ -49,6 +49,12 @@ class Inbox:
         self._events.append(event)
         self._wake()
         return True
+
+    def forget(self, peer: str) -> None:
+        """Drop the events of a machine that has left: another one may get its name."""
+        kinds = MessageReceived, LinkOpened, LinkClosed
+        self._events = deque(e for e in self._events if not isinstance(e, kinds) or e.peer != peer)
+        del self._waiting[peer]
 
     def take(self) -> Event | None:
         """The oldest event; None if there is none."""

@@ -91,7 +91,6 @@ class LifecheckDesk:
         self._plan = plan
         self._inbox = inbox
         self._log = log
-        self._names = [member.name for member in plan.node.members]
         self._sources: dict[int, Source] = {}
         self._builtin: Source | None = None
         self._keeper: Source | None = None
@@ -266,7 +265,7 @@ class LifecheckDesk:
             LifecheckReported(name, Verdict(peer.verdict), peer.reason, source.id)
             for name, peer in report.peers.items()
         ]
-        unsaid = source.said.keys() - report.peers.keys() - {me}
+        unsaid = (source.said.keys() & self._names) - report.peers.keys() - {me}
         return events + [
             LifecheckReported(name, Verdict.UNKNOWN, "not said any more", source.id)
             for name in sorted(unsaid)
@@ -308,6 +307,10 @@ class LifecheckDesk:
         if inform.verdict == "dead" and inform.node != self._plan.node.name:
             said += " by this node; one voice moves nothing, nodes of quorum weight do"
         return ok({"MESSAGE": said})
+
+    @property
+    def _names(self) -> list[str]:
+        return [member.name for member in self._plan.node.members]
 
     def _no_node(self, name: str) -> Reply:
         return bad(f"no node is called {name}; the nodes are: {', '.join(self._names)}")

@@ -42,7 +42,7 @@ class PathStats(TypedDict):
 class Path:
     """The way to one peer."""
 
-    def __init__(self, member: MemberPlan, timing: Timing) -> None:
+    def __init__(self, member: MemberPlan, timing: Timing, sent: int = 0) -> None:
         self.name = member.name
         self.place = (canonical(member.address), member.port)
         self.inc: bytes | None = None
@@ -52,7 +52,7 @@ class Path:
         """Seals our datagrams."""
         self.sessions: dict[bytes, Session] = {}
         """Open the peer's datagrams, by tag: one for each accepted key."""
-        self.ways = Ways(timing.reach_ns)
+        self.ways = Ways(timing.reach_ns, sent)
         self.losses = Losses(timing.rtt_max_ns, timing.reach_ns)
         self._timing = timing
         self._received = 0
@@ -93,9 +93,26 @@ class Paths:
         self._authkeys: tuple[Secret, ...] = (authkey,)
         self._inc = inc
         self._now_ns = now_ns
-        self._paths = {peer.name: Path(peer, plan.group.timing) for peer in plan.node.peers}
+        self._timing = plan.group.timing
+        self._paths = {peer.name: Path(peer, self._timing) for peer in plan.node.peers}
+        self._sent_to_former = 0
+        """A process that is removed and added again has the same keys: no number may repeat."""
         self._tags: dict[bytes, Path] = {}
         self.addresses = frozenset(path.place[0] for path in self._paths.values())
+
+    def __contains__(self, peer: str) -> bool:
+        return peer in self._paths
+
+    def add(self, peer: MemberPlan) -> None:
+        """A machine has become a peer."""
+        path = self._paths[peer.name] = Path(peer, self._timing, self._sent_to_former)
+        self.addresses |= {path.place[0]}
+
+    def remove(self, peer: str) -> None:
+        """Its datagrams count no more. The last ones are expected, so `addresses` keeps it."""
+        path = self._paths.pop(peer)
+        self._sent_to_former = max(self._sent_to_former, path.ways.sent)
+        self._forget(path)
 
     def to(self, peer: str) -> Path:
         """The path to a peer."""

@@ -3,7 +3,8 @@
 Both sides dial and accept; `arbitration` decides which connection stays. The core gets LinkOpened
 when TLS is up (it answers with its HELLO, the first frame in each direction), then messages after
 the peer's HELLO, and LinkClosed once at the end. A certificate must name the member at the address
-of the connection. Otherwise it is refused, even with the right key.
+of the connection. Otherwise it is refused, even with the right key. Once the list of members is
+stored, such a machine gets one HELLO, from which it learns that it is no member.
 """
 
 import asyncio
@@ -11,7 +12,9 @@ import errno
 import functools
 import random
 import socket
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Final, assert_never
 
 from watchdog.core.events import LinkClosed, LinkOpened, MessageReceived
@@ -26,7 +29,7 @@ from watchdog.core.messages import (
     Message,
 )
 from watchdog.instant import MS, SECOND
-from watchdog.plan import Plan
+from watchdog.plan import MemberPlan, Plan
 from watchdog.shell.admission import Admission
 from watchdog.shell.arbitration import Decision, judge
 from watchdog.shell.connection import Connection, End, set_options
@@ -46,6 +49,9 @@ USER_TIMEOUT_MIN_MS: Final = 1000
 COURTESY_S: Final = 0.02
 """The node with the higher name dials this much later, because two dials would cross each other."""
 EARLIER: Final = "it runs an earlier version, which keeps no history"
+OUTSIDE: Final = "this node is no member"
+LOGGED_MAX: Final = 32
+"""Machines that are remembered, so that the refusal of each is logged once."""
 _NOT_OUR_REFUSAL: Final = {Refusal.HANDSHAKE_TIMEOUT, Refusal.GAVE_UP}
 """Not refusals if we have dialled: the peer may be slow, or may be stopping."""
 
@@ -74,12 +80,13 @@ class Peers:
         self._now_ns = now_ns
         self._paths = paths
         self._user_timeout_ms = max(plan.group.timing.soft_ns // MS, USER_TIMEOUT_MIN_MS)
-        self._links = {
-            peer.name: Link(
-                peer.name, canonical(peer.address), peer.port, plan.node.name, Backoff(rng)
-            )
-            for peer in plan.node.peers
-        }
+        self._links = {peer.name: self._link_to(peer) for peer in plan.node.peers}
+        self._changed = asyncio.Event()
+        self._is_outside = False
+        self._hello: Callable[[], Hello] | None = None
+        self._dismissed: dict[Connection, bool] = {}
+        """Connections of machines that are no members; True if one has a place of `_admission`."""
+        self._logged: deque[tuple[str, str]] = deque(maxlen=LOGGED_MAX)
         self._admission = Admission([link.address for link in self._links.values()])
         self._unauthenticated: set[Connection] = set()
         self.on_checks: Callable[[str, CheckRequest | CheckReply], None] = lambda *_: None
@@ -108,11 +115,35 @@ class Peers:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._listener.run(), name="accept")
-                for link in self._links.values():
-                    tasks.create_task(self._keep_dialling(link), name=f"dial {link.name}")
+                await self._dial_members(tasks)
         finally:
             self._listener.close()
             self._close_all(End("this node stops"))
+
+    def use_members(
+        self, peers: Sequence[MemberPlan], hello: Callable[[], Hello], *, is_outside: bool
+    ) -> list[str]:
+        """Talk to the peers of a stored list. Returns the names of the machines that have left.
+
+        `hello` has that list. A node that is no member dials no peer: it would only be refused.
+        """
+        places = {peer.name: (canonical(peer.address), peer.port) for peer in peers}
+        gone = [n for n, link in self._links.items() if places.get(n) != (link.address, link.port)]
+        for name in gone:
+            link = self._links.pop(name)
+            self._paths.remove(name)
+            for connection in filter(None, (*link.pending, link.current)):
+                self._dismiss(connection, has_place=False)
+        for peer in peers:
+            if peer.name not in self._links:
+                self._links[peer.name] = self._link_to(peer)
+                self._paths.add(peer)
+        self._admission.reserve_for([link.address for link in self._links.values()])
+        names = self.identity.members.union(places)
+        self.identity = replace(self.identity, members=names, names_others=True)
+        self._hello, self._is_outside = hello, is_outside
+        self._changed.set()
+        return gone
 
     def send(self, peer: str, message: Message, payload: bytes) -> None:
         """Send `message` to `peer` without waiting. Without a link it is dropped and counted.
@@ -172,9 +203,12 @@ class Peers:
     def authenticated(self, connection: Connection, name: str) -> None:
         """TLS is up. Check that the name belongs to the address."""
         self._unauthenticated.discard(connection)
+        link = self._links.get(name)
+        if self._hello is not None and (link is None or link.address != connection.address):
+            self._turn_away(connection, name, self._hello())
+            return
         if not connection.is_dialled:
             self._admission.release(connection.address)
-        link = self._links.get(name)
         if link is None or link.address != connection.address:
             why = f"certificate: names {name}, which is not the node at {connection.address}"
             if link:
@@ -218,6 +252,10 @@ class Peers:
 
     def ended(self, connection: Connection, end: End) -> None:
         """A connection has ended. It may have been the link, or not yet."""
+        if connection in self._dismissed:
+            if self._dismissed.pop(connection):
+                self._admission.release(connection.address)
+            return
         was_unauthenticated = connection in self._unauthenticated
         self._unauthenticated.discard(connection)
         if was_unauthenticated and not connection.is_dialled:
@@ -244,6 +282,21 @@ class Peers:
         )
         self._unauthenticated.add(connection)
         return connection
+
+    async def _dial_members(self, tasks: asyncio.TaskGroup) -> None:
+        """Keep one task for each link, as the members change."""
+        dialling: dict[Link, asyncio.Task[None]] = {}
+        while True:
+            self._changed.clear()
+            for link in [one for one in dialling if self._is_outside or one not in self.links()]:
+                dialling.pop(link).cancel()
+            for link in self.links():
+                if self._is_outside:
+                    link.error = OUTSIDE
+                elif link not in dialling:
+                    work = self._keep_dialling(link)
+                    dialling[link] = tasks.create_task(work, name=f"dial {link.name}")
+            await self._changed.wait()
 
     async def _keep_dialling(self, link: Link) -> None:
         """Dial while there is no link and no connection that may become one."""
@@ -303,6 +356,33 @@ class Peers:
 
     # -- inside --------------------------------------------------------------------------------
 
+    def _link_to(self, peer: MemberPlan) -> Link:
+        address, us = canonical(peer.address), self._plan.node.name
+        return Link(peer.name, address, peer.port, us, Backoff(self._rng))
+
+    def _turn_away(self, connection: Connection, name: str, hello: Hello) -> None:
+        """Refuse a machine of this cluster that is no member, and send it the list."""
+        machine, link = (name, connection.address), self._links.get(name)
+        why = "it was removed, or `quorumdog node add` has not added it yet"
+        if link is not None:
+            why = (
+                f"the member of this name is at {link.address}. One machine replaces the other, "
+                "or a firewall rewrites source addresses there (SNAT, masquerade)"
+            )
+        why = f"{name} at {connection.address} is no member: {why}"
+        is_usual = machine in self._logged
+        self._refusals.note(Refusal.NOT_A_MEMBER, connection.address, why, is_usual=is_usual)
+        if not is_usual:
+            self._logged.append(machine)
+        if connection.dialled in self._links:
+            self._links[connection.dialled].error = why
+        self._dismiss(connection, has_place=not connection.is_dialled)
+        connection.send(codec.encode(hello))
+
+    def _dismiss(self, connection: Connection, *, has_place: bool) -> None:
+        self._dismissed[connection] = has_place
+        connection.dismiss(End("it is no member"))
+
     def _first_hello(self, link: Link, connection: Connection, inc: bytes) -> None:
         """The first HELLO of a connection: it becomes the link, or is closed."""
         connection.heard_hello(inc, self._now_ns())
@@ -336,7 +416,7 @@ class Peers:
         link.refresh()
 
     def _close_all(self, end: End) -> None:
-        for connection in self.connections():
+        for connection in (*self.connections(), *self._dismissed):
             connection.close(end)
 
 

@@ -19,6 +19,7 @@ class Refusal(Enum):
 
     WRONG_KEY = "wrong_key"
     WRONG_NAME = "wrong_name"
+    NOT_A_MEMBER = "not_a_member"
     NO_CERTIFICATE = "no_certificate"
     CERTIFICATE = "certificate"
     TLS_VERSION = "tls_version"

@@ -28,6 +28,8 @@ class Routes:
 
     def send(self, peer: str, message: Message) -> None:
         """Send `message` to `peer`. If there is no way, it is dropped and counted."""
+        if peer not in self._paths:
+            return  # it has left the cluster
         path, now_ns = self._paths.to(peer), self._now_ns()
         payload = self._packed(message).numbered(path.ways.next_seq())
         choice = path.choose(message, now_ns)
@@ -37,7 +39,8 @@ class Routes:
 
     def close(self, peer: str, why: str) -> None:
         """Close the connection. The peer is dialled again after a delay."""
-        self._peers.close(peer, why)
+        if peer in self._paths:
+            self._peers.close(peer, why)
 
     def _packed(self, message: Message) -> Packed:
         """Pack a message once for all its peers."""

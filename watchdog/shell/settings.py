@@ -10,9 +10,11 @@ from typing import Final
 
 from watchdog.core.effects import HardState
 from watchdog.core.events import Reconfigured
+from watchdog.core.membership import Membership, are_same
 from watchdog.core.settings import Member, Settings, is_before_left_out
 from watchdog.instant import MS, SECOND
 from watchdog.plan import MemberPlan, Plan
+from watchdog.shell.members import in_file, seats_of
 
 CONSENT_WAIT_NS: Final = 30 * SECOND
 """A standby replays all WAL that it has before it takes writes."""
@@ -25,10 +27,32 @@ class MembershipError(Exception):
 def settings_for(plan: Plan, record: HardState | None) -> Settings:
     """Settings of this node. Raises MembershipError for a change during another one."""
     node = plan.node
+    if record is not None and record.membership is not None:
+        return _with_list(plan, record, record.membership)
     if record is None or record.digest == node.digest:
         return _settings(plan, node.members)
     if not node.accept_membership or is_before_left_out(node.stored_term, record.term):
         return _obeying(plan, record)
+    _refuse_unfinished(record)
+    return replace(_settings(plan, node.members), old_members=record.members)
+
+
+def _with_list(plan: Plan, record: HardState, stored: Membership) -> Settings:
+    """Settings with the stored list, or with the file's if the operator has accepted that.
+
+    The acceptance is about the list at the start of the daemon. Otherwise a restart of the node
+    process would take a later `quorumdog node` command back.
+    """
+    node = plan.node
+    settings, seats = _settings(plan, node.members), seats_of(node.members)
+    is_accepted = node.accept_membership and node.stored_list == (stored.era, stored.number)
+    if not is_accepted or stored.before or are_same(seats, stored.seats):
+        return replace(settings, membership=stored)
+    _refuse_unfinished(record)
+    return replace(settings, membership=stored.replaced_by(seats), old_members=record.members)
+
+
+def _refuse_unfinished(record: HardState) -> None:
     if record.old_members:
         # The stored list was never obeyed. So waiting for *its* members would protect nothing.
         started = ", ".join(name for name, _ in record.members)
@@ -36,7 +60,6 @@ def settings_for(plan: Plan, record: HardState | None) -> Settings:
             f"the change to the members {started} is not finished yet, so another one cannot "
             f"begin: start this node with that list until `quorumdog status` shows it obeyed"
         )
-    return replace(_settings(plan, node.members), old_members=record.members)
 
 
 def _obeying(plan: Plan, record: HardState) -> Settings:
@@ -60,9 +83,10 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
         name=node.name,
         cluster_id=node.cluster_id,
         members=tuple(
-            Member(member.name, member.weight, member.priority, member.is_witness, order)
-            for order, member in enumerate(members)
+            Member(m.name, m.weight, m.priority, m.is_witness, order, m.address, m.port)
+            for order, m in enumerate(members)
         ),
+        file_seats=seats_of(in_file(plan)),
         digest=node.digest,
         timing=group.timing,
         config_digests=node.config_digests,

@@ -86,6 +86,7 @@ def view(
             "heartbeat": heartbeat(plan, rows, around.links, around.paths),
         },
         "postgresql": dict(around.server) or None,
+        "membership": core["membership"],
         "called_dead": core["called_dead"],
         "planned_work": [_work(row, around.wall_ms) for row in core["planned_work"]],
         "nodes": [

@@ -4,12 +4,13 @@ Without clients nothing is compared, and the node list is built only after a cha
 waits; the server deals with slow readers.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from ipc.messages import Channel
 from ipc.words import NATIVE_PUSH, NODES_PUSH
 from watchdog.core.report import Council, Glance
+from watchdog.plan import MemberPlan
 
 NO_EPOCH: Final = 0
 
@@ -35,6 +36,7 @@ class Subscribers:
         self._channels: dict[int, Channel] = {}
         self._natives: set[int] = set()
         self._last: Glance | None = None
+        self._servers: list[tuple[str, str]] = []
 
     def __len__(self) -> int:
         return len(self._channels)
@@ -58,6 +60,12 @@ class Subscribers:
         self._keepers.pop(channel.id, None)
         if not self._channels:
             self._last = None
+
+    def use_members(self, members: Iterable[MemberPlan]) -> None:
+        """Tell the keeper which nodes have a server now."""
+        self._servers = [(m.name, m.address) for m in members if not m.is_witness]
+        for number in tuple(self._keepers):
+            self._convene(number, self._council())
 
     def look(self) -> None:
         """Inform all clients of what has changed since the last call. Call it after each step."""
@@ -84,6 +92,8 @@ class Subscribers:
         """Send the facts to a keeper."""
         self._keepers[number] = council
         body = council._asdict() | {"others": [other._asdict() for other in council.others]}
+        if self._servers:
+            body["servers"] = self._servers
         self._channels[number].push(NATIVE_PUSH, {"event": "council", **body})
 
 

@@ -35,7 +35,7 @@ class Collector:
         history: HistoryClient,
         now_s: Callable[[], float] = clock.boot_s,
     ) -> None:
-        """`names`: all members, in the order of the file. `local`: this node."""
+        """`names`: the members until the node process has answered. `local`: this node."""
         self._names = names
         self._local = local
         self._node = node
@@ -61,6 +61,8 @@ class Collector:
 
     async def _make(self) -> bytes:
         latest = await self._node.latest()
+        if latest.status is not None and latest.status.local == self._local:
+            self._names = self._others.follow(latest.status)
         async with asyncio.TaskGroup() as tasks:
             asked = tasks.create_task(self._others.latest())
             if latest.status is not None:

@@ -129,6 +129,10 @@ def _told(body: Mapping[str, Any]) -> Iterator[Sample]:
         labels = (text(row.get("kind")), text(row.get("node")))
         yield Sample("planned_work_age_seconds", labels, row.get("age_s"))
         yield Sample("planned_work_left_seconds", labels, row.get("left_s"))
+    for membership in rows([body.get("membership")]):
+        for seat in rows(membership.get("seats")):
+            weight = 0 if seat.get("joining") else seat.get("weight")
+            yield Sample("member_weight", (text(seat.get("name")),), weight)
     move = body.get("last_move")
     if isinstance(move, dict):
         yield Sample("last_move_timestamp_seconds", (), _moment(move.get("at")))

@@ -16,7 +16,7 @@ from typing import Final
 from watchdog import clock
 from watchdog.plan import HttpPlan, MemberPlan
 from watchdog.web.overview import View
-from watchdog.web.status import StatusError, parse
+from watchdog.web.status import Status, StatusError, parse, rows, text
 
 TIMEOUT_S: Final = 0.5
 PAUSE_S: Final = 5.0
@@ -34,27 +34,35 @@ class OtherNodes:
     ) -> None:
         """Nothing is requested before `latest` is called."""
         self.http = http
-        self._peers = peers
+        self._peers = {peer.name: peer.address for peer in peers}
         self._now_s = now_s
         self._failed: dict[str, tuple[float, View]] = {}
+
+    def follow(self, status: Status) -> tuple[str, ...]:
+        """Ask the members in this node's status from now on. Returns the names of all."""
+        found = {text(r.get("name")): text(r.get("address")) for r in rows(status.body["nodes"])}
+        peers = {name: at for name, at in found.items() if name != status.local}
+        if peers != self._peers:
+            self._peers, self._failed = peers, {}
+        return tuple(found)
 
     async def latest(self) -> list[View]:
         """Ask all of them at once. Takes at most TIMEOUT_S."""
         async with asyncio.TaskGroup() as tasks:
-            asked = [tasks.create_task(self._view(peer)) for peer in self._peers]
+            asked = [tasks.create_task(self._view(*peer)) for peer in self._peers.items()]
         return [task.result() for task in asked]
 
-    async def _view(self, peer: MemberPlan) -> View:
+    async def _view(self, name: str, address: str) -> View:
         if ipaddress.ip_address(self.http.address).is_loopback:
             why = "the health ports listen only on their own machines ([http] listen)"
-            return View(peer.name, None, why)
-        until_s, failed = self._failed.get(peer.name, (0.0, View(peer.name, None)))
+            return View(name, None, why)
+        until_s, failed = self._failed.get(name, (0.0, View(name, None)))
         if self._now_s() < until_s:
             return failed
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                answer = await _get(peer.address, self.http.port)
-            return View(peer.name, parse(_body(answer, peer.name)))
+                answer = await _get(address, self.http.port)
+            return View(name, parse(_body(answer, name)))
         except TimeoutError:
             why = f"its health port does not answer within {TIMEOUT_S:g} s"
         except OSError as error:
@@ -62,8 +70,8 @@ class OtherNodes:
             why = f"its health port does not answer: {why}"
         except StatusError as error:
             why = f"its health port answers something else: {error}"
-        failed = View(peer.name, None, why)
-        self._failed[peer.name] = self._now_s() + PAUSE_S, failed
+        failed = View(name, None, why)
+        self._failed[name] = self._now_s() + PAUSE_S, failed
         return failed
 
 

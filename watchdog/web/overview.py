@@ -197,6 +197,10 @@ def _problems(
     base: Status, views: Mapping[str, View], links: Mapping[tuple[str, str], Link]
 ) -> Iterator[Problem]:
     nodes = rows(base.body.get("nodes"))
+    if any(row.get("standing") == "removed" for row in rows([base.body.get("membership")])):
+        why = "It does not vote and never holds a virtual address. Open the page of a member."
+        yield Problem(Level.FAULT, f"{base.local} is no member of the cluster", why)
+        return
     yield from _leadership(base, nodes)
     yield from _absent_vips(views.get(base.coordinator or ""))
     missing = {

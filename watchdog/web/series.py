@@ -49,6 +49,7 @@ SERIES: Final[dict[str, Series]] = {
     "quorum_ok": _gauge("1 if this node hears a quorum."),
     "quorum_have_weight": _gauge("Weight that this node hears, its own included."),
     "quorum_need_weight": _gauge("Weight that is a quorum."),
+    "member_weight": _gauge("Weight of the vote of a member; 0 while it has none.", "member"),
     "healthy": _gauge("0 while the lifecheck says DEAD of this node."),
     "fit": _gauge("1 if this node may lead."),
     "priority": _gauge("What this node says in elections; the highest wins."),

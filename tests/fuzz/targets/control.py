@@ -59,6 +59,7 @@ BODIES: Final[tuple[tuple[str, dict[str, Any]], ...]] = (
     ("q", {"verb": "status"}),
     ("q", {"verb": "ping"}),
     ("q", {"verb": "form"}),
+    ("q", {"verb": "change_members", "add": {"d": "10.0.0.14"}, "remove": ["beta"]}),
     ("q", {"verb": "switchover", "to": "beta", "reason": "work", "dry_run": True}),
     ("q", {"verb": "inform", "node": "beta", "verdict": "dead", "message": "seen"}),
     ("q", _REPORT),

@@ -49,6 +49,8 @@ class ServerWork:
         self._log = log
         self._tag = tag
         self._running = ""
+        self.peers: tuple[tuple[str, int], ...] = ()
+        """Address and port of the present peers, from the node process."""
         self._answer: Answer | None = None
         server = plan.node.postgresql
         self._is_used = server is not None and server.takes_over and server.data != ""
@@ -105,7 +107,9 @@ class ServerWork:
         return f"the order {self._running} is still being carried out" if self._running else ""
 
     def _addresses(self) -> dict[str, str]:
-        return {peer.name: peer.address for peer in self._plan.node.peers if not peer.is_witness}
+        """The keeper names a machine that has joined since the start by its address."""
+        planned = {peer.name: peer.address for peer in self._plan.node.peers if not peer.is_witness}
+        return planned | {address: address for address, _ in self.peers}
 
     def _start(self, work: str, node: str) -> str:
         try:

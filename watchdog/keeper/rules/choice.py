@@ -5,7 +5,7 @@ still change, and an old primary could get a confirmation from it.  The newest t
 the position, because more WAL on an older timeline is WAL that nobody has seen.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from watchdog.keeper.rules.line import Line
@@ -46,7 +46,7 @@ class Choice(NamedTuple):
 
 
 def choose(
-    answers: Sequence[Answer], last: Last, members: Sequence[str], lag_max: int | None = None
+    answers: Sequence[Answer], last: Last, members: Collection[str], lag_max: int | None = None
 ) -> Choice:
     """Choose among the answers, which are in the order of preference.
 

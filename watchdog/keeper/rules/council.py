@@ -1,5 +1,6 @@
 """Council: what the node process tells its keeper about the election."""
 
+from collections.abc import Collection
 from typing import NamedTuple
 
 
@@ -33,3 +34,13 @@ class Council(NamedTuple):
     """The last epoch whose coordinator prepared its resignation for this node; 0: none."""
     paused: bool = False
     """An operator has announced work: a server that is stopped or restarted moves nothing."""
+    coming: tuple[tuple[str, int], ...] = ()
+    """While the voters change: name and weight of the next ones."""
+
+    def has_quorum(self, names: Collection[str], own: str) -> bool:
+        """True if `names` are a quorum; during a change, of both lists. `own` is this node."""
+        weights = [(own, self.weight), *((other.node, other.weight) for other in self.others)]
+        if sum(weight for name, weight in weights if name in names) < self.need:
+            return False
+        coming = sum(weight for name, weight in self.coming if name in names)
+        return not self.coming or 2 * coming > sum(weight for _, weight in self.coming)

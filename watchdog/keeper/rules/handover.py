@@ -10,7 +10,7 @@ If the daemon stops, and all other nodes have `failover = "off"`, the server run
 would promote a standby.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from watchdog.keeper.rules.council import Council
@@ -38,7 +38,7 @@ class Preparation(NamedTuple):
 class Handover:
     """The preparation of `node`. `members`: all nodes with a server, in the order of the file."""
 
-    def __init__(self, node: str, members: Sequence[str], drain_ms: int) -> None:
+    def __init__(self, node: str, members: Collection[str], drain_ms: int) -> None:
         self._node = node
         self._members = members
         self._drain_ms = drain_ms

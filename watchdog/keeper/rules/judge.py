@@ -264,12 +264,11 @@ class Judge:
 
     def _is_agreed(self) -> bool:
         """True if voters of quorum weight repeat the claim of this node."""
-        council, own = self._council, self._own_line()
-        weight = council.weight if own == self._memory.line else 0
-        for other in council.others:
-            note = self._notes.get(other.node)
-            weight += other.weight if note is not None and note.line == own else 0
-        return weight >= council.need
+        own = self._own_line()
+        agreeing = {node for node, note in self._notes.items() if note.line == own}
+        if own == self._memory.line:
+            agreeing.add(self._node)
+        return self._council.has_quorum(agreeing, self._node)
 
     def _warning(self) -> str:
         if self._council.paused and self._is_excused and self._server.role is Role.ABSENT:

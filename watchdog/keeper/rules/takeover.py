@@ -6,7 +6,7 @@ chosen node may lead, the others may not. A primary that still runs leads again 
 After a planned switchover no keeper is asked: the successor has proved that it lacks nothing.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping
 
 from watchdog.keeper.rules.choice import Answer, Choice, Last, choose
 from watchdog.keeper.rules.council import Council
@@ -25,7 +25,7 @@ class Takeover:
     def __init__(
         self,
         node: str,
-        members: Sequence[str],
+        members: Collection[str],
         drain_ms: int = 10_000,
         lag_max: int | None = None,
     ) -> None:
@@ -310,8 +310,7 @@ class Takeover:
         if line is None or not self._has_primary(line):
             return False
         agreeing = {node for node, note in self._notes.items() if note.line == line}
-        weights = (other.weight for other in council.others if other.node in agreeing)
-        return council.weight + sum(weights) >= council.need
+        return council.has_quorum({self._node, *agreeing}, self._node)
 
     def _choice(self) -> Choice | None:
         """The choice of the last epoch in which positions were asked for; None if unfinished."""

@@ -22,6 +22,7 @@ from watchdog.config.membership import (
 )
 from watchdog.config.numbers import members_digest
 from watchdog.config.plan import resolve
+from watchdog.core.membership import Membership, Seat
 from watchdog.core.settings import LEFT_OUT_STEP
 
 STORED = (("alpha", 1), ("beta", 1), ("gamma", 1))
@@ -201,3 +202,47 @@ def test_address_that_is_no_text_is_passed_over(tmp_path: Path) -> None:
     text = json.dumps({"cluster_id": "x", "members": {"a": 5, "b": "10.0.0.1"}})
     (tmp_path / "addresses.json").write_text(text, encoding="utf-8")
     assert read_addresses(str(tmp_path), "x") == {"b": "10.0.0.1"}
+
+
+# --- after `quorumdog node`
+
+SEATS = tuple(Seat(name, at, 9000, 1, name == "gamma") for name, at in ADDRESSES.items())
+LISTED = Membership(0, 7, 3, SEATS)
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        (GOOD.replace(BETA, ""), "beta is stored, but not in the file"),
+        (GOOD.replace("10.0.0.12", "10.0.0.22"), "beta is stored at 10.0.0.12"),
+        (GOOD.replace(', role = "witness"', ""), "gamma is a witness only in the stored list"),
+    ],
+)
+def test_with_a_whole_list_another_file_starts(tmp_path: Path, text: str, words: str) -> None:
+    """The list has all addresses, so the node needs none from the file."""
+    assert reconcile(plan(tmp_path), STORED, {"beta": "10.0.0.99"}, LISTED)[1] is None
+    assert words in reconcile(plan(tmp_path, text), STORED, {}, LISTED)[1]
+
+
+def test_another_port_needs_an_acceptance(tmp_path: Path) -> None:
+    """Without it every node would start, and be no member."""
+    text = GOOD.replace("[cluster]", "[cluster]\nport = 9001")
+    with pytest.raises(ConfigError, match="stored with port 9000"):
+        reconcile(plan(tmp_path, text), STORED, {}, LISTED)
+    assert reconcile(plan(tmp_path, text, accept=True), STORED, {}, LISTED)[1] is None
+
+
+def test_nothing_is_accepted_in_the_middle_of_a_command(tmp_path: Path) -> None:
+    """Two lists may have a quorum then, and an acceptance waits for only one."""
+    joint = LISTED._replace(seats=SEATS[:2], before=SEATS)
+    with pytest.raises(ConfigError, match="is not finished here"):
+        reconcile(plan(tmp_path, accept=True), STORED[:2], {}, joint)
+
+
+@pytest.mark.parametrize("listed", [None, LISTED])
+def test_an_acceptance_ends_with_the_next_command(tmp_path: Path, listed: Membership) -> None:
+    """Even if commands lead to the same names and weights again."""
+    made = plan(tmp_path, GOOD.replace(BETA, BETA + DELTA)) | {"data_dir": str(tmp_path)}
+    accept(made, STORED, 7, listed)
+    assert is_accepted(made, STORED, 8, listed and listed._replace(term=8))
+    assert not is_accepted(made, STORED, 8, LISTED._replace(number=5))

@@ -5,8 +5,10 @@ from dataclasses import replace
 import pytest
 
 from tests.unit.watchdog.core.cluster import Cluster
-from watchdog.core.events import MessageReceived
-from watchdog.core.member_changes import BUSY, NO_LEADER, OUTDATED, UNCONFIRMED
+from watchdog.core.events import KeeperReported, MessageReceived
+from watchdog.core.member_changes import BUSY, LINE_WORDS, NO_LEADER, OUTDATED, UNCONFIRMED
+from watchdog.keeper.rules.line import Line
+from watchdog.keeper.rules.note import Note, write
 
 
 @pytest.mark.parametrize(
@@ -106,3 +108,50 @@ def test_a_single_node_gets_two_more() -> None:
     """It is a quorum by itself until they vote."""
     cluster = Cluster("spare b c d e; start a")
     cluster.do("members a a b c; start b c; tick 4s; expect-voters c a b c; expect-epoch a same")
+
+
+def remember(cluster: Cluster, names: str, epoch: int = 9) -> None:
+    """The keepers of these nodes have stored that a has the primary."""
+    line = Line(epoch, 0xABC, 2, "a")
+    assert len(write(Note(line)).split()) == LINE_WORDS
+    for name in names:
+        cluster.story.machine(name).post(KeeperReported(write(Note(line, reached=ord(name))), 0))
+    cluster.do("tick 100ms")
+
+
+def test_the_voters_that_stay_must_remember_the_primary() -> None:
+    """Otherwise a quorum of them could agree to an old one."""
+    cluster = Cluster()
+    remember(cluster, "ac")
+    remember(cluster, "b", epoch=8)
+    said = cluster.do("members a a b; tick 9s; expect-voters a a b c")
+    assert "the keeper of b has not stored which server is the primary; nothing was" in said
+    remember(cluster, "b")
+    cluster.do("members a a b; tick 1s; expect-voters a a b")
+
+
+def test_a_new_node_votes_only_when_it_remembers_the_primary() -> None:
+    """A keeper without a line agrees to any claim."""
+    cluster = Cluster()
+    remember(cluster, "abc")
+    cluster.do("members a a b c d; tick 1s; start d; tick 15s; expect-voters a a b c")
+    remember(cluster, "d")
+    cluster.do("tick 1s; expect-voters a a b c d")
+
+
+def test_a_keeper_is_told_the_next_voters_during_a_change() -> None:
+    """Its claim needs a quorum of them too."""
+    cluster = Cluster()
+    assert cluster.node("a").council().coming == ()
+    cluster.do("members a a b")
+    cluster.until_joint("a")
+    assert cluster.node("a").council().coming == (("a", 1), ("b", 1))
+    assert cluster.node("a").hello().membership.before
+
+
+def test_a_node_without_the_consent_of_its_keeper_changes_no_voters() -> None:
+    """The line that it remembers may not be the last one."""
+    cluster = Cluster()
+    ctx = cluster.node("a")._parts.ctx
+    ctx.use(replace(ctx.settings, has_keeper=True))
+    cluster.do("members a a b; tick 1s; expect-voters a a b c")

@@ -5,6 +5,7 @@ from typing import Any
 from tests.shell.plans import changed, plan_for
 from tests.support import at
 from watchdog.plan import MemberPlan, Plan
+from watchdog.shell.members import seats_of
 
 NOW = at(1000)
 
@@ -71,6 +72,15 @@ def core_status() -> dict[str, Any]:
         "past_alarms": [],
         "called_dead": {},
         "planned_work": [],
+        "membership": {
+            "stored": False,
+            "number": 0,
+            "changing": False,
+            "standing": "member",
+            "seats": [seat._asdict() for seat in seats_of(plan().node.members)],
+            "earlier_version": [],
+            "file_differs": [],
+        },
         "escalated": True,
         "gate": "nft",
         "watchdog": "off",

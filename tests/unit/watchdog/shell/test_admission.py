@@ -28,3 +28,14 @@ def test_places_come_back_when_connections_end() -> None:
         assert admission.admit("10.9.9.9")
         admission.release("10.9.9.9")
     assert admission.total == 0
+
+
+def test_a_stranger_that_becomes_a_member_gives_its_places_back() -> None:
+    """It may be in its handshake when it is added."""
+    members = [f"10.0.0.{number}" for number in range(1, 16)]
+    admission = Admission(members)
+    assert all(admission.admit("10.0.1.1") for _ in range(4))
+    assert not admission.admit("10.0.1.2")
+    admission.reserve_for([*members, "10.0.1.1"])
+    admission.release("10.0.1.1")
+    assert sum(admission.admit(f"10.0.2.{number}") for number in range(9)) == 4

@@ -136,3 +136,14 @@ def test_a_timer_that_fired_between_two_waits_is_set_again() -> None:
         await inbox.wait(3, until_ns=7)
 
     assert seconds_of(story) == 5
+
+
+def test_the_events_of_a_replaced_machine_are_dropped() -> None:
+    """They would count for the new machine of its name."""
+    inbox, said = Inbox(per_peer_max=1), MessageReceived("beta", b"i" * 16, StateRequest(1, 1))
+    inbox.put_local(LinkOpened("beta"))
+    inbox.put_peer(said)
+    inbox.put_local(LinkOpened("gamma"))
+    inbox.forget("beta")
+    assert (inbox.take(), inbox.take()) == (LinkOpened("gamma"), None)
+    assert inbox.put_peer(said)

@@ -5,9 +5,11 @@ import pytest
 from tests.shell.plans import changed, plan_for
 from tests.unit.watchdog.shell import samples
 from watchdog.core.effects import HardState
+from watchdog.core.membership import Membership, votes_of
 from watchdog.core.settings import LEFT_OUT_STEP
 from watchdog.instant import MS
 from watchdog.plan import LifecheckPlan
+from watchdog.shell.members import seats_of
 from watchdog.shell.settings import MembershipError, settings_for
 
 NAMES = ("alpha", "beta", "gamma")
@@ -85,3 +87,25 @@ def test_a_change_is_carried_on_by_every_later_start() -> None:
     """The option may stay in the unit file, although the stored list is the new one already."""
     plan = samples.plan(accept_membership=True, digest=b"5" * 32)
     assert settings_for(plan, stored(old=OLD)).old_members is None
+
+
+# --- after `quorumdog node`
+
+FILED = seats_of(samples.plan().node.members)
+PAIR = Membership(0, 7, 3, FILED[:2])
+RECORD = HardState(3, 7, None, 1250, b"2" * 32, votes_of(PAIR.seats), membership=PAIR)
+
+
+def test_a_stored_list_counts_whatever_the_file_has() -> None:
+    """A restored file takes no change back."""
+    settings = settings_for(samples.plan(stored_list=(0, 3)), RECORD)
+    assert (settings.membership, settings.file_seats) == (PAIR, FILED)
+
+
+def test_an_acceptance_replaces_only_the_list_with_which_the_daemon_started() -> None:
+    """The guardian gives every later node process the same plan."""
+    settings = settings_for(samples.plan(accept_membership=True, stored_list=(0, 3)), RECORD)
+    assert (settings.membership, settings.old_members) == (PAIR.replaced_by(FILED), RECORD.members)
+    for earlier in ((), (0, 1)):
+        plan = samples.plan(accept_membership=True, stored_list=earlier)
+        assert settings_for(plan, RECORD).membership == PAIR

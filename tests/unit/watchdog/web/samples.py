@@ -57,6 +57,7 @@ BODY: Final[dict[str, Any]] = {
         "standbys": [{"node": "beta", "behind_bytes": 300, "behind_s": 0.1}],
     },
     "last_reload": {"at": "2026-01-01T00:00:00.000Z", "ok": True, "restart": []},
+    "membership": {"standing": "member", "seats": [{"name": "alpha", "weight": 1}]},
     "last_move": {
         "from": "beta",
         "to": "alpha",

@@ -8,3 +8,13 @@ def test_the_keeper_reads_the_fields_that_the_node_process_sends() -> None:
     """The two do not share the code. Fields that only one side knows get their default."""
     assert set(report.Council._fields) <= set(Council._fields)
     assert report.Delegate._fields == Delegate._fields
+
+
+def test_during_a_change_a_quorum_is_one_of_both_lists() -> None:
+    """Otherwise the next voters might not remember the line."""
+    council = Council(need=2, weight=1, others=(Delegate("b", 1, ""), Delegate("c", 1, "")))
+    assert council.has_quorum({"a", "c"}, "a")
+    changing = council._replace(coming=(("a", 1), ("b", 1)))
+    assert not changing.has_quorum({"a", "c"}, "a")
+    assert changing.has_quorum({"a", "b"}, "a")
+    assert not council._replace(coming=(("a", 1),)).has_quorum({"a"}, "a")

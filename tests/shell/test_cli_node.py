@@ -1,0 +1,25 @@
+"""The words of `quorumdog node`."""
+
+import pytest
+from click.testing import CliRunner
+
+from watchdog.cli import main
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("add d 10.0.0.14", "'d': write NAME=ADDRESS"),
+        ("replace c=", "'c=': write NAME=ADDRESS"),
+        ("add d=10.0.0.14 d=10.0.0.15", "d is named twice"),
+        ("remove c c", "c is named twice"),
+        ("remove", "Missing argument"),
+        ("remove c --timeout soon", "like 30s"),
+        ("list", "to list the members: `quorumdog status`"),
+    ],
+)
+def test_wrong_words_are_refused_before_a_daemon_is_asked(words: str, said: str) -> None:
+    """The error says what to type."""
+    found = CliRunner().invoke(main, ["node", *words.split(), "--socket", "/nonexistent"])
+    assert found.exit_code == 2
+    assert said in found.stderr

@@ -1,0 +1,40 @@
+"""The plan of the node process has the present members."""
+
+from tests.unit.watchdog.shell import samples
+from watchdog.core.membership import Membership, Seat
+from watchdog.plan import STORED_NOTICE
+from watchdog.shell.members import in_file, is_outside, seats_of, with_members
+
+PLAN = samples.plan(notices=(f"{STORED_NOTICE}delta is in the file", "the disk is full"))
+ALPHA, BETA, GAMMA = seats_of(PLAN.node.members)
+DELTA = Seat("delta", "10.0.0.14", 9000, 1)
+
+
+def test_without_a_stored_list_the_plan_stays() -> None:
+    """A cluster that never used `quorumdog node` runs by its files."""
+    assert with_members(PLAN, Membership(0, 0, 0, (ALPHA, BETA, GAMMA))) is PLAN
+
+
+def test_a_stored_list_gives_the_members_and_the_file_their_priorities() -> None:
+    """The notice of the start ends, because an alarm says whether the file differs now."""
+    listed = Membership(0, 7, 3, (DELTA, ALPHA, BETA))
+    plan = with_members(PLAN, listed)
+    assert [(m.name, m.priority) for m in plan.node.peers] == [("delta", 1), ("beta", 2)]
+    assert in_file(plan) == PLAN.node.members
+    assert plan.node.notices == ("the disk is full",)
+    assert not is_outside(plan, listed)
+
+
+def test_a_node_that_leaves_is_a_peer_until_the_change_is_finished() -> None:
+    """Its vote is needed for the old quorum."""
+    plan = with_members(PLAN, Membership(0, 7, 3, (ALPHA, BETA), (ALPHA, BETA, GAMMA)))
+    assert [m.name for m in plan.node.peers] == ["beta", "gamma"]
+
+
+def test_a_removed_or_replaced_machine_keeps_its_own_row() -> None:
+    """`status` needs it, with the address of this machine."""
+    for seats in ((BETA,), (BETA, ALPHA._replace(address="10.0.0.21"))):
+        listed = Membership(0, 7, 3, seats)
+        plan = with_members(PLAN, listed)
+        assert seats_of(plan.node.members) == (BETA, ALPHA)
+        assert is_outside(plan, listed)

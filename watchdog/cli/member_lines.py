@@ -1,0 +1,33 @@
+"""The lines of `quorumdog status` about changes of the members. Usually there are none."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+
+def is_outside(body: Mapping[str, Any]) -> bool:
+    """True if the node that answers is no member. Earlier versions do not report this."""
+    return bool(body.get("membership") and body["membership"]["standing"] == "removed")
+
+
+def lines(body: Mapping[str, Any]) -> Iterator[str]:
+    """Yield what is unfinished, and what the operator can do about it."""
+    membership = body.get("membership")
+    if not membership:
+        return
+    if is_outside(body):
+        yield (
+            f"{body['local']} is no member: it does not vote and never holds a VIP. Stop and "
+            "disable its service, or run `quorumdog node add` or `node replace` on a member"
+        )
+        return
+    if membership["changing"]:
+        names = ", ".join(seat["name"] for seat in membership["seats"])
+        yield f"the members are changing to: {names}"
+    for seat in membership["seats"]:
+        if seat["joining"]:
+            yield f"{seat['name']} is joining: it gets its vote when it runs at {seat['address']}"
+    if names := ", ".join(membership["file_differs"]):
+        yield (
+            f"the file has other members than the cluster on: {names}. `quorumdog check` there "
+            "names the differences; correct the file, then `quorumdog reload`"
+        )
