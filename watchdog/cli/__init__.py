@@ -32,6 +32,7 @@ VERBS: Final = {
     "why": ("watchdog.cli.why", "Explain why the VIPs moved."),
     "history": ("watchdog.cli.history", "List what happened on all nodes."),
     "nodes": ("watchdog.cli.nodes", "List the nodes as pgpool's clients see them."),
+    "node": ("watchdog.cli.node", "Add, remove or replace a node while the cluster runs."),
     "wait": ("watchdog.cli.wait", "Wait for a state, a coordinator or a quorum."),
     "inform": ("watchdog.cli.inform", "Tell the daemon that a node is dead or alive."),
     "switchover": ("watchdog.cli.switchover", "Move the VIPs to another node, in order."),
@@ -59,6 +60,7 @@ INSTEAD: Final = {
     **dict.fromkeys(("undrain", "unstandby", "uncordon"), "quorumdog drain NODE --off"),
     **dict.fromkeys(("resource", "resources"), "quorumdog service"),
     "cleanup": "quorumdog service reset",
+    **dict.fromkeys(("add", "remove", "replace", "join", "member"), "quorumdog node --help"),
     **dict.fromkeys(("validate", "configtest", "test", "config"), "quorumdog check"),
 }
 """Verbs of other programs, and what to type instead."""

@@ -74,6 +74,7 @@ BODY: Final[dict[str, Any]] = {
             }
         ],
     },
+    "membership": {"standing": "member", "seats": [{"name": "alpha", "weight": 1}]},
     "last_move": {
         "from": "beta",
         "to": "alpha",
