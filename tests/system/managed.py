@@ -120,6 +120,9 @@ class Managed:
     def settled(self) -> str:
         """Wait until `app` runs and all nodes could take over. Returns the coordinator."""
         leader = self.serving()
+        # `eligible` of a node that has just started may still be that of its last process.
+        others = [name for name in self.cluster.names if name != leader]
+        self.wait(lambda: all(self.row(name).get("state") == "stopped" for name in others))
         self.wait(lambda: all(row["eligible"] for row in self.status(leader)["nodes"]))
         self.forget()
         return leader
