@@ -25,7 +25,7 @@ from watchdog.cli.privileges import best_scheduling
 
 REPS: Final = 5
 ASK_MS: Final = 2.0
-CALM_S: Final = 1.0
+CALM_S: Final = 2.0
 READY_S: Final = 120.0
 CASES: Final = ("restart", "move")
 SERVICE: Final = """
@@ -85,7 +85,7 @@ def measure(reps: int) -> dict[str, Any]:
 def _row(settings: pacemaker.Settings | None, reps: int, interrupt: Interrupt) -> dict[str, Any]:
     peer = "quorumdog" if settings is None else "pacemaker"
     monitor_s = (settings or pacemaker.DEFAULT).monitor_s
-    spread_s = monitor_s if settings else CALM_S  # quorumdog does not wait for its monitor
+    spread_s = monitor_s if settings else 0.1  # quorumdog does not wait for its monitor
     outages: dict[str, list[float]] = {case: [] for case in CASES}
     two_holders_s = 0.0
     with stage(f"qs{os.getpid()}{peer[0]}{monitor_s}", interrupt) as where:
@@ -93,14 +93,17 @@ def _row(settings: pacemaker.Settings | None, reps: int, interrupt: Interrupt) -
         try:
             where.ask(ASK_MS)
             cluster.start_all()
-            interrupt.wait(f"{peer}: an answer", lambda: bool(where.answered_by()), READY_S)
-            since = time.monotonic()
+            since = _settled(where)
             for number in range(2 * reps):
                 interrupt.wait(f"{peer}: all is well", cluster.is_ready, READY_S)
                 due = since + (number // 2 + 0.5) / reps * spread_s
                 interrupt.pause((due - time.monotonic()) % spread_s)
+                if not any(map(where.service_pid, where.holders())):
+                    _settled(where)
                 (node,) = where.holders()
-                begin, since = _kill(where, node)
+                old, begin = where.service_pid(node), where.mark("kill")
+                where.kill_service(node)
+                since = _settled(where, old)
                 verdict = judge(where.observations(), VIP, begin, where.mark("end"))
                 if not verdict.outage_ms:
                     raise LabError(f"{peer}: no end of the outage was seen: {where.say()}")
@@ -118,16 +121,21 @@ def _row(settings: pacemaker.Settings | None, reps: int, interrupt: Interrupt) -
     return {**row, "outage_ms": outages}
 
 
-def _kill(where: Stage, node: str) -> tuple[int, float]:
-    """Kill the service. Return the mark of that, and when the next process was there."""
-    old = {0, where.service_pid(node)}
-    begin = where.mark("kill")
-    where.kill_service(node)
-    where.interrupt.wait("a start", lambda: bool({*map(where.service_pid, NODES)} - old), READY_S)
-    started = time.monotonic()
-    where.interrupt.pause(CALM_S / 2)
-    where.interrupt.wait("an answer", lambda: bool(where.answered_by()), READY_S)
-    return begin, started
+def _settled(where: Stage, old: int = 0) -> float:
+    """Wait until another process than `old` answers and stays. Return when it was first seen.
+
+    Pacemaker may restart a service before it has counted the failure, and move it a moment later.
+    """
+    seen: dict[int, float] = {}
+
+    def is_calm() -> bool:
+        pid = max(map(where.service_pid, NODES))
+        if pid in {0, old} or time.monotonic() - seen.setdefault(pid, time.monotonic()) < CALM_S:
+            return False
+        return where.service_pid(where.answered_by()) == pid
+
+    where.interrupt.wait("a service that stays", is_calm, READY_S)
+    return max(seen.values())
 
 
 def table(run: Mapping[str, Any]) -> str:

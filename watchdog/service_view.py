@@ -1,7 +1,7 @@
 """The services in a status, as the command line, the page and the metrics read them. Pure.
 
 Rule: the status may come from another version, so a value of a wrong type counts as missing.  A
-service that an operator has stopped is no problem, and neither is anything on a drained node.
+service that an operator has stopped is no problem, and neither is anything on a drained standby.
 """
 
 from collections.abc import Iterator, Mapping
@@ -62,6 +62,17 @@ def waiting(body: Mapping[str, Any]) -> str:
     return _get(body.get("services"), "waiting", str)
 
 
+def failure(body: Mapping[str, Any]) -> str:
+    """Return the failure that keeps the coordinator from becoming ready soon; or ""."""
+    leader = _get(body, "coordinator", str)
+    for service in services(body):
+        place = service.places.get(leader)
+        is_needed = service.where != "everywhere" and service.stop is None
+        if is_needed and place and place.state == "stopped" and place.barred_s is not None:
+            return f"service {service.name} has failed on {leader}: {place.why}"
+    return ""
+
+
 def problems(body: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield what is wrong, each with its reason if that is known."""
     rows = _get(body, "nodes", list)
@@ -78,7 +89,8 @@ def problems(body: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
                 place.why,
             )
             for node, place in service.places.items()
-            if node not in drained and _is_broken(service, place)
+            if (node not in drained or node == body.get("coordinator"))
+            and _is_broken(service, place)
         ]
         yield from found
         if not found and not service.is_up and not is_planned and body.get("coordinator"):

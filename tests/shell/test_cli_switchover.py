@@ -6,6 +6,7 @@ from click.testing import CliRunner, Result
 
 from ipc.messages import Reply, bad, ok
 from tests.shell.scripted import Script, ScriptedDaemon
+from tests.unit.watchdog.test_service_view import with_app
 from watchdog.cli import main
 
 
@@ -152,3 +153,15 @@ def test_a_time_that_makes_no_sense_reaches_no_daemon(tmp_path: Path) -> None:
     """In the past, or with another option."""
     for words in (["--at", "2020-01-01 02:30"], ["--at", "2h", "--wait"], ["--cancel", "beta"]):
         assert run(tmp_path / "nothing", *words).exit_code == 2
+
+
+def test_waiting_ends_when_a_service_has_failed_on_the_new_coordinator(tmp_path: Path) -> None:
+    """Its next start may be ten minutes away."""
+    failed = with_app(state="stopped", place={"barred_s": 600, "why": "no licence"})
+    bodies = iter([failed | {"coordinator": "beta"}])
+    with ScriptedDaemon(
+        tmp_path / "s", lambda _: ok(next(bodies, failed | {"coordinator_ready": False}))
+    ):
+        found = CliRunner().invoke(main, ["switchover", "--wait", "--socket", str(tmp_path / "s")])
+    assert found.exit_code == 1
+    assert "alpha leads, but service app has failed on alpha: no licence" in found.stderr

@@ -8,7 +8,7 @@ from tests.shell.test_agents_agent import script
 from tests.unit.watchdog.agents.test_meta_data import XML
 from tests.unit.watchdog.config.samples import GOOD, loaded
 from watchdog.config.plan import group_digests, resolve
-from watchdog.config.services import service_problems
+from watchdog.config.services import service_problems, service_warnings
 from watchdog.plan import parse_plan
 
 
@@ -72,3 +72,11 @@ def test_each_node_is_fenced_with_the_common_parameters_and_its_own(tmp_path) ->
     file = loaded(tmp_path, GOOD.replace("[nodes]", lines))
     assert planned(file).fence.params["beta"] == {"password": "x", "plug": "2"}
     assert group_digests(file.config) == group_digests(loaded(tmp_path).config)
+
+
+@pytest.mark.parametrize(("plug", "count"), [("1", 1), ("{node}", 0)])
+def test_a_fence_agent_with_arguments_must_be_told_its_target(plug, count, tmp_path) -> None:
+    """It does not read its standard input then."""
+    lines = f'fence = ["/usr/sbin/fence_apc", "--plug={plug}"]\n[nodes]'
+    config = loaded(tmp_path, GOOD.replace("[nodes]", lines)).config
+    assert len(list(service_warnings(config, "alpha"))) == count

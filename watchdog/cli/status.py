@@ -141,7 +141,7 @@ def problems(body: Mapping[str, Any]) -> Iterator[str]:
         yield f"{body['local']} hears no quorum"
     if leader is None:
         yield "no coordinator" if body["quorum"]["ok"] else "no coordinator is known here"
-    elif not body.get("coordinator_ready", True):
+    elif not body.get("coordinator_ready", True) and not service_view.failure(body):
         yield f"{leader} is still taking over"
     for what, why in service_view.problems(body):
         yield f"{what}: {why}" if why else what

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import click
 
+from watchdog import service_view
 from watchdog.cli import planned, typed
 from watchdog.cli.local import (
     CONFIG_FILE,
@@ -73,7 +74,8 @@ def command(
     is not ready then, it is tried for a minute.
 
     With --wait this returns when the new coordinator has the VIPs and its escalation hook has
-    succeeded, however long that takes within [hooks] escalation_timeout.
+    succeeded, however long that takes within [hooks] escalation_timeout. It also waits for the
+    services to stop and to start.
 
     Exit code: 0 done, 1 refused or failed (the reason is printed), 3 the daemon is unreachable.
     """
@@ -172,9 +174,13 @@ def _wait_for_hook(daemon: Daemon, taker: str) -> None:
             fail(REFUSED_CODE, printable(f"{taker} gave the place up again{_why(body)}"), advice)
         if body.get("coordinator_ready", True):
             return
+        if failure := service_view.failure(body):
+            fail(REFUSED_CODE, printable(f"{taker} leads, but {failure}"), advice)
         bound_s = WAIT_S + body.get("hook_timeout_s", 0.0)
         if time.monotonic() - started_s >= bound_s:
             what = f"the escalation hook of {taker} has not succeeded within {bound_s:g} s"
+            if waiting := service_view.waiting(body):
+                what = f"{taker} is not ready within {bound_s:g} s: {waiting}"
             fail(REFUSED_CODE, printable(what), advice)
         time.sleep(POLL_S)
 

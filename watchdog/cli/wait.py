@@ -69,7 +69,7 @@ def seconds(_: click.Context, __: click.Parameter, text: str) -> float:
 @click.option(
     "--ready",
     is_flag=True,
-    help="The coordinator has its VIPs up, and its escalation hook has succeeded.",
+    help="The coordinator has its VIPs and services up, and its escalation hook has succeeded.",
 )
 @click.option(
     "--timeout",
@@ -126,7 +126,11 @@ def command(
         fail(USAGE_CODE, "the daemon is of an earlier version, and does not say when it is ready")
     seen = wait(daemon, subscription, conditions, deadline_s)
     if not _holds(seen, conditions):
-        hook = "; its escalation hook has not succeeded yet" if ready and not seen[READY] else ""
+        hook = (
+            "; its escalation hook has not succeeded yet, or a service does not run"
+            if ready and not seen[READY]
+            else ""
+        )
         fail(REFUSED_CODE, f"not within {timeout_s:g} s: {_summary(seen)}{hook}")
     click.echo(_summary(seen))
 

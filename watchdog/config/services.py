@@ -132,7 +132,16 @@ def agent_problems(name: str, service: Service) -> Iterator[Problem]:
 
 
 def service_warnings(config: Config, node: str | None) -> Iterator[Problem]:
-    """Find services that something else starts, too, and agents that need Pacemaker itself."""
+    """Find a fence without a target, enabled units, and agents that need Pacemaker itself."""
+    file, *arguments = config.cluster.fence or ("",)
+    names_target = any("{node}" in word or "{address}" in word for word in arguments)
+    if file.startswith(FENCE_AGENTS) and arguments and not names_target:
+        yield Problem(
+            ("cluster", "fence"),
+            f"{file} gets the same arguments for every node",
+            "it may switch off the wrong machine, and report a success",
+            "write {node} in an argument, or use `fence_params` with a table for each node",
+        )
     for name, service in () if _is_witness(config, node) else config.service.items():
         plan, path = service_plan(name, service), ("service", name, "agent")
         unit = unit_of(plan) if plan.where != "everywhere" else ""

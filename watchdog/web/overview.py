@@ -245,7 +245,7 @@ def _leadership(base: Status, nodes: Sequence[Mapping[str, Any]]) -> Iterator[Pr
         elif reached and all(row.get(ELSEWHERE) for row in reached):
             title = "No coordinator, because the service that the VIPs follow is on no node"
         yield Problem(Level.FAULT, title, f"No node has the virtual addresses. {known}".strip())
-    elif base.body.get("coordinator_ready") is False:
+    elif base.body.get("coordinator_ready") is False and not service_view.failure(base.body):
         why = "Its virtual addresses are not up yet, or its escalation hook has not succeeded."
         yield Problem(
             Level.CARE, f"{leader} is still taking over", service_view.waiting(base.body) or why
