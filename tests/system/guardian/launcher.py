@@ -51,19 +51,19 @@ def replace() -> None:
 
 
 def take_plans(folder: Path) -> None:
-    """Let the guardian take plans from the socket `change`, and answer in the file `changed`."""
+    """Let the guardian take plans from the socket `plans`, and answer in `plans.answer`."""
     honest = Guardian.run
 
     def answer(why: str) -> None:
-        (folder / "changed").write_text(why + "\n")
+        (folder / "plans.answer").write_text(why + "\n")
 
     def run_with_socket(self: Guardian, *given: object) -> object:
         def take() -> None:
             self.machine.take_plan(parse_plan(plans.recv(PLAN_SIZE_MAX)), is_dry=False, done=answer)
 
-        (folder / "change").unlink(missing_ok=True)
+        (folder / "plans").unlink(missing_ok=True)
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as plans:
-            plans.bind(str(folder / "change"))
+            plans.bind(str(folder / "plans"))
             self._loop.watch(plans.fileno(), take)
             return honest(self, *given)
 

@@ -54,10 +54,10 @@ class Running:
     def change(self, *vips: Vip, **more: Any) -> str:
         """Give it another plan. Returns why it was refused."""
         plan = self.bench.plan(vips=[vip._asdict() for vip in vips], **self._base | more)
-        answer = self.bench.folder / "changed"
+        answer = self.bench.folder / "plans.answer"
         answer.write_text("")
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as asker:
-            asker.sendto(json.dumps(plan).encode(), str(self.bench.folder / "change"))
+            asker.sendto(json.dumps(plan).encode(), str(self.bench.folder / "plans"))
         self.wait("the answer", answer.read_text)
         return answer.read_text().strip()
 
