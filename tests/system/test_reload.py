@@ -141,6 +141,7 @@ def test_a_failing_check_stays_down_and_later_children_get_the_plan(three: Syste
     """With `fails = 100`, a lifecheck that began anew would let the node lead for minutes."""
     with undisturbed(three) as told:
         name = told.others[0]
+        (three.cluster.folder / name / "flag").unlink(missing_ok=True)
         reload(three, name, tables=FLAG)
         wait_checks(told, name, flag="down")
         patient = FLAG.replace("fails = 1", "fails = 100").replace("/flag", "/other")
