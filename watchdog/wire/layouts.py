@@ -193,7 +193,7 @@ LAYOUTS: Final = (
     ),
     _layout(19, messages.CheckReply, rid=U64, outcome=NAME, text=TEXT, left_ms=maybe(MS)),
     _layout(
-        22,
+        20,
         messages.KeyState,
         used=MARK,
         new=maybe(MARK),
@@ -203,6 +203,6 @@ LAYOUTS: Final = (
         saved=FLAG,
         fault=TEXT,
     ),
-    _layout(23, messages.KeyOffer, after=MARK, key=DIGEST),
-    _layout(20, messages.MembersRequest, rid=U64, base=SEATS, seats=SEATS, by=TEXT),
+    _layout(21, messages.KeyOffer, after=MARK, key=DIGEST),
+    _layout(22, messages.MembersRequest, rid=U64, base=SEATS, seats=SEATS, by=TEXT),
 )

@@ -14,9 +14,7 @@ from watchdog.wire.layouts import LAYOUTS, REQUIRED
 def test_every_message_has_one_layout_and_one_number() -> None:
     """The core could otherwise create a message that cannot be sent."""
     assert {layout.make for layout in LAYOUTS} == set(get_args(Message))
-    numbers = [layout.number for layout in LAYOUTS]
-    assert numbers == sorted(set(numbers))
-    assert numbers[:17] == list(range(1, 18))
+    assert [layout.number for layout in LAYOUTS] == list(range(1, len(LAYOUTS) + 1))
 
 
 def test_keys_are_the_attributes_of_the_message_in_order() -> None:

@@ -34,6 +34,7 @@ BY_TCP_ONLY = {
     "HistoryReply",
     "KeyState",
     "KeyOffer",
+    "MembersRequest",
     "WorkRequest",
 }
 
