@@ -310,7 +310,7 @@ class Formation:
             self._recover(max([*terms, *walls, ctx.guard.last_epoch, self.unix_ms(now)]), now)
 
     def _is_list_known(self) -> bool:
-        """False if only peers vouch for the list. This node may have helped to replace it."""
+        """False if only peers vouch for the list. This node may have lost a newer one."""
         roster = self._ctx.roster
         return not roster.is_changing and self.has_list_of_file
 

@@ -139,6 +139,7 @@ class MemberChanges:
     def tick(self, now: Instant) -> None:
         """Make the next list if one is due. The steps for HELLO are often enough for the limits."""
         if not (self._order or self._passed_on or self._parts.roster.is_changing):
+            self._cancel_unfinished(now)
             return
         lead, order = self._lead, self._order
         if self._passed_on is not None and now.boot_ns >= self._passed_on.until_ns:
@@ -150,6 +151,17 @@ class MemberChanges:
             self._answer(order, f"{why}; {result}", now, ok=False)
         elif lead is not None:
             self._advance(lead, now)
+
+    def _cancel_unfinished(self, now: Instant) -> None:
+        """Confirm a stored list once the VIPs are up, so that no failover waits for the write.
+
+        Otherwise the unfinished change of a dead coordinator could take effect when it returns.
+        """
+        lead, membership = self._parts.lead, self._parts.roster.membership
+        if lead is None or lead.phase is not Phase.ESCALATED or not membership.number:
+            return
+        if not self._is_confirmed(membership, lead):
+            self._lists.confirm(lead, now)
 
     def _advance(self, lead: Lead, now: Instant) -> None:
         membership = self._parts.roster.membership
@@ -170,7 +182,7 @@ class MemberChanges:
 
     @staticmethod
     def _is_confirmed(membership: Membership, lead: Lead) -> bool:
-        return membership.term >= lead.epoch
+        return membership.number > 0 and membership.term >= lead.epoch
 
     def _is_committed(self, stored_by: set[str]) -> bool:
         """True if no earlier list can have a quorum any more."""

@@ -46,19 +46,25 @@ class MemberLists:
         if theirs is None or not parts.roster.is_believed(peer, hello):
             return
         if parts.formation.memory is Memory.ACCEPTING:
-            # The node has missed a change by command, and the operator has accepted its result.
-            is_accepted = theirs.number and not theirs.before and are_same(theirs.seats, ours.seats)
-            if is_accepted and self._vote_removal.allows(theirs, now):
+            if self._was_missed(theirs) and self._vote_removal.allows(theirs, now):
                 self.use(theirs, now)
         elif theirs > ours and self._vote_removal.allows(theirs, now):
             self._follow(theirs, now)
 
+    def _was_missed(self, theirs: Membership) -> bool:
+        """True if this node has missed a change by command, and is accepting its result."""
+        stored, accepted = self._parts.ledger.durable, self._parts.roster.membership.seats
+        if stored is not None and stored.membership is not None and theirs <= stored.membership:
+            return False
+        return theirs.number > 0 and not theirs.before and are_same(theirs.seats, accepted)
+
     def _follow(self, theirs: Membership, now: Instant) -> None:
         parts, lead, ours = self._parts, self._parts.lead, self._parts.roster.membership
-        if theirs.digest(parts.ctx.settings.cluster_id) == parts.roster.digest:
+        has_same_votes = theirs.digest(parts.ctx.settings.cluster_id) == parts.roster.digest
+        if has_same_votes and (lead is None or theirs.term <= lead.term):
             self.use(theirs, now)
         elif self._has_left_out_since(theirs):
-            self.use(theirs.replaced_by(ours.seats), now)
+            self.use(theirs.replaced_by(ours.seats, lead.term if lead else parts.ledger.term), now)
         elif lead is not None and self._was_abandoned(theirs, lead):
             self.confirm(lead, now)
         else:
@@ -70,7 +76,7 @@ class MemberLists:
         roster = self._parts.roster
         if roster.membership.is_stored or not roster.left_out or not theirs.number:
             return False
-        if theirs.before or not set(roster.left_out) <= {s.name for s in theirs.seats if s.weight}:
+        if not any(seat.weight and seat.name in roster.left_out for seat in theirs.present):
             return False
         return bool(roster.me.weight) and is_before_left_out(theirs.term, self._parts.ledger.term)
 

@@ -58,7 +58,7 @@ class Membership(NamedTuple):
     era: int
     """Rises when `accept` or `form --without` replaces a stored list."""
     term: int
-    """The term of the coordinator that made or confirmed the list; 0 if `number` is."""
+    """The term of the coordinator that made or confirmed the list, or of `form --without`."""
     number: int
     """Counts the lists that coordinators have made in this era."""
     seats: Seats
@@ -92,9 +92,9 @@ class Membership(NamedTuple):
         text = "\n".join([f"{self.era} {self.term} {self.number}", *lists])
         return hashlib.sha256(cluster + text.encode()).digest()
 
-    def replaced_by(self, seats: Seats) -> "Membership":
+    def replaced_by(self, seats: Seats, term: int = 0) -> "Membership":
         """The list that an operator puts in the place of this one, without a coordinator."""
-        return Membership(self.era + 1, 0, 0, seats)
+        return Membership(self.era + 1, term, 0, seats)
 
 
 def votes_of(seats: Seats) -> tuple[tuple[str, int], ...]:

@@ -158,11 +158,11 @@ class VoteRemoval:
 
     # --- storing the list, and the process that obeys it
 
-    def _without(self, names: Collection[str]) -> Membership:
+    def _without(self, names: Collection[str], term: int = 0) -> Membership:
         """The present list without the votes of `names`. An unfinished change is dropped."""
         was = self._parts.roster.membership
         seats = tuple(s._replace(weight=0) if s.name in names else s for s in was.present)
-        return was.replaced_by(seats) if was.is_stored else was._replace(seats=seats)
+        return was.replaced_by(seats, term) if was.is_stored else was._replace(seats=seats)
 
     def _digest_without(self, names: Collection[str]) -> bytes:
         return self._without(names).digest(self._settings.cluster_id)
@@ -175,7 +175,7 @@ class VoteRemoval:
             # The promises of this node are forgotten: its next process sits out for the longest.
             parts.ledger.promise(parts.voter.longest_ms, now)
         self._digest = self._digest_without(names)
-        parts.ledger.replace_members(self._without(names), term)
+        parts.ledger.replace_members(self._without(names, term), term)
 
     def tick(self, now: Instant) -> None:
         """End this process when the list is on disk: the next one obeys it."""

@@ -77,3 +77,36 @@ def test_lost_nodes_do_not_get_their_votes_back_by_a_list_that_the_survivor_has_
     cluster.do("crash c; members a a b c d; tick 2s; crash a; crash b; start c; tick 2s")
     cluster.do("leave-out c a b; tick 4s; expect-epoch c higher; start a b; tick 4s")
     cluster.do("expect-voters a c; expect-epoch c same")
+
+
+def test_a_node_that_accepts_its_old_file_takes_no_older_list_with_the_same_members() -> None:
+    """With the node that has this list it would be a second quorum."""
+    cluster = grown("members a a b c d; tick 1s; members a a b c; tick 1s; crash c")
+    cluster.do("partition a c | b d e; tick 5s; accept a; kill a; start c; tick 8s")
+    cluster.do("expect a LOADING; expect-one-coordinator b")
+
+
+def test_a_survivor_keeps_its_list_although_it_has_missed_the_removal_of_a_lost_node() -> None:
+    """The list of the returning node has no quorum."""
+    cluster = Cluster("start")
+    cluster.do("crash e; members a a b c e; tick 2s; crash a; crash b; crash c; crash d")
+    cluster.do("start e; tick 2s; leave-out e a b c d; tick 5s; expect-epoch e higher")
+    cluster.do("start a; tick 5s; expect-voters a e; expect-epoch e same")
+
+
+def test_an_unfinished_change_does_not_come_back_after_a_power_cut() -> None:
+    """Another coordinator has led with the former members since."""
+    cluster = Cluster()
+    cluster.do("members a a c")
+    cluster.until_joint("a")
+    cluster.do("partition a | b c; tick 100ms; crash a; heal; tick 4s; crash b; crash c")
+    cluster.do("start a b c; tick 4s; expect-voters a a b c; expect-one-coordinator")
+
+
+def test_a_second_survivor_leads_above_every_epoch_of_the_lost_nodes() -> None:
+    """The epoch is a fencing token."""
+    cluster = Cluster("tie-breaker e; spare d; start a b c e")
+    cluster.do("members a a b c d e; start d; tick 4s; partition a b c | d e")
+    cluster.do("switchover b; tick 3s; switchover c; tick 3s; expect-epoch c higher")
+    cluster.do("crash a; crash b; crash c; kill d; kill e; tick 4s; leave-out d a b c; tick 6s")
+    cluster.do("expect-epoch e higher")
