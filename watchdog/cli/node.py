@@ -91,8 +91,8 @@ def remove(*, names: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
 def replace(*, machines: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
     """Replace the machine of a node: `quorumdog node replace c=10.0.0.24`.
 
-    The former machine loses its vote first, and is refused from then on. With its present address,
-    a node that `quorumdog form --without` has left out gets its vote back.
+    The former machine loses its vote first, and is refused from then on. To give a node its vote
+    back after `quorumdog form --without`, name its present address.
     """
     _carry_out({"replace": _machines(machines)}, **options)
 

@@ -451,7 +451,7 @@ def _way_on(body: dict[str, Any]) -> str:
     """Return what the operator can do instead of waiting, if it would have an effect."""
     is_blank = body["memory"] == "amnesiac"
     if body.get("may_form", is_blank):
-        return " (or, once and on purpose: `quorumdog form`)"
+        return " (new cluster: `quorumdog form`; to join: `quorumdog node add`)"
     if is_blank:
         return ""
     return "; while none of them has accepted the new members, the old file takes the change back"

@@ -32,6 +32,10 @@ WAY_OUT: Final = (
     "`quorumdog accept` and `systemctl restart quorumdog` (without systemd: start it once with "
     "`quorumdog run --accept-membership`)"
 )
+MISSED: Final = (
+    "if this node was off during a `quorumdog node` command, start it once with the old file: it "
+    "learns the new members from the others"
+)
 CORRECT_IT: Final = (
     "correct the file, then `quorumdog reload`; only `quorumdog node` changes the members"
 )
@@ -141,7 +145,9 @@ def reconcile(
         return made, None
     if difference.dropped or difference.moved:
         what = "the file's membership is not the stored one: " + "; ".join(difference.lines())
-        raise ConfigError([Fault(str(plan["config_file"]), what, _WHY, WAY_OUT)])
+        raise ConfigError(
+            [Fault(str(plan["config_file"]), what, _WHY, f"{MISSED}. Otherwise, {WAY_OUT}")]
+        )
     made["node_process"] = _with_stored(plan, dict(stored))
     text = STORED_NOTICE + "; ".join(difference.lines())
     return made, f"{text}; {WAY_OUT}"
@@ -157,7 +163,7 @@ def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -
         if listed.before:
             what = "a `quorumdog node` command is not finished here, so no other change can begin"
             way = (
-                "start the daemon without accepting, and the change is finished; if its quorum is "
+                "start without --accept-membership: the nodes finish the change; if its quorum is "
                 "lost for good, `quorumdog form --without` ends it"
             )
             raise ConfigError([Fault(file, what, _WHY, way)])

@@ -50,6 +50,8 @@ def table_of(seats: Seats, plan: Plan) -> Table:
     filed = {member.name: member.weight for member in in_file(plan)}
     least = min(seat.weight for seat in seats if seat.weight)
     weights = {seat.name: seat.weight or filed.get(seat.name, least) for seat in seats}
+    if least > 1 and not any(weight > 1 for weight in filed.values()):
+        weights = {seat.name: seat.weight or 2 for seat in seats}  # the file lacks the tie-breaker
     odd = [name for name, weight in weights.items() if weight % 2]
     tie_breaker = odd[0] if len(odd) == 1 and weights[odd[0]] > 1 else None
     unit = 1 if tie_breaker is None else 2

@@ -95,7 +95,7 @@ def test_all_problems_are_listed() -> None:
         "VIP db 10.0.0.100/24: not held here",
         "quorum LOST: 1 present, 2 needed; scheduling rt; gate nft",
         "memory: nothing is stored here: the others are asked what this node must not forget",
-        "waiting for: beta, gamma (or, once and on purpose: `quorumdog form`)",
+        "waiting for: beta, gamma (new cluster: `quorumdog form`; to join: `quorumdog node add`)",
         "refused: wrong_key x3, last from 10.0.0.99",
         "warning: SPLIT_BRAIN: two leaders met",
         "warning: running as root",
@@ -105,7 +105,11 @@ def test_all_problems_are_listed() -> None:
 @pytest.mark.parametrize(
     ("memory", "may_form", "line"),
     [
-        ("amnesiac", True, "waiting for: beta (or, once and on purpose: `quorumdog form`)"),
+        (
+            "amnesiac",
+            True,
+            "waiting for: beta (new cluster: `quorumdog form`; to join: `quorumdog node add`)",
+        ),
         ("amnesiac", False, "waiting for: beta"),
         ("accepting a new membership", False, "waiting for: beta; while none of them has accepted"),
     ],

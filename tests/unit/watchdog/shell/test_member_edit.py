@@ -53,6 +53,12 @@ def test_a_file_with_the_printed_lines_has_the_new_members(
     assert members[0].priority == 3
 
 
+def test_a_replaced_node_gets_a_whole_vote_although_the_file_lacks_the_tie_breaker() -> None:
+    """With weight 1, the two nodes other than the tie-breaker would be no quorum."""
+    table = after({"replace": {"gamma": "10.0.0.24"}}, (3, 2, 0))
+    assert [seat.weight for seat in table.seats] == [3, 2, 2]
+
+
 def test_a_node_that_was_left_out_gets_no_vote_by_another_change() -> None:
     """It may be off for good."""
     assert [seat.weight for seat in after(DELTA, (1, 0, 0)).seats] == [1, 0, 0, 1]
