@@ -52,6 +52,7 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "sets_checks"): False,
         ("CheckReply", "left_ms"): None,
         ("Hello", "heir"): False,
+        ("Hello", "note_rest"): (),
         ("Hello", "address"): "",
         ("Hello", "membership"): None,
         ("Grant", "stored"): None,
