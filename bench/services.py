@@ -75,7 +75,7 @@ def measure(reps: int) -> dict[str, Any]:
     try:
         rows = [_row(None, reps, interrupt)]
         with ThreadPoolExecutor(2) as pool:
-            both = (pacemaker.DEFAULT, pacemaker.TUNED)
+            both = (pacemaker.DEFAULT, pacemaker.DEFAULT._replace(monitor_s=1))
             rows += pool.map(lambda settings: _row(settings, reps, interrupt), both)
     finally:
         interrupt.release()
