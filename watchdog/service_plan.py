@@ -76,7 +76,7 @@ class FencePlan:
     argv: tuple[str, ...] = field(repr=False)
     timeout_ms: int = 60_000
     params: Mapping[str, Mapping[str, str]] = field(default_factory=dict, repr=False)
-    """By the name of the node that is fenced."""
+    """By the name of the node that is fenced; "" has those that all nodes share."""
 
 
 def service_from(row: Mapping[str, Any]) -> ServicePlan:

@@ -23,3 +23,11 @@ def test_a_failure_shows_no_password(tmp_path) -> None:
     plan = FencePlan((file, "-p", "one"), params={"alpha": {"passwd": "two"}})
     result = asyncio.run(fence(plan, "alpha", SITE))
     assert (result.ok, result.text) == (False, "exit code 1: -p *** ***")
+
+
+def test_a_node_that_the_file_lacks_gets_the_common_parameters(tmp_path) -> None:
+    """It was added while the cluster ran. A target that is no name is refused."""
+    plan = FencePlan((script(tmp_path, "cat >>got"),), params={"": {"action": "reboot"}})
+    assert not asyncio.run(fence(plan, "delta\nplug=1", SITE)).ok
+    assert asyncio.run(fence(plan, "delta", SITE)).ok
+    assert (tmp_path / "got").read_text() == "action=reboot\nnodename=delta\n"

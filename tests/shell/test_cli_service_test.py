@@ -17,6 +17,7 @@ STOPPED = with_app(state="stopped", stopped={"by": "ann"})
     ("body", "line", "options", "code", "said"),
     [
         ({}, "", (), 0, "keeps the conventions"),
+        (with_app() | {"services": None}, "", (), 1, "does not report app"),
         (STOPPED, "", (), 0, "keeps the conventions"),
         (with_app(), "", (), 1, "`quorumdog service stop app`"),
         (STOPPED, "shared_storage = true", (), 1, "add --force"),
@@ -27,6 +28,6 @@ STOPPED = with_app(state="stopped", stopped={"by": "ann"})
 def test_it_never_makes_a_service_run_twice(body, line, options, code, said, tmp_path) -> None:
     """A second mount of a shared disk destroys it."""
     table = f'[service.app]\nagent = "{script(tmp_path, test_agents_trial.GOOD)}"\n{line}'
-    file = written(tmp_path, in_cluster('fence = "/f"') + table)
+    file = written(tmp_path, in_cluster(f'fence = "/f"\ndata_dir = "{tmp_path}"') + table)
     found = run(tmp_path, [body], "test", "app", "--config", file, *options)
     assert (found.exit_code, said in found.output) == (code, True), found.output

@@ -166,6 +166,10 @@ def test_nginx_moves_with_its_disk(disk: str) -> None:
         file.chmod(0o644)
         assert (page(lab), mounted()) == ("shared", [first])
 
+        config = lab.cluster.cluster.config(first)
+        config.write_text(config.read_text().replace('"{node}"]', '"{node}", "reloaded"]'))
+        lab.command(first, "reload")
+
         kill(lab, first, "/run/web.pid")
         wait_restart(lab, first, "web")
         assert (page(lab), lab.row(first, "data")["starts"]) == ("shared", 1)
@@ -180,7 +184,7 @@ def test_nginx_moves_with_its_disk(disk: str) -> None:
         lab.wait(lambda: not mounted())
         (lab.shared / "fence_fails").unlink()
         lab.wait(lambda: page(lab) == "shared")
-        assert (mounted(), lab.events()) == ([first], [f"fence {second}"])
+        assert (mounted(), lab.events()) == ([first], [f"fence {second} reloaded"])
         lab.cluster.expect_one_holder()
 
 

@@ -4,20 +4,31 @@ Rule: only exit code 0 means that the node is fenced.  The program gets its para
 its standard input, as the agents of `fence-agents` expect them.
 """
 
+import re
 from collections.abc import Iterator
 from itertools import pairwise
+from typing import Final
 
 from watchdog.agents import running
 from watchdog.agents.calls import ENVIRONMENT, Call, Site
 from watchdog.agents.results import Result, described, is_secret
 from watchdog.service_plan import FencePlan
 
+_is_plain: Final = re.compile(r"[a-z0-9:][a-z0-9_.:-]*").fullmatch
+"""Other nodes report the target. It must add no line to the input, and no option."""
+
 
 async def fence(plan: FencePlan, target: str, site: Site, run: running.Run = running.run) -> Result:
     """Fence the node `target`."""
     address = site.addresses.get(target, "")
+    if not _is_plain(target) or (address and not _is_plain(address)):
+        return Result(False, "failed", "its name or its address is invalid")
     argv = tuple(word.replace("{node}", target).replace("{address}", address) for word in plan.argv)
-    params = {"action": "off", "nodename": target, **plan.params.get(target, {})}
+    params = {
+        "action": "off",
+        "nodename": target,
+        **plan.params.get(target, plan.params.get("", {})),
+    }
     env = {
         **ENVIRONMENT,
         "QUORUMDOG_NODE": site.node,

@@ -1,6 +1,6 @@
 """`quorumdog service test`: runs the trial of an agent on this node, and prints its steps.
 
-Rule: the test must not make a service run twice.  If the daemon answers, the service must be
+Rule: the test must not make a service run twice.  If the daemon runs, the service must be
 stopped in the cluster.  If it does not, a service on shared storage needs --force.
 """
 
@@ -22,6 +22,7 @@ from watchdog.config.addresses import find_node, machine_addresses
 from watchdog.config.errors import ConfigError
 from watchdog.config.services import agent_problems, service_plan
 from watchdog.duration import format_ms
+from watchdog.guardian import locks
 from watchdog.service_plan import ServicePlan
 
 
@@ -48,7 +49,9 @@ def try_agent(
         refuse(ConfigError(map(loaded.fault, problems)))
     service = service_plan(name, known[name])
     if not force:
-        _refuse_if_in_use(service, find(config, node, settings, socket))
+        _refuse_if_in_use(
+            service, find(config, node, settings, socket), loaded.config.cluster.data_dir
+        )
     click.echo(f"{name}: {service.agent}")
     if service.after:
         click.echo(f"  the test does not start what it needs: {', '.join(service.after)}")
@@ -67,13 +70,19 @@ def try_agent(
     return 0
 
 
-def _refuse_if_in_use(service: ServicePlan, daemon: Daemon) -> None:
+def _refuse_if_in_use(service: ServicePlan, daemon: Daemon, data_dir: str) -> None:
     name = service.name
     try:
         body: dict[str, Any] = call(daemon.socket, "status", key=daemon.key)
     except (UnreachableError, RefusedError):
         body = {}
     found = next((row for row in service_view.services(body) if row.name == name), None)
+    if not found and (body or locks.is_running(data_dir)):
+        fail(
+            REFUSED_CODE,
+            f"the daemon runs, but does not report {name}, which may run on another node",
+            "if the service is new, or is stopped on all nodes, add --force",
+        )
     if found and (not found.stop or any(p.state != "stopped" for p in found.places.values())):
         fail(
             REFUSED_CODE,

@@ -90,9 +90,11 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     """Return the next plan. `wanted` is the plan with which `config` would start."""
     old, new = running["source"]["options"], wanted["source"]["options"]
     differing = [name for name in {**old, **new} if _differs(name, old, new)]
-    kept = {name: old.get(name) for name in differing if _needs_restart(name, running)}
+    kept = {name: old.get(name) for name in differing if _needs_restart(name, running, wanted)}
     plan = copy.deepcopy(dict(running))
     plan |= {key: copy.deepcopy(wanted[key]) for key in _LIVE_KEYS}
+    if running.get("fence") and wanted["fence"]:
+        plan["fence"] = wanted["fence"]
     plan["timing_ms"] |= {key: wanted["timing_ms"][key] for key in _LIVE_TIMING}
     plan["hooks"]["de_escalation_timeout_ms"] = plan["timing_ms"]["deesc"]
     plan["source"] |= {"options": new | kept, "number": running["source"]["number"] + 1}
@@ -118,8 +120,12 @@ def _differs(name: str, old: Options, new: Options) -> bool:
     return is_comparable and old.get(name) != new.get(name)
 
 
-def _needs_restart(name: str, running: Mapping[str, Any]) -> bool:
+def _needs_restart(name: str, running: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
     table, _, key = name.partition(".")
+    if name.startswith(
+        "cluster.fence"
+    ):  # the holders are stored only by a node that began with one
+        return not (running.get("fence") and wanted["fence"])
     if table == "cluster":
         return key not in _LIVE_CLUSTER
     if name == "ipc.group":

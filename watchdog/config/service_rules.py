@@ -17,6 +17,7 @@ STORAGE_AGENTS: Final = frozenset(
 )
 LOCAL_FILE_SYSTEMS: Final = frozenset({"tmpfs", "ramfs", "none"})
 """`none` is a bind mount."""
+INDIRECT_UNITS: Final = (".target", ".timer", ".path", ".socket")
 ONLY_FOR: Final = {
     "params": ("ocf", "lsb", "program"),
     "unit": ("ocf", "lsb", "program"),
@@ -97,6 +98,13 @@ def _options(name: str, service: Service) -> Iterator[Problem]:
     if len(name) > NAME_SIZE_MAX:
         what = f"the name of [service.{name}] has more than {NAME_SIZE_MAX} characters"
         yield Problem(("service", name), what, "messages have a bounded size", "shorten it")
+    _, kind, target = service.agent
+    if kind == "systemd" and target.endswith(INDIRECT_UNITS) and service.where != "everywhere":
+        why = "the units that it starts would go on running after a lost lease"
+        hint = "write a [service.NAME] for each .service unit behind it"
+        yield Problem(
+            ("service", name, "agent"), f"{target} has no processes of its own", why, hint
+        )
     for key, kinds in ONLY_FOR.items():
         is_set = getattr(service, key) != Service.model_fields[key].default
         if is_set and service.agent.kind not in kinds:

@@ -53,7 +53,7 @@ def fence_part(config: Config) -> dict[str, Any] | None:
     return {
         "argv": list(cluster.fence),
         "timeout_ms": cluster.fence_timeout,
-        "params": {name: tables.get("", {}) | tables.get(name, {}) for name in config.nodes},
+        "params": {name: tables.get("", {}) | tables.get(name, {}) for name in ("", *config.nodes)},
     }
 
 

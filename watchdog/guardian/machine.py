@@ -39,6 +39,7 @@ from watchdog.guardian.reloads import Reloads
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import needs_restart, policy_of
+from watchdog.guardian.sealed_plan import SealedPlan
 from watchdog.guardian.sentinel import Sentinel
 from watchdog.guardian.supervisor import Supervisor
 from watchdog.guardian.will import WillSender
@@ -381,7 +382,7 @@ class Machine:
         self._warn_if("vip_interface", self._vips.open_links())
         self._watch_changes()
 
-    def hand_on(self, plan: Plan, sealed: int) -> None:
+    def hand_on(self, plan: Plan, sealed: SealedPlan) -> None:
         """Run the helpers of `plan`, and give `sealed` to each child that starts from now on."""
         handles = self._prepared.handles._replace(plan=sealed)
         self._begun_with = self._prepared._replace(handles=handles)

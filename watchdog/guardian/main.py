@@ -47,6 +47,7 @@ from watchdog.guardian.programs.users import Account
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import policy_of
+from watchdog.guardian.sealed_plan import seal
 from watchdog.history.outlet import Outlet
 from watchdog.instant import SECOND
 from watchdog.plan import PLAN_SIZE_MAX, Plan, parse_plan
@@ -233,7 +234,7 @@ def _run(
     prepared = Prepared(
         command=commands.node,
         handles=children.Handles(
-            memory.sealed("plan", os.pread(plan_fd, PLAN_SIZE_MAX, 0)),
+            seal(os.pread(plan_fd, PLAN_SIZE_MAX, 0)),
             key,
             node_lock,
             history.questions.fileno(),

@@ -16,14 +16,15 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
 from watchdog import clock, plan_feed
-from watchdog.guardian import memory, scheduling
+from watchdog.guardian import scheduling
 from watchdog.guardian.log import Log
 from watchdog.guardian.loop import Loop, Wakes
 from watchdog.guardian.programs import children, processes
 from watchdog.guardian.programs.feeds import NODE, Feeds
-from watchdog.guardian.programs.helpers import LIFECHECK, helpers_of
+from watchdog.guardian.programs.helpers import LIFECHECK, RUNNER, helpers_of
 from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.rules.due import Due
+from watchdog.guardian.sealed_plan import SealedPlan, seal
 from watchdog.instant import SECOND
 from watchdog.plan import PLAN_SIZE_MAX, Plan, parse_plan
 
@@ -48,7 +49,7 @@ class Target(Protocol):
     def take_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
         """Take the VIPs and hooks of `plan`. `done` gets "", or why nothing has changed."""
 
-    def hand_on(self, plan: Plan, sealed: int) -> None:
+    def hand_on(self, plan: Plan, sealed: SealedPlan) -> None:
         """Run the helpers of `plan`, and give `sealed` to each child that starts from now on."""
 
     def replace_helper(self, name: str, why: str) -> None:
@@ -76,7 +77,7 @@ class Reloads:
         self, plan: Plan, loop: Loop, reaper: Reaper, log: Log, feeds: Feeds, target: Target
     ) -> None:
         self._plan = plan
-        self._sealed = -1
+        self._sealed = SealedPlan(-1, -1)
         self._reaper = reaper
         self._log = log
         self._feeds = feeds
@@ -91,7 +92,7 @@ class Reloads:
         feeds.on_taken = self._on_taken
         feeds.on_request = self._on_request
 
-    def begin(self, sealed: int) -> None:
+    def begin(self, sealed: SealedPlan) -> None:
         """`sealed`: the plan of the start. It is closed when another one replaces it."""
         self._sealed = sealed
 
@@ -133,7 +134,8 @@ class Reloads:
         try:
             for number in (NEXT_FD, REPORT_FD):
                 results[number] = os.memfd_create("reload")
-            self._spawn(run, [*READER], results, lambda code: self._on_read(run, code, results))
+            given = {PLAN_FD: self._sealed.whole, **results}
+            self._spawn(run, [*READER], given, lambda code: self._on_read(run, code, results))
         except OSError as error:
             _take_all(results)
             self._refuse(run, f"its reader cannot be started: {error.strerror}")
@@ -154,21 +156,21 @@ class Reloads:
         try:
             run.report = json.loads(report)
             plan = None if run.report["code"] else parse_plan(document)
-            sealed = memory.sealed("plan", document) if plan else -1
+            sealed = seal(document) if plan else None
         except (OSError, ValueError, LookupError, TypeError) as error:
             self._refuse(run, f"the new plan cannot be used ({error!r}); restart the daemon")
             return
-        if plan is None:
+        if plan is None or sealed is None:
             self._end(run)
             return
         self._target.take_plan(
             plan, is_dry=run.is_dry, done=lambda why: self._on_tried(run, plan, sealed, why)
         )
 
-    def _on_tried(self, run: _Run, plan: Plan, sealed: int, fault: str) -> None:
+    def _on_tried(self, run: _Run, plan: Plan, sealed: SealedPlan, fault: str) -> None:
         key = run.report.pop("ipc_key")
         if fault or run.is_dry:
-            os.close(sealed)
+            sealed.close()
         if fault:
             self._refuse(run, fault)
         elif run.is_dry:
@@ -178,20 +180,23 @@ class Reloads:
 
     # --- delivering
 
-    def _deliver(self, run: _Run, plan: Plan, sealed: int, key: str | None) -> None:
+    def _deliver(self, run: _Run, plan: Plan, sealed: SealedPlan, key: str | None) -> None:
         is_regrouped = plan.node.ipc.group != self._plan.node.ipc.group
-        os.close(self._sealed)
+        self._sealed.close()
         self._plan, self._sealed, run.is_taken = plan, sealed, True
         self._log.use_json(is_json=plan.node.log_json)
         ends = {name: end for name, end in self._feeds.ends.items() if name in self._behind()}
         lifecheck = ends.pop(LIFECHECK, None)
-        for end in ends.values():
-            plan_feed.send(end, {"ipc_key": key}, [sealed])
+        for name, end in ends.items():
+            plan_feed.send(
+                end, {"ipc_key": key}, [sealed.whole if name == RUNNER else sealed.public]
+            )
         if lifecheck or is_regrouped:
             words = [*COURIER, *["--group"] * is_regrouped]
             feed = lifecheck.fileno() if lifecheck else None
             try:
-                self._spawn(run, words, {}, lambda code: self._on_delivered(run, code), feed)
+                given = {PLAN_FD: sealed.public}  # it passes that on to lifecheck
+                self._spawn(run, words, given, lambda code: self._on_delivered(run, code), feed)
             except OSError as error:
                 self._warn(run, f"a process could not be started: {error.strerror}")
         self._target.hand_on(plan, sealed)
@@ -222,7 +227,7 @@ class Reloads:
         ended: Callable[[int], None],
         feed: int | None = None,
     ) -> None:
-        pid = children.spawn(argv, {PLAN_FD: self._sealed, **given}, os.environ, feed=feed)
+        pid = children.spawn(argv, given, os.environ, feed=feed)
         scheduling.apply_to_hook(pid, self._plan.node.scheduling)
         processes.set_oom_score(pid, 0)
 

@@ -102,6 +102,7 @@ class Runner:
     def take_plan(self, plan: Plan) -> None:
         """After a reload, agents and the fence program know the addresses of new nodes."""
         self._link.change(plan.node.ipc.authkey_file, REPEAT_S)
+        self._node = plan.node
         members = plan.node.file_members
         self._addresses |= {one.name: one.address for one in members if not one.is_witness}
 

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes, spawning, users
+from watchdog.guardian.sealed_plan import SealedPlan
 from watchdog.packets import PACKET_SIZE_MAX
 
 NODE_COMMAND: Final = (sys.executable, "-I", "-m", "watchdog.shell")
@@ -37,7 +38,7 @@ SEND_FLAGS: Final = int(socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL)
 class Handles(NamedTuple):
     """Descriptors that every node process inherits from the guardian."""
 
-    plan: int
+    plan: SealedPlan
     key: int
     lock: int
     questions: int
@@ -130,13 +131,13 @@ def _spawn(
     argv = [*whose, *command, *numbers]
     given = {
         GUARD_FD: theirs.fileno(),
-        PLAN_FD: handles.plan,
+        PLAN_FD: handles.plan.public,
         KEY_FD: handles.key,
         LOCK_FD: handles.lock,
         QUESTIONS_FD: handles.questions,
         HISTORY_FD: handles.history,
     }
-    for fd in (handles.plan, handles.key):
+    for fd in (handles.plan.public, handles.key):
         os.lseek(fd, 0, os.SEEK_SET)  # the earlier node process has moved the shared offset
     return spawn(argv, given, ENVIRONMENT, is_leader=is_leader, feed=handles.feed)
 

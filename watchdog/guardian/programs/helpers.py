@@ -30,6 +30,7 @@ from watchdog.guardian.programs.restarts import Restarts
 from watchdog.guardian.programs.server_work import is_under_systemd
 from watchdog.guardian.rules.due import Due
 from watchdog.guardian.rules.helper_life import EXIT_REFUSED, STOP_NS, HelperLife, Order
+from watchdog.guardian.sealed_plan import SealedPlan
 from watchdog.instant import MS, SECOND, Instant
 from watchdog.packets import (
     PACKET_SIZE_MAX,
@@ -84,7 +85,7 @@ class HelperSetup(NamedTuple):
     """What is needed to start helpers."""
 
     commands: Mapping[str, Sequence[str]]
-    plan: int
+    plan: SealedPlan
     account: users.Account | None
     scheduling: str
     history: int
@@ -183,7 +184,10 @@ class Helper:
             command = [*_prefix(given.account), *given.commands[WEB], "--plan-fd", str(PLAN_FD)]
             words = in_group(self._group, self._oom_score, command)
             return self._begin(
-                children.spawn(words, {PLAN_FD: given.plan}, children.ENVIRONMENT, feed=feed), given
+                children.spawn(
+                    words, {PLAN_FD: given.plan.public}, children.ENVIRONMENT, feed=feed
+                ),
+                given,
             )
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         spawn = self._spawn_keeper if self.name in (KEEPER, RUNNER) else self._spawn_lifecheck
@@ -203,7 +207,7 @@ class Helper:
         words = [*PRIVILEGED, *_prefix(given.account), *given.commands[LIFECHECK]]
         words += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
         words += ["--history-fd", str(HISTORY_FD)]
-        handles = {PLAN_FD: given.plan, GUARD_FD: link, HISTORY_FD: given.history}
+        handles = {PLAN_FD: given.plan.public, GUARD_FD: link, HISTORY_FD: given.history}
         argv = in_group(self._group, self._oom_score, words)
         return children.spawn(argv, handles, children.ENVIRONMENT, feed=feed)
 
@@ -219,7 +223,8 @@ class Helper:
         words += ["--memory-fd", str(MEMORY_FD), "--history-fd", str(HISTORY_FD)]
         memory = ledger.open_own(os.path.join(given.data_dir, file))
         try:
-            handles = {PLAN_FD: given.plan, GUARD_FD: link, MEMORY_FD: memory}
+            plan = given.plan.whole if self.name == RUNNER else given.plan.public
+            handles = {PLAN_FD: plan, GUARD_FD: link, MEMORY_FD: memory}
             handles[HISTORY_FD] = given.history
             argv = in_group(self._group, self._oom_score, words)
             return children.spawn(argv, handles, children.ENVIRONMENT, feed=feed)
@@ -356,7 +361,7 @@ class Helpers:
         """Everything is prepared: helpers can be started."""
         self._given = given
 
-    def take_plan(self, names: tuple[str, ...], plan: int) -> None:
+    def take_plan(self, names: tuple[str, ...], plan: SealedPlan) -> None:
         """Run the helpers `names` from now on. Those that start later get `plan`."""
         assert self._given, "a reload before the start"
         self._given = self._given._replace(plan=plan)

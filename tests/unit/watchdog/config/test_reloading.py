@@ -95,3 +95,12 @@ def test_some_changes_prevent_the_whole_reload(tmp_path: Path, text: str) -> Non
     for running, wanted in ((plain, other), (other, plain)):
         (problem,) = obstacles(running, wanted)
         assert "standbys first" in problem.hint
+
+
+def test_a_fence_changes_by_a_reload_but_is_added_by_a_restart(tmp_path: Path) -> None:
+    """A new node needs its own parameters."""
+    text = cluster('fence = "/f"\nfence_params.beta.password = "new"')
+    found = after(tmp_path, text, started(tmp_path, cluster('fence = "/f"')))
+    assert found.plan["fence"]["params"]["beta"] == {"password": "new"}
+    assert (found.changes, found.restart) == (["cluster.fence_params: added"], [])
+    assert "cluster.fence: added" in after(tmp_path, text).restart

@@ -31,6 +31,7 @@ def in_cluster(lines: str) -> str:
         (services(a='[postgresql]\ndata = "/d"'), "cannot be used together"),
         (services(**{"a" * 33: ""}), "more than 32 characters"),
         (services(a="shared_storage = true"), "has no fencing"),
+        (GOOD + '[service.a]\nagent = "systemd:a.target"', "no processes of its own"),
         (GOOD + DISK, "has no fencing"),
         (in_cluster('fence = "/f"\nfence_params.alpa.plug = 1'), "did you mean `alpha`?"),
         (in_cluster('fence = "/f"\nfence_params.action = "status"'), "fences nothing"),
