@@ -6,6 +6,8 @@ spread evenly over the interval of the monitor.  The two Pacemaker clusters most
 at the same time.
 """
 
+import contextlib
+import ctypes
 import os
 import statistics
 import time
@@ -22,6 +24,7 @@ from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.lab import VIP, LabError
 from watchdog.cli.demo.processes import Running
 from watchdog.cli.privileges import best_scheduling
+from watchdog.guardian.libc import PR_SET_CHILD_SUBREAPER
 
 REPS: Final = 5
 ASK_MS: Final = 2.0
@@ -72,12 +75,15 @@ class Ours:
 def measure(reps: int) -> dict[str, Any]:
     """Return a row for quorumdog, and one for each setting of Pacemaker."""
     interrupt = Interrupt()
+    # The agent takes a zombie for alive. A slow process 1 must not count against Pacemaker.
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     try:
         rows = [_row(None, reps, interrupt)]
         with ThreadPoolExecutor(2) as pool:
             both = (pacemaker.DEFAULT, pacemaker.DEFAULT._replace(monitor_s=1))
             rows += pool.map(lambda settings: _row(settings, reps, interrupt), both)
     finally:
+        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
         interrupt.release()
     return {"holders_most": 2 if rows[0]["two_holders_s"] else 1, "rows": rows}
 
@@ -129,6 +135,9 @@ def _settled(where: Stage, old: int = 0) -> float:
     seen: dict[int, float] = {}
 
     def is_calm() -> bool:
+        for known in {old, *seen} - {0}:
+            with contextlib.suppress(ChildProcessError):
+                os.waitpid(known, os.WNOHANG)
         pid = max(map(where.service_pid, NODES))
         if pid in {0, old} or time.monotonic() - seen.setdefault(pid, time.monotonic()) < CALM_S:
             return False

@@ -134,8 +134,12 @@ def ready(lab: Managed) -> tuple[str, str]:
 
 
 def kill(lab: Managed, node: str, pid_file: str) -> None:
-    """SIGKILL a main process."""
-    os.kill(int(seen_by(lab, node, pid_file).read_text()), signal.SIGKILL)
+    """SIGKILL a main process. The runner has adopted it, and leaves no zombie."""
+    pid = int(seen_by(lab, node, pid_file).read_text())
+    runner = lab.cluster.helper_pid(node, b"watchdog.runner")
+    assert f"PPid:\t{runner}\n" in Path(f"/proc/{pid}/status").read_text()
+    os.kill(pid, signal.SIGKILL)
+    lab.wait(lambda: not Path(f"/proc/{pid}").exists())
 
 
 def wait_restart(lab: Managed, node: str, service: str, starts: int = 2) -> None:

@@ -25,6 +25,8 @@ TAIL_MAX: Final = 16 << 10
 READ_SIZE: Final = 64 << 10
 LAST_READS_MAX: Final = 16
 NO_CODE: Final = -1000
+_CALLS: Final[set[int]] = set()
+"""The children of this process whose exit code a call still needs."""
 
 
 async def run(call: Call, cgroup: str = "") -> Ended:
@@ -46,6 +48,18 @@ async def run(call: Call, cgroup: str = "") -> Ended:
     finally:
         output = child.finish(leaves_daemons=call.leaves_daemons)
     return Ended(child.code, output, round((loop.time() - began) * 1000), fault)
+
+
+def reap_orphans() -> None:
+    """Collect ended daemons; the handler of SIGCHLD in a process that adopts orphans.
+
+    Agents take a zombie for a process that runs, and process 1 of a container may leave it there.
+    """
+    with contextlib.suppress(ChildProcessError):
+        if ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+            if ended.si_pid not in _CALLS:
+                os.waitpid(ended.si_pid, os.WNOHANG)
+            asyncio.get_running_loop().call_soon(reap_orphans)
 
 
 class _Child:
@@ -81,6 +95,7 @@ class _Child:
             on_error.callback(self._kill)
             self._pidfd = os.pidfd_open(self._process.pid)
             on_error.pop_all()
+        _CALLS.add(self._process.pid)
         os.set_blocking(self._pipe, False)
         self._loop.add_reader(self._pipe, self._read)
         self._loop.add_reader(self._pidfd, self._reap)
@@ -139,6 +154,7 @@ class _Child:
         with contextlib.suppress(ChildProcessError):  # Popen.wait would report a success here
             self.code = os.waitstatus_to_exitcode(os.waitpid(self._process.pid, 0)[1])
         self._process.returncode = self.code
+        _CALLS.discard(self._process.pid)
         self._loop.remove_reader(self._pidfd)
         os.close(self._pidfd)
         self.ended.set()

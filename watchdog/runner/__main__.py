@@ -13,6 +13,8 @@ import sys
 import traceback
 from typing import Final
 
+from watchdog.agents.running import reap_orphans
+from watchdog.guardian.libc import become_subreaper
 from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
 from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read
 from watchdog.history.outlet import Outlet
@@ -82,6 +84,8 @@ async def _run(
         runner.take_plan(delivery.plan)
 
     loop.add_signal_handler(signal.SIGTERM, end)
+    loop.add_signal_handler(signal.SIGCHLD, reap_orphans)
+    become_subreaper()
     if link is not None:
         loop.add_reader(link, end)
     if feed := feed_of(given.get("reload"), plan):
