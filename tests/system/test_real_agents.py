@@ -134,8 +134,12 @@ def ready(lab: Managed) -> tuple[str, str]:
 
 
 def kill(lab: Managed, node: str, pid_file: str) -> None:
-    """SIGKILL a main process."""
-    os.kill(int(seen_by(lab, node, pid_file).read_text()), signal.SIGKILL)
+    """SIGKILL a main process. The runner has adopted it, and leaves no zombie."""
+    pid = int(seen_by(lab, node, pid_file).read_text())
+    runner = lab.cluster.helper_pid(node, b"watchdog.runner")
+    assert f"PPid:\t{runner}\n" in Path(f"/proc/{pid}/status").read_text()
+    os.kill(pid, signal.SIGKILL)
+    lab.wait(lambda: not Path(f"/proc/{pid}").exists())
 
 
 def wait_restart(lab: Managed, node: str, service: str, starts: int = 2) -> None:
@@ -166,6 +170,10 @@ def test_nginx_moves_with_its_disk(disk: str) -> None:
         file.chmod(0o644)
         assert (page(lab), mounted()) == ("shared", [first])
 
+        config = lab.cluster.cluster.config(first)
+        config.write_text(config.read_text().replace('"{node}"]', '"{node}", "reloaded"]'))
+        lab.command(first, "reload")
+
         kill(lab, first, "/run/web.pid")
         wait_restart(lab, first, "web")
         assert (page(lab), lab.row(first, "data")["starts"]) == ("shared", 1)
@@ -180,7 +188,7 @@ def test_nginx_moves_with_its_disk(disk: str) -> None:
         lab.wait(lambda: not mounted())
         (lab.shared / "fence_fails").unlink()
         lab.wait(lambda: page(lab) == "shared")
-        assert (mounted(), lab.events()) == ([first], [f"fence {second}"])
+        assert (mounted(), lab.events()) == ([first], [f"fence {second} reloaded"])
         lab.cluster.expect_one_holder()
 
 
