@@ -1,8 +1,10 @@
 """Requests to the control socket, and replies that our own clients read."""
 
 import json
+import os
 import socket
 from random import Random
+from types import SimpleNamespace
 from typing import Any, Final, cast
 
 from ipc.framing import (
@@ -139,7 +141,9 @@ def requests() -> Target:
 
 
 def _judge_frame(server: Server, frame: Frame, *, has_key: bool) -> int:
-    parsed = server._parse(frame)
+    stranger = SimpleNamespace(uid=os.geteuid() + 1)  # root may ask for a reload without the key
+    session = SimpleNamespace(client=stranger, key=KEY.encode() if has_key else None)
+    parsed = server._parse(frame, session)
     if isinstance(parsed, Reply):
         assert parsed.body is not None
         message = str(parsed.body["MESSAGE"])

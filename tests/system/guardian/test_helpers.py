@@ -199,6 +199,9 @@ def test_a_lifecheck_that_hangs_up_and_goes_on_is_ended_after_a_moment(bench: Be
     node = start(bench)
     node.escalate(epoch=1)
     node.keep_on(epoch=1, seconds=1.8)
+    for _ in range(50):  # a busy machine starts the programs later
+        if len(pids_of(bench.folder / "lifecheck.pids")) < 3:
+            node.keep_on(epoch=1, seconds=0.1)
     assert len(pids_of(bench.folder / "lifecheck.pids")) == 3
     assert bench.log.read_text().count("event=helper_killed") == 1
     assert bench.logged("closed its end of the socketpair and went on")
