@@ -25,6 +25,7 @@ class FakeFeed:
 def failed(fault: str, **changes: Any) -> dict[str, Any]:
     """The outcome of a reload that begins now."""
     lists = {"faults": [fault], "changes": [], "restart": [], "warnings": []}
+    lists["public_faults"] = [fault]
     head = {"at": "", "by": "SIGHUP", "ok": False, "code": 2, "dry_run": False}
     return head | lists | {"began_ns": clock.now().boot_ns} | changes
 

@@ -103,6 +103,18 @@ def test_a_faulty_file_and_a_dry_run_change_nothing(three: SystemCluster) -> Non
         assert "SIGHUP" in history
 
 
+def test_only_the_command_shows_the_value_of_a_faulty_option(three: SystemCluster) -> None:
+    """It may contain a password, and the health port serves status and history without one."""
+    with story(three) as told:
+        name = told.leader
+        edit(three, name, tables='[check.db]\ncommand = "mysql -pSECRET"')
+        assert "SECRET" in quorumdog(three, name, "reload").stderr
+        for shown in (json.dumps(three.status(name)), told.log(name)):
+            assert "has a fault; see `quorumdog reload --dry-run`" in shown
+            assert "SECRET" not in shown
+        reload(three, name)
+
+
 def test_the_coordinator_gets_and_loses_checks_and_a_health_port(three: SystemCluster) -> None:
     """Lifecheck and web start, take a new plan without a restart, and end."""
     with undisturbed(three) as told:

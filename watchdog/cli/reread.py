@@ -42,7 +42,7 @@ def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str,
         found = _checked(running)
         made = _next(running, found)
     except ConfigError as error:
-        return None, {"code": error.exit_code, "faults": _lines(error.faults)}
+        return None, _refusal(error)
     key = socket_key(found.config, os.environ)
     return made.plan, {
         "code": 0,
@@ -55,6 +55,15 @@ def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str,
         ],
         "ipc_key": None if key is None else key.decode(),
     }
+
+
+def _refusal(error: ConfigError) -> dict[str, Any]:
+    """A fault may quote a password, and the health port shows status and history to everyone."""
+    report = {"code": error.exit_code, "faults": _lines(error.faults)}
+    if error.exit_code == EXIT_FAULTS:
+        first = error.faults[0].where
+        report["public_faults"] = [f"{first}: has a fault; see `quorumdog reload --dry-run`"]
+    return report
 
 
 def _checked(running: Mapping[str, Any]) -> Findings:

@@ -276,6 +276,7 @@ class Reloads:
             "ok": not run.report["code"],
             "has_gate": self._target.has_gate,
             "faults": [],
+            "public_faults": run.report.get("faults", []),
             "changes": [],
             "warnings": [],
             "restart": self._last.get("restart", []),
@@ -291,7 +292,7 @@ class Reloads:
     def _write_log(self, outcome: Mapping[str, Any]) -> None:
         by, file = outcome["by"], self._plan.node.file
         if not outcome["ok"]:
-            self._log.warning("reload_failed", by=by, why=_joined(outcome["faults"]))
+            self._log.warning("reload_failed", by=by, why=_joined(outcome["public_faults"]))
             return
         self._log.info("reloaded", by=by, file=file, changes=_joined(outcome["changes"]) or "none")
         if outcome["restart"]:

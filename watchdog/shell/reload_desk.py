@@ -96,7 +96,7 @@ class ReloadDesk:
     def _ended(self, outcome: dict[str, Any]) -> None:
         self.has_gate = outcome.get("has_gate", False)
         if not outcome["dry_run"]:
-            self.last = {key: outcome[key] for key in SHOWN}
+            self.last = {key: outcome[key] for key in SHOWN} | {"faults": outcome["public_faults"]}
         for ended, (is_dry, asked_ns) in self._waiting.items():
             is_answer = is_dry == outcome["dry_run"] and asked_ns <= outcome["began_ns"]
             if is_answer and not ended.done():
