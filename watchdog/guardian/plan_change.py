@@ -83,10 +83,23 @@ class PlanChange:
         user = self._new.group.hooks.user
         if user != self._valid.group.hooks.user and user and not self._account:
             return f"hooks.user: there is no user {user}; create it, or name another one"
+        if why := self._hook_fault():
+            return why
         for vip in self._difference.fresh:
             if locks.is_reserved(vip):
                 return str(locks.vip_taken(vip))
         return newcomers.fault(self._difference.added, self._difference.fresh)
+
+    def _hook_fault(self) -> str:
+        """Why a changed hook cannot run. The node could not take or give up the lead with it."""
+        if self._new.node.is_witness:
+            return ""
+        old, new = self._valid.group.hooks, self._new.group.hooks
+        for was, argv in ((old.escalation, new.escalation), (old.de_escalation, new.de_escalation)):
+            is_changed = (was, old.user) != (argv, new.user)
+            if argv and is_changed and (why := hook_start.fault(self._new, argv, self._account)):
+                return why
+        return ""
 
     def _on_examined(self, why: str) -> None:
         if why or not self._difference.added:

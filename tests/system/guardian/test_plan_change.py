@@ -248,3 +248,16 @@ def test_the_new_hooks_learn_of_the_vips_and_end_the_tenure(bench: Bench) -> Non
         "old escalation (elected) 10.77.0.100/24",
     ]
     assert not running.has(TWO)
+
+
+def test_a_changed_hook_that_cannot_run_is_refused(bench: Bench) -> None:
+    """The old hook still ends the tenure. A hook that was broken before stops no other change."""
+    hooks = {kind: hook(bench, kind, "true") for kind in ("escalation", "de_escalation")}
+    running = Running(bench, ONE, hooks=hooks)
+    running.node.hear(HookEnded)
+    for kind in hooks:
+        assert "hook /no/such" in running.change(ONE, hooks=hooks | {kind: ["/no/such"]})
+    Path(hooks["escalation"][0]).unlink()
+    assert running.change() == ""
+    deescalate(running.node)
+    running.node.hear(Off)
