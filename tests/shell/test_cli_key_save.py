@@ -1,10 +1,13 @@
-"""`quorumdog key save`, without a running daemon."""
+"""`quorumdog key save`: which key it writes, and where."""
 
 from pathlib import Path
 
 from click.testing import CliRunner, Result
 
+from ipc.messages import ok
+from tests.shell.scripted import ScriptedDaemon
 from tests.shell.test_cli_stored_key import NEW, OLD, rotated
+from watchdog.authkey import fingerprint
 from watchdog.cli import main
 
 
@@ -38,3 +41,15 @@ def test_a_key_that_cannot_be_saved_gets_advice(tmp_path: Path) -> None:
     (tmp_path / "data" / "keys").write_bytes(b"")
     assert "checksum" in save(config).stderr
     assert (tmp_path / "authkey").read_bytes() == OLD.secret
+
+
+def test_a_key_that_the_daemon_does_not_use_is_not_saved(tmp_path: Path) -> None:
+    """Without the rotated keys, the retired one would look like the key in use."""
+    config, place = rotated(tmp_path), f"--set=cluster.run_dir={tmp_path}"
+    status = ok({"key": {"used": fingerprint(NEW.secret)}})
+    with ScriptedDaemon(tmp_path / ".s.PGPOOLWD_CMD.9000", lambda _: status):
+        assert save(config, place, str(tmp_path / "right")).exit_code == 0
+        (tmp_path / "data" / "keys").unlink()
+        assert "the daemon uses the key" in save(config, place).stderr
+        assert save(config, place, str(tmp_path / "wrong")).exit_code == 1
+    assert not (tmp_path / "wrong").exists()

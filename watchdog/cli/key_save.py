@@ -9,7 +9,7 @@ import click
 from ipc import client
 from watchdog import authkey, private_file, remedies
 from watchdog.cli.configured import FILE_HELP, SET_HELP, loaded_or_exit, refuse
-from watchdog.cli.local import CONFIG_FILE, REFUSED_CODE, fail, find
+from watchdog.cli.local import CONFIG_FILE, REFUSED_CODE, Daemon, fail, find
 from watchdog.cli.stored_key import Keys, keys_of
 from watchdog.config.errors import ConfigError
 from watchdog.config.files import CREDENTIAL, CREDENTIALS_ENV, key_problems
@@ -39,6 +39,8 @@ def save(*, file: str | None, config: str, settings: tuple[str, ...]) -> None:
         )
     keys = _keys(loaded)
     fingerprint = authkey.fingerprint(keys.used)
+    daemon = find(config, None, settings, None)
+    _compare(daemon, fingerprint)
     target = Path(file or configured)
     is_configured = os.path.realpath(target) == os.path.realpath(configured)
     if not is_configured and os.path.lexists(target):
@@ -51,10 +53,24 @@ def save(*, file: str | None, config: str, settings: tuple[str, ...]) -> None:
     if keys.is_waiting:
         click.echo("A rotation still waits: run this again when the new key is in use.")
     if is_configured:
-        daemon = find(config, None, settings, None)
         # This only ends a warning. A daemon that does not run reads the file at its start.
         with contextlib.suppress(client.UnreachableError, client.RefusedError):
             client.call(daemon.socket, "key_saved", {"fingerprint": fingerprint}, key=daemon.key)
+
+
+def _compare(daemon: Daemon, fingerprint: str) -> None:
+    """End the program if a running daemon uses another key than the files give."""
+    try:
+        key = client.call(daemon.socket, "status", key=daemon.key).get("key")
+    except (client.UnreachableError, client.RefusedError):
+        return
+    if isinstance(key, dict) and key["used"] != fingerprint:
+        fail(
+            REFUSED_CODE,
+            f"the daemon uses the key {key['used']}, but its files give {fingerprint}",
+            "if it was started with another data_dir or authkey_file, name that with --set",
+            f"otherwise {authkey.FETCH}",
+        )
 
 
 def _keys(loaded: Loaded) -> Keys:
