@@ -297,3 +297,20 @@ def test_the_key_is_rotated_under_the_unit(tmp_path: Path, stage: Path) -> None:
         assert (after["old"], after["unsaved"], after["fault"]) == (None, ["alpha"], "")
         machine.run("quorumdog", "key", "save")
         assert key_after_restart() == after | {"unsaved": []}
+
+
+def test_a_drop_in_may_let_systemd_make_other_folders(tmp_path: Path, stage: Path) -> None:
+    """That worked with the unit of 0.1.0. After a reload they still belong to the node process."""
+    with booted(tmp_path, stage) as machine:
+        places = 'run_dir = "/run/own"\ndata_dir = "/var/lib/own"\n[nodes]'
+        configure(machine, MEMBER.replace("[nodes]", places))
+        drop_in = machine.root / f"run/systemd/system/{UNIT}.d/own.conf"
+        drop_in.write_text("[Service]\nRuntimeDirectory=own\nStateDirectory=own\n")
+        machine.run("systemctl", "daemon-reload")
+        start(machine)
+        wait_on(machine)
+        files = "/run/own", "/run/own/.s.PGPOOLWD_CMD.9000", "/var/lib/own", "/var/lib/own/state"
+        before = machine.run("stat", "-c%U %G %a", *files)
+        machine.run("systemctl", "reload", UNIT)
+        assert machine.run("stat", "-c%U %G %a", *files) == before
+        assert machine.has_vip()

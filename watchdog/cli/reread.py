@@ -1,10 +1,11 @@
 """`python -I -m watchdog.cli.reread`: the reader of a reload; only the guardian starts it.
 
 It has the guardian's rights and environment, and may wait for a disk. It reads the file with the
-options of `run`, tests it as `check` does, and changes nothing. Descriptor 3 is the running plan.
+options of `run`, tests it as `check` does, and applies nothing. Descriptor 3 is the running plan.
 The next plan goes to descriptor 4, unless there is a fault, and a report to descriptor 5.
 """
 
+import contextlib
 import errno
 import fcntl
 import json
@@ -24,7 +25,9 @@ from watchdog.config.errors import EXIT_FAULTS, ConfigError, Problem
 from watchdog.config.files import USER, hook_marks, socket_key, socket_key_warnings
 from watchdog.config.load import load
 from watchdog.config.plan import resolve
-from watchdog.plan import PLAN_SIZE_MAX
+from watchdog.guardian import folders
+from watchdog.guardian.programs.children import account_for
+from watchdog.plan import PLAN_SIZE_MAX, NodePlan, parse_plan
 
 RUNNING_FD, NEXT_FD, REPORT_FD = 3, 4, 5
 LIST_SIZE_MAX: Final = 16_000
@@ -168,9 +171,19 @@ def _lines(items: Iterable[object]) -> list[str]:
     return lines
 
 
+def _restore_owners(node: NodePlan) -> None:
+    """`systemctl reload` gives the RuntimeDirectory= and StateDirectory= of a drop-in to root."""
+    if os.environ.keys() & {"RUNTIME_DIRECTORY", "STATE_DIRECTORY"}:
+        # The node process reports a folder that it cannot use, and this reload may correct it.
+        with contextlib.suppress(OSError, folders.FolderError):
+            folders.take_back(node, account_for(node.user)[0])
+
+
 def main() -> None:
     """Read the file and write the results."""
-    plan, report = reread(json.loads(os.pread(RUNNING_FD, PLAN_SIZE_MAX, 0)))
+    running = os.pread(RUNNING_FD, PLAN_SIZE_MAX, 0)
+    _restore_owners(parse_plan(running).node)
+    plan, report = reread(json.loads(running))
     for descriptor, value in ((NEXT_FD, plan), (REPORT_FD, report)):
         with os.fdopen(descriptor, "w", encoding="utf-8") as file:
             json.dump(value, file)

@@ -13,6 +13,8 @@ import stat
 from typing import Final
 
 from watchdog import remedies
+from watchdog.guardian.programs.users import Account
+from watchdog.plan import NodePlan
 
 DATA_MODE: Final = 0o700
 RUN_MODE: Final = 0o750
@@ -89,6 +91,21 @@ def prepare_run(path: str, uid: int, gid: int, group: str) -> None:
             f"make it (`groupadd --system {group}`), or name another one"
         ) from None
     return prepare(path, SHARED_MODE, uid, shared)
+
+
+def take_over(node: NodePlan, account: Account | None) -> None:
+    """Prepare both directories for the user of the node process. Raises FolderError."""
+    uid, gid = (account.uid, account.gid) if account else (os.geteuid(), os.getegid())
+    prepare(node.data_dir, DATA_MODE, uid, gid)
+    prepare_run(node.run_dir, uid, gid, node.ipc.group or "")
+
+
+def take_back(node: NodePlan, account: Account | None) -> None:
+    """The same for a running node, with its control socket. Raises FolderError, OSError."""
+    take_over(node, account)
+    folder, found = os.stat(node.run_dir), os.lstat(node.ipc.path)
+    if stat.S_ISSOCK(found.st_mode) and found.st_nlink == 1:
+        os.chown(node.ipc.path, folder.st_uid, folder.st_gid, follow_symlinks=False)
 
 
 def share(run_dir: str) -> None:

@@ -36,7 +36,6 @@ from watchdog.guardian.loop import Loop
 from watchdog.guardian.machine import Machine, Prepared
 from watchdog.guardian.network import gate, vip
 from watchdog.guardian.programs import children, helpers, marks, predecessor, processes
-from watchdog.guardian.programs.users import Account
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import policy_of
@@ -186,7 +185,7 @@ def _run(
         log.warning("privileges_kept", why=note)
     lock, run_lock = _lock_folders(plan)
     reserved = locks.reserve_vips(plan.held_vips)
-    _take_folders_over(plan, account)
+    folders.take_over(plan.node, account)
     try:
         history.start(plan, account)
     except OSError as error:
@@ -305,12 +304,6 @@ def _lock_folders(plan: Plan) -> tuple[int, int]:
     folders.make(plan.node.run_dir, folders.RUN_MODE)
     is_shared = not sentinel.is_needed(plan)
     return lock, locks.take_run_lock(plan.node.run_dir, plan.node.data_dir, is_shared=is_shared)
-
-
-def _take_folders_over(plan: Plan, account: Account | None) -> None:
-    uid, gid = (account.uid, account.gid) if account else (os.geteuid(), os.getegid())
-    folders.prepare(plan.node.data_dir, folders.DATA_MODE, uid, gid)
-    folders.prepare_run(plan.node.run_dir, uid, gid, plan.node.ipc.group or "")
 
 
 def _check_last_resorts(plan: Plan) -> None:
