@@ -36,6 +36,12 @@ class Council(NamedTuple):
     """An operator has announced work: a server that is stopped or restarted moves nothing."""
     coming: tuple[tuple[str, int], ...] = ()
     """While the voters change: name and weight of the next ones."""
+    # The rest is for the service runner, which gets the same message.
+    escalated: bool = False
+    armed: bool = False
+    released: int = 0
+    fit: Collection[str] = ()
+    witnesses: Collection[str] = ()
 
     def has_quorum(self, names: Collection[str], own: str) -> bool:
         """True if `names` are a quorum; during a change, of both lists. `own` is this node."""
