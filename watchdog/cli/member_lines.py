@@ -1,7 +1,10 @@
 """The lines of `quorumdog status` about changes of the members. Usually there are none."""
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, Final
+
+CLOSED: Final = ("closed by the peer", "connection reset by the peer")
+"""How a link ends if the peer has the same key, but does not know the name of this node."""
 
 
 def is_outside(body: Mapping[str, Any]) -> bool:
@@ -20,6 +23,11 @@ def lines(body: Mapping[str, Any]) -> Iterator[str]:
             "disable its service, or run `quorumdog node add` or `node replace` on a member"
         )
         return
+    if body["memory"] == "amnesiac" and any(row["reason"] in CLOSED for row in body["nodes"]):
+        yield (
+            "if this machine is new in a running cluster, run `quorumdog node add` or `node "
+            "replace` on a member. Do not use `quorumdog form` then"
+        )
     if membership["changing"]:
         names = ", ".join(seat["name"] for seat in membership["seats"])
         yield f"the members are changing to: {names}"

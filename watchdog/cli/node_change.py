@@ -82,11 +82,12 @@ class Change:
         return True
 
     def _wait_for_upgrades(self, old: list[str]) -> None:
-        """A node is away during its upgrade, so it must also be back."""
+        """A node is away during its upgrade, so it must also be back, unless it leaves."""
+        staying = set(old) - self._gone().keys()
 
         def awaited(status: Body) -> list[str]:
             settled = [r["name"] for r in status["nodes"] if r["state"] in SETTLED]
-            return sorted({*status["membership"]["earlier_version"], *set(old) - set(settled)})
+            return sorted({*status["membership"]["earlier_version"], *staying - set(settled)})
 
         _say(
             f"an earlier version runs on {', '.join(old)}, which cannot change its members: "
@@ -152,9 +153,9 @@ def _remarks(reply: Body) -> list[str]:
 def _file_lines(reply: Body) -> Iterator[str]:
     yield ""
     if reply["tie_breaker"] is not None:
-        yield f'    # in [cluster]: tie_breaker = "{reply["tie_breaker"]}"'
+        yield f'    tie_breaker = "{reply["tie_breaker"]}"  # in [cluster]'
     elif reply["tie_breaker_before"] is not None:
-        yield "    # in [cluster]: remove tie_breaker"
+        yield "    # remove tie_breaker from [cluster]"
     yield from (f"    {line}" for line in ("[nodes]", *reply["lines"]))
     yield ""
 

@@ -19,10 +19,7 @@ from watchdog.instant import MS, Instant
 
 LEFT_OUT: Final = "LEFT_OUT"
 SPLIT_BRAIN: Final = "SPLIT_BRAIN"
-BACK: Final = (
-    "when they run again, `quorumdog accept` and a restart of the service, on every node, "
-    "give it back"
-)
+BACK: Final = "when they run again, `quorumdog node replace NAME=ADDRESS` gives it back"
 NO_VOTE: Final = (
     "this node has no vote itself: say it on one that has; when none is left, see "
     'docs/operations.md, "A quorum is lost for good"'

@@ -1,8 +1,8 @@
 """ServerWork: starts the program that works on the database server, for the keeper.
 
-The keeper chooses one of four orders and a node.  All other words come from the plan.  Under
-systemd the program runs in a unit of its own, because the guardian's unit may not write there.  One
-runs at a time.  It is never killed: a half rewound server is of no use.
+The keeper chooses one of four orders and a node.  All other words come from the plan or the node
+process.  Under systemd the program runs in a unit of its own, because the guardian's unit may not
+write there.  One runs at a time.  It is never killed: a half rewound server is of no use.
 """
 
 import os

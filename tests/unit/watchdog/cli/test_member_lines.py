@@ -7,7 +7,7 @@ from watchdog.cli.member_lines import lines
 def shown(**facts: object) -> list[str]:
     """The lines of alpha."""
     membership = samples.core_status()["membership"] | facts
-    return list(lines({"local": "alpha", "membership": membership}))
+    return list(lines({"local": "alpha", "memory": "intact", "membership": membership}))
 
 
 def test_nothing_is_said_without_a_change() -> None:
@@ -28,3 +28,12 @@ def test_a_removed_node_says_only_what_to_do() -> None:
     """What it knows of the others is old."""
     (line,) = shown(standing="removed", file_differs=["beta"])
     assert "Stop and disable its service" in line
+
+
+def test_a_new_machine_that_the_members_refuse_names_the_command() -> None:
+    """Before the first change they have no stored list that they could send it."""
+    body = samples.core_status() | {"memory": "amnesiac"}
+    assert list(lines(body)) == []
+    body["nodes"][1]["reason"] = "closed by the peer"
+    (line,) = lines(body)
+    assert "`quorumdog node add`" in line
