@@ -13,7 +13,7 @@ from watchdog.instant import MS
 
 FLOOR_HOURS: Final = 100.0
 REACHED_LEAST: Final = 0.4
-"""The share of the requested hours that even a slow machine must simulate in its time."""
+"""The share of the requested hours that even a slow machine must simulate."""
 SEEDS_MIN: Final = 200
 FAULTS_MIN: Final = 50_000
 ESCALATIONS_MIN: Final = 10_000

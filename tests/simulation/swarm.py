@@ -87,15 +87,18 @@ def run_many(
     topology: str | None = None,
     hours: float | None = None,
     minutes: float = float("inf"),
+    hours_least: float = 0.0,
 ) -> Iterator[Outcome]:
     """Run seeds on `jobs` processes (1: this one), until `hours` are simulated.
 
-    It also ends after `minutes` of real time: then a slow machine has simulated less.
+    It also ends after `minutes` of real time, if `hours_least` are simulated by then: a slow machine
+    simulates less.
     """
     until_s = time.monotonic() + minutes * 60
     gc.set_threshold(*COLLECT_EVERY)
     run = partial(run_seed, profile=profile, topology=topology)
     left_ns = float("inf") if hours is None else hours * 3600 * SECOND
+    owed_ns = hours_least * 3600 * SECOND
     with contextlib.ExitStack() as stack:
         results: Iterator[Outcome] = map(run, seeds)
         if jobs > 1:
@@ -105,7 +108,8 @@ def run_many(
         for outcome in results:
             yield outcome
             left_ns -= outcome.simulated_ns
-            if left_ns <= 0 or time.monotonic() > until_s:
+            owed_ns -= outcome.simulated_ns
+            if left_ns <= 0 or (time.monotonic() > until_s and owed_ns <= 0):
                 return
 
 

@@ -45,6 +45,13 @@ def test_a_slow_machine_ends_in_time_and_has_simulated_less() -> None:
     assert len(outcomes) == 1
 
 
+def test_a_slow_machine_goes_on_until_it_has_the_required_hours() -> None:
+    """Other tests run beside it, and may have taken most of its time."""
+    outcomes = list(swarm.run_many(itertools.count(), jobs=1, minutes=0.0, hours_least=0.08))
+    hours = [outcome.simulated_ns / 3.6e12 for outcome in outcomes]
+    assert sum(hours[:-1]) < 0.08 <= sum(hours)
+
+
 def test_a_fixed_profile_is_part_of_the_command_that_replays() -> None:
     """With `--profile` the same seed gives another run."""
     outcome = Outcome(7, "fast 3")

@@ -36,7 +36,10 @@ FIRST: Final = (
     "test_bad_input_state.py",
     "test_conflict.py",
     "test_loss.py",
+    "test_key_rotation.py",
+    "test_members.py",
     "test_ping_targets.py",
+    "test_reload.py",
     "test_rolling.py",
     "test_verdicts.py",
 )
