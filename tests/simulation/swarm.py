@@ -91,8 +91,8 @@ def run_many(
 ) -> Iterator[Outcome]:
     """Run seeds on `jobs` processes (1: this one), until `hours` are simulated.
 
-    It also ends after `minutes` of real time, if `hours_least` are simulated by then: a slow machine
-    simulates less.
+    It also ends after `minutes` of real time, if `hours_least` are simulated by then: a slow
+    machine simulates less.
     """
     until_s = time.monotonic() + minutes * 60
     gc.set_threshold(*COLLECT_EVERY)
