@@ -1,5 +1,6 @@
 """The sentinel of a guardian that is killed, stopped or well, in a network of its own."""
 
+import contextlib
 import os
 import signal
 import socket
@@ -120,7 +121,10 @@ def test_it_holds_the_node_lock_until_it_is_done_and_the_other_never(well: Stage
     fd, killed = locks.take_node_lock(str(well.folder), str(well.folder))
     os.close(fd)
     assert killed == []
-    assert not is_alive(well.pid)
+    # A process that exits loses its memory, then its locks, and is a zombie only after that.
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        assert Path(f"/proc/{well.pid}/cmdline").read_bytes() == b""
+    _wait_ended(well)
 
 
 def test_a_stopped_sentinel_of_a_dead_guardian_is_killed_by_the_successor(well: Stage) -> None:

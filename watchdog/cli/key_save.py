@@ -92,5 +92,6 @@ def _write(target: Path, key: bytes) -> None:
     try:
         private_file.replace(target.resolve(), key)
     except OSError as error:
-        way = remedies.remedy(error, "run this as root, or name another FILE")
+        first = "run this as root" if isinstance(error, PermissionError) else "check its directory"
+        way = remedies.remedy(error, f"{first}, or name another FILE")
         fail(REFUSED_CODE, f"{target} cannot be written: {error.strerror}", way)

@@ -121,7 +121,7 @@ class Change:
     def _how_to_start(self, name: str) -> str:
         return (
             f"{name} gets its vote when it runs: copy that file and the key to {self._new[name]}, "
-            "and start the service there"
+            "and start the service there (after a rotation, `quorumdog key save` comes first)"
         )
 
     def _gone(self) -> dict[str, str]:

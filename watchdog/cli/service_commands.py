@@ -144,7 +144,8 @@ def _known(body: Mapping[str, Any]) -> list[Service]:
         fail(
             REFUSED_CODE,
             f"{printable(body['local'])} reports no services",
-            "its file has no [service.NAME], it is a witness, or its daemon is just starting",
+            "its daemon was started without a [service.NAME] (the first one needs a restart), it "
+            "is a witness, or it is just starting",
         )
     return found
 

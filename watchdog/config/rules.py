@@ -123,7 +123,7 @@ def _family(address: str) -> str:
 def notices(made: Draft) -> Iterator[Problem]:
     """Find remarks that need no change of the file."""
     if made.lifecheck is not None:
-        is_watched = bool(made.check) or made.postgresql is not None
+        is_watched = bool(made.check or made.service) or made.postgresql is not None
         yield from lifecheck_notices(made.lifecheck, made.check, is_watched=is_watched)
     server, cluster = made.postgresql, made.cluster
     is_ended = server is not None and server.failover == "auto"

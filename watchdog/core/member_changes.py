@@ -147,7 +147,7 @@ class MemberChanges:
             self._answer(self._passed_on, text, now, ok=False)
         if order is not None and (lead is None or now.boot_ns >= order.until_ns):
             why = order.delay if lead else "the coordinator has changed"
-            result = UNCONFIRMED if order.is_begun else "nothing was changed"
+            result = UNCONFIRMED if order.is_begun else "the members were not changed"
             self._answer(order, f"{why}; {result}", now, ok=False)
         elif lead is not None:
             self._advance(lead, now)

@@ -63,3 +63,8 @@ def test_services_start_in_the_order_of_the_file_unless_it_says_otherwise(tmp_pa
     """All nodes must get the same order."""
     text = services(z='after = ["y"]', y="", x="", w="before_vip = true")
     assert start_order(loaded(tmp_path, text).config.service) == ["w", "y", "z", "x"]
+
+
+def test_a_service_needs_no_check_beside_it(tmp_path) -> None:
+    """Its agent watches it, so no notice asks for one."""
+    assert loaded(tmp_path, services(app="")).notices == ()

@@ -57,7 +57,7 @@ def test_the_lease_does_not_wait_for_the_disks_that_a_change_waits_for() -> None
     """The change is given up, and the VIP stays."""
     cluster = Cluster()
     said = cluster.do("disk b 9s; disk c 9s; members a a b; tick 8500ms; expect-epoch a same")
-    assert "no quorum has stored the list in time; nothing was changed" in said
+    assert "no quorum has stored the list in time; the members were not changed" in said
 
 
 def test_an_order_without_an_answer_is_not_called_refused() -> None:
