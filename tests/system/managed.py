@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from ipc.client import call
 from tests.system.cluster import SystemCluster, run_cluster
-from tests.system.operating import quorumdog
+from tests.system.operating import configure, members_only, quorumdog
 from tests.system.programs import put_script
 from tests.system.services import home
 from watchdog import clock
@@ -161,20 +161,24 @@ class Managed:
 
 
 @contextmanager
-def managed(tables: str, cluster: str = "") -> Iterator[Managed]:
-    """Three nodes. At the end no service has run twice, and none is left."""
-    with run_cluster(3, start=False, tables=tables, cluster=cluster) as made:
+def managed(tables: str, cluster: str = "", spare: int = 0) -> Iterator[Managed]:
+    """Three nodes, and spare machines. At the end no service has run twice, and none is left."""
+    with run_cluster(3 + spare, start=False, tables=tables, cluster=cluster) as made:
         lab = Managed(made)
         put_script(lab.shared / "fence", FENCE)
         for name in made.names:
             put_script(home(made, name) / "agent", AGENT)
+            if spare:
+                configure(made, name, members_only(made.cluster.layout, made.names[:3]))
             file = home(made, name) / "quorumdog.conf"
             file.write_text(file.read_text().replace("{shared}", str(lab.shared)))
+        made.cluster.names = made.names[:3]
         made.cluster.start_all()
         try:
             yield lab
             assert not any("event=crashed" in made.log(name) for name in made.names)
         finally:
+            made.cluster.names = made.names
             made.cluster.stop_all()
             for name in made.names:
                 root = lab.groups(name).root

@@ -30,6 +30,8 @@ WAIT_NS: Final = 4 * SECOND
 BY_MAX: Final = 128
 LINE_WORDS: Final = 5
 """The first words of a keeper's note say which database server has written last."""
+HOLDERS: Final = "holders"
+"""The note of a service runner with a fence begins with this word, a digest and an epoch."""
 NO_LEADER: Final = (
     "no coordinator is known here, and only a quorum can change the members: see `quorumdog status`"
 )
@@ -197,6 +199,8 @@ class MemberChanges:
         if not Weights(votes).has_quorum(knowing := self._knowing_the_line(lead)):
             names = ", ".join(name for name in votes if name not in knowing)
             order.delay = f"the keeper of {names} has not stored which server is the primary"
+            if self._parts.ctx.settings.has_services:
+                order.delay = f"the service runner of {names} has not stored where services may run"
             return
         order.is_begun, order.delay = True, NOT_STORED
         members = listed(request.seats)
@@ -207,10 +211,13 @@ class MemberChanges:
         """The members whose keepers remember the primary of this node; all, without a keeper.
 
         They must be a quorum of the next voters. Otherwise those could agree to an old primary.
+        With services and a fence, the line is the holders that the runner has stored.
         """
         parts, line = self._parts, _line_in(self._parts.note)
         if not parts.fitness.has_consent(lead.epoch):
             return set()
+        if line[:1] == [HOLDERS] and parts.note.split()[2:3] != [str(lead.epoch)]:
+            return set()  # this node may not know all earlier holders yet
         notes = {n: peer.hello.note if peer.hello else "" for n, peer in parts.roster.peers.items()}
         return {parts.ctx.me, *(n for n, note in notes.items() if line in ([], _line_in(note)))}
 
@@ -229,7 +236,11 @@ class MemberChanges:
 
 
 def _line_in(note: str) -> list[str]:
+    if note.startswith("{"):
+        return []  # a service runner without a fence
     words = note.split()[:LINE_WORDS]
+    if words[:1] == [HOLDERS]:
+        return words[:2]
     return words if len(words) == LINE_WORDS else []
 
 

@@ -63,7 +63,10 @@ class Runner:
         for life in lives:
             if life.plan.name in groups.owed() and not life.epoch:
                 life.interrupt()
-        self._planner = Planner(node.name, lives, self._stored, has_fence=node.fence is not None)
+        address = next(one.address for one in node.members if one.name == node.name)
+        self._planner = Planner(
+            node.name, address, lives, self._stored, has_fence=node.fence is not None
+        )
         self._addresses = {one.name: one.address for one in node.members if not one.is_witness}
         self._site = Site(node.name, self._addresses, f"/run/{groups.name}")
         self._units = Units(groups)
@@ -100,11 +103,9 @@ class Runner:
             raise
 
     def take_plan(self, plan: Plan) -> None:
-        """After a reload, agents and the fence program know the addresses of new nodes."""
+        """After a reload, the nodes of the new file can be fenced."""
         self._link.change(plan.node.ipc.authkey_file, REPEAT_S)
         self._node = plan.node
-        members = plan.node.file_members
-        self._addresses |= {one.name: one.address for one in members if not one.is_witness}
 
     async def _rest(self) -> None:
         lives, now = self._planner.lives.values(), clock.now_ms()
@@ -116,7 +117,8 @@ class Runner:
 
     def _observe(self) -> None:
         """The guardian's permit counts, because the node process may be dead or late."""
-        facts = self._facts
+        in_file = {one.name: one.address for one in self._node.file_members if not one.is_witness}
+        facts = self._facts._replace(servers=self._addresses, in_file=in_file)
         if not self._groups.is_permitted(facts.epoch):
             facts = facts._replace(epoch=0, has_vips=False)
         self._planner.observe(facts, clock.now_ms())
@@ -192,12 +194,13 @@ class Runner:
 
     async def _fence(self, target: tuple[str, int]) -> None:
         assert self._node.fence is not None, "fencing without a fence"
-        self._log.warning("fencing", target=target[0])
-        result = await fence(self._node.fence, target[0], self._site)
+        name, _, address = target[0].partition("@")
+        self._log.warning("fencing", target=name)
+        result = await fence(self._node.fence, name, self._site._replace(addresses={name: address}))
         if result.ok:
-            self._log.warning("fenced", target=target[0], took_ms=result.took_ms)
+            self._log.warning("fenced", target=name, took_ms=result.took_ms)
         else:
-            self._log.error("fence_failed", target=target[0], why=result.text)
+            self._log.error("fence_failed", target=name, why=result.text)
         if self._planner.fencing.target is target:
             self._planner.fencing.ended("" if result.ok else result.text, clock.now_ms())
 
@@ -238,7 +241,7 @@ class Runner:
         report = {
             "verdict": "alive",
             "elsewhere": planner.elsewhere,
-            "note": own.text,
+            "note": planner.fencing.heading + own.text,
             "consent": council["epoch"],
             "preparation": {
                 "needed": bool(planner.needed),
@@ -289,7 +292,9 @@ class Runner:
     def pushed(self, push: dict[str, Any]) -> None:
         """The facts of the election have changed, or an operator wants something."""
         if push.get("event") == "council":
-            self._addresses.update(push.get("servers", ()))
+            if "servers" in push:
+                self._addresses.clear()
+                self._addresses.update(push["servers"])
             self._council, self._facts = push, note.facts_of(self._node.name, push)
             self._changed.set()
         elif push.get("verb") == "service":

@@ -4,6 +4,7 @@ A coordinator starts nothing until a quorum has stored that it is a holder. The 
 have all earlier holders, because two quorums share a member. So no restart loses one.
 """
 
+import hashlib
 from collections.abc import Collection, Mapping
 from typing import Final
 
@@ -14,19 +15,21 @@ PAUSE_MAX_MS: Final = 30_000
 
 
 class Fencing:
-    """`holders`: as they were stored."""
+    """`me`: this machine, as NAME@ADDRESS. `holders`: as they were stored."""
 
     def __init__(self, me: str, holders: Mapping[str, Holder], *, is_used: bool) -> None:
         self.holders = dict(holders) if is_used else {}
         self.stored = 0
         self.target: tuple[str, int] | None = None
-        """The node that must be fenced now, with its epoch."""
+        """The machine that must be fenced now, with its epoch."""
         self.waiting = ""
         """Why no service may start; "" if they may."""
         self.failure = ""
         self._me = me
         self._is_used = is_used
         self._cleared = 0
+        self._informed = 0
+        self._on_disk: list[tuple[str, int]] = []
         self._again_ms = 0
         self._pause_ms = PAUSE_MIN_MS
         self.saved(self.holders)
@@ -34,6 +37,19 @@ class Fencing:
     def saved(self, holders: Mapping[str, Holder]) -> None:
         """These are on the disk."""
         self.stored = max((holder.epoch for holder in holders.values()), default=0)
+        self._on_disk = _not_over(holders)
+
+    @property
+    def heading(self) -> str:
+        """The first words of the note, which the election reads before it changes the voters.
+
+        They are a digest of the stored holders, and the epoch in which no earlier one is missing.
+        """
+        if not self._is_used:
+            return ""
+        digest = hashlib.sha256(repr(self._on_disk).encode()).hexdigest()[:16]
+        epoch = self._informed if self._on_disk == _not_over(self.holders) else 0
+        return f"holders {digest} {epoch} "
 
     def look(self, facts: Facts, silent: Collection[str], now: int, *, is_holding: bool) -> None:
         """Decide. `silent`: reachable nodes whose runner was waited for in vain."""
@@ -57,43 +73,72 @@ class Fencing:
     def ended(self, failure: str, now: int) -> None:
         """The fence program has ended. `failure` is "" if it has succeeded."""
         assert self.target is not None, "no node was being fenced"
-        (name, epoch), self.target = self.target, None
-        self.failure = failure and f"{name} could not be fenced: {failure}"
+        (machine, epoch), self.target = self.target, None
+        self.failure = failure and f"{_name_of(machine)} could not be fenced: {failure}"
         if failure:
             self._again_ms = now + self._pause_ms
             self._pause_ms = min(2 * self._pause_ms, PAUSE_MAX_MS)
         else:
-            self._learn(name, Holder(epoch, is_over=True))
+            self._learn(machine, Holder(epoch, is_over=True))
 
     def confirm(self, name: str, facts: Facts) -> str:
         """An operator says that this node is off. Returns why that is refused, or ""."""
-        if name == self._me or any(peer.name == name for peer in facts.peers):
+        found = [one for one in _not_over(self.holders) if _name_of(one[0]) == name]
+        gone = [one for one in found if not self._is_reachable(one[0], facts)]
+        for machine, epoch in gone:
+            self._learn(machine, Holder(epoch, is_over=True))
+        if gone:
+            return ""
+        if name == _name_of(self._me) or any(peer.name == name for peer in facts.peers):
             return f"{name} is reachable, so it is not off; switch it off first"
-        holder = self.holders.get(name)
-        if holder is None or holder.is_over:
-            return f"no service waits until {name} is fenced; see `quorumdog status`"
-        self._learn(name, Holder(holder.epoch, is_over=True))
-        return ""
+        return f"no service waits until {name} is fenced; see `quorumdog status`"
 
-    def _learn(self, name: str, holder: Holder) -> None:
-        self.holders[name] = max(holder, self.holders.get(name, holder))
+    def _learn(self, machine: str, holder: Holder) -> None:
+        self.holders[machine] = max(holder, self.holders.get(machine, holder))
+
+    def _is_replaced(self, machine: str, facts: Facts) -> bool:
+        """True if a member at another address has its name now."""
+        name, _, address = machine.partition("@")
+        if name == _name_of(self._me):
+            return machine != self._me
+        for peer in facts.peers:
+            if peer.name == name and peer.note:
+                return machine != peer.note.machine
+        return facts.servers.get(name, address) != address
+
+    def _is_reachable(self, machine: str, facts: Facts) -> bool:
+        names = {_name_of(self._me), *(peer.name for peer in facts.peers)}
+        return _name_of(machine) in names and not self._is_replaced(machine, facts)
 
     def _obstacle(self, facts: Facts, silent: Collection[str], now: int) -> str:
         notes = {peer.name: peer.note for peer in facts.peers}
         agreed = {name for name, note in notes.items() if note and note.stored == facts.epoch}
         if self.stored != facts.epoch or not facts.is_quorum(agreed):
             return "waiting until a quorum has stored that this node runs the services"
-        for name, holder in sorted(self.holders.items()):
-            if name == self._me or holder.is_over or holder.epoch > facts.epoch:
+        self._informed = facts.epoch
+        for machine, epoch in _not_over(self.holders):
+            if machine == self._me or epoch > facts.epoch:
                 continue
+            name, _, address = machine.partition("@")
             note = notes.get(name)
             is_stuck = note and any(row.state == "stop_failed" for row in note.rows.values())
-            if name in notes and name not in silent and not is_stuck:
+            if self._is_reachable(machine, facts) and name not in silent and not is_stuck:
                 return f"waiting until {name} has stopped its services"
+            by_hand = f"if you know that it is off: quorumdog service fenced {name}"
+            is_replaced = self._is_replaced(machine, facts)
+            if is_replaced or facts.in_file.get(name) != address:
+                self.target = None
+                why = "was replaced" if is_replaced else "is not in the coordinator's file"
+                return f"{name} at {address} cannot be fenced, because it {why}; {by_hand}"
             if self.target is None and now >= self._again_ms:
-                self.target = (name, holder.epoch)
-            return (
-                f"waiting until {name} is fenced, because it went without a RELEASE; "
-                f"if you know that it is off: quorumdog service fenced {name}"
-            )
+                self.target = (machine, epoch)
+            return f"waiting until {name} is fenced, because it went without a RELEASE; {by_hand}"
         return ""
+
+
+def _name_of(machine: str) -> str:
+    return machine.partition("@")[0]
+
+
+def _not_over(holders: Mapping[str, Holder]) -> list[tuple[str, int]]:
+    return sorted((machine, one.epoch) for machine, one in holders.items() if not one.is_over)

@@ -45,11 +45,14 @@ class Note(NamedTuple):
     rows: Mapping[str, Row] = {}
     orders: Mapping[str, Order] = {}
     holders: Mapping[str, Holder] = {}
+    """By machine, NAME@ADDRESS: after `node replace` another machine has the same name."""
     stored: int = 0
     """The highest epoch of `holders` that is on the disk."""
     is_barred: bool = False
     """A service that the coordinator needs has failed here."""
     waiting: str = ""
+    machine: str = ""
+    """The machine that has written the note."""
 
     @property
     def text(self) -> str:
@@ -88,6 +91,10 @@ class Facts(NamedTuple):
     """The last epoch whose RELEASE this node has received."""
     coming_missing: int = 0
     """As `missing`, among the next voters."""
+    servers: Mapping[str, str] = {}
+    """The addresses of the members, without witnesses."""
+    in_file: Mapping[str, str] = {}
+    """The same by the configuration file, which only root can write."""
 
     def is_quorum(self, names: Collection[str]) -> bool:
         """True if these peers are a quorum together with this node."""
@@ -124,14 +131,15 @@ def facts_of(me: str, council: Mapping[str, Any]) -> Facts:
 
 
 def read(text: str) -> Note | None:
-    """The note in a text; None if it is none."""
+    """The note in a text; None if it is none. `Fencing.heading` may stand before it."""
     try:
-        found = json.loads(text)
+        found = json.loads(text[text.index("{") :])
         return Note(
             {name: Row(*_like(Row(), row)) for name, row in found["rows"].items()},
             {name: Order(*_like(Order(), row)) for name, row in found["orders"].items()},
             {name: Holder(*_like(Holder(), row)) for name, row in found["holders"].items()},
             *_like((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
+            *_like(("",), [found["machine"]]),
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None

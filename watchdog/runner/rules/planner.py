@@ -19,11 +19,14 @@ SILENT_MS: Final = 10_000
 class Planner:
     """`lives` are in the order of the start. `stored` has the orders and holders of the disk."""
 
-    def __init__(self, me: str, lives: Sequence[Life], stored: Note, *, has_fence: bool) -> None:
+    def __init__(
+        self, me: str, address: str, lives: Sequence[Life], stored: Note, *, has_fence: bool
+    ) -> None:
         self.me = me
+        self.machine = f"{me}@{address}"
         self.lives = {life.plan.name: life for life in lives}
         self.orders = Orders(me, self.lives, stored.orders)
-        self.fencing = Fencing(me, stored.holders, is_used=has_fence)
+        self.fencing = Fencing(self.machine, stored.holders, is_used=has_fence)
         self.facts = Facts()
         self.now = 0
         self.waiting = ""

@@ -33,6 +33,7 @@ def note_of(planner: Planner, boot_ms: int) -> Note:
         planner.fencing.stored,
         planner.barred is not None,
         cut(planner.waiting, WAITING_SIZE_MAX),
+        planner.machine,
     )
 
 

@@ -155,3 +155,20 @@ def test_a_node_without_the_consent_of_its_keeper_changes_no_voters() -> None:
     ctx = cluster.node("a")._parts.ctx
     ctx.use(replace(ctx.settings, has_keeper=True))
     cluster.do("members a a b; tick 1s; expect-voters a a b c")
+
+
+def test_the_voters_that_stay_must_have_all_holders_of_the_services() -> None:
+    """The coordinator has them only when a quorum has answered in its epoch."""
+    cluster = Cluster()
+    epoch = cluster.node("a").council().epoch
+    for own, digest, voters in ((0, "f1", "a b c"), (epoch, "e0", "a b c"), (epoch, "f1", "a b")):
+        cluster.story.machine("a").post(KeeperReported(f"holders f1 {own} {{}}", 0))
+        cluster.story.machine("b").post(KeeperReported(f"holders {digest} 0 {{}}", 0))
+        cluster.do(f"tick 100ms; members a a b; tick 9s; expect-voters a {voters}")
+
+
+def test_services_without_a_fence_do_not_delay_a_change() -> None:
+    """The words in their notes are no line."""
+    cluster = Cluster()
+    cluster.story.machine("a").post(KeeperReported('{"waiting":"until the app has started"}', 0))
+    cluster.do("tick 100ms; members a a b; tick 1s; expect-voters a a b")

@@ -10,6 +10,7 @@ from watchdog.runner.rules.planner import Planner
 from watchdog.service_plan import ServicePlan
 
 NAMES = ("a", "b", "c")
+ADDRESSES = {"a": "::1", "b": "::2", "c": "::3"}
 GOALS: dict[str, State] = {
     "start": "running",
     "stop": "stopped",
@@ -32,12 +33,13 @@ class Cluster:
     def __init__(self, *services: ServicePlan, has_fence: bool = False) -> None:
         self.services = services or PAIR
         self.has_fence = has_fence
-        self.facts = Facts(1, "a", missing=1, has_vips=True)
+        self.facts = Facts(1, "a", missing=1, has_vips=True, servers=ADDRESSES, in_file=ADDRESSES)
         self.now = 1
         self.real: dict[tuple[str, str], State] = {}
         self.done: list[str] = []
         self.failing: set[str] = set()
         self.hanging: set[str] = set()
+        self.coming: set[str] = set()
         self.away: set[str] = set()
         self.silent: set[str] = set()
         self.notes: dict[str, Note | None] = dict.fromkeys(NAMES)
@@ -50,7 +52,9 @@ class Cluster:
         old = self.nodes.get(name)
         lives = [Life(one, old.lives[one.name].epoch if old else 0) for one in self.services]
         stored = self.notes[name] or Note()
-        self.nodes[name] = Planner(name, lives, stored, has_fence=self.has_fence)
+        self.nodes[name] = Planner(
+            name, self.facts.servers[name], lives, stored, has_fence=self.has_fence
+        )
 
     def elect(self, name: str) -> None:
         """Another epoch begins."""
@@ -82,7 +86,12 @@ class Cluster:
         self.now += 1
         planner = self.nodes[name]
         peers = tuple(
-            Peer(other, 1, None if other in self.silent else self.notes[other])
+            Peer(
+                other,
+                1,
+                None if other in self.silent else self.notes[other],
+                coming_weight=int(other in self.coming),
+            )
             for other in NAMES
             if other != name and other not in self.away
         )
@@ -95,7 +104,7 @@ class Cluster:
         planner.decide()
         if f"{name} save" not in self.hanging:
             planner.fencing.saved(planner.fencing.holders)
-        self.notes[name] = note.read(view.note_of(planner, 0).text)
+        self.notes[name] = note.read(planner.fencing.heading + view.note_of(planner, 0).text)
 
     def _work(self, node: str, life: Life) -> None:
         job, name = life.job, life.plan.name

@@ -1,6 +1,8 @@
 """Who is fenced, and who is not."""
 
-from tests.unit.watchdog.runner.rules.cluster import Cluster, running
+import pytest
+
+from tests.unit.watchdog.runner.rules.cluster import ADDRESSES, Cluster, running
 
 
 def _after_the_loss_of_a() -> Cluster:
@@ -28,7 +30,7 @@ def test_a_node_that_never_saw_the_holder_learns_it_from_its_quorum() -> None:
     cluster.restart("c")
     cluster.elect("b")
     assert cluster.settle() == []
-    assert cluster.nodes["b"].fencing.target == ("a", 1)
+    assert cluster.nodes["b"].fencing.target == ("a@::1", 1)
 
 
 def test_a_failed_fence_is_repeated_after_a_pause() -> None:
@@ -58,4 +60,42 @@ def test_a_reachable_holder_is_fenced_only_if_its_stop_fails() -> None:
     assert (cluster.settle(), cluster.nodes["b"].fencing.target) == ([], None)
     assert not cluster.order("b", "fenced", "a")[0]
     cluster.hanging, cluster.failing = set(), {"a stop app"}
-    assert (cluster.settle(), cluster.nodes["b"].fencing.target) == (["a stop app"], ("a", 1))
+    assert (cluster.settle(), cluster.nodes["b"].fencing.target) == (["a stop app"], ("a@::1", 1))
+
+
+@pytest.mark.parametrize(("leader", "away"), [("b", "a"), ("b", ""), ("a", "")])
+def test_the_successor_of_a_replaced_holder_is_not_taken_for_it(leader: str, away: str) -> None:
+    """It is not fenced, and it cannot say that the old machine has stopped."""
+    cluster = _after_the_loss_of_a()
+    cluster.settle()
+    cluster.facts = cluster.facts._replace(servers=ADDRESSES | {"a": "::4"})
+    cluster.notes["a"], cluster.away = None, set(away)
+    del cluster.nodes["a"]
+    cluster.restart("a")
+    cluster.elect(leader)
+    assert (cluster.settle(), cluster.nodes[leader].fencing.target) == ([], None)
+    assert "a at ::1 cannot be fenced, because it was replaced" in cluster.nodes[leader].waiting
+    assert cluster.order("c", "fenced", "a")[0]
+    assert cluster.settle() == [f"{leader} start data", f"{leader} start app"]
+
+
+def test_only_a_machine_of_the_file_is_fenced() -> None:
+    """The notes and the members come from processes that are not root."""
+    cluster = _after_the_loss_of_a()
+    cluster.facts = cluster.facts._replace(in_file=ADDRESSES | {"a": "::4"})
+    assert (cluster.settle(), cluster.nodes["b"].fencing.target) == ([], None)
+    cluster.facts = cluster.facts._replace(in_file=ADDRESSES)
+    assert (cluster.settle(), cluster.nodes["b"].fencing.target) == ([], ("a@::1", 1))
+
+
+def test_while_the_voters_change_the_next_ones_must_store_the_holder_too() -> None:
+    """Only then does the heading let the election make another change."""
+    cluster = Cluster(has_fence=True)
+    cluster.facts = cluster.facts._replace(coming_missing=1)
+    cluster.coming, cluster.hanging = {"c"}, {"c save"}
+    assert cluster.settle() == []
+    a, b, c = (planner.fencing.heading.split() for planner in cluster.nodes.values())
+    assert (a[1] == b[1], a[1] == c[1], a[2]) == (True, False, "0")
+    cluster.hanging = set()
+    assert cluster.settle() == ["a start data", "a start app"]
+    assert cluster.nodes["a"].fencing.heading.split() == ["holders", a[1], "1"]
