@@ -294,7 +294,7 @@ class Runner:
         if push.get("event") == "council":
             if "servers" in push:
                 self._addresses.clear()
-                self._addresses.update(push["servers"])
+                self._addresses.update(x for x in push["servers"] if note.is_machine("@".join(x)))
             self._council, self._facts = push, note.facts_of(self._node.name, push)
             self._changed.set()
         elif push.get("verb") == "service":

@@ -1,10 +1,12 @@
 """Note: what a service runner tells the others, in HELLO. Facts: what it knows of the cluster."""
 
 import json
+import re
 from collections.abc import Collection, Mapping
 from typing import Any, Final, NamedTuple
 
 WHY_SIZE_MAX: Final = 160
+is_machine: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}@[0-9a-f:.]{2,45}").fullmatch
 
 
 class Row(NamedTuple):
@@ -134,6 +136,8 @@ def read(text: str) -> Note | None:
     """The note in a text; None if it is none. `Fencing.heading` may stand before it."""
     try:
         found = json.loads(text[text.index("{") :])
+        if not all(map(is_machine, found["holders"])):
+            return None
         return Note(
             {name: Row(*_like(Row(), row)) for name, row in found["rows"].items()},
             {name: Order(*_like(Order(), row)) for name, row in found["orders"].items()},

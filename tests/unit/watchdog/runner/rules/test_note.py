@@ -32,8 +32,15 @@ def test_the_largest_note_fits_into_hello_and_its_orders_into_the_file() -> None
         orders[f"stop {name}"] = Order(number, "yes", word(BY_SIZE_MAX), word(REASON_SIZE_MAX))
         orders[f"reset {name}"] = Order(rng.randrange(number))
         orders[f"restart {name}"] = Order(rng.randrange(number), rng.choice(nodes))
-    stored = Note({}, orders, dict.fromkeys(nodes, Holder(number)))
-    note = stored._replace(rows=dict.fromkeys(names, row), waiting=word(300))
+    machines = [f"{node}@fd00:1111:2222:3333:{rng.randbytes(8).hex(':', 2)}" for node in nodes]
+    stored = Note({}, orders, dict.fromkeys(machines, Holder(number)))
+    note = stored._replace(rows=dict.fromkeys(names, row), waiting=word(300), machine=machines[0])
     assert read(note.text) == note
     assert len(note.text) <= NOTE_MAX
     assert len(zlib.compress(stored.text.encode())) <= SIZE_MAX
+
+
+@pytest.mark.parametrize("machine", ["a", "a\nport=1@::1", "-a@::1", "a@::1\n", "a@::1 -v"])
+def test_a_note_with_an_invalid_holder_is_no_note(machine: str) -> None:
+    """So the name is neither stored nor passed on."""
+    assert read(Note(holders={machine: Holder(1)}).text) is None
