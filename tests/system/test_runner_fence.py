@@ -56,13 +56,16 @@ def test_nothing_starts_until_the_fence_succeeds_also_after_restarts(lab: Manage
 
 
 def test_an_operator_can_confirm_that_a_node_is_off(lab: Managed) -> None:
-    """A power switch may have lost its power together with the node."""
+    """A power switch may have lost its power together with the node. Both others try it."""
     old = lab.settled()
     other = next(name for name in lab.cluster.names if name != old)
+    tries = {x: lab.cluster.log(x).count("event=fence_failed") for x in lab.cluster.names}
     (lab.shared / "fence_fails").touch()
     lab.cluster.kill(old, "guardian")
     lab.cluster.stop(old)
     lab.wait(lambda: f"until {old} is fenced" in lab.view(other)["waiting"])
+    for name in set(lab.cluster.names) - {old}:
+        lab.wait(lambda name=name: lab.cluster.log(name).count("event=fence_failed") > tries[name])
     lab.order(other, "fenced", old)
     new = lab.serving(old)
     assert lab.events() == [f"{new} app starts"]

@@ -12,6 +12,9 @@ from watchdog.runner.rules.note import Facts, Holder
 
 PAUSE_MIN_MS: Final = 1_000
 PAUSE_MAX_MS: Final = 30_000
+TRIES: Final = 3
+BARRED_MS: Final = 600_000
+"""After so many failures another node is preferred for so long. It may reach the power switch."""
 
 
 class Fencing:
@@ -25,6 +28,11 @@ class Fencing:
         self.waiting = ""
         """Why no service may start; "" if they may."""
         self.failure = ""
+        self.barred = ""
+        """The failure because of which another node is preferred; "" if there is none."""
+        self._barred_until_ms = 0
+        self._failed: tuple[str, int] | None = None
+        self._failures = 0
         self._me = me
         self._is_used = is_used
         self._cleared = 0
@@ -62,13 +70,15 @@ class Fencing:
             has_stopped = name == self._me and not facts.epoch and not is_holding
             if has_stopped or holder.epoch == facts.released:
                 self._learn(name, Holder(holder.epoch, is_over=True))
+        if self._failed not in _not_over(self.holders) or now >= self._barred_until_ms:
+            self.barred = ""
         self.waiting = ""
         if facts.epoch and facts.epoch != self._cleared:
             self._learn(self._me, Holder(facts.epoch))
             self.waiting = self._obstacle(facts, silent, now)
         if not self.waiting:
             self._cleared, self.target, self.failure = facts.epoch, None, ""
-            self._again_ms, self._pause_ms = 0, PAUSE_MIN_MS
+            self._again_ms, self._pause_ms, self._failures = 0, PAUSE_MIN_MS, 0
 
     def ended(self, failure: str, now: int) -> None:
         """The fence program has ended. `failure` is "" if it has succeeded."""
@@ -78,6 +88,9 @@ class Fencing:
         if failure:
             self._again_ms = now + self._pause_ms
             self._pause_ms = min(2 * self._pause_ms, PAUSE_MAX_MS)
+            self._failed, self._failures = (machine, epoch), self._failures + 1
+            if self._failures >= TRIES:
+                self.barred, self._barred_until_ms = self.failure, now + BARRED_MS
         else:
             self._learn(machine, Holder(epoch, is_over=True))
 

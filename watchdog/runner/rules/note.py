@@ -51,7 +51,7 @@ class Note(NamedTuple):
     stored: int = 0
     """The highest epoch of `holders` that is on the disk."""
     is_barred: bool = False
-    """A service that the coordinator needs has failed here."""
+    """A service that the coordinator needs, or the fence, has failed here."""
     waiting: str = ""
     machine: str = ""
     """The machine that has written the note."""

@@ -99,10 +99,12 @@ class Planner:
             if life.is_exclusive and life.state == "stop_failed":
                 return f"service {life.plan.name} could not be stopped: {life.why}"
         barred, facts = self.barred, self.facts
-        if barred is None or (facts.is_paused and facts.epoch):
+        if not (barred or self.fencing.barred) or (facts.is_paused and facts.epoch):
             return ""
         if not any(peer.is_fit and peer.note and not peer.note.is_barred for peer in facts.peers):
             return ""
+        if barred is None:
+            return self.fencing.barred
         return f"service {barred.plan.name} failed (fail count {barred.fail_count}): {barred.why}"
 
     @property

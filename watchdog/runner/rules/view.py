@@ -31,7 +31,7 @@ def note_of(planner: Planner, boot_ms: int) -> Note:
         dict(planner.orders.known),
         dict(planner.fencing.holders),
         planner.fencing.stored,
-        planner.barred is not None,
+        bool(planner.barred or planner.fencing.barred),
         cut(planner.waiting, WAITING_SIZE_MAX),
         planner.machine,
     )

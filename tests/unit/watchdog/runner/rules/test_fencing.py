@@ -99,3 +99,19 @@ def test_while_the_voters_change_the_next_ones_must_store_the_holder_too() -> No
     cluster.hanging = set()
     assert cluster.settle() == ["a start data", "a start app"]
     assert cluster.nodes["a"].fencing.heading.split() == ["holders", a[1], "1"]
+
+
+def test_after_three_failures_the_next_node_tries_the_fence() -> None:
+    """The last one keeps the lead. After its success all nodes may lead again."""
+    cluster = _after_the_loss_of_a()
+    for name in "bc":
+        cluster.elect(name)
+        for _ in range(3):
+            cluster.settle(5000)
+            assert not cluster.nodes[name].elsewhere
+            cluster.nodes[name].fencing.ended("no route", cluster.now)
+        cluster.settle(5000)
+        assert ("no route" in cluster.nodes[name].elsewhere) == (name == "b")
+    cluster.nodes["c"].fencing.ended("", cluster.now)
+    assert cluster.settle() == ["c start data", "c start app"]
+    assert not any(planner.elsewhere for planner in cluster.nodes.values())
