@@ -18,9 +18,14 @@ BARRED_MS: Final = 600_000
 
 
 class Fencing:
-    """`me`: this machine, as NAME@ADDRESS. `holders`: as they were stored."""
+    """`me`: this machine, as NAME@ADDRESS. `holders`: as they were stored.
 
-    def __init__(self, me: str, holders: Mapping[str, Holder], *, is_used: bool) -> None:
+    `everywhere`: the services that are never held.
+    """
+
+    def __init__(
+        self, me: str, holders: Mapping[str, Holder], everywhere: Collection[str], *, is_used: bool
+    ) -> None:
         self.holders = dict(holders) if is_used else {}
         self.stored = 0
         self.target: tuple[str, int] | None = None
@@ -34,6 +39,7 @@ class Fencing:
         self._failed: tuple[str, int] | None = None
         self._failures = 0
         self._me = me
+        self._everywhere = everywhere
         self._is_used = is_used
         self._cleared = 0
         self._informed = 0
@@ -134,7 +140,11 @@ class Fencing:
                 continue
             name, _, address = machine.partition("@")
             note = notes.get(name)
-            is_stuck = note and any(row.state == "stop_failed" for row in note.rows.values())
+            is_stuck = note and any(
+                row.state == "stop_failed"
+                for service, row in note.rows.items()
+                if service not in self._everywhere
+            )
             if self._is_reachable(machine, facts) and name not in silent and not is_stuck:
                 return f"waiting until {name} has stopped its services"
             by_hand = f"if you know that it is off: quorumdog service fenced {name}"

@@ -26,7 +26,8 @@ class Planner:
         self.machine = f"{me}@{address}"
         self.lives = {life.plan.name: life for life in lives}
         self.orders = Orders(me, self.lives, stored.orders)
-        self.fencing = Fencing(self.machine, stored.holders, is_used=has_fence)
+        everywhere = {life.plan.name for life in lives if not life.is_exclusive}
+        self.fencing = Fencing(self.machine, stored.holders, everywhere, is_used=has_fence)
         self.facts = Facts()
         self.now = 0
         self.waiting = ""

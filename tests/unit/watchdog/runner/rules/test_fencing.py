@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.watchdog.runner.rules.cluster import ADDRESSES, Cluster, running
+from tests.unit.watchdog.runner.rules.cluster import ADDRESSES, Cluster, running, service
 
 
 def _after_the_loss_of_a() -> Cluster:
@@ -115,3 +115,12 @@ def test_after_three_failures_the_next_node_tries_the_fence() -> None:
     cluster.nodes["c"].fencing.ended("", cluster.now)
     assert cluster.settle() == ["c start data", "c start app"]
     assert not any(planner.elsewhere for planner in cluster.nodes.values())
+
+
+def test_a_failed_stop_of_a_service_of_every_node_is_no_reason_to_fence() -> None:
+    """The holder still stops the others in order."""
+    cluster = running(service("log", where="everywhere"), service("app"), has_fence=True)
+    cluster.failing, cluster.hanging = {"a stop log"}, {"a stop app"}
+    cluster.crash("a", "log")
+    cluster.elect("b")
+    assert (cluster.settle(), cluster.nodes["b"].fencing.target) == (["a stop log"], None)
