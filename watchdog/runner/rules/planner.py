@@ -192,16 +192,19 @@ class Planner:
                 in_use.update(life.plan.after)
         for name, verb in reversed(self._surplus().items()):
             life = self.lives[name]
-            in_use.update(life.plan.after)
             if life.shown in ("starting", "promoting"):
                 life.job, life.state = None, "failed"
             is_stuck = life.state == "stop_failed"
+            needs = set(life.plan.after)
+            if (is_stuck or name in stuck) and not life.is_exclusive:
+                needs -= {x.plan.name for x in self._before(life) if x.is_held}  # they must move
+            in_use.update(needs)
             is_due = self.now >= life.again_ms if is_stuck else not (waiting and life.is_held)
             if is_due and name not in in_use and not life.is_changing:
                 life.is_left_alone = False
                 self._begin(life, verb)
             if is_stuck or name in stuck:
-                stuck.update(life.plan.after)
+                stuck.update(needs)
             elif life.is_held:
                 waiting = waiting or f"waiting for the {verb} action of {name}"
         return waiting

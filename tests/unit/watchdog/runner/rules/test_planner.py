@@ -163,3 +163,16 @@ def test_after_random_faults_everything_runs_once(seed: int) -> None:
     cluster.settle()
     assert cluster.settle(60_000) == []
     assert all(x.is_complete for x in cluster.nodes[cluster.facts.coordinator or ""].needed)
+
+
+def test_a_failed_stop_of_a_service_of_every_node_does_not_block_a_move() -> None:
+    """Also if it comes after the promoted one."""
+    cluster = running(
+        service("db", where="promoted"), service("log", where="everywhere", after=("db",))
+    )
+    cluster.failing = {"a stop log"}
+    cluster.crash("a", "log")
+    assert cluster.settle() == ["a stop log"]
+    cluster.elect("b")
+    done = cluster.settle()
+    assert done.index("a stop db") < done.index("b promote db")
