@@ -21,13 +21,17 @@ def obey(planner: Planner, action: str, name: str, order: Order) -> tuple[bool, 
         return True, f"the failures of {name or 'all services'} are reset"
     if not planner.facts.is_quorum({peer.name for peer in planner.facts.peers}):
         return False, "this node reaches no quorum; use this command on a node that does"
+    absent = _about_the_absent(planner)
     if action == "stop":
         planner.orders.give("stop", name, order._replace(value="yes"))
-        return True, f"{name} stops, and stays stopped until `quorumdog service start {name}`"
+        return (
+            True,
+            f"{name} stops, and stays stopped until `quorumdog service start {name}`{absent}",
+        )
     planner.orders.give("stop", name, Order(order.stamp))
     if planner.is_switched_off(planner.lives[name]):
-        return True, f"{name} starts when the services that it needs are started, too"
-    return True, f"{name} may run again"
+        return True, f"{name} starts when the services that it needs are started, too{absent}"
+    return True, f"{name} may run again{absent}"
 
 
 def unaware(planner: Planner) -> list[str]:
@@ -41,6 +45,19 @@ def unaware(planner: Planner) -> list[str]:
             for key, order in planner.orders.known.items()
         )
     ]
+
+
+def _about_the_absent(planner: Planner) -> str:
+    """A warning if a quorum could form without the order, because a witness stores none."""
+    facts = planner.facts
+    present = {peer.name for peer in facts.peers if not peer.is_witness}
+    absent = ", ".join(sorted(facts.servers.keys() - present - {planner.me}))
+    if not absent or facts.is_quorum(present):
+        return ""
+    return (
+        f"; warning: the order has not reached {absent}, and a witness does not store it, "
+        f"so keep this node running until every node is back"
+    )
 
 
 def _restart(planner: Planner, name: str, stamp: int) -> tuple[bool, str]:

@@ -2,6 +2,7 @@
 
 from tests.unit.watchdog.runner.rules.cluster import running
 from watchdog.runner.rules.commands import unaware
+from watchdog.runner.rules.note import Peer
 
 
 def test_a_command_that_cannot_work_is_refused_with_the_way_out() -> None:
@@ -22,3 +23,15 @@ def test_the_answer_waits_for_the_reachable_nodes() -> None:
     assert unaware(cluster.nodes["a"]) == ["b", "c"]
     cluster.settle()
     assert unaware(cluster.nodes["a"]) == []
+
+
+def test_the_answer_names_a_node_that_could_lead_without_the_order() -> None:
+    """It could if the rest of its quorum is a witness."""
+    cluster = running()
+    cluster.away = {"b"}
+    cluster.settle()
+    assert "warning" not in cluster.order("a", "stop", "app")[1]
+    witness = Peer("c", 1, None, is_witness=True)
+    facts = cluster.facts._replace(peers=(witness,), servers={"a": "::1", "b": "::2"})
+    cluster.nodes["a"].observe(facts, cluster.now)
+    assert "has not reached b, and a witness" in cluster.order("a", "stop", "app")[1]
