@@ -62,6 +62,16 @@ def waiting(body: Mapping[str, Any]) -> str:
     return _get(body.get("services"), "waiting", str)
 
 
+def suspended_checks(body: Mapping[str, Any]) -> list[str]:
+    """Return the checks that do not count, because an operator has stopped a service."""
+    found = services(body)
+    is_down = any(one.where != "everywhere" and not one.is_up for one in found)
+    if not is_down or not any(one.stop for one in found):
+        return []
+    checks = _get(body.get("lifecheck"), "checks", list)
+    return [_get(row, "name", str) for row in checks if _get(row, "when", str) == "escalated"]
+
+
 def failure(body: Mapping[str, Any]) -> str:
     """Return the failure that keeps the coordinator from becoming ready soon; or ""."""
     leader = _get(body, "coordinator", str)

@@ -23,6 +23,8 @@ def lines(body: Mapping[str, Any]) -> Iterator[str]:
     """Yield what is waited for, what operators have stopped, and what has failed where."""
     if waiting := service_view.waiting(body):
         yield f"services: {waiting}"
+    if checks := ", ".join(service_view.suspended_checks(body)):
+        yield f"these checks do not count while a service is stopped: {checks}"
     for service in service_view.services(body):
         name = service.name
         if service.stop is not None:

@@ -19,3 +19,12 @@ def test_each_sentence_names_the_command_that_ends_it() -> None:
     stopped, barred = lines(body)
     assert "by ann: upgrade (`quorumdog service start app`" in stopped
     assert "for 10 min (`quorumdog service reset app`" in barred
+
+
+def test_the_checks_that_a_stop_suspends_are_named() -> None:
+    """They may be those of another service."""
+    checks = [{"name": "web", "when": "escalated"}, {"name": "disk", "when": "always"}]
+    more = {"lifecheck": {"checks": checks}}
+    body = with_app(state="stopped", stopped={"by": "ann", "reason": ""})
+    assert "these checks do not count while a service is stopped: web" in lines(body | more)
+    assert not any("checks" in line for line in lines(with_app() | more))
