@@ -173,6 +173,9 @@ class Worker:
         cgroups = groups.all_of(plan.name)
         if epoch and groups.epoch_of(plan.name) == epoch:
             self._enter = groups.held(plan.name, epoch)
+        else:
+            self._enter = groups.stopping(plan.name)
+            service_groups.make(self._enter)
         until_ms = clock.now_ms() + plan.stop_timeout_ms
         stop = await self.agent.stop()
         found = None

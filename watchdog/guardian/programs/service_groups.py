@@ -6,6 +6,7 @@ kernel's memory, so nothing here waits for a disk or for another process. Its di
     permit-EPOCH     services may start; the guardian creates it, and it is removed first
     held-EPOCH/NAME  the processes of a service; when it is removed, no late start can enter it
     kept/NAME        the processes of a service that runs on every node
+    stopping/NAME    a stop without a lease; the service has not stopped while a process is here
     also/NAME/PATH   the cgroup PATH is killed, too: a unit, or a promoted service
     owed/NAME        a kill is not enough: this node is off only after the agent's stop
 """
@@ -153,6 +154,10 @@ class ServiceGroups:
         """The cgroup of a service that runs on every node."""
         return f"{self.root}/kept/{_entry(name)}"
 
+    def stopping(self, name: str) -> str:
+        """The cgroup of a stop that needs no lease. The guardian does not kill it."""
+        return f"{self.root}/stopping/{_entry(name)}"
+
     def epoch_of(self, name: str) -> int:
         """The epoch in which this service is held; 0: none."""
         epochs = (int(path.rpartition("-")[2]) for path in _below(self.root, HELD))
@@ -166,7 +171,7 @@ class ServiceGroups:
     def all_of(self, name: str) -> list[str]:
         """Every cgroup in which this service may have processes."""
         others = map(self._target, _below(f"{self.root}/also/{_entry(name)}"))
-        return [self.held(name, self.epoch_of(name)), self.kept(name), *others]
+        return [self.held(name, self.epoch_of(name)), self.kept(name), self.stopping(name), *others]
 
     def owe(self, name: str) -> None:
         """This node is not off until `release`. Raises OSError."""
@@ -175,7 +180,7 @@ class ServiceGroups:
     def release(self, name: str) -> None:
         """The service is not held any more."""
         remove(self.held(name, self.epoch_of(name)))
-        for kind in ("also", "owed"):
+        for kind in ("stopping", "also", "owed"):
             remove(f"{self.root}/{kind}/{_entry(name)}")
 
 

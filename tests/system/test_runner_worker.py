@@ -1,0 +1,75 @@
+"""One worker with real cgroups and scripts: when a service counts as stopped."""
+
+import asyncio
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from tests.system.programs import put_script
+from watchdog import clock
+from watchdog.agents.calls import Site
+from watchdog.guardian.programs import service_groups
+from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
+from watchdog.runner.rules.life import Job
+from watchdog.runner.units import Units
+from watchdog.runner.worker import Worker
+from watchdog.service_plan import ServicePlan
+
+pytestmark = pytest.mark.root
+START, STOP, LATE_STOP = Job("start", 1), Job("stop", 1), Job("stop")
+DAEMON = "setsid sleep 600 > /dev/null 2>&1 & echo $! > pid"
+
+
+class Bench:
+    """The service `app`, which runs while the file `up` exists."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.groups = ServiceGroups(f"{PREFIX}test-{os.getpid()}")
+        self.groups.permit(1)
+
+    def agent(self, start: str = ":", stop: str = ":", absent: int = 7) -> None:
+        """Write its OCF agent. `absent`: the exit code of the monitor without that file."""
+        cases = f"start) {start}; touch up;; stop) rm -f up; {stop};; *) [ -e up ] || exit {absent}"
+        put_script(self.folder / "agent", f"cd {self.folder}\ncase $1 in {cases};; esac\n")
+
+    def run(self, *jobs: Job, **options: Any) -> list[str]:
+        """The state after each job of a new worker."""
+        plan = ServicePlan("app", "app", "ocf", str(self.folder / "agent"), **options)
+        site, groups = Site("a", {}, str(self.folder)), self.groups
+        states: list[str] = []
+
+        async def work() -> None:
+            tasks = Mock(create_task=asyncio.create_task)
+            worker = Worker(plan, site, groups, Units(groups), Mock(), tasks, Mock())
+            for job in jobs:
+                state, _ = await worker.carry_out(job, is_up=states[-1:] == ["running"])
+                states.append(state)
+
+        asyncio.run(work())
+        return states
+
+    def kill(self) -> None:
+        """End all its processes."""
+        while service_groups.kill(self.groups.root):
+            clock.pause(0.01)
+
+
+@pytest.fixture
+def bench(tmp_path: Path) -> Iterator[Bench]:
+    """With the permit of epoch 1."""
+    made = Bench(tmp_path)
+    yield made
+    made.kill()
+    service_groups.remove(made.groups.root)
+
+
+def test_a_stop_without_a_lease_leaves_no_process(bench: Bench) -> None:
+    """It could be an umount that still writes, while the monitor finds no mount."""
+    bench.agent(stop=f"{DAEMON}; exit 1")
+    assert bench.run(START, LATE_STOP, shared_storage=True) == ["running", "stopped"]
+    assert not Path("/proc", (bench.folder / "pid").read_text().strip(), "exe").exists()
