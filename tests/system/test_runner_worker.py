@@ -73,3 +73,22 @@ def test_a_stop_without_a_lease_leaves_no_process(bench: Bench) -> None:
     bench.agent(stop=f"{DAEMON}; exit 1")
     assert bench.run(START, LATE_STOP, shared_storage=True) == ["running", "stopped"]
     assert not Path("/proc", (bench.folder / "pid").read_text().strip(), "exe").exists()
+
+
+@pytest.mark.parametrize(("stop", "absent"), [("exit 0", 1), ("exit 1", 5)])
+def test_a_broken_monitor_releases_no_shared_storage(bench: Bench, stop: str, absent: int) -> None:
+    """The stop stays owed until the agent works again."""
+    bench.agent(stop=stop, absent=absent)
+    assert bench.run(START, STOP, shared_storage=True) == ["running", "stop_failed"]
+    assert bench.groups.owed() == ["app"]
+    bench.agent()
+    assert bench.run(STOP, shared_storage=True) == ["stopped"]
+    assert not bench.groups.owed()
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_service_that_is_not_installed_can_move(bench: Bench, *, shared: bool) -> None:
+    """First the agent is missing, then the program that it needs."""
+    assert bench.run(START, STOP, shared_storage=shared) == ["failed", "stopped"]
+    bench.agent("exit 5", "exit 5", 5)
+    assert bench.run(START, STOP, shared_storage=shared) == ["failed", "stopped"]

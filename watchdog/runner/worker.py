@@ -62,6 +62,8 @@ class Worker:
         """The cgroup in which this worker has started the service."""
         self._began_ticks = 0
         self._had_processes = False
+        self._has_not_started = False
+        """Its last start has failed, and cannot have taken shared storage."""
         self._watching: asyncio.Task[None] | None = None
 
     async def carry_out(self, job: Job, *, is_up: bool) -> Outcome:
@@ -107,9 +109,14 @@ class Worker:
 
     def _is_absent(self) -> bool:
         """True if the agent was removed here, and nothing is left that it has started."""
-        plan = self._plan
-        is_missing = plan.kind != "systemd" and not os.access(plan.target, os.X_OK)
-        return is_missing and not self._has_processes() and plan.name not in self._groups.owed()
+        return self._is_missing() and not self._has_processes() and not self._needs_proof()
+
+    def _is_missing(self) -> bool:
+        return self._plan.kind != "systemd" and not os.access(self._plan.target, os.X_OK)
+
+    def _needs_proof(self) -> bool:
+        """True if only a working agent can tell that the service has stopped."""
+        return self._plan.name in self._groups.owed() and not self._has_not_started
 
     async def _look(self, monitor: MonitorPlan | None) -> Outcome:
         if monitor is None and self.agent.unit and self._plan.where != "everywhere":
@@ -139,12 +146,19 @@ class Worker:
         began_ms = clock.now_ms()
         if job.verb == "start":
             self._home, self._began_ticks = self._enter, began_ms * TICKS // 1000
+        self._has_not_started = False
+        is_missing = self._is_missing()
         result = await action()
+        is_harmless = job.verb == "start" and (
+            is_missing or result.is_hard or not plan.shared_storage
+        )
         await self._find(watches=False)
         if not result.ok:
+            self._has_not_started = is_harmless
             return "failed", f"{job.verb}: {result.text}"
         result = await self._await(lambda found: found.state == goal, began_ms + timeout_ms)
         if result.state != goal:
+            self._has_not_started = is_harmless
             return "failed", f"after {job.verb}, monitor says {result.state}: {result.text}"
         if job.verb == "demote":
             groups.release(plan.name)
@@ -189,15 +203,17 @@ class Worker:
             unit = (await self.agent.processes()).cgroup
             cgroups += [groups.mount + unit] if unit else []
         is_empty = await _wait_until(lambda: not sum(map(service_groups.kill, cgroups)))
-        if found is None or found.ok:
+        needs_proof = self._needs_proof() or (plan.shared_storage and is_up)
+        if found is None or found.ok or (needs_proof and found.state != "stopped"):
             found = await self._await(lambda one: one.state == "stopped", 0)
-        if is_empty and (found.state == "stopped" or (stop.ok and not found.ok)):
+        if is_empty and _has_stopped(stop, found, needs_proof=needs_proof):
             groups.release(plan.name)
-            self._home = ""
+            self._home, self._has_not_started = "", False
             return "stopped", ""
         if plan.where != "everywhere":
             groups.owe(plan.name)
-        left = f"monitor says {found.state}" if is_empty else "processes are left"
+        said = found.text if found.is_hard else found.state
+        left = f"monitor says {said}" if is_empty else "processes are left"
         return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
 
     async def _await(self, is_reached: Callable[[Result], bool], until_ms: int) -> Result:
@@ -256,6 +272,13 @@ class Worker:
         if self._watching is not None:
             self._watching.cancel()
         self.pid, self._watching, self._had_processes = 0, None, False
+
+
+def _has_stopped(stop: Result, found: Result, *, needs_proof: bool) -> bool:
+    """A monitor that fails is no proof. Nor is "not installed" after a stop that has failed."""
+    if needs_proof:
+        return found.state == "stopped" and (stop.ok or not found.is_hard)
+    return found.state == "stopped" or (stop.ok and not found.ok)
 
 
 async def _end_of(pid: int) -> None:
