@@ -92,3 +92,23 @@ def test_a_service_that_is_not_installed_can_move(bench: Bench, *, shared: bool)
     assert bench.run(START, STOP, shared_storage=shared) == ["failed", "stopped"]
     bench.agent("exit 5", "exit 5", 5)
     assert bench.run(START, STOP, shared_storage=shared) == ["failed", "stopped"]
+
+
+def test_the_stop_of_a_service_without_processes_is_owed(bench: Bench) -> None:
+    """Already during its start, which fails here otherwise."""
+    bench.agent(start=f"[ -d {bench.groups.root}/owed/_app ] || exit 1")
+    assert bench.run(START) == ["running"]
+    bench.groups.end()
+    assert bench.groups.owed() == ["app"]
+    assert bench.run(LATE_STOP) == ["stopped"]
+    assert not bench.groups.owed()
+
+
+def test_a_stop_is_owed_when_a_service_outlives_its_processes(bench: Bench) -> None:
+    """An agent for an address leaves a process that only announces it."""
+    bench.agent(start=DAEMON)
+    assert bench.run(START) == ["running"]
+    assert not bench.groups.owed()
+    bench.kill()
+    assert bench.run(Job("monitor")) == ["running"]
+    assert bench.groups.owed() == ["app"]

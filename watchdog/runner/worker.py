@@ -84,7 +84,7 @@ class Worker:
 
     def has_emptied(self) -> bool:
         """True once, when the last process of a service without a main process has ended."""
-        if not self._had_processes or self.pid or is_populated(self._home):
+        if not self._had_processes or self.pid or self._has_processes():
             return False
         self._had_processes = False
         return True
@@ -125,6 +125,8 @@ class Worker:
         result = await self._monitor(monitor)
         if result.ok and not self.pid:
             await self._find()
+        if result.ok and not self._has_processes() and self._groups.epoch_of(self._plan.name):
+            self._groups.owe(self._plan.name)
         is_first = monitor is None and result.ok and self._plan.where == "promoted"
         if is_first and self.pid and not self._has_processes():
             return "failed", "it was started outside of quorumdog"
@@ -163,7 +165,9 @@ class Worker:
         if job.verb == "demote":
             groups.release(plan.name)
         await self._find()
-        self._had_processes = bool(self._home) and is_populated(self._home)
+        self._had_processes = self._has_processes()
+        if not plan.shared_storage and self._is_killable():
+            groups.waive(plan.name)
         return result.state, ""
 
     async def _hold(self, epoch: int) -> str:
@@ -178,8 +182,7 @@ class Worker:
                 raise OSError(f"systemd names no cgroup for {self.agent.unit}")
         if plan.where == "promoted":
             groups.link(plan.name, groups.kept(plan.name))
-        if plan.shared_storage:
-            groups.owe(plan.name)
+        groups.owe(plan.name)  # until it is known that a kill ends it
         return groups.hold(plan.name, epoch)
 
     async def _stop(self, epoch: int, *, is_up: bool) -> Outcome:
@@ -231,6 +234,15 @@ class Worker:
     def _has_processes(self) -> bool:
         return any(map(is_populated, self._groups.all_of(self._plan.name)))
 
+    def _is_killable(self) -> bool:
+        """True if its cgroups have its main process; if none is known, any process."""
+        if not self.pid:
+            return self._has_processes()
+        return _is_inside(self._cgroup_of(self.pid), self._groups.all_of(self._plan.name))
+
+    def _cgroup_of(self, pid: int) -> str:
+        return f"{self._groups.mount}/{escaped.cgroup_of(pid)}"
+
     async def _find(self, *, watches: bool = True) -> None:
         """Find the main process, make sure that it ends with the service, and watch it."""
         self._enter = ""
@@ -247,8 +259,8 @@ class Worker:
             self.pid, self._watching = pid, self._tasks.create_task(self._watch(pid))
 
     async def _confine(self, pid: int) -> None:
-        path = f"{self._groups.mount}/{escaped.cgroup_of(pid)}"
-        if any(f"{path}/".startswith(f"{one}/") for one in self._groups.all_of(self._plan.name)):
+        path = self._cgroup_of(pid)
+        if _is_inside(path, self._groups.all_of(self._plan.name)):
             return
         unit = Path(path).name
         if self._plan.where == "coordinator" and await is_main_process(pid, unit):
@@ -272,6 +284,10 @@ class Worker:
         if self._watching is not None:
             self._watching.cancel()
         self.pid, self._watching, self._had_processes = 0, None, False
+
+
+def _is_inside(path: str, cgroups: list[str]) -> bool:
+    return any(map(Path(path).is_relative_to, cgroups))
 
 
 def _has_stopped(stop: Result, found: Result, *, needs_proof: bool) -> bool:

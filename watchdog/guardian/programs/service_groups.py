@@ -177,6 +177,10 @@ class ServiceGroups:
         """This node is not off until `release`. Raises OSError."""
         make(f"{self.root}/owed/{_entry(name)}")
 
+    def waive(self, name: str) -> None:
+        """A kill is enough to end this service."""
+        remove(f"{self.root}/owed/{_entry(name)}")
+
     def release(self, name: str) -> None:
         """The service is not held any more."""
         remove(self.held(name, self.epoch_of(name)))
