@@ -112,3 +112,11 @@ def test_a_stop_is_owed_when_a_service_outlives_its_processes(bench: Bench) -> N
     bench.kill()
     assert bench.run(Job("monitor")) == ["running"]
     assert bench.groups.owed() == ["app"]
+
+
+def test_the_main_process_has_the_whole_stop_timeout(bench: Bench) -> None:
+    """The monitor says at once that it has stopped, but it still saves its data."""
+    saves = "until [ -e ends ]; do sleep 0.05; done; sleep 3; touch saved"
+    bench.agent(f"({saves}) > /dev/null 2>&1 & echo $! > pid", "touch ends")
+    assert bench.run(START, STOP, pid_file=str(bench.folder / "pid")) == ["running", "stopped"]
+    assert (bench.folder / "saved").exists()

@@ -75,9 +75,10 @@ class Worker:
             if job.verb == "follow":
                 result = await self.agent.follow(job.leader)
                 return result.state, result.text
+            pid = self.pid
             self._unwatch()
             if job.verb == "stop":
-                return await self._stop(job.epoch, is_up=is_up)
+                return await self._stop(job.epoch, pid, is_up=is_up)
             return await self._change(job)
         except OSError as error:
             return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
@@ -185,7 +186,7 @@ class Worker:
         groups.owe(plan.name)  # until it is known that a kill ends it
         return groups.hold(plan.name, epoch)
 
-    async def _stop(self, epoch: int, *, is_up: bool) -> Outcome:
+    async def _stop(self, epoch: int, pid: int, *, is_up: bool) -> Outcome:
         plan, groups = self._plan, self._groups
         cgroups = groups.all_of(plan.name)
         if epoch and groups.epoch_of(plan.name) == epoch:
@@ -197,6 +198,9 @@ class Worker:
         stop = await self.agent.stop()
         found = None
         if stop.ok:  # many scripts only send a signal
+            if is_up and pid:
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(_end_of(pid), (until_ms - clock.now_ms()) / 1000)
             found = await self._await(lambda one: not one.ok, until_ms)
             if is_up:
                 await _wait_until(lambda: not any(map(is_populated, cgroups)))
