@@ -24,7 +24,21 @@ ExecStartPre=/bin/sh -c 'echo start >> starts'
 ExecStart=/bin/sleep infinity
 Restart=always
 """
+AWAY = """
+[Unit]
+DefaultDependencies=no
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/mkdir -p /sys/fs/cgroup/session
+ExecStart=/bin/sh -c 'sleep infinity & echo $! | tee /run/away.pid /sys/fs/cgroup/session/*.procs'
+ExecStop=-/bin/sh -c 'xargs kill < /run/away.pid'
+"""
+"""Its process leaves the unit, as one does that is started by `su -`."""
 SERVICES = """
+[service.away]
+agent = "systemd:away.service"
+pid_file = "/run/away.pid"
 [service.data]
 agent = "ocf:heartbeat:Filesystem"
 params = { device = "DEVICE", directory = "/srv/app", fstype = "ext4" }
@@ -56,6 +70,7 @@ def machines(tmp_path: Path, stage: Path, disk: str) -> Iterator[list[Manager]]:
             os.mknod(f"{machine.root}{disk}", stat.S_IFBLK | 0o600, Path(disk).stat().st_rdev)
             etc = machine.root / "etc"
             (etc / "systemd/system/app.service").write_text(APP)
+            (etc / "systemd/system/away.service").write_text(AWAY)
             (etc / "quorumdog/quorumdog.conf").write_text(text + SERVICES.replace("DEVICE", disk))
             (etc / "quorumdog/authkey").write_bytes(key)
             (etc / "quorumdog/authkey").chmod(0o600)
@@ -80,6 +95,7 @@ def test_units_and_a_mount_restart_and_move(machines: list[Manager]) -> None:
     """The mount is one of the whole machine, and the init script passes its work on to a unit."""
     first, second = machines
     assert (held(first), held(second)) == ([True] * 3, [False] * 3)
+    assert "/_away" in first.run("sh", "-c", "cat /proc/$(cat /run/away.pid)/cgroup")
     scores = first.run("find", "/run", "-path", "*/attributes/*-role", "-exec", "cat", "{}", "+")
     assert scores == "10\n", "the installed stand-in of crm_attribute can be run"
     for unit in ("app", "nginx"):

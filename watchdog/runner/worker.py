@@ -250,21 +250,21 @@ class Worker:
     async def _find(self, *, watches: bool = True) -> None:
         """Find the main process, make sure that it ends with the service, and watch it."""
         self._enter = ""
-        if self.agent.unit and not watches:
+        if self.agent.unit and not self._plan.pid_file and not watches:
             return
-        pid = (await self.agent.processes()).pid
+        pid, cgroup = await self.agent.processes()
         stat = processes.stat_of(pid) if pid else None
         if stat is None:
             return
         # A pid file may be old or wrong: only a process that is younger than the start is taken.
-        if self._home and not self.agent.unit and stat.start >= self._began_ticks:
-            await self._confine(pid)
+        if self._home and stat.start >= self._began_ticks:
+            await self._confine(pid, [self._groups.mount + cgroup] if cgroup else [])
         if watches:
             self.pid, self._watching = pid, self._tasks.create_task(self._watch(pid))
 
-    async def _confine(self, pid: int) -> None:
+    async def _confine(self, pid: int, of_unit: list[str]) -> None:
         path = self._cgroup_of(pid)
-        if _is_inside(path, self._groups.all_of(self._plan.name)):
+        if _is_inside(path, of_unit + self._groups.all_of(self._plan.name)):
             return
         unit = Path(path).name
         if self._plan.where == "coordinator" and await is_main_process(pid, unit):
