@@ -110,6 +110,9 @@ def test_units_and_a_mount_restart_and_move(machines: list[Manager]) -> None:
 
     second.run("quorumdog", "service", "stop", "web")
     assert "keeps the conventions" in second.run("quorumdog", "service", "test", "web")
+    second.run("systemctl", "start", "nginx", check=False)
+    asserted = second.run("systemctl", "show", "-P", "AssertResult", "nginx")
+    assert asserted == "no\n", "the lease alone lets no unit start"
     second.run("quorumdog", "service", "start", "web")
 
     second.run("ip", "link", "set", "eth1", "down")

@@ -5,8 +5,11 @@ stopped in the cluster.  If it does not, a service on shared storage needs --for
 """
 
 import asyncio
+import contextlib
 import tempfile
 import textwrap
+from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import click
@@ -22,7 +25,8 @@ from watchdog.config.addresses import find_node, machine_addresses
 from watchdog.config.errors import ConfigError
 from watchdog.config.services import agent_problems, service_plan
 from watchdog.duration import format_ms
-from watchdog.guardian import locks
+from watchdog.guardian import folders, locks
+from watchdog.guardian.programs import service_groups
 from watchdog.service_plan import ServicePlan
 
 
@@ -59,7 +63,8 @@ def try_agent(
     with tempfile.TemporaryDirectory(prefix="quorumdog-service-") as folder:
         site = Site(here or next(iter(addresses)), addresses, folder)
         trial = Trial(Agent(service, site), _print)
-        asyncio.run(trial.run())
+        with _unit_allowed(name, loaded.config.cluster.data_dir):
+            asyncio.run(trial.run())
     if trial.breaches:
         click.echo(f"{trial.breaches} of the steps broke the conventions")
         return REFUSED_CODE
@@ -68,6 +73,18 @@ def try_agent(
         every = format_ms(service.monitors[0].every_ms)
         click.echo(f"no main process is known (`pid_file`), so a failure is seen within {every}")
     return 0
+
+
+@contextlib.contextmanager
+def _unit_allowed(name: str, data_dir: str) -> Iterator[None]:
+    """On the coordinator, let systemd start the unit of this service."""
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError):  # no daemon has run here, or the start shows the error
+            tree = service_groups.PREFIX + folders.group_tag_of(data_dir)
+            for mark in service_groups.ServiceGroups(tree).trial_marks(name):
+                stack.callback(service_groups.remove, mark)
+                Path(mark).mkdir()
+        yield
 
 
 def _refuse_if_in_use(service: ServicePlan, daemon: Daemon, data_dir: str) -> None:

@@ -1,4 +1,4 @@
-"""Units: keeps systemd from starting a service on a node that does not have the lease.
+"""Units: keeps systemd from starting a service that this node does not hold.
 
 A drop-in below /run does that. It is removed when the daemon stops, and by the next boot.
 """
@@ -10,14 +10,15 @@ from typing import Final
 from watchdog.agents.calls import Call
 from watchdog.agents.running import run
 from watchdog.guardian.programs.children import ENVIRONMENT
-from watchdog.guardian.programs.service_groups import PERMIT, ServiceGroups
+from watchdog.guardian.programs.service_groups import ServiceGroups
+from watchdog.service_plan import ServicePlan
 
 FOLDER: Final = Path("/run/systemd/system")
 TIMEOUT_MS: Final = 30_000
 DROP_IN: Final = """\
 # quorumdog starts and restarts this unit, on the coordinator only.
 [Unit]
-AssertPathExistsGlob={permit}*
+AssertPathExistsGlob={pattern}
 """
 NO_RESTART: Final = "[Service]\nRestart=no\n"
 
@@ -27,17 +28,19 @@ class Units:
 
     def __init__(self, groups: ServiceGroups) -> None:
         self._file = f"zz-{groups.name}.conf"
-        self._permit = f"{groups.root}/{PERMIT}"
+        self._groups = groups
         self._bound: set[str] = set()
 
-    async def bind(self, unit: str) -> None:
-        """Let this unit start only with the permit, and never by itself. Raises OSError."""
+    async def bind(self, unit: str, service: ServicePlan) -> None:
+        """Let this unit start only while the service is held, and not restart. Raises OSError."""
         if unit in self._bound:
             return
         path = FOLDER / f"{unit}.d" / self._file
         path.parent.mkdir(exist_ok=True)
         more = NO_RESTART if unit.endswith(".service") else ""
-        path.write_text(DROP_IN.format(permit=self._permit) + more)
+        text = DROP_IN.format(pattern=self._groups.start_pattern(service.name))
+        # A service that can be promoted starts on every node.
+        path.write_text(more if service.where == "promoted" else text + more)
         await _systemctl("daemon-reload")
         self._bound.add(unit)
 

@@ -122,7 +122,7 @@ class Worker:
     async def _look(self, monitor: MonitorPlan | None) -> Outcome:
         if monitor is None and self.agent.unit and self._plan.where != "everywhere":
             with contextlib.suppress(OSError):  # the start tries it again, and reports the error
-                await self._units.bind(self.agent.unit)
+                await self._units.bind(self.agent.unit, self._plan)
         result = await self._monitor(monitor)
         if result.ok and not self.pid:
             await self._find()
@@ -175,7 +175,7 @@ class Worker:
         """Tell the guardian what ends with the lease. Returns the cgroup for the action."""
         plan, groups = self._plan, self._groups
         if self.agent.unit:
-            await self._units.bind(self.agent.unit)
+            await self._units.bind(self.agent.unit, self._plan)
             cgroup = (await self.agent.processes()).cgroup
             if cgroup:
                 groups.link(plan.name, groups.mount + cgroup)
@@ -269,7 +269,7 @@ class Worker:
         unit = Path(path).name
         if self._plan.where == "coordinator" and await is_main_process(pid, unit):
             self._groups.link(self._plan.name, path)
-            await self._units.bind(unit)
+            await self._units.bind(unit, self._plan)
         elif self._plan.where != "everywhere":
             escaped.gather(pid, self._home)
 

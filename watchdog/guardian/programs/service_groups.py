@@ -150,6 +150,14 @@ class ServiceGroups:
             os.mkdir(path, 0o755)
         return path
 
+    def start_pattern(self, name: str) -> str:
+        """A glob that matches while the unit of this service may start: it is held, or tested."""
+        return f"{self.root}/{HELD}*/[_+]{name}"
+
+    def trial_marks(self, name: str) -> list[str]:
+        """The directories that let `service test` start its unit; none without a lease."""
+        return [f"{held}/+{name}" for held in _below(self.root, HELD)]
+
     def kept(self, name: str) -> str:
         """The cgroup of a service that runs on every node."""
         return f"{self.root}/kept/{_entry(name)}"
