@@ -5,7 +5,6 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
@@ -14,6 +13,7 @@ from watchdog import clock
 from watchdog.agents.calls import Site
 from watchdog.guardian.programs import service_groups
 from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
+from watchdog.log.writer import LogWriter
 from watchdog.runner.rules.life import Job
 from watchdog.runner.units import Units
 from watchdog.runner.worker import Worker
@@ -44,11 +44,12 @@ class Bench:
         states: list[str] = []
 
         async def work() -> None:
-            tasks = Mock(create_task=asyncio.create_task)
-            worker = Worker(plan, site, groups, Units(groups), Mock(), tasks, Mock())
-            for job in jobs:
-                state, _ = await worker.carry_out(job, is_up=states[-1:] == ["running"])
-                states.append(state)
+            async with asyncio.TaskGroup() as tasks:
+                log = LogWriter("a", "runner")
+                worker = Worker(plan, site, groups, Units(groups), log, tasks, states.append)
+                for job in jobs:
+                    state, _ = await worker.carry_out(job, is_up=states[-1:] == ["running"])
+                    states.append(state)
 
         asyncio.run(work())
         return states
