@@ -2,7 +2,6 @@
 
 Guardian, sentinel, the next guardian and the service runner share only this tree. It is in the
 kernel's memory, so nothing here waits for a disk or for another process. Its directories:
-
     permit-EPOCH     services may start; the guardian creates it, and it is removed first
     held-EPOCH/NAME  the processes of a service; when it is removed, no late start can enter it
     kept/NAME        the processes of a service that runs on every node
