@@ -88,6 +88,7 @@ def power_off(cluster: SystemCluster, name: str, *, is_cut: bool = False) -> Non
     writers = cluster.history_pids(name)
     if is_cut:
         cluster.cut(name)
+    cluster.signal(name, "all", signal.SIGSTOP)  # so that none reacts to the death of another
     for pid in writers:
         os.kill(pid, signal.SIGKILL)
     with suppress(ProcessLookupError):
