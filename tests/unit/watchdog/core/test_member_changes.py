@@ -125,7 +125,7 @@ def test_the_voters_that_stay_must_remember_the_primary() -> None:
     remember(cluster, "ac")
     remember(cluster, "b", epoch=8)
     said = cluster.do("members a a b; tick 9s; expect-voters a a b c")
-    assert "the keeper of b has not stored which server is the primary; nothing was" in said
+    assert "the keeper of b has not stored which server is the primary; the members" in said
     remember(cluster, "b")
     cluster.do("members a a b; tick 1s; expect-voters a a b")
 
