@@ -233,6 +233,8 @@ def test_a_guardian_that_stands_still_is_killed_and_started_again(machine: Manag
 
 def test_what_is_killed_as_a_whole_is_cleared(machine: Manager) -> None:
     """Guardian, sentinel and node at once: ExecStopPost is the last that can act."""
+    # systemd signals them one by one, so the sentinel could act before its turn.
+    machine.run("systemctl", "kill", "--signal=STOP", "--kill-whom=all", UNIT)
     machine.run("systemctl", "kill", "--signal=KILL", "--kill-whom=all", UNIT)
     machine.wait("restarted", lambda: machine.property("NRestarts") == "2")
     assert f"clear_vips: removed {VIP}/24" in machine.log()
