@@ -40,7 +40,9 @@ def yard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
 
     The subject has stopped, with valid records in both slots.
     """
-    with opened(tmp_path_factory.mktemp("state"), MEMBERS, Shape(MEMBERS, first="alpha")) as made:
+    # With `fast`, real-time daemons that other tests start can delay these beyond their lease.
+    shape = Shape(MEMBERS, first="alpha", timing="default")
+    with opened(tmp_path_factory.mktemp("state"), MEMBERS, shape) as made:
         made.form(MEMBERS)
         assert made.stop(SUBJECT) == 0
         # Its second process writes the second slot. Only then does cutting the file lose a record.
@@ -300,7 +302,9 @@ def test_a_restored_old_copy_is_noticed_by_the_peers(yard: Yard) -> None:
 
 def test_two_damaged_nodes_never_elect_a_coordinator(tmp_path: Path) -> None:
     """They are a quorum, but both have lost their state. They wait for the third, and say so."""
-    with opened(tmp_path, MEMBERS, Shape(MEMBERS, first="alpha")) as yard:
+    # With `fast`, real-time daemons that other tests start can delay these beyond their lease.
+    shape = Shape(MEMBERS, first="alpha", timing="default")
+    with opened(tmp_path, MEMBERS, shape) as yard:
         yard.form(MEMBERS)
         term = yard.told("alpha")["term"]
         yard.stop_together()
