@@ -208,6 +208,8 @@ def test_a_switchover_by_an_operator(cluster: SystemCluster) -> None:
     cluster.wait_healthy(60)
     with story(cluster) as told:
         to, other = told.others
+        # An earlier test may have restarted its service less than a second ago.
+        cluster.cluster.interrupt.wait(to, lambda: not cluster.status(to)["unfit"], 30)
         words = ("switchover", "--to", to, "--reason", "new disk", "--wait")
         assert quorumdog(cluster, other, *words).returncode == 0
         cause = f"on {other}, user {os.geteuid()} typed the command switchover to {to}, with the"
