@@ -47,6 +47,29 @@ def test_the_classes_are_given_to_us_and_the_node_and_not_to_hooks() -> None:
     assert run("nice") == ["0 -20", "given", "0 -20", "0"]
 
 
+@pytest.mark.root
+def test_a_node_starts_as_an_ordinary_process_and_then_all_its_threads_get_the_class() -> None:
+    """The thread of the log exists before the first packet."""
+    code = "import sys, threading; threading.Thread(target=sys.stdin.read).start(); print()"
+    pipe = subprocess.PIPE
+    with subprocess.Popen([sys.executable, "-uc", code], stdin=pipe, stdout=pipe) as node:
+        assert not scheduling.apply_to_starting_node(node.pid, "nice")
+        assert scheduling.apply_to_starting_node(node.pid, "rt")
+        node.stdout.readline()
+        threads = [int(path.name) for path in Path(f"/proc/{node.pid}/task").iterdir()]
+        assert [*map(os.sched_getscheduler, threads)] == [os.SCHED_OTHER] * 2
+        assert scheduling.apply_to_node(node.pid, "rt") == ""
+        assert [*map(os.sched_getscheduler, threads)] == [os.SCHED_RR] * 2
+
+
+def test_without_the_capability_the_class_of_the_node_is_not_put_off() -> None:
+    """LimitRTPRIO alone permits nothing for a process of another user."""
+    drop = ["setpriv", "--bounding-set=-sys_nice"] if os.geteuid() == 0 else []
+    code = "from watchdog.guardian.scheduling import *; print(apply_to_starting_node(0, 'rt'))"
+    words = [*drop, "prlimit", "--nice=0", sys.executable, "-c", code]
+    assert subprocess.check_output(words, text=True) == "False\n"
+
+
 def test_a_class_that_is_not_permitted_is_refused_with_remedies() -> None:
     """The class is never changed silently."""
     drop = ["setpriv", "--bounding-set=-sys_nice"] if os.geteuid() == 0 else []

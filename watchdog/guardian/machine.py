@@ -449,6 +449,7 @@ class Machine:
             self._loop.forget(self._node.fd)
             self._feed(act.NodeClosed(f"bad packet: {error}"))
             return
+        self._warn_if("scheduling", self._node.give_class())  # its start is over
         if isinstance(packet, ArmWill):
             self._server_work.peers = packet.addresses
         if isinstance(packet, ArmWill) and self._prepared.sentinel:

@@ -17,6 +17,9 @@ GUARDIAN_PRIORITY: Final = 10
 NODE_PRIORITY: Final = 9
 LAST_PRIORITY: Final = 1
 NICE: Final = -20
+STARTING_NICE: Final = -5
+"""Three times the share of an ordinary process."""
+THREADS_MAX: Final = 64
 LIFTS_MAX: Final = 10
 LIFT_AGAIN_MS: Final = 20
 WAYS_OUT: Final = (
@@ -71,16 +74,40 @@ def lift_session(scheduling: str) -> None:
             return
 
 
+def apply_to_starting_node(pid: int, scheduling: str) -> bool:
+    """True if the node process starts with a lower class; then `apply_to_node` comes later.
+
+    Its imports take about 0.4 s of processor time. With real-time priority they would stop the
+    user's service for that long, also on a machine with several processors. It has no lease yet.
+    """
+    if scheduling != "rt":
+        return False
+    try:
+        os.setpriority(os.PRIO_PROCESS, pid, STARTING_NICE)
+    except OSError:  # without CAP_SYS_NICE the class cannot be set after its change of user
+        return False
+    return True
+
+
 def apply_to_node(pid: int, scheduling: str) -> str:
     """Give the node process its class, with a priority below our own. Returns the error text."""
     try:
         if scheduling == "rt":
-            os.sched_setscheduler(pid, os.SCHED_RR, os.sched_param(NODE_PRIORITY))
+            _make_real_time(pid)
         elif scheduling == "nice":
             os.setpriority(os.PRIO_PROCESS, pid, NICE)
     except OSError as error:
         return f"scheduling {scheduling!r} of the node process: {error.strerror}"
     return ""
+
+
+def _make_real_time(pid: int) -> None:
+    """All threads, because a slower one could hold the interpreter's lock. Raises OSError."""
+    priority = os.sched_param(NODE_PRIORITY)
+    os.sched_setscheduler(pid, os.SCHED_RR, priority)  # first, so that new threads inherit it
+    for thread in os.listdir(f"/proc/{pid}/task")[:THREADS_MAX]:
+        with contextlib.suppress(ProcessLookupError):
+            os.sched_setscheduler(int(thread), os.SCHED_RR, priority)
 
 
 def apply_to_hook(pid: int, scheduling: str) -> None:

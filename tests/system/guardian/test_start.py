@@ -173,6 +173,8 @@ def test_with_rt_the_node_runs_below_the_guardian_and_hooks_with_the_normal_clas
     argv = hook(bench, "chrt", f"chrt -p $$ > {out}\n")
     bench.start(scheduling="rt", hooks={"escalation": argv}, timing_ms=TIMING)
     node = bench.node()
+    wait_for("its start is logged", lambda: bench.logged("node_started"))
+    assert os.sched_getscheduler(node.pid) == os.SCHED_OTHER, "its imports would stop the service"
     node.greet()
     assert bench.process
     assert os.sched_getscheduler(bench.process.pid) & ~os.SCHED_RESET_ON_FORK == os.SCHED_RR

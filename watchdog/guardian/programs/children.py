@@ -71,8 +71,15 @@ class NodeProcess:
         self._socket = ours
         ours.setblocking(False)
         self.pidfd = os.pidfd_open(self.pid)
-        self.scheduling_fault = scheduling.apply_to_node(self.pid, scheduling_class)
+        self._class_due = scheduling_class
+        is_later = scheduling.apply_to_starting_node(self.pid, scheduling_class)
+        self.scheduling_fault = "" if is_later else self.give_class()
         processes.set_oom_score(self.pid, NODE_OOM_SCORE)
+
+    def give_class(self) -> str:
+        """Give it the scheduling class, if it does not have it yet. Returns the error text."""
+        due, self._class_due = self._class_due, ""
+        return scheduling.apply_to_node(self.pid, due) if due else ""
 
     @property
     def fd(self) -> int:
