@@ -1,8 +1,9 @@
 """A pytest plug-in: repeats a test that failed while this machine stood still.
 
 If other machines get the processors, a test that says "nothing moves" may fail although the product
-is right. Two holders are never excused (exclusion.py), nor is any failure on a steady machine. A
-repeated test gets new clusters; shared ones are ended first. The summary lists every repetition.
+is right. Two holders are never excused (exclusion.py), nor is any failure on a steady machine.
+Shared clusters are ended after each failure, so that the repetition or the next test gets new ones.
+The summary lists every repetition.
 With `--failed-to FILE` the run writes which tests failed, and which of them may be run once more.
 """
 
@@ -91,9 +92,10 @@ class Repeats:
             if not self._begins_anew(item, last):
                 break
             last = self._try(item, nextitem)
-        self._running = None
         if last.failures:
-            self._failed[item.nodeid] = may_be_by_time(last.failures)
+            self._end_shared(item, last)
+            self._failed[item.nodeid] = may_be_by_time(self._failures)
+        self._running = None
         for report in last.reports:
             item.ihook.pytest_runtest_logreport(report=report)
         item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
@@ -151,16 +153,15 @@ class Repeats:
         """True if the test must be repeated. Then everything is prepared for that."""
         if len(self.done) >= REPETITIONS_MAX or not is_excused(last.failures, last.stolen_ms):
             return False
-        if (report := self._ended(item)) is not None and any(map(is_broken, self._failures)):
-            last.reports.append(report)
+        if not self._end_shared(item, last):
             return False
         self.done.append(Repetition(item.nodeid, last.stolen_ms, line_of(last.failures[0])))
         return True
 
-    def _ended(self, item: pytest.Item) -> pytest.TestReport | None:
+    def _end_shared(self, item: pytest.Item, last: Try) -> bool:
         """End all fixtures except the session's: the shared cluster may be in any state.
 
-        Returns the report if that failed.
+        False if that has shown two holders; the report is added to `last`.
         """
         call = pytest.CallInfo.from_call(
             lambda: _end_all_below(item.session),
@@ -168,7 +169,10 @@ class Repeats:
             reraise=(KeyboardInterrupt, pytest.exit.Exception),
         )
         report: pytest.TestReport = item.ihook.pytest_runtest_makereport(item=item, call=call)
-        return report if report.failed else None
+        if report.failed and any(map(is_broken, self._failures)):
+            last.reports.append(report)
+            return False
+        return True
 
 
 def _end_all_below(session: pytest.Session) -> None:

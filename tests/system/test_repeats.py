@@ -262,6 +262,36 @@ def test_last(cluster):
     assert said.count("run again: ") == 2
 
 
+@pytest.mark.parametrize(("end", "may_run_again"), [("", True), ("raise TwoHoldersError", False)])
+def test_after_a_failure_the_next_test_gets_a_new_cluster(
+    tmp_path: Path, end: str, may_run_again: bool
+) -> None:
+    """Otherwise one failure would look like many. Two holders at the end of the old one count."""
+    failed = tmp_path / "failed"
+    code, said, _ = play(
+        tmp_path,
+        f"""
+@pytest.fixture(scope="module")
+def damage():
+    found = []
+    yield found
+    if found:
+        {end or "pass"}
+
+def test_leaves_damage(damage):
+    damage.append("a hook is missing")
+    assert False
+
+def test_next(damage):
+    assert not damage
+""",
+        f"--failed-to={failed}",
+    )
+    assert code == 1
+    assert "1 failed, 1 passed" in said
+    assert json.loads(failed.read_bytes()) == {"test_it.py::test_leaves_damage": may_run_again}
+
+
 def test_a_set_up_that_failed_is_made_again(tmp_path: Path) -> None:
     """Pytest would otherwise remember the failure for all later tests."""
     code, said, noted = play(
