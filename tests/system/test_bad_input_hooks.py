@@ -42,6 +42,8 @@ def hook(yard: Yard, name: str, kind: str) -> Path:
 
 def put(path: Path, text: str) -> None:
     """Write an executable hook."""
+    if path.is_dir():
+        path.rmdir()
     path.unlink(missing_ok=True)
     path.write_text(text, encoding="utf-8", newline="")
     path.chmod(0o755)
@@ -169,8 +171,6 @@ def test_an_unusable_escalation_hook_is_found_before_a_switchover(
         )
         assert done.returncode == 1
         assert told in done.stderr, done.stderr
-    if file.is_dir():
-        file.rmdir()
 
 
 @pytest.mark.parametrize("fault", ["missing", "world-writable", "parent writable"])

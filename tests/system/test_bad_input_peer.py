@@ -40,7 +40,7 @@ GARBAGE: Final = random.Random(3).randbytes(4_000)
 def yard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
     """Alpha and bravo run. Charlie is a member with a stopped daemon; mallory is no member."""
     root = tmp_path_factory.mktemp("peer")
-    with opened(root, (*MEMBERS, OUTSIDER), Shape(MEMBERS)) as made:
+    with opened(root, (*MEMBERS, OUTSIDER), Shape(MEMBERS, scheduling="nice")) as made:
         made.form(MEMBERS)
         assert made.stop(LEGIT) == 0
         made.led()

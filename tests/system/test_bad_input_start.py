@@ -37,7 +37,7 @@ def yard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
     """Three nodes have formed a cluster; the subject has stopped. The newcomer is in no file."""
     root = tmp_path_factory.mktemp("start")
     # With `fast`, real-time daemons that other tests start can delay these beyond their lease.
-    shape = Shape(MEMBERS, first="alpha", timing="default")
+    shape = Shape(MEMBERS, first="alpha")
     with opened(root, (*MEMBERS, NEWCOMER), shape) as made:
         made.form(MEMBERS)
         assert made.stop(SUBJECT) == 0
@@ -160,7 +160,7 @@ def test_a_user_without_the_right_to_add_addresses_is_refused(yard: Yard) -> Non
     key.write_bytes(secrets.token_bytes(32))
     key.chmod(0o600)
     os.chown(key, NOBODY, NOBODY)
-    ordinary = replace(yard.shape, authkey=key, scheduling="normal", timing="default")
+    ordinary = replace(yard.shape, authkey=key, scheduling="normal")
     yard.write(SUBJECT, ordinary)
     may_read = "+dac_read_search"  # only root may be able to read this checkout
     user = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]

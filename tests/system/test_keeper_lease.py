@@ -22,8 +22,8 @@ PROGRAM = "copy (select 1) to program 'sleep 300 & exec sleep 300'"
 """A client that waits for a program of the server, which has started another one."""
 LOOK_MS = 500
 """How late a busy machine may notice the end."""
-RETURN_S = 2
-"""In this time the keeper has started the server again, if it does so."""
+RETURN_S = 90
+"""In this time the keeper has made a standby of the server, with a new copy if necessary."""
 
 Site = tuple[SystemCluster, Databases]
 
@@ -49,7 +49,7 @@ def processes_in(folder: Path) -> dict[int, str]:
 
 @pytest.fixture
 def leader(servers: Site) -> Iterator[str]:
-    """The node with the primary, which runs a program. Afterwards it gets a new standby."""
+    """The node with the primary, which runs a program. Afterwards it has a standby."""
     cluster, databases = servers
     wait_for_insert(cluster, databases, 1)
     name = cluster.wait_coordinator()
@@ -61,9 +61,9 @@ def leader(servers: Site) -> Iterator[str]:
         interrupt.wait("programs", lambda: [*processes_in(folder).values()].count("sleep") == 2, 10)
         yield name
         client.kill()
-    cluster.pause(RETURN_S)
-    if "postgres" not in processes_in(folder).values():
-        databases.copy(cluster.wait_coordinator(other_than=name), name)
+    address = cluster.lab.places[name].address
+    question = "select status from pg_stat_wal_receiver"
+    interrupt.wait("it follows", lambda: databases.ask(address, question) == "streaming", RETURN_S)
     assert cluster.wait_healthy() != name
 
 

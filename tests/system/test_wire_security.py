@@ -57,7 +57,7 @@ class Scene:
 def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
     """Alpha and bravo run. Charlie is a member with a stopped daemon; mallory is no member."""
     root = tmp_path_factory.mktemp("wire")
-    with opened(root, (*MEMBERS, OUTSIDER), Shape(MEMBERS)) as yard:
+    with opened(root, (*MEMBERS, OUTSIDER), Shape(MEMBERS, timing="fast")) as yard:
         with tapped(yard.lab.network) as tap:
             yard.form(MEMBERS)
             tape = tap.listen(1.0)

@@ -14,7 +14,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,6 +23,7 @@ from tests.system.exclusion import TwoHoldersError, check_too, watched
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.lab import INTERFACE, VIP, Lab
 from watchdog.cli.demo.processes import Running, stop_all
+from watchdog.cli.privileges import best_scheduling
 
 CLUSTER: Final = "security-yard"
 PORT: Final = 9000
@@ -47,13 +48,13 @@ class Shape:
 
     members: tuple[str, ...]
     cluster: str = CLUSTER
-    timing: str = "fast"
+    timing: str = "default"
     hooks: str = ""
     vip: bool = True
     authkey: Path | None = None
     options: str = ""
     """More lines of [cluster]."""
-    scheduling: str = "nice"
+    scheduling: str = field(default_factory=best_scheduling)
     first: str = ""
     """The node with the highest priority."""
 
