@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from lifecheck.detector import Detector, Patience, Verdict
 from lifecheck.restarts import Restarts
-from lifecheck.settings import FOR, SettingError, read
+from lifecheck.settings import FOR, SettingError, apply, read, shortened
 from watchdog.plan import CheckPlan, ProbePlan
 
 REASON_MAX: Final = 200
@@ -45,6 +45,8 @@ class ByHand:
     def __init__(self) -> None:
         self.settings: dict[str, str] = {}
         """The settings as typed; a later value replaces an earlier one of the same key."""
+        self.probes: list[ProbePlan] = []
+        """The probes with these settings. They keep their full timeouts for a later `every`."""
         self.is_muted = False
         """True after on_fail=report: a failure has no effect on the node."""
         self.until_ms: int | None = None
@@ -52,7 +54,8 @@ class ByHand:
 
     def __str__(self) -> str:
         """For example `fails=100 every=1s`; "" if nothing was changed."""
-        return " ".join(f"{key}={value}" for key, value in self.settings.items())
+        settings = self.settings | shortened(self.probes)
+        return " ".join(f"{key}={value}" for key, value in settings.items())
 
     def left_ms(self, now_ms: int) -> int | None:
         """Return the time until the changes end; None if they last until `check reset`."""
@@ -127,7 +130,8 @@ class Check:
 
         Without a new `for`, the end that an earlier `for` has set stays.
         """
-        wanted, by_hand = read(self.probes, settings), self.by_hand
+        by_hand = self.by_hand
+        wanted = read(by_hand.probes or self.probes, settings)
         lasting = {key: value for key, value in settings.items() if key != FOR}
         if not lasting and not by_hand.settings:
             raise SettingError("for: nothing is changed that could end; write fails=100 for=10m")
@@ -135,8 +139,11 @@ class Check:
         by_hand.is_muted |= wanted.is_muted
         if wanted.for_ms is not None:
             by_hand.until_ms = now_ms + wanted.for_ms
-        if wanted.probes != self.probes:
-            self.change(wanted.probes)
+        probes = by_hand.probes = wanted.probes
+        if timeouts := shortened(probes):
+            probes = apply(probes, timeouts)
+        if probes != self.probes:
+            self.change(probes)
 
     def restore(self) -> None:
         """Undo all changes of `check set`; counters stay."""

@@ -1,7 +1,8 @@
 """The settings that `check set NAME key=value` changes in a running check, for a while. Pure.
 
 Keys for probes: every, timeout, fails, rises, window. They apply to all probes of the check or,
-with a number in front (`2.every=10s`), to one. The limits are those of the configuration.
+with a number in front (`2.every=10s`), to one. The limits are those of the configuration. As there,
+a timeout that is not given is never longer than `every`.
 Keys for the check: with `on_fail=report` a failure has no effect; `for=10m` ends all changes after
 that time.
 """
@@ -38,6 +39,7 @@ class Change(NamedTuple):
     """The result of a set of settings."""
 
     probes: list[ProbePlan]
+    """Their timeouts are not `shortened` yet."""
     is_muted: bool
     """True if `on_fail=report` was given."""
     for_ms: int | None
@@ -73,12 +75,28 @@ def apply(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> list[Prob
             if index >= len(probes):
                 raise SettingError(f"{key}: the check has {len(probes)} probe(s)")
             changed[index] = _change(changed[index], key, parts[2], text)
-    for probe in changed:
-        if probe.timeout_ms > probe.every_ms:
+    for number, probe in enumerate(changed, 1):
+        is_given = "timeout" in settings or f"{number}.timeout" in settings
+        if is_given and probe.timeout_ms > probe.every_ms:
             what = f"timeout ({probe.timeout_ms} ms) must not be longer than every"
             both = f"every={probe.every_ms}ms timeout={probe.every_ms}ms"
             raise SettingError(f"{what} ({probe.every_ms} ms): set both, for example {both}")
     return changed
+
+
+def shortened(probes: Sequence[ProbePlan]) -> dict[str, str]:
+    """Return the settings that cut each timeout that is too long to the `every` of its probe."""
+    found = {
+        f"{number}.timeout": _in_words(probe.every_ms)
+        for number, probe in enumerate(probes, 1)
+        if probe.timeout_ms > probe.every_ms
+    }
+    values = set(found.values())
+    return {"timeout": values.pop()} if len(found) == len(probes) and len(values) == 1 else found
+
+
+def _in_words(ms: int) -> str:
+    return f"{ms}ms" if ms % 1000 else f"{ms // 1000}s"
 
 
 def _change(probe: ProbePlan, key: str, name: str, text: str) -> ProbePlan:

@@ -94,6 +94,7 @@ def test_no_daemon_has_an_exit_code_of_its_own(tmp_path: Path) -> None:
     [
         (["fails=100", "for=10m"], ("fails=100", 600.0), "fails=100 for 10 min, then as"),
         (["every=1s"], ("fails=100 every=1s", 300.0), "every=1s for 5 min, then as configured"),
+        (["every=1s"], ("fails=9 every=1s timeout=1s", 300.0), "every=1s timeout=1s for 5 min"),
         (["for=1h"], ("fails=100", 3600.0), "fails=100 for 60 min, then as configured again"),
     ],
 )

@@ -3,6 +3,7 @@
 Rule: an invalid key or value is explained before a request is sent, by the rules of lifecheck.
 """
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final, NoReturn
 
@@ -33,6 +34,9 @@ def set_check(daemon: Daemon, name: str, changes: tuple[str, ...], *, is_all: bo
 
 def _said(settings: Mapping[str, str], answer: Mapping[str, Any]) -> str:
     """Return the settings that apply now, and until when; an earlier `for` still applies."""
+    if any(key.endswith("every") for key in settings):  # it may have shortened a timeout
+        timeouts = re.findall(r"(\S*timeout)=(\S+)", answer.get("changed", ""))
+        settings = {**settings, **{key: value for key, value in timeouts if key not in settings}}
     shown = " ".join(f"{key}={value}" for key, value in settings.items() if key != FOR)
     left_s = answer.get("changed_left_s")
     if left_s is None:

@@ -271,3 +271,16 @@ def test_an_end_needs_something_that_ends() -> None:
     """`for` alone changes nothing, so it must be refused."""
     with pytest.raises(SettingError, match="nothing is changed"):
         check().set(0, {"for": "10m"})
+
+
+def test_a_timeout_that_is_not_given_follows_every() -> None:
+    """As in the file. A timeout that stayed short could fail a healthy service later."""
+    subject = check("web", probe(timeout_ms=2000), probe(timeout_ms=500))
+    for every, timeouts_ms, said in (
+        ("1s", [1000, 500], "every=1s 1.timeout=1s"),
+        ("100ms", [100, 100], "every=100ms timeout=100ms"),
+        ("10s", [2000, 500], "every=10s"),
+    ):
+        subject.set(0, {"every": every})
+        assert [one.timeout_ms for one in subject.probes] == timeouts_ms
+        assert str(subject.by_hand) == said

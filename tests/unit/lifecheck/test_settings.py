@@ -34,8 +34,8 @@ def test_a_setting_may_be_for_one_probe() -> None:
         ({"fails": "000000050" + "9" * 60}, "1 to 100"),
         ({"3.every": "1s"}, "has 2 probe"),
         ({"0.every": "1s"}, "unknown setting"),
-        ({"every": "1s"}, "must not be longer than every"),
-        ({"every": "1s"}, "for example every=1000ms timeout=1000ms"),
+        ({"timeout": "6s"}, "must not be longer than every"),
+        ({"every": "1s", "2.timeout": "2s"}, "for example every=1000ms timeout=1000ms"),
     ],
 )
 def test_an_invalid_setting_is_refused_with_a_hint(settings: dict[str, str], words: str) -> None:
