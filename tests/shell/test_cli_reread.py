@@ -64,3 +64,34 @@ def test_a_port_of_another_program_is_refused(tmp_path: Path) -> None:
         serving = started(tmp_path, f'[http]\nlisten = "127.0.0.1:{taken.getsockname()[1]}"')
         assert "another program listens" in reread(without)[1]["faults"][0]
         assert reread(serving)[1]["code"] == 0
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        'command = ["/no/such"]',
+        'command = ["/bin/sh", "/no/such"]',
+        'command = ["/bin/true"]\non_fail = "restart"\nrestart = ["/no/such"]',
+    ],
+    ids=["program", "script", "restart"],
+)
+def test_a_new_or_changed_check_without_its_program_is_refused(
+    tmp_path: Path, options: str
+) -> None:
+    """It could move the VIPs. An unchanged one must not prevent other changes."""
+    without = started(tmp_path)
+    working = started(tmp_path, '[check.web]\ncommand = ["/bin/true"]')
+    unchanged = started(tmp_path, f"[check.web]\n{options}")
+    for running in (without, working):
+        plan, report = reread(running)
+        assert (plan, report["code"]) == (None, 1)
+        assert "/no/such" in report["faults"][0]
+    assert any("/no/such" in line for line in reread(unchanged)[1]["warnings"])
+
+
+def test_a_doubt_about_a_program_that_starts_is_only_a_warning(tmp_path: Path) -> None:
+    """The script may work as it is."""
+    running, script = started(tmp_path), tmp_path / "script"
+    script.write_bytes(b"#!/bin/sh\n# a comment\r\ntrue\n")
+    configured(tmp_path, f'[check.web]\ncommand = ["/bin/sh", "{script}"]')
+    assert any(str(script) in line for line in reread(running)[1]["warnings"])

@@ -14,6 +14,7 @@ import pwd
 import socket
 import struct
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,9 +23,16 @@ from watchdog.cli.configured import flags_of
 from watchdog.cli.resolved import source_of
 from watchdog.config import reloading
 from watchdog.config.errors import EXIT_FAULTS, ConfigError, Problem
-from watchdog.config.files import USER, hook_marks, socket_key, socket_key_warnings
+from watchdog.config.files import (
+    USER,
+    hook_marks,
+    program_problems,
+    socket_key,
+    socket_key_warnings,
+)
 from watchdog.config.load import load
 from watchdog.config.plan import resolve
+from watchdog.config.schema import Config
 from watchdog.guardian import folders
 from watchdog.guardian.programs.children import account_for
 from watchdog.plan import PLAN_SIZE_MAX, NodePlan, parse_plan
@@ -94,6 +102,7 @@ def _next(running: Mapping[str, Any], found: Findings) -> reloading.Reloaded:
     wanted["node_process"]["hook_marks"] = hook_marks(found.config)
     found.refuse(reloading.obstacles(running, wanted))
     found.refuse(_dead_links(running, wanted))
+    found.refuse(_broken_checks(running, wanted, found.config))
     found.refuse(_bad_ports(running["http"], wanted["http"]))
     if found.faults:
         raise ConfigError(found.faults, EXIT_REFUSED)
@@ -102,6 +111,19 @@ def _next(running: Mapping[str, Any], found: Findings) -> reloading.Reloaded:
         problem = Problem((), "is too large for the daemon", hint="use fewer or shorter checks")
         raise ConfigError([found.loaded.fault(problem)], EXIT_FAULTS)
     return made
+
+
+def _broken_checks(
+    running: Mapping[str, Any], wanted: Mapping[str, Any], config: Config
+) -> Iterator[Problem]:
+    """Find new or changed checks with a program that cannot run."""
+    old, new = ((plan["lifecheck"] or {}).get("checks", []) for plan in (running, wanted))
+    why = "a check that cannot work could move the VIPs"
+    account, _ = account_for(USER)
+    for row in new:
+        if row not in old:
+            for problem in program_problems(config, row["name"], account, only_fatal=True):
+                yield replace(problem, why=problem.why or why)
 
 
 def _dead_links(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[Problem]:

@@ -211,17 +211,32 @@ def check_warnings(config: Config, node: str | None) -> Iterator[Problem]:
     """Find programs of checks that cannot run on this machine; a witness runs no checks."""
     if node is not None and config.nodes[node].role == "witness":
         return
+    account = users.find(USER) if os.geteuid() == 0 else None
     for name, check in config.check.items():
-        if check.options.restart is not None:
-            argv, user = check.options.restart, config.hooks.user
-            what = f"[check.{name}] restart {argv[0]}"
-            yield from _run_by_guardian(("check", name, "restart"), what, argv, user)
+        yield from program_problems(config, name, account, only_fatal=False)
         for probe in check.probes:
-            if isinstance(probe.options, CommandProbe):
-                argv = probe.options.command
-                what = f"[{dotted(probe.path)}] command {argv[0]}"
-                yield from _run_by_lifecheck((*probe.path, "command"), what, argv)
             yield from _missing_files(probe)
+
+
+def program_problems(
+    config: Config, name: str, account: users.Account | None, *, only_fatal: bool
+) -> Iterator[Problem]:
+    """Find faults in the programs of one check, whose probes run as `account`.
+
+    `only_fatal`: only the faults with which a program cannot start.
+    """
+    check = config.check[name]
+    if check.options.restart is not None:
+        argv, user = check.options.restart, config.hooks.user
+        path, what = ("check", name, "restart"), f"[check.{name}] restart {argv[0]}"
+        yield from _run_by_guardian(path, what, argv, user, only_fatal=only_fatal)
+    for probe in check.probes:
+        if isinstance(probe.options, CommandProbe):
+            argv = probe.options.command
+            what = f"[{dotted(probe.path)}] command {argv[0]}"
+            yield from _run_by_lifecheck(
+                (*probe.path, "command"), what, argv, account, only_fatal=only_fatal
+            )
 
 
 def _missing_files(probe: Probe) -> Iterator[Problem]:
@@ -248,7 +263,7 @@ def _missing_files(probe: Probe) -> Iterator[Problem]:
 
 
 def _run_by_guardian(
-    path: Path, what: str, argv: tuple[str, ...], user: str | None
+    path: Path, what: str, argv: tuple[str, ...], user: str | None, *, only_fatal: bool = False
 ) -> Iterator[Problem]:
     """Find reasons why the guardian would refuse the program or fail to start it."""
     found = list(_program(path, what, argv[0], as_root=True))
@@ -265,37 +280,40 @@ def _run_by_guardian(
         why = "the guardian refuses to run it, so this node could not lead"
         yield Problem(path, f"{what}: {refusal.what}", why, refusal.command or refusal.advice)
         return
-    yield from _program_flaws(path, what, argv, through_shell=True)
+    yield from _program_flaws(path, what, argv, through_shell=True, only_fatal=only_fatal)
 
 
-def _run_by_lifecheck(path: Path, what: str, argv: tuple[str, ...]) -> Iterator[Problem]:
+def _run_by_lifecheck(
+    path: Path, what: str, argv: tuple[str, ...], account: users.Account | None, *, only_fatal: bool
+) -> Iterator[Problem]:
     """Find reasons why a check's program fails. It runs as the daemon's user, without a shell."""
     found = list(_program(path, what, argv[0], as_root=False))
     yield from found
     if found:
         return
-    account = users.find(USER) if os.geteuid() == 0 else None
     barrier = users.not_runnable(account, argv[0]) if account else ""
     if barrier:
         why = "checks run as that user, so this one would be DOWN"
         hint = f"see `ls -ld {barrier}`, or move the program"
         yield Problem(path, f"{what}: the user {USER} may not use {barrier}", why, hint)
-    yield from _program_flaws(path, what, argv, through_shell=False)
+    yield from _program_flaws(path, what, argv, through_shell=False, only_fatal=only_fatal)
 
 
 def _program_flaws(
-    path: Path, what: str, argv: tuple[str, ...], *, through_shell: bool
+    path: Path, what: str, argv: tuple[str, ...], *, through_shell: bool, only_fatal: bool
 ) -> Iterator[Problem]:
     """Find programs and scripts that cannot run, or run with another interpreter than expected."""
     flaw = programs.flaw(argv[0], through_shell=through_shell, size=programs.WHOLE_SIZE)
-    if flaw:
+    if flaw and (flaw.is_fatal or not only_fatal):
         yield Problem(path, f"{what} {flaw.what}", "", flaw.hint)
     script = programs.script_of(argv)
     if not script:
         return
     if not FilePath(script).is_file():
         yield Problem(path, f"{what}: its script {script} is not there", "", "correct the path")
-    elif flaw := programs.flaw(script, through_shell=True, size=programs.WHOLE_SIZE):
+    elif not only_fatal and (
+        flaw := programs.flaw(script, through_shell=True, size=programs.WHOLE_SIZE)
+    ):
         yield Problem(path, f"{what}: its script {script} {flaw.what}", "", flaw.hint)
 
 
