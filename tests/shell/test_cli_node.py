@@ -23,3 +23,12 @@ def test_wrong_words_are_refused_before_a_daemon_is_asked(words: str, said: str)
     found = CliRunner().invoke(main, ["node", *words.split(), "--socket", "/nonexistent"])
     assert found.exit_code == 2
     assert said in found.stderr
+
+
+@pytest.mark.parametrize("verb", ["add", "replace"])
+def test_the_broadcast_address_of_a_local_network_is_refused(verb: str) -> None:
+    """Loopback is the network that every machine has."""
+    words = ["node", verb, "d=127.255.255.255", "--socket", "/nonexistent"]
+    found = CliRunner().invoke(main, words)
+    assert found.exit_code == 1
+    assert "is the broadcast address of 127.0.0.0/8" in found.stderr

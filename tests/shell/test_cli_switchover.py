@@ -165,3 +165,13 @@ def test_waiting_ends_when_a_service_has_failed_on_the_new_coordinator(tmp_path:
         found = CliRunner().invoke(main, ["switchover", "--wait", "--socket", str(tmp_path / "s")])
     assert found.exit_code == 1
     assert "alpha leads, but service app has failed on alpha: no licence" in found.stderr
+
+
+def test_an_empty_name_moves_nothing(tmp_path: Path) -> None:
+    """It comes from a shell variable that is not set."""
+    with ScriptedDaemon(tmp_path / "s", Cluster()) as daemon:
+        for words in (["--to", ""], [""], ["--to=", "--at", "02:30"]):
+            found = run(tmp_path / "s", *words)
+            assert found.exit_code == 2
+            assert "the name of the node is empty" in found.stderr
+    assert daemon.heard == []

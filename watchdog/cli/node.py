@@ -10,9 +10,19 @@ import click
 
 from watchdog import duration
 from watchdog.cli import typed
-from watchdog.cli.local import CONFIG_FILE, CONFIG_HELP, NODE_HELP, SET_HELP, SOCKET_HELP, find
+from watchdog.cli.local import (
+    CONFIG_FILE,
+    CONFIG_HELP,
+    NODE_HELP,
+    REFUSED_CODE,
+    SET_HELP,
+    SOCKET_HELP,
+    fail,
+    find,
+)
 from watchdog.cli.node_change import Change
 from watchdog.cli.typed import HintingGroup
+from watchdog.config.addresses import broadcasts, interface_addresses
 
 EXIT_CODES: Final = (
     "Exit code: 0 done, 1 refused or not finished in time (the reason is printed), 3 no daemon."
@@ -132,7 +142,21 @@ def _machines(words: Iterable[str]) -> dict[str, str]:
             word = name + equals + address
             raise click.UsageError(f"{word!r}: write NAME=ADDRESS, such as d=10.0.0.14")
     _refuse_repeated([name for name, _, _ in pairs])
-    return {name: address for name, _, address in pairs}
+    machines = {name: address for name, _, address in pairs}
+    _refuse_broadcasts(machines.values())
+    return machines
+
+
+def _refuse_broadcasts(addresses: Iterable[str]) -> None:
+    """The daemon tests all else about an address, but it does not know the local networks."""
+    try:
+        networks = broadcasts(interface_addresses())
+    except OSError:
+        return  # a wrong address gets no vote, so the change is safe without this test
+    for address in addresses:
+        if address in networks:
+            what = f"{address} is the broadcast address of {networks[address]}"
+            fail(REFUSED_CODE, what, "write the machine's own address")
 
 
 def _refuse_repeated(names: Sequence[str]) -> None:

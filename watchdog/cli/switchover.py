@@ -79,6 +79,10 @@ def command(
 
     Exit code: 0 done, 1 refused or failed (the reason is printed), 3 the daemon is unreachable.
     """
+    if "" in {node_to, to}:
+        raise click.UsageError(
+            "the name of the node is empty; name one, or leave it out for the best of the others"
+        )
     if node_to is not None and to not in {None, node_to}:
         raise click.UsageError(f"{node_to} or {to}? Name one node")
     if cancel and (node_to or to or at or dry_run or wait):

@@ -93,6 +93,12 @@ def _address(body: bytes) -> Iterator[InterfaceAddress]:
         yield InterfaceAddress(interface, address, prefix, bool(flags & _IFA_F_PERMANENT), peer)
 
 
+def broadcasts(held: Iterable[InterfaceAddress]) -> dict[str, str]:
+    """Return the networks by their broadcast addresses. IPv6, /31 and /32 have none."""
+    networks = [at.network for at in held if at.network.version == 4]
+    return {str(one.broadcast_address): str(one) for one in networks if one.num_addresses > 2}
+
+
 def is_local(address: str, machine: Iterable[str]) -> bool:
     """True if packets to `address` stay on this machine; all of 127.0.0.0/8 do."""
     if ipaddress.ip_address(address).is_loopback:

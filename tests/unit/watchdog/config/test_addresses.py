@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from watchdog.config.addresses import InterfaceAddress, _read_dump, find_node, is_local
+from watchdog.config.addresses import InterfaceAddress, _read_dump, broadcasts, find_node, is_local
 from watchdog.config.schema import Node
 
 NODES = {
@@ -122,3 +122,10 @@ def test_attribute_of_no_length_ends_the_message() -> None:
     found: list[InterfaceAddress] = []
     _read_dump(message(20, IFADDRMSG + struct.pack("=HH", 0, 1) + bytes(8)), found)
     assert found == []
+
+
+def test_only_ipv4_networks_of_more_than_two_addresses_have_a_broadcast_address() -> None:
+    """In the others the last address can be that of a node."""
+    prefixes = {"10.0.0.1": 23, "10.1.0.0": 31, "10.2.0.1": 32, "fd00::1": 64}
+    held = [InterfaceAddress(1, at, n, is_lasting=True, peer=at) for at, n in prefixes.items()]
+    assert broadcasts(held) == {"10.0.1.255": "10.0.0.0/23"}

@@ -75,6 +75,7 @@ def test_a_node_that_was_left_out_gets_no_vote_by_another_change() -> None:
         ({"add": {"d": "fd00::14"}}, "no IPv4 address"),
         ({"add": {"d": "db4"}}, "names are not resolved"),
         ({"add": {"d": "127.0.0.1"}}, "cannot dial"),
+        ({"add": {"d": "255.255.255.255"}}, "cannot dial"),
         ({"add": {"d": "224.0.0.1"}}, "cannot dial"),
         ({"add": {f"n{n}": f"10.0.1.{n}" for n in range(1, 15)}}, "more than 16"),
         ({"remove": ["d"]}, "no member is called d; the members are: alpha, beta, gamma"),
