@@ -83,6 +83,15 @@ def start(machine: Manager) -> None:
     machine.run("systemctl", "start", UNIT)
 
 
+def prepare_template(machine: Manager, more: str = "") -> None:
+    """Give quorumdog@.service the settings for tests, and `more` in [Service]."""
+    folder = machine.root / "run/systemd/system"
+    (folder / "quorumdog@.service.d").mkdir(exist_ok=True)
+    settings = (folder / f"{UNIT}.d/test.conf").read_text(encoding="utf-8")
+    (folder / "quorumdog@.service.d/test.conf").write_text(settings + more, encoding="utf-8")
+    machine.run("systemctl", "daemon-reload")
+
+
 def wait_on(machine: Manager) -> None:
     """Until it holds the VIP, and has told systemd so."""
     machine.wait("on", lambda: machine.property("StatusText").startswith("on"))
@@ -177,11 +186,7 @@ def test_systemctl_reloads_and_reports_a_fault(machine: Manager) -> None:
 
 def test_a_second_cluster_runs_beside_the_first(machine: Manager) -> None:
     """As `init` writes it; when all of it is killed, its own VIP is cleared and no other."""
-    folder = machine.root / "run/systemd/system"
-    (folder / "quorumdog@.service.d").mkdir()
-    settings = (folder / f"{UNIT}.d/test.conf").read_text(encoding="utf-8")
-    (folder / "quorumdog@.service.d/test.conf").write_text(settings, encoding="utf-8")
-    machine.run("systemctl", "daemon-reload")
+    prepare_template(machine)
     first = machine.guardian()
     told = machine.run(
         "quorumdog", "init", "--name", "db", "--nodes", f"alpha={ADDRESS}", "--vip", OTHER_VIP
@@ -316,3 +321,25 @@ def test_a_drop_in_may_let_systemd_make_other_folders(tmp_path: Path, stage: Pat
         machine.run("systemctl", "reload", UNIT)
         assert machine.run("stat", "-c%U %G %a", *files) == before
         assert machine.has_vip()
+
+
+def test_a_start_gives_files_only_to_the_user_of_a_drop_in(tmp_path: Path, stage: Path) -> None:
+    """The guardian trusts the files of root, so those of the node's user must not pass to root."""
+    with booted(tmp_path, stage) as machine:
+        run, data = "/run/quorumdog-db", "/var/lib/quorumdog-db"
+        own = f'run_dir = "{run}"\ndata_dir = "{data}"\n[nodes]'
+        configure(machine, WITNESS.replace("[nodes]", own))
+        machine.run("install", "-Dt", "/etc/quorumdog/db", "/etc/quorumdog/quorumdog.conf")
+        prepare_template(machine)
+        placed = f"{run}/guardian.placed", f"{data}/guardian.primary"
+        for file in placed:
+            machine.run("install", "-D", "-m600", "-oquorumdog", "/dev/null", file)
+        machine.run("systemctl", "start", "quorumdog@db")
+        assert machine.run("stat", "-c%U", *placed).split() == ["quorumdog"] * 2
+        assert machine.run("stat", "-c%U", f"{data}/guardian.ledger") == "root\n"
+
+        machine.run("systemctl", "stop", "quorumdog@db")
+        machine.run("chown", "quorumdog", "/etc/quorumdog/authkey")
+        prepare_template(machine, "User=quorumdog\n")
+        machine.run("systemctl", "start", "quorumdog@db")
+        assert machine.run("stat", "-c%U", f"{data}/guardian.ledger") == "quorumdog\n"

@@ -279,10 +279,7 @@ def test_a_wheel_has_the_unit_and_says_how_to_install_it(overlay: Path) -> None:
     script = script.replace("$LIBRARIES", sysconfig.get_path("purelib"))
     assert _on_the_overlay(overlay, script) == [
         "sh /srv/qd/share/quorumdog/units.sh",
-        (
-            """ExecStartPre=+/bin/sh -c 'install -d -m 2750 "$$0" && """
-            """chown -R "$${USER:-root}:" "$$0"' \\"""
-        ),
+        """ExecStartPre=+/bin/sh -c 'install -d -m 2750 "$$0" && \\""",
         "ExecStart=/srv/qd/bin/quorumdog run",
         "ExecReload=/srv/qd/bin/quorumdog reload --pid $MAINPID",
         "ExecStopPost=/srv/qd/bin/python -I /srv/qd/share/quorumdog/clear_vips.py",

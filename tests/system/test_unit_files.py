@@ -55,8 +55,9 @@ def _for_an_instance(plain: str) -> str:
         "# Restart without": "RequiresMountsFor=/var/lib/quorumdog-%i\n# Restart without",
         "$MAINPID\n": f"$MAINPID \\\n    --config {file}\n",
         "ExecStart=": (
-            """ExecStartPre=+/bin/sh -c 'install -d -m 0700 "$$0" && """
-            """chown -R "$${USER:-root}:" "$$0"' \\\n    /var/lib/quorumdog-%i\nExecStart="""
+            """ExecStartPre=+/bin/sh -c 'install -d -m 0700 "$$0" && \\\n"""
+            """    if [ "$${USER:-root}" != root ]; then chown -R "$$USER:" "$$0"; fi' """
+            "/var/lib/quorumdog-%i\nExecStart="
         ),
     }
     for before, after in changes.items():
