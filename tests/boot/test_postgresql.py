@@ -3,19 +3,15 @@
 The unit may not write to the data directory, so this shows that everything else happens outside it.
 """
 
-import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.system.manager import UNIT, Manager, booted
+from tests.boot.machines import ADDRESSES, CONFIGURATION, VIP, configure, connected
+from tests.system.manager import UNIT, Manager
 
 pytestmark = pytest.mark.root
-ADDRESSES = {"alpha": "10.79.0.1", "beta": "10.79.0.2", "gamma": "10.79.0.3"}
-VIP = "10.79.0.100"
-LINK = "eth1"
 DATA = "/var/lib/postgresql/15/main"
 SETTINGS = """
 listen_addresses = '*'
@@ -23,18 +19,7 @@ fsync = off
 shared_buffers = 16MB
 wal_log_hints = on
 """
-CONFIGURATION = f"""
-[cluster]
-name = "unit"
-scheduling = "normal"
-gate = "none"
-[nodes]
-alpha = {{ address = "{ADDRESSES["alpha"]}" }}
-beta = {{ address = "{ADDRESSES["beta"]}" }}
-gamma = {{ address = "{ADDRESSES["gamma"]}", role = "witness" }}
-[vip.v]
-address = "{VIP}/24"
-interface = "{LINK}"
+POSTGRESQL = f"""
 [postgresql]
 data = "{DATA}"
 failover = "auto"
@@ -52,21 +37,6 @@ def ask(machine: Manager, question: str, host: str = "/var/run/postgresql") -> s
     """The answer of a server; "" if there is none."""
     place = f"host={host} dbname=postgres connect_timeout=2"
     return as_owner(machine, "psql", "-XAtqw", "-c", question, place, check=False)
-
-
-def connect(machines: dict[str, Manager]) -> None:
-    """Give all machines a common network. The last one has the bridge."""
-    *others, last = machines
-    machines[last].run("ip", "link", "add", LINK, "type", "bridge")
-    for name in others:
-        pair = ["type", "veth", "peer", "name", name, "netns", str(machines[last].pid)]
-        subprocess.run(
-            ["ip", "link", "add", LINK, "netns", str(machines[name].pid), *pair], check=True
-        )
-        machines[last].run("ip", "link", "set", name, "master", LINK, "up")
-    for name, machine in machines.items():
-        machine.run("ip", "address", "add", f"{ADDRESSES[name]}/24", "dev", LINK)
-        machine.run("ip", "link", "set", LINK, "up")
 
 
 def install_server(machines: dict[str, Manager], name: str) -> None:
@@ -89,22 +59,11 @@ def install_server(machines: dict[str, Manager], name: str) -> None:
 @pytest.fixture
 def machines(tmp_path: Path, stage: Path) -> Iterator[dict[str, Manager]]:
     """Two machines with a server, and a witness."""
-    with ExitStack() as stack:
-        found: dict[str, Manager] = {}
-        for name in ADDRESSES:
-            (tmp_path / name).mkdir()
-            found[name] = stack.enter_context(booted(tmp_path / name, stage))
-        connect(found)
+    with connected(tmp_path, stage) as found:
         install_server(found, "alpha")
         install_server(found, "beta")
-        found["alpha"].run("quorumdog", "key", "gen", "/etc/quorumdog/authkey")
-        key = (found["alpha"].root / "etc/quorumdog/authkey").read_bytes()
         for machine in found.values():
-            folder = machine.root / "etc/quorumdog"
-            (folder / "quorumdog.conf").write_text(CONFIGURATION, encoding="utf-8")
-            (folder / "authkey").write_bytes(key)
-            (folder / "authkey").chmod(0o600)
-            machine.run("systemctl", "start", UNIT)
+            configure(machine, CONFIGURATION + POSTGRESQL)
         yield found
 
 

@@ -3,13 +3,12 @@
 import os
 import stat
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.boot.test_postgresql import ADDRESSES, CONFIGURATION, connect
-from tests.system.manager import UNIT, Manager, booted
+from tests.boot.machines import CONFIGURATION, configure, connected
+from tests.system.manager import Manager
 from tests.system.test_real_agents import disk
 
 __all__ = ["disk"]
@@ -58,24 +57,15 @@ FENCE = 'fence = ["/usr/bin/touch", "/run/fenced-{node}"]\n[nodes]'
 @pytest.fixture
 def machines(tmp_path: Path, stage: Path, disk: str) -> Iterator[list[Manager]]:
     """The coordinator and the standby, which share a disk. A third machine is the witness."""
-    text = CONFIGURATION.partition("[postgresql]")[0].replace("[nodes]", FENCE)
-    key = os.urandom(32)
-    with ExitStack() as stack:
-        found: dict[str, Manager] = {}
-        for name in ADDRESSES:
-            (tmp_path / name).mkdir()
-            found[name] = stack.enter_context(booted(tmp_path / name, stage))
-        connect(found)
+    text = CONFIGURATION.replace("[nodes]", FENCE)
+    with connected(tmp_path, stage) as found:
         for machine in found.values():
             os.mknod(f"{machine.root}{disk}", stat.S_IFBLK | 0o600, Path(disk).stat().st_rdev)
             etc = machine.root / "etc"
             (etc / "systemd/system/app.service").write_text(APP)
             (etc / "systemd/system/away.service").write_text(AWAY)
-            (etc / "quorumdog/quorumdog.conf").write_text(text + SERVICES.replace("DEVICE", disk))
-            (etc / "quorumdog/authkey").write_bytes(key)
-            (etc / "quorumdog/authkey").chmod(0o600)
             machine.run("systemctl", "daemon-reload")
-            machine.run("systemctl", "start", UNIT)
+            configure(machine, text + SERVICES.replace("DEVICE", disk))
         found["alpha"].run("quorumdog", "wait", "--ready", "--timeout", "100s")
         yield sorted((found["alpha"], found["beta"]), key=lambda one: main_pid(one, "app") == "0")
 

@@ -52,7 +52,7 @@ QUOTES = {
     "bench/peers/pgpool.py": "an option of pgpool has that name",
     "watchdog/web/server.py": "aiohttp's name for how long an idle connection is kept",
     "watchdog/cli/demo/lab.py": "`ip` calls the bridge of a port its master",
-    "tests/boot/test_postgresql.py": "the same",
+    "tests/boot/machines.py": "the same",
     "docs/postgresql-internals.md": PROMOTED,
     "docs/postgresql.md": PROMOTED,
     "watchdog/history/causes.py": PROMOTED,

@@ -1,0 +1,63 @@
+"""Three booted machines on one network, and the file of a cluster on them."""
+
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from tests.system.manager import UNIT, Manager, booted
+
+ADDRESSES = {"alpha": "10.79.0.1", "beta": "10.79.0.2", "gamma": "10.79.0.3"}
+VIP = "10.79.0.100"
+LINK = "eth1"
+KEY = os.urandom(32)
+CONFIGURATION = f"""
+[cluster]
+name = "unit"
+scheduling = "normal"
+gate = "none"
+[nodes]
+alpha = {{ address = "{ADDRESSES["alpha"]}" }}
+beta = {{ address = "{ADDRESSES["beta"]}" }}
+gamma = {{ address = "{ADDRESSES["gamma"]}", role = "witness" }}
+[vip.v]
+address = "{VIP}/24"
+interface = "{LINK}"
+"""
+
+
+@contextmanager
+def connected(folder: Path, stage: Path) -> Iterator[dict[str, Manager]]:
+    """The machines by name. Each has the key; quorumdog does not run yet."""
+    with ExitStack() as stack:
+        found: dict[str, Manager] = {}
+        for name in ADDRESSES:
+            (folder / name).mkdir()
+            found[name] = stack.enter_context(booted(folder / name, stage))
+            key = found[name].root / "etc/quorumdog/authkey"
+            key.write_bytes(KEY)
+            key.chmod(0o600)
+        _connect(found)
+        yield found
+
+
+def configure(machine: Manager, text: str, verb: str = "start") -> None:
+    """Write the file, and start, restart or reload the service."""
+    (machine.root / "etc/quorumdog/quorumdog.conf").write_text(text, encoding="utf-8")
+    machine.run("systemctl", verb, UNIT)
+
+
+def _connect(machines: dict[str, Manager]) -> None:
+    """Give all machines a common network. The last one has the bridge."""
+    *others, last = machines
+    machines[last].run("ip", "link", "add", LINK, "type", "bridge")
+    for name in others:
+        pair = ["type", "veth", "peer", "name", name, "netns", str(machines[last].pid)]
+        subprocess.run(
+            ["ip", "link", "add", LINK, "netns", str(machines[name].pid), *pair], check=True
+        )
+        machines[last].run("ip", "link", "set", name, "master", LINK, "up")
+    for name, machine in machines.items():
+        machine.run("ip", "address", "add", f"{ADDRESSES[name]}/24", "dev", LINK)
+        machine.run("ip", "link", "set", LINK, "up")
