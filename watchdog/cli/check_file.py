@@ -41,6 +41,7 @@ from watchdog.config.files import (
     key_problems,
     key_warnings,
     pki_problems,
+    pki_warnings,
 )
 from watchdog.config.interfaces import interface_problems
 from watchdog.config.load import Loaded, examine
@@ -207,7 +208,10 @@ def _is_key_hidden(config: Config) -> bool:
 
 
 def _certificates(found: Findings) -> None:
-    found.refuse(pki_problems(found.config))
+    problems = list(pki_problems(found.config))
+    found.refuse(problems)
+    if not problems:
+        found.warn(pki_warnings(found.config))
 
 
 def _rights(found: Findings) -> None:

@@ -119,9 +119,12 @@ class Change:
         _say(*(f"{name} has joined and has its vote" for name in self._new if name in awaited))
 
     def _how_to_start(self, name: str) -> str:
+        has_pki = (self._before.get("key") or {}).get("pki")
+        certificate = f"give it a certificate that names {name}, " if has_pki else ""
         return (
             f"{name} gets its vote when it runs: copy that file and the key to {self._new[name]}, "
-            "and start the service there (after a rotation, `quorumdog key save` comes first)"
+            f"{certificate}and start the service there "
+            "(after a rotation, `quorumdog key save` comes first)"
         )
 
     def _gone(self) -> dict[str, str]:

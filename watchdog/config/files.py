@@ -187,6 +187,20 @@ def pki_problems(config: Config) -> Iterator[Problem]:
             )
 
 
+def pki_warnings(config: Config) -> Iterator[Problem]:
+    """Find certificate files that the node process cannot read; call it after `pki_problems`."""
+    account = users.find(USER) if os.geteuid() == 0 else None
+    if config.cluster.pki is None or account is None:
+        return
+    for name, file in config.cluster.pki.model_dump().items():
+        if place := users.unreadable(account, [file]):
+            what = f"`cluster.pki.{name}` {file} cannot be read by the user {USER}"
+            hint = f"chown {USER} {shlex.quote(file)}"
+            if FilePath(place).is_dir():
+                hint = f"that user may not enter {place}: move the file to /etc/quorumdog"
+            yield Problem(("cluster", "pki", name), what, "the node would not start", hint)
+
+
 def hook_marks(config: Config) -> dict[str, str]:
     """Return a digest of each hook's file, for the node process, which may not read all of them."""
     hooks = {name: getattr(config.hooks, name) for name in HOOKS}
