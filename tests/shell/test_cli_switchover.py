@@ -170,8 +170,16 @@ def test_waiting_ends_when_a_service_has_failed_on_the_new_coordinator(tmp_path:
 def test_an_empty_name_moves_nothing(tmp_path: Path) -> None:
     """It comes from a shell variable that is not set."""
     with ScriptedDaemon(tmp_path / "s", Cluster()) as daemon:
-        for words in (["--to", ""], [""], ["--to=", "--at", "02:30"]):
+        for words in ([""], ["", "--at", "02:30"]):
             found = run(tmp_path / "s", *words)
             assert found.exit_code == 2
             assert "the name of the node is empty" in found.stderr
     assert daemon.heard == []
+
+
+def test_an_empty_option_means_the_best_node_and_says_so(tmp_path: Path) -> None:
+    """0.1.0 accepted it."""
+    with ScriptedDaemon(tmp_path / "s", Cluster()) as daemon:
+        found = run(tmp_path / "s", "--to", "")
+    assert (found.exit_code, daemon.heard[-1]["to"]) == (0, None)
+    assert "--to is empty" in found.stderr

@@ -79,7 +79,9 @@ def command(
 
     Exit code: 0 done, 1 refused or failed (the reason is printed), 3 the daemon is unreachable.
     """
-    if "" in {node_to, to}:
+    if to == "" and node_to is None:  # scripts for 0.1.0 may rely on this
+        click.echo("quorumdog: --to is empty, so the best of the other nodes is chosen", err=True)
+    if node_to == "":
         raise click.UsageError(
             "the name of the node is empty; name one, or leave it out for the best of the others"
         )
