@@ -39,7 +39,6 @@ class Service(NamedTuple):
     where: str
     state: str
     node: str
-    fail_count: int
     stop: Stop | None
     probe_ms: float | None
     probe_timeout_ms: float | None
@@ -123,7 +122,6 @@ def _service(row: Mapping[str, Any]) -> Service:
         where=_get(row, "where", str),
         state=_get(row, "state", str) or "unknown",
         node=_get(row, "node", str),
-        fail_count=_get(row, "fail_count", int),
         stop=Stop(_get(stop, "by", str), _get(stop, "reason", str)) if stop else None,
         probe_ms=_number(row, "probe_ms"),
         probe_timeout_ms=_number(row, "probe_timeout_ms"),

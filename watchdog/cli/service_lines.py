@@ -54,7 +54,12 @@ def _row(service: Service) -> tuple[str, ...]:
     if service.probe_ms is not None and service.probe_timeout_ms is not None:
         probe = f"{service.probe_ms:.0f} ms of {service.probe_timeout_ms / 1000:g} s"
     state, nodes = service.state.replace("_", " "), nodes_of(service) or "-"
-    return service.name, state, nodes, str(service.fail_count), probe, service.agent
+    return service.name, state, nodes, _failures(service), probe, service.agent
+
+
+def _failures(service: Service) -> str:
+    counts = ((node, place.fail_count) for node, place in service.places.items())
+    return ", ".join(f"{count} on {node}" for node, count in counts if count) or "0"
 
 
 def _pause(seconds: float) -> str:

@@ -7,10 +7,18 @@ from watchdog.cli.service_lines import lines, table
 def test_the_probe_is_shown_beside_its_timeout() -> None:
     """So an operator sees how much room is left."""
     assert list(table(with_app(), 100)) == [
-        "  SERVICE  STATE    NODE   FAILED  PROBE HERE     AGENT",
-        "  app      running  alpha  1       12 ms of 20 s  lsb:app",
+        "  SERVICE  STATE    NODE   FAILED      PROBE HERE     AGENT",
+        "  app      running  alpha  1 on alpha  12 ms of 20 s  lsb:app",
     ]
     assert not list(table({}, 100))
+
+
+def test_failures_are_shown_with_their_nodes() -> None:
+    """After a move, the node that runs the service has had none of them."""
+    body = with_app(place={"fail_count": 0})
+    assert "  alpha  0  " in list(table(body, 100))[1]
+    body["services"]["list"][0]["nodes"] |= {"beta": {"fail_count": 4}, "gamma": {"fail_count": 1}}
+    assert "  alpha  4 on beta, 1 on gamma  " in list(table(body, 100))[1]
 
 
 def test_each_sentence_names_the_command_that_ends_it() -> None:
