@@ -6,11 +6,22 @@ Parameters may be passwords, so no `repr` shows them.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 AgentKind = Literal["ocf", "lsb", "systemd", "program"]
 Where = Literal["coordinator", "everywhere", "promoted"]
 """`promoted`: it runs on every node, and is promoted on the coordinator."""
+BEYOND_KILL: Final = {
+    "a container": ("docker", "docker-compose", "lxc", "ManageVE", "podman", "rkt"),
+    "a virtual machine": ("VirtualDomain", "vmware", "Xen"),
+    "an address": ("IPaddr", "IPaddr2", "IPv6addr", "VIPArip"),
+    "an NFS export": ("exportfs", "nfsserver"),
+    "an iSCSI target": ("iSCSILogicalUnit", "iSCSITarget"),
+    "an NVMe target": ("nvmet-namespace", "nvmet-port", "nvmet-subsystem"),
+    "a DRBD device": ("drbd",),
+    "a part of another daemon": ("ipsec", "smb-share", "Xinetd"),
+}
+"""OCF agents that leave their work to the kernel or to another daemon, by what they start."""
 
 
 class MonitorPlan(NamedTuple):
@@ -54,6 +65,12 @@ class ServicePlan:
     shared_storage: bool = False
     status: Literal["auto", "exit", "text"] = "auto"
     """What counts in the answer of a script to `status`."""
+
+    @property
+    def beyond_kill(self) -> str:
+        """What its agent is known to start that no kill ends, such as "a container"; or ""."""
+        name = self.target.rpartition("/")[2] if self.kind == "ocf" else ""
+        return next((what for what, agents in BEYOND_KILL.items() if name in agents), "")
 
     @property
     def handover_ms(self) -> int:

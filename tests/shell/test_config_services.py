@@ -80,3 +80,31 @@ def test_a_fence_agent_with_arguments_must_be_told_its_target(plug, count, tmp_p
     lines = f'fence = ["/usr/sbin/fence_apc", "--plug={plug}"]\n[nodes]'
     config = loaded(tmp_path, GOOD.replace("[nodes]", lines)).config
     assert len(list(service_warnings(config, "alpha"))) == count
+
+
+@pytest.mark.parametrize(
+    ("agent", "what"), [("podman", "a container"), ("Xen", "a virtual machine")]
+)
+def test_an_agent_whose_work_no_kill_ends_is_a_warning(agent, what, tmp_path) -> None:
+    """After a lost lease it would run on two nodes."""
+    config = loaded(tmp_path, f'{GOOD}[service.app]\nagent = "ocf:{tmp_path}/{agent}"').config
+    (warning,) = service_warnings(config, "alpha")
+    assert "[service.app] can run on two nodes" in warning.what
+    assert f"{agent} starts {what}" in warning.why
+    assert "`fence` or `watchdog_device`" in warning.hint
+
+
+@pytest.mark.parametrize(
+    ("cluster", "service"),
+    [
+        ('fence = "/f"', 'agent = "ocf:/a/docker"'),
+        ('watchdog_device = "/dev/watchdog"\ntiming = "watchdog"', 'agent = "ocf:/a/docker"'),
+        ("", 'agent = "ocf:/a/docker"\nwhere = "everywhere"'),
+        ("", 'agent = "ocf:/a/nginx"'),
+    ],
+    ids=["fence", "watchdog", "everywhere", "processes"],
+)
+def test_no_fencing_is_asked_for_where_none_is_missing(cluster, service, tmp_path) -> None:
+    """A warning that cannot be ended is soon ignored."""
+    text = GOOD.replace("[nodes]", f"{cluster}\n[nodes]") + f"[service.app]\n{service}"
+    assert not list(service_warnings(loaded(tmp_path, text).config, "alpha"))

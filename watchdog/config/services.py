@@ -132,7 +132,7 @@ def agent_problems(name: str, service: Service) -> Iterator[Problem]:
 
 
 def service_warnings(config: Config, node: str | None) -> Iterator[Problem]:
-    """Find a fence without a target, enabled units, and agents that need Pacemaker itself."""
+    """Find a fence without a target, enabled units, and agents that need fencing or Pacemaker."""
     file, *arguments = config.cluster.fence or ("",)
     names_target = any("{node}" in word or "{address}" in word for word in arguments)
     if file.startswith(FENCE_AGENTS) and arguments and not names_target:
@@ -142,12 +142,21 @@ def service_warnings(config: Config, node: str | None) -> Iterator[Problem]:
             "it may switch off the wrong machine, and report a success",
             "write {node} in an argument, or use `fence_params` with a table for each node",
         )
+    has_fencing = config.cluster.fence is not None or bool(config.cluster.watchdog_device)
     for name, service in () if _is_witness(config, node) else config.service.items():
         plan, path = service_plan(name, service), ("service", name, "agent")
         unit = unit_of(plan) if plan.where != "everywhere" else ""
         if unit and _unit_facts(unit).get("UnitFileState") == "enabled":
             why = "systemd starts it at each boot, also while it runs on another node"
             yield Problem(path, f"{unit} is enabled", why, f"systemctl disable {unit}")
+        if plan.beyond_kill and plan.where != "everywhere" and not has_fencing:
+            yield Problem(
+                path,
+                f"[service.{name}] can run on two nodes, because the cluster has no fencing",
+                f"{plan.agent} starts {plan.beyond_kill}, which quorumdog cannot kill; "
+                "if this node is cut off or hangs, the next one does not wait for the agent's stop",
+                "set `fence` or `watchdog_device` in [cluster]",
+            )
         if plan.where == "promoted" and FilePath(plan.target).name in NEED_PACEMAKER:
             yield Problem(
                 path,
