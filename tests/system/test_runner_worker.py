@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +10,8 @@ import pytest
 
 from tests.system.programs import put_script
 from watchdog import clock
-from watchdog.agents.calls import Site
+from watchdog.agents import running
+from watchdog.agents.calls import ENVIRONMENT, Call, Site
 from watchdog.guardian.programs import service_groups
 from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
 from watchdog.log.writer import LogWriter
@@ -29,24 +30,33 @@ class Bench:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.file = folder / "agent"
         self.groups = ServiceGroups(f"{PREFIX}test-{os.getpid()}")
         self.groups.permit(1)
 
     def agent(self, start: str = ":", stop: str = ":", absent: int = 7) -> None:
         """Write its OCF agent. `absent`: the exit code of the monitor without that file."""
         cases = f"start) {start}; touch up;; stop) rm -f up; {stop};; *) [ -e up ] || exit {absent}"
-        put_script(self.folder / "agent", f"cd {self.folder}\ncase $1 in {cases};; esac\n")
+        put_script(self.file, f"cd {self.folder}\ncase $1 in {cases};; esac\n")
+
+    def elsewhere(self) -> str:
+        """The file that moves a process into a cgroup which the guardian does not kill."""
+        service_groups.make(f"{self.groups.root}/elsewhere")
+        return f"{self.groups.root}/elsewhere/cgroup.procs"
+
+    def worker(self, tasks: asyncio.TaskGroup, died: Callable[[str], None], **more: Any) -> Worker:
+        """A new worker. `more`: options of the service."""
+        plan = ServicePlan("app", "app", "ocf", str(self.file), **more)
+        site, groups = Site("a", {}, str(self.folder)), self.groups
+        return Worker(plan, site, groups, Units(groups), LogWriter("a", "runner"), tasks, died)
 
     def run(self, *jobs: Job, **options: Any) -> list[str]:
         """The state after each job of a new worker."""
-        plan = ServicePlan("app", "app", "ocf", str(self.folder / "agent"), **options)
-        site, groups = Site("a", {}, str(self.folder)), self.groups
         states: list[str] = []
 
         async def work() -> None:
             async with asyncio.TaskGroup() as tasks:
-                log = LogWriter("a", "runner")
-                worker = Worker(plan, site, groups, Units(groups), log, tasks, states.append)
+                worker = self.worker(tasks, states.append, **options)
                 for job in jobs:
                     state, _ = await worker.carry_out(job, is_up=states[-1:] == ["running"])
                     states.append(state)
@@ -121,3 +131,49 @@ def test_the_main_process_has_the_whole_stop_timeout(bench: Bench) -> None:
     bench.agent(f"({saves}) > /dev/null 2>&1 & echo $! > pid", "touch ends")
     assert bench.run(START, STOP, pid_file=str(bench.folder / "pid")) == ["running", "stopped"]
     assert (bench.folder / "saved").exists()
+
+
+def test_a_container_is_owed_also_if_its_agent_leaves_a_process(bench: Bench) -> None:
+    """A kill would end only that process, and the will would then prevent the fencing."""
+    bench.file = bench.folder / "podman"
+    bench.agent(start=DAEMON)
+    assert bench.run(START) == ["running"]
+    assert bench.groups.owed() == ["app"]
+
+
+def test_a_daemon_that_has_left_is_owed_also_if_it_keeps_its_output(bench: Bench) -> None:
+    """The process that reads that output is not the service."""
+    bench.agent(start=f"sleep 600 & echo $! > {bench.elsewhere()}")
+    assert bench.run(START) == ["running"]
+    assert bench.groups.owed() == ["app"]
+
+
+def test_a_new_main_process_in_another_cgroup_is_owed(bench: Bench) -> None:
+    """An operator has upgraded the service from a shell, and the pid file names the new process."""
+    bench.agent(start=DAEMON)
+    file = bench.folder / "pid"
+
+    async def work() -> None:
+        async with asyncio.TaskGroup() as tasks, asyncio.timeout(60):
+            worker = bench.worker(tasks, print, pid_file=str(file))
+            await worker.carry_out(START, is_up=False)
+            assert not bench.groups.owed()
+            old = worker.pid
+            upgrade = f"cd {bench.folder}; {DAEMON}; cat pid > {bench.elsewhere()}; kill -9 {old}"
+            await running.run(Call(("sh", "-c", upgrade), ENVIRONMENT, 60_000))
+            while worker.pid == old:  # noqa: ASYNC110 the worker has no event for this
+                await asyncio.sleep(0.01)
+            assert (worker.pid, bench.groups.owed()) == (int(file.read_text()), ["app"])
+            bench.kill()
+
+    asyncio.run(work())
+
+
+def test_no_stop_is_owed_after_a_demotion(bench: Bench) -> None:
+    """A process of the promotion keeps its cgroup. The node must go off nevertheless."""
+    bench.file = bench.folder / "drbd"
+    cases = f"promote) {DAEMON}; touch up;; demote) rm up;; monitor) [ ! -e up ] || exit 8;;"
+    put_script(bench.file, f"cd {bench.folder}\ncase $1 in {cases} esac")
+    jobs = Job("start"), Job("promote", 1), Job("demote", 1), Job("monitor")
+    assert bench.run(*jobs, where="promoted") == ["running", "promoted", "running", "running"]
+    assert not bench.groups.owed()

@@ -29,12 +29,15 @@ _CALLS: Final[set[int]] = set()
 """The children of this process whose exit code a call still needs."""
 
 
-async def run(call: Call, cgroup: str = "") -> Ended:
-    """Run the call, in the directory `cgroup` of the cgroup file system if one is given."""
+async def run(call: Call, cgroup: str = "", readers: str = "") -> Ended:
+    """Run the call, in the directory `cgroup` of the cgroup file system if one is given.
+
+    `readers`: the cgroup for the `cat` that takes the output of its daemons.
+    """
     loop = asyncio.get_running_loop()
     began = loop.time()
     try:
-        child = _Child(call, cgroup)
+        child = _Child(call, cgroup, readers)
     except OSError as error:
         return Ended(NO_CODE, "", 0, f"cannot run {call.argv[0]}: {error.strerror}")
     except subprocess.SubprocessError:
@@ -65,9 +68,9 @@ def reap_orphans() -> None:
 class _Child:
     """The first process of a call, with the beginning and the end of its output."""
 
-    def __init__(self, call: Call, cgroup: str) -> None:
+    def __init__(self, call: Call, cgroup: str, readers: str) -> None:
         self._loop = asyncio.get_running_loop()
-        self._cgroup = cgroup
+        self._readers = readers
         self._head = self._tail = b""
         self.code = NO_CODE
         self.ended = asyncio.Event()
@@ -123,7 +126,7 @@ class _Child:
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 cwd="/",
-                preexec_fn=lambda: _become_ordinary(self._cgroup),
+                preexec_fn=lambda: _become_ordinary(self._readers),
                 check=False,
             )
 

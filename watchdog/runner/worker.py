@@ -62,6 +62,7 @@ class Worker:
         """The cgroup in which this worker has started the service."""
         self._began_ticks = 0
         self._had_processes = False
+        self._is_demoted = False
         self._has_not_started = False
         """Its last start has failed, and cannot have taken shared storage."""
         self._watching: asyncio.Task[None] | None = None
@@ -93,7 +94,9 @@ class Worker:
     # --- actions
 
     async def _run(self, call: Call) -> Ended:
-        return await running.run(call, self._enter)
+        if call.leaves_daemons:  # in the cgroup of the service, a reader would count as its process
+            service_groups.make(self._groups.readers)
+        return await running.run(call, self._enter, self._groups.readers)
 
     async def _monitor(self, monitor: MonitorPlan | None = None) -> Result:
         self._enter = ""
@@ -126,8 +129,8 @@ class Worker:
         result = await self._monitor(monitor)
         if result.ok and not self.pid:
             await self._find()
-        if result.ok and not self._has_processes() and self._groups.epoch_of(self._plan.name):
-            self._groups.owe(self._plan.name)
+        if result.ok:
+            self._owe_unless_killable()
         is_first = monitor is None and result.ok and self._plan.where == "promoted"
         if is_first and self.pid and not self._has_processes():
             return "failed", "it was started outside of quorumdog"
@@ -163,7 +166,8 @@ class Worker:
         if result.state != goal:
             self._has_not_started = is_harmless
             return "failed", f"after {job.verb}, monitor says {result.state}: {result.text}"
-        if job.verb == "demote":
+        self._is_demoted = job.verb == "demote"
+        if self._is_demoted:
             groups.release(plan.name)
         await self._find()
         self._had_processes = self._has_processes()
@@ -240,9 +244,16 @@ class Worker:
 
     def _is_killable(self) -> bool:
         """True if its cgroups have its main process; if none is known, any process."""
+        if self._plan.beyond_kill:
+            return False
         if not self.pid:
             return self._has_processes()
         return _is_inside(self._cgroup_of(self.pid), self._groups.all_of(self._plan.name))
+
+    def _owe_unless_killable(self) -> None:
+        is_held = not self._is_demoted and self._groups.epoch_of(self._plan.name)
+        if is_held and not self._is_killable():
+            self._groups.owe(self._plan.name)
 
     def _cgroup_of(self, pid: int) -> str:
         return f"{self._groups.mount}/{escaped.cgroup_of(pid)}"
@@ -281,6 +292,8 @@ class Worker:
             if following in (0, pid):
                 break
             self.pid = pid = following
+            with contextlib.suppress(OSError):  # the next monitor tries it again
+                self._owe_unless_killable()
         self.pid, self._watching = 0, None
         self._died(f"its process {pid} has ended")
 

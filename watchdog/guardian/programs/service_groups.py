@@ -74,6 +74,8 @@ class ServiceGroups:
         self.name = name
         self.mount = mount() or USUAL_MOUNT
         self.root = f"{self.mount}/{name}"
+        self.readers = f"{self.root}/readers"
+        """For the processes that drop the output of daemons. They end with those."""
         self.has_killed = False
         self._empty_ns: dict[str, int] = {}
 
