@@ -42,6 +42,7 @@ class Cluster:
         self.coming: set[str] = set()
         self.away: set[str] = set()
         self.silent: set[str] = set()
+        self.witnesses: set[str] = set()
         self.notes: dict[str, Note | None] = dict.fromkeys(NAMES)
         self.nodes: dict[str, Planner] = {}
         for name in NAMES:
@@ -90,6 +91,7 @@ class Cluster:
                 other,
                 1,
                 None if other in self.silent else self.notes[other],
+                is_witness=other in self.witnesses,
                 coming_weight=int(other in self.coming),
             )
             for other in NAMES
