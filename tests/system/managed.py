@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from ipc.client import call
+from ipc.client import RefusedError, UnreachableError, call
 from tests.system.cluster import SystemCluster, run_cluster
 from tests.system.operating import configure, members_only, quorumdog
 from tests.system.programs import put_script
@@ -22,6 +22,8 @@ from watchdog.guardian.programs import service_groups
 from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
 
 PATIENCE_MS: Final = 60_000
+STATUS_S: Final = 10.0
+FLAGS: Final = ("fence_*", "*/*.slow_*", "*/*.unstartable", "*/*.immortal", "*/*.escapes")
 AGENT: Final = r"""
 set +e
 name=$QUORUMDOG_SERVICE; own=$(dirname "$0")/$name; all=$(dirname "$0")/..
@@ -52,6 +54,7 @@ exit 0
 FENCE: Final = """
 all=$(dirname "$0")
 if [ -e "$all/fence_fails" ]; then echo "no power switch"; exit 1; fi
+[ -e "$all/fence_hangs" ] && exec sleep 600
 echo "fence $*" >> "$all/events"
 """
 
@@ -69,6 +72,7 @@ class Managed:
         self.cluster = cluster
         self.shared = home(cluster, cluster.names[0]).parent
         self._seen = 0
+        self._logged: dict[str, int] = {}
         (self.shared / "events").touch()
 
     def file(self, node: str, name: str) -> Path:
@@ -94,7 +98,10 @@ class Managed:
 
     def status(self, node: str) -> dict[str, Any]:
         """Its status; {} if it does not answer."""
-        return self.cluster.cluster.status(node) or {}
+        try:
+            return call(self.cluster.cluster.socket(node), "status", timeout_s=STATUS_S)
+        except (UnreachableError, RefusedError):
+            return {}
 
     def view(self, node: str) -> dict[str, Any]:
         """The services in its status."""
@@ -118,14 +125,45 @@ class Managed:
         return found[0]
 
     def settled(self) -> str:
-        """Wait until `app` runs and all nodes could take over. Returns the coordinator."""
-        leader = self.serving()
-        # `eligible` of a node that has just started may still be that of its last process.
-        others = [name for name in self.cluster.names if name != leader]
-        self.wait(lambda: all(self.row(name).get("state") == "stopped" for name in others))
-        self.wait(lambda: all(row["eligible"] for row in self.status(leader)["nodes"]))
+        """Wait until all services are in their place, and all nodes could take over.
+
+        Returns the coordinator. Each node is asked, because what it says of the others may be old.
+        """
+        leaders: set[str] = set()
+
+        def look() -> bool:
+            bodies = [self.status(name) for name in self.cluster.cluster.names]
+            leaders.clear()
+            leaders.update(body.get("coordinator") for body in bodies)
+            return len(leaders) == 1 and all(map(_is_settled, bodies))
+
+        self.wait(look)
         self.forget()
-        return leader
+        return leaders.pop()
+
+    @contextmanager
+    def one_test(self) -> Iterator[None]:
+        """Afterwards remove the faults of a test, and print the logs for pytest's report."""
+        cluster = self.cluster
+        self._logged = {name: len(cluster.log(name)) for name in cluster.names}
+        yield
+        for name in cluster.names:
+            print(f"--- {name}", self.log(name), sep="\n")
+        for flag in FLAGS:
+            for file in [*self.shared.glob(flag)]:
+                file.unlink(missing_ok=True)
+        for name in cluster.names:
+            if cluster.cluster.running[name].exit_code is not None:
+                cluster.start(name)
+        self.order(cluster.names[0], "reset")
+        self.wait(
+            lambda: not any(x["fail_count"] for n in cluster.names for x in self.view(n)["list"])
+        )
+        self.settled()
+
+    def log(self, node: str) -> str:
+        """What a node has logged during this test."""
+        return self.cluster.log(node)[self._logged.get(node, 0) :]
 
     def pid(self, node: str, service: str = "app") -> int:
         """The process of a service."""
@@ -158,6 +196,19 @@ class Managed:
     def groups(self, node: str) -> ServiceGroups:
         """The cgroups of its services."""
         return ServiceGroups(PREFIX + group_tag_of(str(self.file(node, "data"))))
+
+
+def _is_settled(body: dict[str, Any]) -> bool:
+    leader, services = body.get("coordinator"), body.get("services")
+    if not leader or not services or services["waiting"] or body["unfit"]:
+        return False
+    return all(
+        node["eligible"]
+        and one["nodes"].get(node["name"], {}).get("state")
+        == ("running" if node["name"] == leader or one["where"] == "everywhere" else "stopped")
+        for one in services["list"]
+        for node in body["nodes"]
+    )
 
 
 @contextmanager

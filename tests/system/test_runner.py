@@ -41,9 +41,8 @@ def running() -> Iterator[Managed]:
 @pytest.fixture
 def lab(running: Managed) -> Iterator[Managed]:
     """The cluster; afterwards without the failures of the test."""
-    yield running
-    running.order(running.cluster.names[0], "reset")
-    running.settled()
+    with running.one_test():
+        yield running
 
 
 def _other(lab: Managed, leader: str) -> str:
@@ -67,7 +66,7 @@ def test_a_planned_move_keeps_the_order_and_waits_for_a_slow_stop(lab: Managed) 
     lab.wait(lambda: f"{old} data stops" in lab.events())
     lab.cluster.pause(2.5)
     assert lab.cluster.holding() == {old}
-    assert "stop action of data" in lab.view(new)["waiting"]
+    lab.wait(lambda: "stop action of data" in lab.view(new)["waiting"])
     lab.file(old, "data.slow_stop").unlink()
     assert lab.serving(old) == new
     stops, starts = [f"{old} app stops", f"{old} data stops"], [f"{new} data starts"]
@@ -116,9 +115,7 @@ def test_an_unstartable_service_is_tried_once_on_each_node(lab: Managed) -> None
     lab.cluster.pause(1)
     assert sum(line.endswith("refuses") for line in lab.events()) == len(names)
     assert "no licence" in _alarms(lab, leader)
-    assert len(lab.cluster.holding()) == 1
-    for name in names:
-        lab.file(name, "app.unstartable").unlink()
+    lab.wait(lambda: len(lab.cluster.holding()) == 1)
 
 
 def test_the_coordinator_is_killed_while_a_service_starts(lab: Managed) -> None:
@@ -147,17 +144,18 @@ def test_a_lost_lease_ends_a_slow_stop_and_a_process_in_another_cgroup(lab: Mana
     lab.wait(lambda: lab.row(old)["starts"] > starts)
     lab.file(old, "data.escapes").unlink()
     lab.file(old, "data.slow_stop").touch()
-    lab.forget()
+    assert lab.settled() == old
     _switch(lab, old, _other(lab, old))
     lab.wait(lambda: f"{old} data stops" in lab.events())
     runner = lab.cluster.helper_pid(old, b"watchdog.runner")
     os.kill(runner, signal.SIGSTOP)
     lab.cluster.cut(old)
-    lab.serving(old)
-    assert "event=services_killed" in lab.cluster.log(old)
-    lab.file(old, "data.slow_stop").unlink()
-    os.kill(runner, signal.SIGCONT)
-    lab.cluster.heal(old)
+    try:
+        lab.serving(old)
+        lab.wait(lambda: "event=services_killed" in lab.log(old))
+    finally:
+        os.kill(runner, signal.SIGCONT)
+        lab.cluster.heal(old)
 
 
 def test_a_stop_that_hangs_ends_with_sigkill(lab: Managed) -> None:
@@ -166,8 +164,7 @@ def test_a_stop_that_hangs_ends_with_sigkill(lab: Managed) -> None:
     lab.file(old, "app.slow_stop").touch()
     _switch(lab, old, _other(lab, old))
     lab.serving(old)
-    assert "event=service_killed" in lab.cluster.log(old)
-    lab.file(old, "app.slow_stop").unlink()
+    lab.wait(lambda: "event=service_killed" in lab.log(old))
 
 
 def test_a_service_that_survives_its_stop_starts_on_no_other_node(lab: Managed) -> None:

@@ -10,10 +10,17 @@ pytestmark = pytest.mark.root
 
 
 @pytest.fixture(scope="module")
-def lab() -> Iterator[Managed]:
+def running() -> Iterator[Managed]:
     """Three nodes."""
     with managed(table("app", "shared_storage = true"), 'fence = ["{shared}/fence"]') as made:
         yield made
+
+
+@pytest.fixture
+def lab(running: Managed) -> Iterator[Managed]:
+    """The cluster; afterwards without the faults of the test."""
+    with running.one_test():
+        yield running
 
 
 def test_a_node_that_sends_a_release_is_not_fenced(lab: Managed) -> None:
@@ -48,7 +55,9 @@ def test_nothing_starts_until_the_fence_succeeds_also_after_restarts(lab: Manage
     (lab.shared / "fence_fails").unlink()
     new = lab.serving(old)
     assert lab.events()[0].startswith("fence")
-    assert f"event=fenced level=warning node={new} part=runner target={old}" in cluster.log(new)
+    # After three failures the coordinator changes, so either node may have fenced it.
+    fenced = "event=fenced level=warning node={} part=runner target=" + old
+    lab.wait(lambda: any(fenced.format(name) in lab.log(name) for name in others))
     assert lab.events()[-1] == f"{new} app starts"
     cluster.start(old)
     lab.wait(lambda: f"{old} app stops" in lab.events())
@@ -59,13 +68,12 @@ def test_an_operator_can_confirm_that_a_node_is_off(lab: Managed) -> None:
     """A power switch may have lost its power together with the node. Both others try it."""
     old = lab.settled()
     other = next(name for name in lab.cluster.names if name != old)
-    tries = {x: lab.cluster.log(x).count("event=fence_failed") for x in lab.cluster.names}
     (lab.shared / "fence_fails").touch()
     lab.cluster.kill(old, "guardian")
     lab.cluster.stop(old)
     lab.wait(lambda: f"until {old} is fenced" in lab.view(other)["waiting"])
     for name in set(lab.cluster.names) - {old}:
-        lab.wait(lambda name=name: lab.cluster.log(name).count("event=fence_failed") > tries[name])
+        lab.wait(lambda name=name: "event=fence_failed" in lab.log(name))
     lab.order(other, "fenced", old)
     new = lab.serving(old)
     assert lab.events() == [f"{new} app starts"]
@@ -76,8 +84,8 @@ def test_an_operator_can_confirm_that_a_node_is_off(lab: Managed) -> None:
 def test_the_next_guardian_ends_what_guardian_and_sentinel_have_left(lab: Managed) -> None:
     """The fence does not work, so the others wait until the node is back and has stopped it."""
     cluster, old = lab.cluster, lab.settled()
-    (lab.shared / "fence_fails").touch()
-    cluster.freeze(old, "guardian")
+    (lab.shared / "fence_hangs").touch()  # failures would change the coordinator at any moment
+    cluster.freeze(old, "all")
     cluster.kill(old, "sentinel")
     cluster.kill(old, "guardian")
     cluster.stop(old)
@@ -85,4 +93,3 @@ def test_the_next_guardian_ends_what_guardian_and_sentinel_have_left(lab: Manage
     cluster.start(old)
     new = lab.serving()
     assert lab.events() == [f"{old} app stops", f"{new} app starts"]
-    (lab.shared / "fence_fails").unlink()
