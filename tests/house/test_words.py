@@ -41,6 +41,7 @@ QUOTES = {
     "watchdog/service": OCF,
     "watchdog/config/service": OCF,
     "tests/system/test_real_agents.py": OCF,
+    "tests/system/test_runner_worker.py": OCF,
     "watchdog/cli/service": OCF,
     "tests/unit/watchdog/test_service_view.py": OCF,
     "tests/unit/watchdog/agents/": OCF,
