@@ -7,7 +7,7 @@ import fcntl
 import os
 import signal
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,6 +17,7 @@ from tests.system.operating import configure, members_only, quorumdog
 from tests.system.programs import put_script
 from tests.system.services import home
 from watchdog import clock
+from watchdog.cli.demo.lab import run
 from watchdog.guardian.folders import group_tag_of
 from watchdog.guardian.programs import service_groups
 from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
@@ -214,11 +215,19 @@ def _is_settled(body: dict[str, Any]) -> bool:
 @contextmanager
 def managed(tables: str, cluster: str = "", spare: int = 0) -> Iterator[Managed]:
     """Three nodes, and spare machines. At the end no service has run twice, and none is left."""
-    with run_cluster(3 + spare, start=False, tables=tables, cluster=cluster) as made:
+    with (
+        run_cluster(3 + spare, start=False, tables=tables, cluster=cluster) as made,
+        ExitStack() as disks,
+    ):
         lab = Managed(made)
         put_script(lab.shared / "fence", FENCE)
         for name in made.names:
             put_script(home(made, name) / "agent", AGENT)
+            # On a busy disk, a successor that needs 0.5 s to store its vote loses the switchover.
+            data = lab.file(name, "data")
+            data.mkdir(exist_ok=True)
+            run(["mount", "-t", "tmpfs", "-o", "mode=700", "quorumdog-test", str(data)])
+            disks.callback(run, ["umount", "--lazy", str(data)])
             if spare:
                 configure(made, name, members_only(made.cluster.layout, made.names[:3]))
             file = home(made, name) / "quorumdog.conf"
