@@ -198,6 +198,12 @@ class Managed:
         """The cgroups of its services."""
         return ServiceGroups(PREFIX + group_tag_of(str(self.file(node, "data"))))
 
+    def clear(self, node: str) -> None:
+        """Kill the services of a node, and remove their cgroups."""
+        root = self.groups(node).root
+        self.wait(lambda: not service_groups.kill(root))
+        service_groups.remove(root)
+
 
 def _is_settled(body: dict[str, Any]) -> bool:
     leader, services = body.get("coordinator"), body.get("services")
@@ -228,6 +234,7 @@ def managed(tables: str, cluster: str = "", spare: int = 0) -> Iterator[Managed]
             data.mkdir(exist_ok=True)
             run(["mount", "-t", "tmpfs", "-o", "mode=700", "quorumdog-test", str(data)])
             disks.callback(run, ["umount", "--lazy", str(data)])
+            lab.clear(name)  # a new tmpfs may have the tag of one from an interrupted run
             if spare:
                 configure(made, name, members_only(made.cluster.layout, made.names[:3]))
             file = home(made, name) / "quorumdog.conf"
@@ -241,7 +248,5 @@ def managed(tables: str, cluster: str = "", spare: int = 0) -> Iterator[Managed]
             made.cluster.names = made.names
             made.cluster.stop_all()
             for name in made.names:
-                root = lab.groups(name).root
-                lab.wait(lambda root=root: not service_groups.kill(root))  # type: ignore[misc]
-                service_groups.remove(root)
+                lab.clear(name)
         lab.events()

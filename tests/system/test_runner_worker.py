@@ -15,6 +15,7 @@ from watchdog.agents.calls import ENVIRONMENT, Call, Site
 from watchdog.guardian.programs import service_groups
 from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
 from watchdog.log.writer import LogWriter
+from watchdog.runner import escaped
 from watchdog.runner.rules.life import Job
 from watchdog.runner.units import Units
 from watchdog.runner.worker import Worker
@@ -148,8 +149,23 @@ def test_a_daemon_that_has_left_is_owed_also_if_it_keeps_its_output(bench: Bench
     assert bench.groups.owed() == ["app"]
 
 
-def test_a_new_main_process_in_another_cgroup_is_owed(bench: Bench) -> None:
-    """An operator has upgraded the service from a shell, and the pid file names the new process."""
+def test_a_daemon_that_has_left_gets_its_time_to_start_and_to_stop(bench: Bench) -> None:
+    """Both take longer than the runner waits for a service of which nothing runs."""
+    life = "sleep 3; touch up; until [ -e ends ]; do sleep .1; done; exec >&- 2>&-; sleep 5; rm up"
+    start = f"(echo 0 > {bench.elsewhere()}; {life}) &"
+    cases = f"start) {start} ;; stop) touch ends;; *) [ -e up ] || exit 7;;"
+    put_script(bench.file, f"cd {bench.folder}\ncase $1 in {cases} esac")
+    assert bench.run(START, STOP) == ["running", "stopped"]
+
+
+@pytest.mark.parametrize("has_restarted", [False, True])
+def test_a_new_main_process_in_another_cgroup_is_moved_back_or_owed(
+    bench: Bench, *, has_restarted: bool
+) -> None:
+    """An operator has upgraded the service from a shell, and the pid file names the new process.
+
+    A runner that has restarted does not know when the service began, so it moves no process.
+    """
     bench.agent(start=DAEMON)
     file = bench.folder / "pid"
 
@@ -157,13 +173,18 @@ def test_a_new_main_process_in_another_cgroup_is_owed(bench: Bench) -> None:
         async with asyncio.TaskGroup() as tasks, asyncio.timeout(60):
             worker = bench.worker(tasks, print, pid_file=str(file))
             await worker.carry_out(START, is_up=False)
+            if has_restarted:
+                worker._unwatch()
+                worker = bench.worker(tasks, print, pid_file=str(file))
+                await worker.carry_out(Job("monitor"), is_up=False)
             assert not bench.groups.owed()
             old = worker.pid
             upgrade = f"cd {bench.folder}; {DAEMON}; cat pid > {bench.elsewhere()}; kill -9 {old}"
             await running.run(Call(("sh", "-c", upgrade), ENVIRONMENT, 60_000))
-            while worker.pid == old:  # noqa: ASYNC110 the worker has no event for this
+            new = int(file.read_text())
+            while not bench.groups.owed() and "/held-1/" not in escaped.cgroup_of(new):  # noqa: ASYNC110 the worker has no event for this
                 await asyncio.sleep(0.01)
-            assert (worker.pid, bench.groups.owed()) == (int(file.read_text()), ["app"])
+            assert (worker.pid, bench.groups.owed()) == (new, ["app"] if has_restarted else [])
             bench.kill()
 
     asyncio.run(work())

@@ -52,6 +52,7 @@ class Worker:
         self.probe_timeout_ms = plan.monitors[0].timeout_ms
         self._plan = plan
         self._groups = groups
+        self._readers = groups.readers(plan.name)
         self._units = units
         self._log = log
         self._died = died
@@ -95,8 +96,8 @@ class Worker:
 
     async def _run(self, call: Call) -> Ended:
         if call.leaves_daemons:  # in the cgroup of the service, a reader would count as its process
-            service_groups.make(self._groups.readers)
-        return await running.run(call, self._enter, self._groups.readers)
+            service_groups.make(self._readers)
+        return await running.run(call, self._enter, self._readers)
 
     async def _monitor(self, monitor: MonitorPlan | None = None) -> Result:
         self._enter = ""
@@ -228,10 +229,11 @@ class Worker:
         return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
 
     async def _await(self, is_reached: Callable[[Result], bool], until_ms: int) -> Result:
-        """Monitor until a state is reached. Without a process that could reach it, only briefly."""
+        """Monitor until a state is reached. Only briefly, if nothing of the service runs."""
         soon_ms, pause_s = clock.now_ms() + SETTLE_MS, PAUSE_MIN_S
         while not is_reached(result := await self._monitor()):
-            if clock.now_ms() >= max(soon_ms, until_ms if self._has_processes() else 0):
+            is_alive = result.ok or self._has_processes() or is_populated(self._readers)
+            if clock.now_ms() >= max(soon_ms, until_ms if is_alive else 0):
                 break
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, PAUSE_MAX_S)
@@ -264,16 +266,18 @@ class Worker:
         if self.agent.unit and not self._plan.pid_file and not watches:
             return
         pid, cgroup = await self.agent.processes()
-        stat = processes.stat_of(pid) if pid else None
-        if stat is None:
+        if not pid or processes.stat_of(pid) is None:
             return
-        # A pid file may be old or wrong: only a process that is younger than the start is taken.
-        if self._home and stat.start >= self._began_ticks:
-            await self._confine(pid, [self._groups.mount + cgroup] if cgroup else [])
+        await self._confine(pid, cgroup)
         if watches:
             self.pid, self._watching = pid, self._tasks.create_task(self._watch(pid))
 
-    async def _confine(self, pid: int, of_unit: list[str]) -> None:
+    async def _confine(self, pid: int, unit_cgroup: str) -> None:
+        # A pid file may be old or wrong: only a process that is younger than the start is taken.
+        stat = processes.stat_of(pid)
+        if not self._home or stat is None or stat.start < self._began_ticks:
+            return
+        of_unit = [self._groups.mount + unit_cgroup] if unit_cgroup else []
         path = self._cgroup_of(pid)
         if _is_inside(path, of_unit + self._groups.all_of(self._plan.name)):
             return
@@ -288,10 +292,12 @@ class Worker:
         """A new pid in the pid file is no failure: nginx, for example, upgrades itself so."""
         while True:
             await _end_of(pid)
-            following = (await self.agent.processes()).pid if self._plan.pid_file else 0
+            following, cgroup = await self.agent.processes() if self._plan.pid_file else (0, "")
             if following in (0, pid):
                 break
             self.pid = pid = following
+            with contextlib.suppress(OSError):  # then its stop is owed
+                await self._confine(pid, cgroup)
             with contextlib.suppress(OSError):  # the next monitor tries it again
                 self._owe_unless_killable()
         self.pid, self._watching = 0, None

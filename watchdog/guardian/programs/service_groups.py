@@ -6,6 +6,7 @@ kernel's memory, so nothing here waits for a disk or for another process. Its di
     held-EPOCH/NAME  the processes of a service; when it is removed, no late start can enter it
     kept/NAME        the processes of a service that runs on every node
     stopping/NAME    a stop without a lease; the service has not stopped while a process is here
+    readers/NAME     processes that drop the output of the service; they end with it
     also/NAME/PATH   the cgroup PATH is killed, too: a unit, or a promoted service
     owed/NAME        a kill is not enough: this node is off only after the agent's stop
 """
@@ -74,8 +75,6 @@ class ServiceGroups:
         self.name = name
         self.mount = mount() or USUAL_MOUNT
         self.root = f"{self.mount}/{name}"
-        self.readers = f"{self.root}/readers"
-        """For the processes that drop the output of daemons. They end with those."""
         self.has_killed = False
         self._empty_ns: dict[str, int] = {}
 
@@ -162,6 +161,10 @@ class ServiceGroups:
     def kept(self, name: str) -> str:
         """The cgroup of a service that runs on every node."""
         return f"{self.root}/kept/{_entry(name)}"
+
+    def readers(self, name: str) -> str:
+        """The cgroup of the processes that drop the output of its daemons."""
+        return f"{self.root}/readers/{_entry(name)}"
 
     def stopping(self, name: str) -> str:
         """The cgroup of a stop that needs no lease. The guardian does not kill it."""
