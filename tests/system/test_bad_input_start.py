@@ -36,7 +36,6 @@ NOBODY: Final = 65534
 def yard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
     """Three nodes have formed a cluster; the subject has stopped. The newcomer is in no file."""
     root = tmp_path_factory.mktemp("start")
-    # With `fast`, real-time daemons that other tests start can delay these beyond their lease.
     shape = Shape(MEMBERS, first="alpha")
     with opened(root, (*MEMBERS, NEWCOMER), shape) as made:
         made.form(MEMBERS)

@@ -40,7 +40,6 @@ def yard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
 
     The subject has stopped, with valid records in both slots.
     """
-    # With `fast`, real-time daemons that other tests start can delay these beyond their lease.
     shape = Shape(MEMBERS, first="alpha")
     with opened(tmp_path_factory.mktemp("state"), MEMBERS, shape) as made:
         made.form(MEMBERS)
@@ -302,7 +301,6 @@ def test_a_restored_old_copy_is_noticed_by_the_peers(yard: Yard) -> None:
 
 def test_two_damaged_nodes_never_elect_a_coordinator(tmp_path: Path) -> None:
     """They are a quorum, but both have lost their state. They wait for the third, and say so."""
-    # With `fast`, real-time daemons that other tests start can delay these beyond their lease.
     shape = Shape(MEMBERS, first="alpha")
     with opened(tmp_path, MEMBERS, shape) as yard:
         yard.form(MEMBERS)

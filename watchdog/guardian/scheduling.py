@@ -105,7 +105,9 @@ def _make_real_time(pid: int) -> None:
     """All threads, because a slower one could hold the interpreter's lock. Raises OSError."""
     priority = os.sched_param(NODE_PRIORITY)
     os.sched_setscheduler(pid, os.SCHED_RR, priority)  # first, so that new threads inherit it
-    for thread in os.listdir(f"/proc/{pid}/task")[:THREADS_MAX]:
+    with behind_all():
+        threads = os.listdir(f"/proc/{pid}/task")
+    for thread in threads[:THREADS_MAX]:
         with contextlib.suppress(ProcessLookupError):
             os.sched_setscheduler(int(thread), os.SCHED_RR, priority)
 

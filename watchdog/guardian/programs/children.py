@@ -107,6 +107,7 @@ class NodeProcess:
 
     def signal(self, number: signal.Signals) -> None:
         """Send it a signal. It may have ended already."""
+        self.give_class()  # so that it ends at once on a busy machine, also during its start
         try:
             signal.pidfd_send_signal(self.pidfd, number)
         except ProcessLookupError:
