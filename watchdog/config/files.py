@@ -193,7 +193,7 @@ def pki_warnings(config: Config) -> Iterator[Problem]:
     if config.cluster.pki is None or account is None:
         return
     for name, file in config.cluster.pki.model_dump().items():
-        if place := users.unreadable(account, [file]):
+        if (place := users.unreadable(account, [file])) and not users.has_access_list(place):
             what = f"`cluster.pki.{name}` {file} cannot be read by the user {USER}"
             hint = f"chown {USER} {shlex.quote(file)}"
             if FilePath(place).is_dir():

@@ -64,10 +64,11 @@ def not_runnable(account: Account, path: str) -> str:
     """
     real = os.path.realpath(path)
     place = _barrier(account, real, 0o5 if programs.is_script(real) else 0o1)
-    return "" if place and _has_access_list(place) else place
+    return "" if place and has_access_list(place) else place
 
 
-def _has_access_list(place: str) -> bool:
+def has_access_list(place: str) -> bool:
+    """True if an ACL may permit more than the mode shows."""
     try:
         return bool(os.getxattr(place, "system.posix_acl_access"))
     except OSError:
