@@ -8,6 +8,7 @@ import pytest
 
 from lifecheck.probes import icmp
 from lifecheck.probes.echoes import Echoes
+from tests.shell.namespaces import private_network
 
 pytestmark = pytest.mark.root
 
@@ -51,7 +52,8 @@ def test_answers_from_before_the_ping_are_dropped() -> None:
             await event.wait()
         echoes.forget(nonce)
 
-    with _raw() as line, _raw() as other:
+    # In the network of the machine, the packets would fill the raw sockets of other tests.
+    with private_network(), _raw() as line, _raw() as other:
         asyncio.run(story(line, other))
 
 
