@@ -226,6 +226,10 @@ def _cause(scene: _Scene) -> _Found:
 def _resigned(scene: _Scene, reason: str, end: Entry | None) -> _Found:
     """The coordinator gave up in order, and said why."""
     giver = scene.move.giver
+    if reason == f"{giver} leaves the cluster":
+        command = _command_with(scene, reason)
+        text = f"an operator removed or replaced {giver} with `quorumdog node`"
+        return _Found(text, "", (command.entry,) if command else ())
     if command := _command_with(scene, reason):
         text = f"on {command.history.name}, {finding(command.entry)}"
         return _Found(text, "", (command.entry,))
@@ -474,7 +478,7 @@ def _away_ms(scene: _Scene) -> int | None:
     """
     up = _vips_up(scene)
     off = _gave_up(scene)
-    if up is None:
+    if up is None or (_has_left(scene) and not scene.move.reason.startswith(SILENT)):
         return None
     off_ms = _last_heard_ms(scene) if off is None else scene.giver.at_ms(off)
     return None if off_ms is None else max(0, scene.taker.at_ms(up) - off_ms)
@@ -523,6 +527,8 @@ def _unknown(scene: _Scene, found: _Found) -> tuple[str, ...]:
     said = []
     if not found.text:
         said.append(f"why {scene.move.giver} does not lead any more: no history says it")
+    if _has_left(scene):
+        said.append(f"what happened on {scene.move.giver}: it is not a member any more")
     for history in scene.histories:
         if history.fault:
             said.append(f"what happened on {history.name}: {history.fault}")
@@ -541,6 +547,11 @@ def _unknown(scene: _Scene, found: _Found) -> tuple[str, ...]:
             text = f"exact times: the clock of {history.name} is {_seconds(abs(history.ahead_ms))}"
             said.append(f"{text} {way} now")
     return tuple(said)
+
+
+def _has_left(scene: _Scene) -> bool:
+    """True if the former coordinator was not asked, because it is no member now."""
+    return bool(scene.move.giver) and all(one.name != scene.move.giver for one in scene.histories)
 
 
 def _reaches_back(scene: _Scene) -> bool:

@@ -86,6 +86,19 @@ def test_planned_work(reason: str, cause: str) -> None:
     assert found.besides == () or kind == "switchover"
 
 
+def test_a_coordinator_that_was_removed() -> None:
+    """The command hands over by a switchover, and the history of that node is not asked."""
+    cluster, reason = Cluster(), "a leaves the cluster"
+    cluster.c.say("command_received", command="switchover", to="b", uid=0, reason=reason)
+    cluster.resign("a", 5, reason, "b")
+    cluster.elect("b", 6, "a", reason)
+    histories = [one for one in cluster.histories() if one.name != "a"]
+    found = explain(find(histories)[-1], histories)
+    assert found.cause == "an operator removed or replaced a with `quorumdog node`"
+    assert (found.away_ms, found.besides) == (None, ())
+    assert found.unknown == ("what happened on a: it is not a member any more",)
+
+
 def test_a_probe_that_timed_out() -> None:
     """With the last thing that it said."""
     cluster = Cluster()
