@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner, Result
 
 from ipc.messages import ok
@@ -37,3 +38,11 @@ def test_retire_fails_while_a_member_accepts_the_old_key(tmp_path: Path) -> None
     assert found.exit_code == 1
     assert json.loads(found.stdout)["waiting_for"] == waiting
     assert "b still accepts the old key" in found.stderr
+
+
+@pytest.mark.parametrize(("text", "code"), [("2s", 0), ("2", 0), ("-1", 2), ("25h", 2), ("x", 2)])
+def test_the_timeout_may_have_a_unit(tmp_path: Path, text: str, code: int) -> None:
+    """As that of the other commands."""
+    with ScriptedDaemon(tmp_path / "s", lambda _: ok({"MESSAGE": "done", "key": KEY})):
+        words = ["key", "rotate", f"--timeout={text}", f"--socket={tmp_path}/s"]
+        assert CliRunner().invoke(main, words).exit_code == code

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from watchdog import authkey
+from watchdog import authkey, duration
 from watchdog.cli.local import (
     CONFIG_FILE,
     CONFIG_HELP,
@@ -25,6 +25,7 @@ from watchdog.cli.local import (
 )
 
 LOOK_S: Final = 0.05
+TIMEOUT_MAX_MS: Final = 86_400_000
 PKI: Final = """\
 This cluster has `pki`: the key seals only its datagrams, and the certificates stay valid.
 To lock out their holder, replace the CA ("Renewing certificates" in docs/operations.md)."""
@@ -32,13 +33,23 @@ NEXT: Final = """\
 The old key is still accepted. Next:
   quorumdog key retire    on one node: ends the old key
   quorumdog key save      on every node: writes the new key to authkey_file"""
+
+
+def _seconds(_: click.Context, __: click.Parameter, text: str) -> float:
+    """0 is allowed: it only gives the order."""
+    ms = duration.in_ms(f"{text}s" if text.isdecimal() else text)
+    if ms is None or ms > TIMEOUT_MAX_MS:
+        raise click.BadParameter(f"{text!r} is no time to wait; write it like 30s, at most 24h")
+    return float(ms) / 1000
+
+
 OPTIONS: Final[tuple[click.Parameter, ...]] = (
     click.Option(
         ["--timeout"],
-        type=click.IntRange(0, 86_400),
-        default=10,
+        callback=_seconds,
+        default="10s",
         show_default=True,
-        metavar="SECONDS",
+        metavar="TIME",
         help="How long to wait for the other nodes.",
     ),
     click.Option(["--json", "as_json"], is_flag=True, help="Print `key` of `status --json`."),
@@ -52,7 +63,7 @@ OPTIONS: Final[tuple[click.Parameter, ...]] = (
 @click.command(params=[*OPTIONS])
 def rotate(
     *,
-    timeout: int,
+    timeout: float,
     as_json: bool,
     config: str,
     node: str | None,
@@ -80,7 +91,7 @@ def rotate(
 def retire(
     *,
     force: bool,
-    timeout: int,
+    timeout: float,
     as_json: bool,
     config: str,
     node: str | None,
@@ -126,7 +137,7 @@ def _is_rotated(key: dict[str, Any]) -> bool:
 
 
 def _watch(
-    daemon: Daemon, timeout_s: int, is_done: Callable[[dict[str, Any]], bool]
+    daemon: Daemon, timeout_s: float, is_done: Callable[[dict[str, Any]], bool]
 ) -> dict[str, Any]:
     """Return `key` of the status when it is done, or when the time is over."""
     end_s = time.monotonic() + timeout_s
