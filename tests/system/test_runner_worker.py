@@ -169,6 +169,9 @@ def test_a_new_main_process_in_another_cgroup_is_moved_back_or_owed(
     bench.agent(start=DAEMON)
     file = bench.folder / "pid"
 
+    def is_handled(pid: int) -> bool:
+        return bool(bench.groups.owed()) or "/held-1/" in escaped.cgroup_of(pid)
+
     async def work() -> None:
         async with asyncio.TaskGroup() as tasks, asyncio.timeout(60):
             worker = bench.worker(tasks, print, pid_file=str(file))
@@ -182,7 +185,7 @@ def test_a_new_main_process_in_another_cgroup_is_moved_back_or_owed(
             upgrade = f"cd {bench.folder}; {DAEMON}; cat pid > {bench.elsewhere()}; kill -9 {old}"
             await running.run(Call(("sh", "-c", upgrade), ENVIRONMENT, 60_000))
             new = int(file.read_text())
-            while not bench.groups.owed() and "/held-1/" not in escaped.cgroup_of(new):  # noqa: ASYNC110 the worker has no event for this
+            while not is_handled(new):  # noqa: ASYNC110 the worker has no event for this
                 await asyncio.sleep(0.01)
             assert (worker.pid, bench.groups.owed()) == (new, ["app"] if has_restarted else [])
             bench.kill()

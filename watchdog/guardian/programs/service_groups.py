@@ -1,7 +1,6 @@
 """The cgroups of the services, and how all that is held is killed (docs/services-internals.md).
 
-Guardian, sentinel, the next guardian and the service runner share only this tree. It is in the
-kernel's memory, so nothing here waits for a disk or for another process. Its directories:
+Guardian, sentinel, the next guardian and the service runner share only this tree, in memory:
     permit-EPOCH     services may start; the guardian creates it, and it is removed first
     held-EPOCH/NAME  the processes of a service; when it is removed, no late start can enter it
     kept/NAME        the processes of a service that runs on every node
@@ -69,7 +68,10 @@ def _is_mountable() -> bool:
 
 
 class ServiceGroups:
-    """The tree of one node. `name`: PREFIX and the tag of the node."""
+    """The tree of one node. `name`: PREFIX and the tag of the node.
+
+    Nothing here waits for a disk or for another process.
+    """
 
     def __init__(self, name: str) -> None:
         self.name = name
