@@ -30,12 +30,16 @@ def lines(body: Mapping[str, Any]) -> Iterator[str]:
         if service.stop is not None:
             by = ": ".join(filter(None, service.stop))
             yield f"service {name} is stopped by {by} (`quorumdog service start {name}` ends it)"
+        leader = body.get("coordinator")
+        if service.state == "unknown" and leader and leader not in service.places:
+            advice = "if the table is new, restart the daemon there"
+            yield f"service {name}: the coordinator {leader} does not report it; {advice}"
         for node, place in service.places.items():
             said = [place.why] if place.why else []
             said += [f"fail count {place.fail_count}"] if place.fail_count else []
             if place.barred_s is not None:
                 end = f"`quorumdog service reset {name}` ends it"
-                said.append(f"this node is not asked for {_pause(place.barred_s)} ({end})")
+                said.append(f"it is not started there for {_pause(place.barred_s)} ({end})")
             if said:
                 yield f"service {name} on {node}: {'; '.join(said)}"
 

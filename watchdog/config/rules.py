@@ -131,7 +131,7 @@ def notices(made: Draft) -> Iterator[Problem]:
         yield Problem(
             ("postgresql", "failover"),
             "a server process that waits for a disk that does not answer cannot be killed",
-            "only a reset of the machine ends it with the lease, and so does a stopped daemon",
+            "only a reset ends it with the lease; the same holds if all of quorumdog hangs",
             "a hardware watchdog does that: `watchdog_device`",
         )
 
@@ -365,7 +365,8 @@ def _quorum(cluster: Cluster, nodes: dict[str, Node]) -> Iterator[Problem]:
             ("nodes",),
             f"the weight of all nodes is even ({total}) and there is no tie_breaker",
             f"{rule}; when exactly half of it is gone, the other half cannot go on",
-            'add a witness, or name a node: tie_breaker = "..." in [cluster]',
+            'add a witness, or name a node: tie_breaker = "..." in [cluster] '
+            "(in a running cluster: `quorumdog node tie-breaker NODE`)",
         )
     for name, weight in weights.items():
         if weight >= need and len(nodes) > 2:

@@ -36,3 +36,9 @@ def test_the_checks_that_a_stop_suspends_are_named() -> None:
     body = with_app(state="stopped", stopped={"by": "ann", "reason": ""})
     assert "these checks do not count while a service is stopped: web" in lines(body | more)
     assert not any("checks" in line for line in lines(with_app() | more))
+
+
+def test_a_coordinator_without_the_service_is_named() -> None:
+    """The standbys are restarted first, and then know a service that it does not."""
+    body = with_app(state="unknown") | {"coordinator": "delta"}
+    assert any("the coordinator delta does not report it" in line for line in lines(body))
