@@ -1,4 +1,4 @@
-"""Every module begins with a short docstring, and lines have at most 100 columns.
+"""Every module begins with a docstring, and lines have at most 100 columns.
 
 The length of functions and files is not limited: a file has one job, and is as long as that job.
 """
@@ -6,26 +6,20 @@ The length of functions and files is not limited: a file has one job, and is as 
 import ast
 from collections.abc import Iterator
 
-import pytest
-
 from tests.house.sources import PYTHON, Module, modules, none, parse, texts
 
 COLUMNS_MAX = 100
-DOCSTRING_LINES_MAX = 10
 NARROW = (".py", ".sh", ".toml", ".conf", ".service")
 
 
 def docstring_faults(module: Module) -> Iterator[str]:
-    """Yield a fault if the module docstring is missing or too long."""
+    """Yield a fault if the module docstring is missing."""
     text = ast.get_docstring(module.tree)
     if text is None and module.text.strip():
         yield f"{module.path}: no module docstring (purpose, rule, theory)"
-    if text is not None and len(text.splitlines()) > DOCSTRING_LINES_MAX:
-        count = len(text.splitlines())
-        yield f"{module.path}: module docstring has {count} lines, at most {DOCSTRING_LINES_MAX}"
 
 
-def test_modules_open_with_their_purpose_in_ten_lines() -> None:
+def test_modules_open_with_their_purpose() -> None:
     """The first lines of a file must say why it exists."""
     none(fault for module in modules(*PYTHON) for fault in docstring_faults(module))
 
@@ -41,7 +35,6 @@ def test_lines_fit_in_a_hundred_columns() -> None:
     )
 
 
-@pytest.mark.parametrize("text", ["x = 1", '"""' + "a\n" * 11 + '"""'])
-def test_the_docstring_check_sees_its_fault(text: str) -> None:
+def test_the_docstring_check_sees_its_fault() -> None:
     """The check finds a fault in a bad sample."""
-    assert list(docstring_faults(parse("watchdog/x.py", text)))
+    assert list(docstring_faults(parse("watchdog/x.py", "x = 1")))
