@@ -8,6 +8,7 @@ from tests.shell.keeping import PORT, FakeServer, play
 from tests.unit.watchdog.keeper.speech import READY, row_of
 from watchdog.keeper import hand
 from watchdog.keeper.hand import Hand
+from watchdog.keeper.replication import Replication
 from watchdog.keeper.rules.conninfo import STOPPED
 from watchdog.keeper.rules.orders import Detach, Follow, Promote, Stopped
 from watchdog.keeper.rules.server import Role, Server
@@ -19,7 +20,9 @@ DONE = READY
 
 def hand_of(data: Path) -> Hand:
     """The hand of node b."""
-    return Hand(str(data), "postgres", "b", {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"})
+    return Hand(
+        str(data), "postgres", Replication("b", {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"})
+    )
 
 
 def standby(server: FakeServer, cluster_name: str = "b") -> None:

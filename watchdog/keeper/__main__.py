@@ -16,12 +16,14 @@ from typing import Final
 from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read
 from watchdog.history.outlet import Outlet
 from watchdog.instant import MS
+from watchdog.keeper.cluster_state import ClusterState
 from watchdog.keeper.errands import Errands
 from watchdog.keeper.guard import Guard
 from watchdog.keeper.hand import Hand
 from watchdog.keeper.informant import Informant
 from watchdog.keeper.look import Looker
 from watchdog.keeper.memory import MemoryFile
+from watchdog.keeper.replication import Replication
 from watchdog.keeper.rules.judge import Judge
 from watchdog.keeper.rules.line import words
 from watchdog.keeper.rules.survey import Limits
@@ -88,23 +90,25 @@ async def _run(
     informant = Informant(guard) if node.postgresql.takes_over else None
     eyes = Looker(data, user, informant) if data else None
     servers = Servers(node.members)
+    state = ClusterState()
     hand = takeover = tending = None
     if node.postgresql.takes_over:
         errands = Errands(guard, node.run_dir, servers.for_guardian)
         keep = node.postgresql.wal_keep_mib
         tending = Tending(data, user, node.name, servers.addresses, keep, errands, log)
-        hand = Hand(data, user, node.name, servers.addresses, informant, errands)
+        replication = Replication(node.name, servers.addresses)
+        hand = Hand(data, user, replication, informant, errands)
         lag_mib = node.postgresql.lag_max_mib
         lag_max = None if lag_mib is None else lag_mib << 20
         takeover = Takeover(node.name, servers.addresses, node.postgresql.drain_ms, lag_max)
     judge = Judge(node.name, memory, has_server=bool(data), takeover=takeover)
     if tending is not None:
-        tending.is_paused = lambda: judge.is_paused
+        tending.is_paused = lambda: state.is_paused
     log.info("keeper_started", data=data, line=words(memory.line))
     async with asyncio.TaskGroup() as group:
         beside = [group.create_task(tending.run())] if tending else []
         surveyor = _surveyor(plan, user, servers) if data else None
-        await Keeper(judge, file, eyes, log, hand, surveyor, servers).run(node.ipc, feed)
+        await Keeper(judge, file, eyes, log, hand, surveyor, servers, state).run(node.ipc, feed)
         for task in beside:
             task.cancel()
 

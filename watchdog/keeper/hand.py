@@ -5,7 +5,6 @@ beside another statement.
 """
 
 import asyncio
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +13,8 @@ from watchdog.keeper.errands import Errands
 from watchdog.keeper.informant import Informant
 from watchdog.keeper.look import Looker, identify
 from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.rules import conninfo, synchronous
+from watchdog.keeper.replication import Replication
+from watchdog.keeper.rules import synchronous
 from watchdog.keeper.rules.orders import (
     Detach,
     Follow,
@@ -36,23 +36,18 @@ ORDER_S: Final = 10.0
 PROMOTE_S: Final = 25
 """Time limit of a promotion: below the time for which the election waits."""
 POLL_S: Final = 0.005
-PRESENT: Final = """
-SELECT current_setting('primary_conninfo'), current_setting('cluster_name'),
-       current_setting('synchronous_standby_names')
-"""
 RECEIVES: Final = "SELECT count(*) FROM pg_stat_wal_receiver"
 NAMES: Final = "SELECT current_setting('synchronous_standby_names')"
 
 
 class Hand:
-    """`servers`: name and address of each node with a server."""
+    """Runs orders against the local server."""
 
     def __init__(
         self,
         data: str,
         user: str,
-        node: str,
-        servers: Mapping[str, str],
+        replication: Replication,
         informant: Informant | None = None,
         errands: Errands | None = None,
     ) -> None:
@@ -63,8 +58,7 @@ class Hand:
         """`synchronous_standby_names` of the server that was shut down."""
         self._data = data
         self._user = user
-        self._node = node
-        self._servers = servers
+        self._replication = replication
 
     async def look(self) -> Server:
         """Look at the server after an order, without waiting for the next regular look."""
@@ -98,19 +92,18 @@ class Hand:
     async def _perform(self, session: Session, server: Postmaster, order: Order) -> Stopped | None:
         match order:
             case Detach():
-                await self._point(session, conninfo.STOPPED, server.port)
+                await self._replication.disconnect(session, server)
                 await _until_silent(session)
                 (names,) = await session.ask(NAMES)
                 place = await identify(self._data, self._user)
                 return Stopped(*place, synchronous.read(names or ""))
             case Follow(node):
-                if node not in self._servers:
-                    raise ValueError(f"{node} is no member any more")
-                await self._point(session, self._servers[node], server.port)
+                await self._replication.follow(session, server, node)
             case Leave():
                 if self._informant is not None:
                     await self._informant.leave(server.pid)
             case Promote():
+                await self._replication.prepare_promotion(session)
                 if self._informant is not None:  # from now on it must end with the lease
                     await self._informant.tell(server.pid, is_primary=True)
                 (done,) = await session.ask(f"SELECT pg_promote(true, {PROMOTE_S})")
@@ -145,20 +138,6 @@ class Hand:
 
     def _tell(self, text: str) -> None:
         self._progress = text
-
-    async def _point(self, session: Session, host: str, port: int) -> None:
-        """Let the standby receive from this host. All servers have the same port."""
-        found = await session.ask(PRESENT)
-        present, cluster_name, names = (value or "" for value in found)
-        known = self._node, *synchronous.read(names).names
-        is_there = conninfo.is_at(present, host, port)
-        if is_there and conninfo.is_named(present, cluster_name, known):
-            return
-        value = conninfo.literal(conninfo.pointed_at(present, host, port, self._node))
-        await session.ask(f"ALTER SYSTEM SET primary_conninfo = {value}")
-        if not is_there:  # the slot is on the old primary
-            await session.ask("ALTER SYSTEM SET primary_slot_name = ''")
-        await session.ask("SELECT pg_reload_conf()")
 
 
 async def _until_silent(session: Session) -> None:

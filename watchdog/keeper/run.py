@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 
 from lifecheck.node_link import NodeLink
 from watchdog import clock
+from watchdog.keeper.cluster_state import ClusterState
 from watchdog.keeper.memory import MemoryFile
 from watchdog.keeper.protocol import ProtocolError
 from watchdog.keeper.rules.council import Council, Delegate
@@ -95,7 +96,10 @@ class Keeper:
         hand: Hand | None = None,
         surveyor: Surveyor | None = None,
         servers: Servers | None = None,
+        state: ClusterState | None = None,
     ) -> None:
+        self._state = state or ClusterState()
+        self._state.on_publish = self._report
         self._servers = servers or Servers()
         self._judge = judge
         self._file = file
@@ -229,13 +233,15 @@ class Keeper:
             self._nap.reschedule(0)
             self._nap = None
         self._report()
+        self._state.primary, self._state.peers = self._judge.primary, self._judge.published
+        self._state.is_paused = self._judge.is_paused
         self._may_save.set()
         self._may_act.set()
 
     def _report(self, *, is_repeat: bool = False) -> None:
         if not self._has_looked:
             return  # the last report of an earlier keeper stays valid, so a coordinator leads on
-        said = self._judge.decide()
+        said = self._judge.decide(self._state.published)
         work = self._progress()
         if work and not said.warning:
             said = said._replace(warning=f"PostgreSQL: {work}")

@@ -5,6 +5,7 @@ it remembers does not speak against it, and repeats it. The coordinator gives it
 voters of quorum weight repeat the claim. So every later claim meets a voter that remembers it.
 """
 
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.keeper.rules import note as notes
@@ -140,6 +141,21 @@ class Judge:
         """True if an operator may stop or restart the server without consequences."""
         return self._council.paused
 
+    @property
+    def primary(self) -> str | None:
+        """The coordinator, once it has claimed its primary; None during a failover."""
+        line, council = self._memory.line, self._council
+        if line is None or line.node != council.coordinator:
+            return None
+        if council.epoch:
+            return line.node if self._consent == council.epoch else None
+        return line.node if self._takeover is None or self._takeover.is_led else None
+
+    @property
+    def published(self) -> dict[str, Mapping[str, object]]:
+        """What each reachable keeper has published for the background tasks of its peers."""
+        return {node: note.published or {} for node, note in self._notes.items()}
+
     def take_over(self, *, is_accepted: bool) -> tuple[bool, str]:
         """An operator wants the standby here to lead although rows may be missing."""
         if self._takeover is None:
@@ -151,7 +167,7 @@ class Judge:
         if self._takeover is not None:
             self._takeover.wait_no_longer(epoch)
 
-    def decide(self) -> Statement:
+    def decide(self, published: Mapping[str, object] | None = None) -> Statement:
         """The report for the node process. It may give the consent for the present epoch."""
         elsewhere, epoch, line = self._elsewhere(), self._council.epoch, self._memory.line
         if epoch and not elsewhere and self._now.role is Role.PRIMARY and self._is_agreed():
@@ -161,7 +177,8 @@ class Judge:
             answered, place = self._takeover.answered, self._takeover.place
             reached, preparation = self._takeover.reached, self._takeover.preparation
         is_manual = self._has_server and self._takeover is None
-        note = "" if line is None else notes.write(Note(line, answered, place, reached, is_manual))
+        facts = answered, place, reached, is_manual, published
+        note = "" if line is None else notes.write(Note(line, *facts))
         return Statement(elsewhere, note, self._consent, self._warning(), preparation)
 
     # --- the memory

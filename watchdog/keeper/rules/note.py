@@ -4,7 +4,9 @@ It has the newest line and, after a takeover has begun, the state of the server 
 coordinator answers first.  So its answer is the question to all others.
 """
 
+import json
 import re
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.keeper.rules.choice import Answer
@@ -15,7 +17,7 @@ _ANSWER: Final = r"(?: ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([0-9a-f]{1,
 _PLACE: Final = r"(?: @([0-9]{1,10}) ([0-9a-f]{1,16}) ([01]))?"
 _REACHED: Final = r"(?: \+([0-9a-f]{1,16}))?"
 _MANUAL: Final = r"( off)?"
-_read: Final = re.compile(rf"{_LINE}{_ANSWER}{_PLACE}{_REACHED}{_MANUAL}(?: .*)?")
+_read: Final = re.compile(rf"{_LINE}{_ANSWER}{_PLACE}{_REACHED}{_MANUAL}(?: (.*))?")
 """The first word is the version. A later one may add words at the end."""
 _USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
 
@@ -47,18 +49,21 @@ class Note(NamedTuple):
     """How far the WAL of the primary of `line` was, as far as this keeper knows; 0: not said."""
     is_manual: bool = False
     """The node has a server that only an operator promotes: `failover = "off"`."""
+    published: Mapping[str, object] | None = None
+    """Values for the background tasks of the other keepers (`ClusterState`)."""
 
 
 def write(note: Note) -> str:
     """Return the text."""
-    line, answered, place, reached, is_manual = note
+    line, answered, place, reached, is_manual, published = note
     text = f"1 {line.epoch} {line.system:x} {line.timeline} {line.node}"
     if answered is not None:
         text += f" {answered.epoch} {_words(answered.answer)}"
     if place is not None:
         text += f" @{place.timeline} {place.position:x} {place.is_final:d}"
     text += f" +{reached:x}" if reached else ""
-    return f"{text} off" if is_manual else text
+    text += " off" if is_manual else ""
+    return f"{text} {json.dumps({'published': published})}" if published else text
 
 
 def _words(answer: Answer | None) -> str:
@@ -66,6 +71,14 @@ def _words(answer: Answer | None) -> str:
         return f"0 0 0 {_NONE}"
     state = _FORK if answer.is_fork else _USABLE if answer.was_there else _LATE
     return f"{answer.system:x} {answer.timeline} {answer.position:x} {state}"
+
+
+def _published(text: str | None) -> Mapping[str, object] | None:
+    try:
+        found = json.loads(text or "")["published"]
+    except (ValueError, LookupError, TypeError, RecursionError):
+        return None
+    return found if isinstance(found, dict) else None
 
 
 def read(text: str, node: str) -> Note | None:
@@ -77,7 +90,7 @@ def read(text: str, node: str) -> Note | None:
     place = None
     if found[10] is not None:
         place = Place(int(found[10]), int(found[11], 16), is_final=found[12] == "1")
-    rest = place, int(found[13] or "0", 16), found[14] is not None
+    rest = place, int(found[13] or "0", 16), found[14] is not None, _published(found[15])
     if found[5] is None:
         return Note(line, None, *rest)
     numbers = int(found[6], 16), int(found[7]), int(found[8], 16)

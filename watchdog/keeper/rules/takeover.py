@@ -108,7 +108,7 @@ class Takeover:
         order = self.handover.order()
         if order is None:
             facts = self._memory, self._council, self._now_ms
-            order = self._revival.order(self._server, *facts, is_led=self._is_led())
+            order = self._revival.order(self._server, *facts, is_led=self.is_led)
         if order is not None or self._server.role is not Role.STANDBY:
             return order
         if asked > self._stopped_epoch:
@@ -304,7 +304,8 @@ class Takeover:
         answer = None if note is None or note.answered is None else note.answered.answer
         return answer is not None and answer.timeline == line.timeline and not answer.position
 
-    def _is_led(self) -> bool:
+    @property
+    def is_led(self) -> bool:
         """True if a quorum has agreed to the last line, and its primary takes writes."""
         line, council = self._memory.line, self._council
         if line is None or not self._has_primary(line):

@@ -1,0 +1,46 @@
+"""What the keeper's background tasks know about the cluster, and what they share with peers.
+
+Nothing here takes part in the choice of a primary. Published values travel in the keeper's note, so
+they must be small and change rarely. A keeper of version 0.2.0 publishes nothing.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple
+
+
+class Problem(NamedTuple):
+    """A condition that would prevent a failover or a rejoin."""
+
+    code: str
+    """A stable identifier, such as `replay_paused`."""
+    cause: str
+    remedy: str
+
+
+class ClusterState:
+    """Updated by the keeper's main loop; read by the tasks beside it."""
+
+    def __init__(self) -> None:
+        self.primary: str | None = None
+        """The node whose running primary a quorum has confirmed; None during a failover."""
+        self.is_paused = False
+        self.peers: Mapping[str, Mapping[str, object]] = {}
+        """The values that each reachable keeper has published. They are not validated."""
+        self.published: dict[str, object] = {}
+        self.on_publish: Callable[[], None] = lambda: None
+        self._problems: dict[str, tuple[Problem, ...]] = {}
+
+    def publish(self, key: str, value: object) -> None:
+        """Send a JSON value to the other keepers."""
+        if self.published.get(key) != value:
+            self.published[key] = value
+            self.on_publish()
+
+    def set_problems(self, source: str, problems: Iterable[Problem]) -> None:
+        """Replace the problems that one task has found on this node."""
+        self._problems[source] = tuple(problems)
+
+    @property
+    def problems(self) -> list[Problem]:
+        """The current problems of this node, from all tasks."""
+        return [problem for found in self._problems.values() for problem in found]
