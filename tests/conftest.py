@@ -38,3 +38,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.nodeid.startswith("tests/house/"):
             item.add_marker(pytest.mark.xdist_group("house"))
+
+
+@pytest.fixture
+def fake_controldata(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Take the text in `global/pg_control` for the output of `pg_controldata`."""
+    monkeypatch.setattr(
+        "watchdog.keeper.files.run_controldata",
+        lambda data: (data / "global/pg_control").read_text(),
+    )

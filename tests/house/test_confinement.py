@@ -39,6 +39,7 @@ SPAWNERS = {
     "watchdog/cli/demo/": "the demo's nodes and namespaces",
     "watchdog/runner/outside.py": "systemd-run, to leave the unit",
     "watchdog/keeper/upstream.py": "psql, which knows every way to log in at the primary",
+    "watchdog/keeper/files.py": "pg_controldata",
     "watchdog/keeper/outside/": "PostgreSQL's programs and systemctl, outside of the unit",
     "lifecheck/probes/child.py": "the command probe",
 }

@@ -12,6 +12,8 @@ from watchdog.keeper.files import is_diverged
 from watchdog.keeper.look import Looker
 from watchdog.keeper.rules.server import Role, Server
 
+pytestmark = pytest.mark.usefixtures("fake_controldata")
+
 HISTORY = "1\t0/30\tno recovery target specified\n"
 
 

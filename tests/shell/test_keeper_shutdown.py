@@ -13,6 +13,8 @@ from tests.unit.watchdog.keeper.speech import READY, row_of
 from watchdog.keeper import shutdown
 from watchdog.keeper.shutdown import shut_down
 
+pytestmark = pytest.mark.usefixtures("fake_controldata")
+
 
 def test_long_transactions_are_waited_for_and_short_ones_not(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

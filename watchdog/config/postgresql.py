@@ -12,7 +12,8 @@ from typing import Any, Final
 
 from watchdog.config.errors import Problem
 from watchdog.config.schema import ANY_LOSS, Config
-from watchdog.keeper.rules import control, settings
+from watchdog.keeper.files import control_of
+from watchdog.keeper.rules import settings
 
 OLDEST: Final = 13
 """Since this version a standby can be pointed at another primary without a restart."""
@@ -105,7 +106,7 @@ def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Pr
     if rejoin == "off":
         return
     with contextlib.suppress(OSError, ValueError):
-        can_rewind = control.read((data / control.FILE).read_bytes()).can_rewind
+        can_rewind = control_of(data).can_rewind
         why_no_copy = _why_no_copy(data) if rejoin == "copy" else 'rejoin = "rewind"'
         if not can_rewind:
             yield Problem(

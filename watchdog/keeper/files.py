@@ -1,19 +1,83 @@
 """Reads the files of a server's data directory that say how far its WAL goes."""
 
+import os
+import pwd
+import subprocess
+from functools import lru_cache
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
+from watchdog.keeper import binaries
 from watchdog.keeper.rules import control
 from watchdog.keeper.rules.control import Control
 
 HISTORIES: Final = "pg_wal/*.history"
 HISTORY_SIZE_MAX: Final = 1 << 20
+CONTROL_SIZE: Final = 8192
+CONTROLDATA_S: Final = 10.0
+ATTEMPTS: Final = 3
 
 
 def control_of(data: Path) -> Control:
-    """Return what `pg_control` says. Raises OSError, ValueError."""
+    """Return what `pg_controldata` reports. Raises OSError, ValueError.
+
+    The program runs only when the file has changed, so polling is cheap.
+    """
+    for _ in range(ATTEMPTS - 1):
+        try:
+            return _cached(data, _content(data))
+        except ValueError:
+            continue  # a read can be torn while the server writes the file
+    return _cached(data, _content(data))
+
+
+def _content(data: Path) -> bytes:
     with (data / control.FILE).open("rb") as file:
-        return control.read(file.read(control.SIZE))
+        return file.read(CONTROL_SIZE)
+
+
+@lru_cache(maxsize=1)
+def _cached(data: Path, _key: bytes) -> Control:
+    return control.read(run_controldata(data))
+
+
+def run_controldata(data: Path) -> str:
+    """Return the program's output. The owner of the data chooses it, so root never runs it."""
+    uid = os.geteuid() or data.stat().st_uid
+    version = binaries.major_version(data)
+    program = binaries.directory(version, *binaries.last_start(data, uid)[:1]) / "pg_controldata"
+    try:
+        done = subprocess.run(
+            [program, "-D", data.absolute()],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            env={"LC_ALL": "C"},
+            cwd="/",
+            start_new_session=True,  # no access to the terminal of `quorumdog check`
+            timeout=CONTROLDATA_S,
+            check=False,
+            **_credentials(uid),
+        )
+    except subprocess.TimeoutExpired:
+        raise TimeoutError(f"pg_controldata did not finish within {CONTROLDATA_S:g} s") from None
+    output: str = done.stdout.decode(errors="replace")
+    if done.returncode:
+        raise OSError(f"{program} failed: {output.strip()}")
+    return output
+
+
+def _credentials(uid: int) -> dict[str, Any]:
+    if uid == 0:
+        raise PermissionError("the data directory belongs to root")
+    if os.geteuid() != 0:  # the real user may still be root
+        return {"user": uid, "group": os.getegid()} if os.getuid() != uid else {}
+    try:
+        user = pwd.getpwuid(uid)
+    except KeyError:
+        raise PermissionError(f"the data directory belongs to the unknown user {uid}") from None
+    groups = os.getgrouplist(user.pw_name, user.pw_gid)
+    return {"user": uid, "group": user.pw_gid, "extra_groups": groups}
 
 
 def is_diverged(data: Path, timeline: int, position: int) -> bool:

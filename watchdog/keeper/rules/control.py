@@ -1,30 +1,32 @@
-"""`pg_control` and the histories of timelines: what the files of a server say about its WAL.
-
-The layout is that of PostgreSQL 13 to 17.  Theory: `pg_control.h` and `timeline.c` in its source.
-"""
+"""Interprets the output of `pg_controldata` in the C locale, and timeline history files."""
 
 import re
-import struct
 from typing import Final, NamedTuple
 
 from watchdog.keeper.rules.server import position_of
 
 FILE: Final = "global/pg_control"
-SIZE: Final = 256
-"""Bytes that are read. The rest of the file is not needed."""
-LAYOUTS: Final = (1300, 1700)
-"""The versions of the layout: that of PostgreSQL 13 to 16, and of 17. What is read did not move."""
-SHUT_DOWN: Final = 1
-SHUT_DOWN_IN_RECOVERY: Final = 2
-_HEAD: Final = struct.Struct("=QI4xI4x8xQQI")
-"""System identifier, layout, state, checkpoint, its redo position, its timeline."""
-_HINTS: Final = struct.Struct("=?")
-_HINTS_AT: Final = 176
-_SIZES: Final = struct.Struct("=II")
-"""Bytes of a WAL page and of a WAL file."""
-_SIZES_AT: Final = 224
-_SUMS: Final = struct.Struct("=I")
-_SUMS_AT: Final = 252
+STATES: Final = (
+    "starting up",
+    "shut down",
+    "shut down in recovery",
+    "shutting down",
+    "in crash recovery",
+    "in archive recovery",
+    "in production",
+)
+SHUT_DOWN: Final = STATES.index("shut down")
+SHUT_DOWN_IN_RECOVERY: Final = STATES.index("shut down in recovery")
+IN_ARCHIVE_RECOVERY: Final = STATES.index("in archive recovery")
+IN_PRODUCTION: Final = STATES.index("in production")
+LIMITS: Final = {
+    "max_connections": "max_connections setting",
+    "max_worker_processes": "max_worker_processes setting",
+    "max_wal_senders": "max_wal_senders setting",
+    "max_prepared_transactions": "max_prepared_xacts setting",
+    "max_locks_per_transaction": "max_locks_per_xact setting",
+}
+"""Settings that must not be lower on a hot standby than on its primary, with their labels."""
 RECORD: Final = 120
 """Bytes of the record of a checkpoint, rounded up to the next record."""
 PAGE_HEAD: Final = 24
@@ -44,18 +46,42 @@ class Control(NamedTuple):
     """The end of the last checkpoint. After SHUT_DOWN no WAL follows."""
     can_rewind: bool
     """Checksums or `wal_log_hints` are on. Without them `pg_rewind` refuses."""
+    checkpoint: int = 0
+    redo: int = 0
+    """Where the next start begins to replay."""
+    min_recovery: int = 0
+    """The data files of a standby may contain changes up to here; 0 on a primary."""
+    min_recovery_timeline: int = 0
+    segment_size: int = 16 << 20
+    limits: tuple[tuple[str, int], ...] = ()
+    """The primary's values of LIMITS, as of the last replayed record."""
 
 
-def read(data: bytes) -> Control:
-    """Return the contents of pg_control. Raises ValueError."""
-    if len(data) < SIZE:
-        raise ValueError(f"pg_control has only {len(data)} bytes")
-    system, layout, state, checkpoint, _, timeline = _HEAD.unpack_from(data)
-    if layout not in LAYOUTS:
-        raise ValueError(f"pg_control has the layout {layout}, which is not known")
-    (has_hints,), (sums,) = _HINTS.unpack_from(data, _HINTS_AT), _SUMS.unpack_from(data, _SUMS_AT)
-    end = _end_of(checkpoint, *_SIZES.unpack_from(data, _SIZES_AT))
-    return Control(system, state, timeline, end, has_hints or sums > 0)
+def read(output: str) -> Control:
+    """Raises ValueError."""
+    if "warning:" in output.lower():  # it prints the values anyway, and exits with 0
+        raise ValueError("pg_control is damaged, or pg_controldata is of another major version")
+    lines = (line.partition(":") for line in output.splitlines())
+    fields = {label: value.strip() for label, _, value in lines}
+    try:
+        checkpoint = position_of(fields["Latest checkpoint location"])
+        segment_size = int(fields["Bytes per WAL segment"])
+        has_checksums = fields["Data page checksum version"] != "0"
+        return Control(
+            system=int(fields["Database system identifier"]),
+            state=STATES.index(fields["Database cluster state"]),
+            timeline=int(fields["Latest checkpoint's TimeLineID"]),
+            end=_end_of(checkpoint, int(fields["WAL block size"]), segment_size),
+            can_rewind=has_checksums or fields["wal_log_hints setting"] == "on",
+            checkpoint=checkpoint,
+            redo=position_of(fields["Latest checkpoint's REDO location"]),
+            min_recovery=position_of(fields["Minimum recovery ending location"]),
+            min_recovery_timeline=int(fields["Min recovery ending loc's timeline"]),
+            segment_size=segment_size,
+            limits=tuple((name, int(fields[label])) for name, label in LIMITS.items()),
+        )
+    except KeyError as label:
+        raise ValueError(f"pg_controldata did not print {label}") from None
 
 
 def _end_of(checkpoint: int, page: int, file: int) -> int:

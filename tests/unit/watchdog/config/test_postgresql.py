@@ -12,6 +12,8 @@ from watchdog.config.plan import group_digests, resolve
 from watchdog.config.postgresql import owner_of, postgresql_warnings
 from watchdog.plan import PostgresqlPlan, parse_plan
 
+pytestmark = pytest.mark.usefixtures("fake_controldata")
+
 
 def with_server(data: object, more: str = 'failover = "off"') -> str:
     """A file with the table. Operators choose the primary, unless `more` says something else."""
