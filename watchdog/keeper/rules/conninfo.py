@@ -15,6 +15,10 @@ setting would stop the receiver, too, but forget the user and the password."""
 DEFAULT_PORT: Final = "5432"
 UNNAMED: Final = "walreceiver"
 """How PostgreSQL calls a standby without any name."""
+SECRETS: Final = ("password", "sslpassword", "oauth_client_secret", "scram_client_key")
+PASSFILE: Final = "quorumdog.pgpass"
+"""In the data directory. It holds the password, because PostgreSQL logs each changed setting."""
+_ANY_SERVER: Final = "*:*:*:*:"
 _PLACE: Final = ("host", "hostaddr", "port")
 _pair: Final = re.compile(r"\s*(\w+)\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:[^\s'\\]|\\.)*))\s*")
 _escaped: Final = re.compile(r"\\(.)", re.DOTALL)
@@ -97,6 +101,16 @@ def is_named(text: str, cluster_name: str, known: Collection[str]) -> bool:
     """
     name = (cluster_name or UNNAMED).lower()
     return "application_name" in read(text) or name in [one.lower() for one in known]
+
+
+def passfile_with(password: str) -> str:
+    """Return the contents of PASSFILE."""
+    return _ANY_SERVER + re.sub(r"[\\:]", r"\\\g<0>", password) + "\n"
+
+
+def password_in(passfile: str) -> str:
+    """The reverse of `passfile_with`."""
+    return _escaped.sub(r"\1", passfile.removeprefix(_ANY_SERVER).removesuffix("\n"))
 
 
 def literal(text: str) -> str:
