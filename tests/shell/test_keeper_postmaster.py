@@ -1,10 +1,12 @@
 """Finding the process of a server by its data directory."""
 
 import os
+import subprocess
 from pathlib import Path
 
 import pytest
 
+from lifecheck.processes import procfs
 from tests.shell.keeping import FakeServer, working_in
 from watchdog.keeper.postmaster import Postmaster, find
 
@@ -43,3 +45,21 @@ def test_a_server_without_a_unix_socket_is_asked_by_tcp(tmp_path: Path) -> None:
         lines = f"{os.getpid()}\n{tmp_path}\n0\n5433\n\n10.0.0.7\n"
         (tmp_path / "postmaster.pid").write_text(lines, encoding="ascii")
         assert find(tmp_path) == Postmaster(os.getpid(), 5433, "", "10.0.0.7")
+
+
+def test_a_zombie_is_gone(tmp_path: Path) -> None:
+    """Its parent may never reap it."""
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=tmp_path) as process:
+        FakeServer(tmp_path).write_pid_file(process.pid)
+        assert find(tmp_path) is not None
+        process.kill()
+        os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
+        assert find(tmp_path) is None
+
+
+def test_an_exiting_server_is_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It keeps its working directory until the kernel has freed its memory."""
+    FakeServer(tmp_path).write_pid_file()
+    monkeypatch.setattr(procfs, "stat", lambda _: procfs.Stat("R", procfs.PF_EXITING, 1, 0))
+    with working_in(tmp_path):
+        assert find(tmp_path) is None

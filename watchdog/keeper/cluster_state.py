@@ -29,6 +29,7 @@ class ClusterState:
         self.published: dict[str, object] = {}
         self.on_publish: Callable[[], None] = lambda: None
         self._problems: dict[str, tuple[Problem, ...]] = {}
+        self._advice: dict[str, tuple[str, ...]] = {}
 
     def publish(self, key: str, value: object) -> None:
         """Send a JSON value to the other keepers."""
@@ -44,3 +45,12 @@ class ClusterState:
     def problems(self) -> list[Problem]:
         """The current problems of this node, from all tasks."""
         return [problem for found in self._problems.values() for problem in found]
+
+    def set_advice(self, source: str, advice: Iterable[str]) -> None:
+        """Replace one task's warnings. `status` prints them on this node and still exits with 0."""
+        self._advice[source] = tuple(advice)
+
+    @property
+    def advice(self) -> list[str]:
+        """The current warnings of this node, from all tasks."""
+        return [text for found in self._advice.values() for text in found]

@@ -9,11 +9,15 @@ import contextlib
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from lifecheck.processes import procfs
+
 FILE: Final = "postmaster.pid"
 LINES: Final = 6
 STOPPING: Final = "stopping"
-ALL: Final = ("*", "0.0.0.0", "::")  # noqa: S104 compared, never listened at
-LOCAL: Final = "127.0.0.1"
+WARM_STANDBY: Final = "standby"
+ABSTRACT: Final = "@"
+"""Since PostgreSQL 14, the prefix of a socket in the abstract namespace."""
+LOOPBACK: Final = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 not bound
 SHARED: Final = "/dev/zero"
 """The name that /proc gives to shared memory of small pages. Huge pages are freed at once."""
 
@@ -29,10 +33,18 @@ class Postmaster(NamedTuple):
     """A TCP address for that case."""
     is_stopping: bool = False
     """It was asked to stop, and may be waiting for its clients to leave."""
+    version: int = 0
+    """The major version; 0 if it is unknown."""
+    is_warm_standby: bool = False
+    """It is in recovery with `hot_standby = off`, and will never accept a connection."""
 
 
 def find(data: Path) -> Postmaster | None:
-    """Return the server of this data directory; None if it does not run. Raises OSError."""
+    """Return the server of this data directory; None if it does not run. Raises OSError.
+
+    A postmaster that is exiting counts as gone, although the kernel may still be freeing its memory
+    and its children may still be running.
+    """
     try:
         lines = (data / FILE).read_text(encoding="utf-8", errors="replace").splitlines()
     except FileNotFoundError:
@@ -43,9 +55,38 @@ def find(data: Path) -> Postmaster | None:
     pid, port, folder, host = lines[0], lines[3], lines[4], lines[5]
     if not pid.isdecimal() or not port.isdecimal() or not _works_in(int(pid), data):
         return None
+    if procfs.is_exiting(int(pid)):
+        return None
+    version, state = major_version(data), lines[-1].strip()
     path = f"{folder}/.s.PGSQL.{port}" if folder else ""
-    is_stopping = lines[-1].strip() == STOPPING
-    return Postmaster(int(pid), int(port), path, LOCAL if host in ALL else host, is_stopping)
+    if path and not (path.startswith(ABSTRACT) and version >= 14):
+        path = _reachable_path(int(pid), data / path)
+    return Postmaster(
+        int(pid),
+        int(port),
+        path,
+        LOOPBACK.get(host, host),
+        is_stopping=state == STOPPING,
+        version=version,
+        is_warm_standby=state == WARM_STANDBY,
+    )
+
+
+def major_version(data: Path) -> int:
+    """Return the version in PG_VERSION; 0 if it cannot be read."""
+    try:
+        return int((data / "PG_VERSION").read_bytes().partition(b".")[0])
+    except (OSError, ValueError):
+        return 0
+
+
+def _reachable_path(pid: int, socket: Path) -> str:
+    """Go through the server's mount namespace if ours hides the socket, as PrivateTmp= does."""
+    through_server = Path(f"/proc/{pid}/root{socket}")
+    with contextlib.suppress(OSError):
+        if not socket.exists() and through_server.exists():
+            return str(through_server)
+    return str(socket)
 
 
 def _works_in(pid: int, data: Path) -> bool:

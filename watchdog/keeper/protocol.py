@@ -5,7 +5,7 @@ There is no password: the keeper runs as the owner of the data directory and con
 """
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 VERSION: Final = 3 << 16
@@ -40,9 +40,11 @@ class Refusal(NamedTuple):
     text: str
 
 
-def start_up(user: str, database: str, *, replication: bool = False) -> bytes:
+def start_up(
+    user: str, database: str, settings: Mapping[str, str], *, replication: bool = False
+) -> bytes:
     """Return the first message of a connection."""
-    options = {"user": user, "database": database, "application_name": "quorumdog"}
+    options = {"user": user, "database": database, "application_name": "quorumdog", **settings}
     if replication:
         options["replication"] = "true"
     words = b"".join(f"{name}\0{value}\0".encode() for name, value in options.items()) + b"\0"
@@ -83,6 +85,8 @@ def row(body: bytes) -> tuple[str | None, ...]:
         for _ in range(count):
             (length,) = _LENGTH.unpack_from(body, at)
             at += _LENGTH.size
+            if at + length > len(body):
+                raise ProtocolError("a row that cannot be read: a value is truncated")
             values.append(None if length < 0 else body[at : at + length].decode())
             at += max(length, 0)
     except (struct.error, UnicodeDecodeError) as error:

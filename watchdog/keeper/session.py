@@ -9,11 +9,13 @@ import socket
 from typing import Final, Self
 
 from watchdog.keeper import protocol
-from watchdog.keeper.postmaster import Postmaster
+from watchdog.keeper.postmaster import ABSTRACT, Postmaster
 from watchdog.keeper.protocol import Message, ProtocolError, Refusal, Splitter
+from watchdog.keeper.rules import session_settings
 
 DATABASE: Final = "postgres"
 CHUNK: Final = 4096
+INSUFFICIENT_PRIVILEGE: Final = "42501"
 
 
 class RefusedError(Exception):
@@ -36,10 +38,24 @@ class Session:
     @classmethod
     async def log_in(cls, server: Postmaster, user: str, *, replication: bool = False) -> Self:
         """Connect and log in. Raises RefusedError, OSError, ProtocolError."""
+        try:
+            return await cls._log_in(server, user, replication=replication, is_superuser=True)
+        except RefusedError as refused:
+            if refused.code != INSUFFICIENT_PRIVILEGE:
+                raise
+        return await cls._log_in(server, user, replication=replication, is_superuser=False)
+
+    @classmethod
+    async def _log_in(
+        cls, server: Postmaster, user: str, *, replication: bool, is_superuser: bool
+    ) -> Self:
+        settings = session_settings.for_version(server.version, is_superuser=is_superuser)
         session = cls(await _connected(server))
         with contextlib.ExitStack() as undo:
             undo.callback(session.close)
-            await session._send(protocol.start_up(user, DATABASE, replication=replication))
+            await session._send(
+                protocol.start_up(user, DATABASE, settings, replication=replication)
+            )
             await session._answer()
             undo.pop_all()
         return session
@@ -102,6 +118,8 @@ async def _connected(server: Postmaster) -> socket.socket:
     address: str | tuple[str, int]
     if server.socket_path:
         family, address = socket.AF_UNIX, server.socket_path
+        if address.startswith(ABSTRACT):
+            address = "\0" + address.removeprefix(ABSTRACT)
     elif not server.host:
         raise ConnectionRefusedError("it does not listen yet")
     else:

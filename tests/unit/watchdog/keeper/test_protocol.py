@@ -9,11 +9,11 @@ from watchdog.keeper.protocol import Message, ProtocolError, Refusal, Splitter
 
 def test_a_connection_begins_with_its_user_and_database() -> None:
     """The first message has no type. Its length counts itself."""
-    data = protocol.start_up("postgres", "db")
+    data = protocol.start_up("postgres", "db", {"jit": "off"})
     assert int.from_bytes(data[:4], "big") == len(data)
     assert data[4:8] == b"\0\3\0\0"
-    assert data[8:] == b"user\0postgres\0database\0db\0application_name\0quorumdog\0\0"
-    assert b"replication\0true\0" in protocol.start_up("postgres", "db", replication=True)
+    assert data[8:] == b"user\0postgres\0database\0db\0application_name\0quorumdog\0jit\0off\0\0"
+    assert b"replication\0true\0" in protocol.start_up("postgres", "db", {}, replication=True)
 
 
 def test_messages_are_found_however_they_are_cut() -> None:
@@ -36,7 +36,7 @@ def test_a_row_has_texts_and_nulls() -> None:
     assert protocol.row(row_of("t", None, "0/3000148")[5:]) == ("t", None, "0/3000148")
 
 
-@pytest.mark.parametrize("body", [b"", b"\0\2\0\0\0\1a", b"\0\1\0\0\0\1\xff"])
+@pytest.mark.parametrize("body", [b"", b"\0\2\0\0\0\1a", b"\0\1\0\0\0\1\xff", b"\0\1\0\0\0\2a"])
 def test_a_damaged_row_is_refused(body: bytes) -> None:
     """Its values would be wrong."""
     with pytest.raises(ProtocolError, match="cannot be read"):
