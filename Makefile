@@ -46,7 +46,7 @@ test: check ## whether it works here, in minutes: `check`, a simulation, a clust
 	$(PY) -m tests.simulation --hours 2 --jobs $(JOBS)
 ifneq ($(ROOT),)
 	@sh packaging/prerequisites.sh $(PYTHON) network
-	$(PY) -m pytest -q -m promise tests/system
+	$(PY) -m tests.system --serial -m promise
 else
 	@echo "left out, because it needs root: a cluster of real nodes for each promise of the README"
 endif
@@ -55,15 +55,17 @@ all: test long ## `test`, and everything else that does not need hours
 
 # The simulation takes only what the processors have left, from the first moment on: the tests beside
 # it mostly wait. Its session has to be told so, too, where the kernel groups by session (sched(7)).
-# The rest is done even where a part of it fails, so that one run tells all.
+# The first failure of either side stops the other. `set -m` gives the tests a process group for that.
 IDLY := setsid sh -c 'echo 19 >/proc/self/autogroup; exec chrt --idle 0 "$$@"' idly
 
+long: SHELL := /bin/bash
 long: $(STAMP) ## what `test` leaves out: slow tests, planted bugs, all system tests, fuzzing, 100 hours
 	@log=$$(mktemp); $(IDLY) $(MAKE) --no-print-directory sim ARGS="--minutes 30" >$$log 2>&1 & \
-		sim=$$!; \
-		trap 'kill -- -$$sim 2>/dev/null; rm -f $$log' EXIT; trap 'exit 130' INT TERM; \
-		$(MAKE) --no-print-directory --keep-going slow planted system fuzz; code=$$?; \
-		wait $$sim || code=1; cat $$log; exit $$code
+		sim=$$!; set -m; \
+		$(MAKE) --no-print-directory slow planted system fuzz </dev/null & tests=$$!; set +m; \
+		trap '{ kill -- -$$sim; kill -INT -- -$$tests; wait; } 2>/dev/null; cat $$log; rm $$log' EXIT; \
+		trap 'exit 130' INT TERM; \
+		wait -n && wait $$tests && wait $$sim
 
 FAST := tests/house tests/unit tests/wire tests/compatibility tests/scenarios tests/shell
 HUNG := -o faulthandler_exit_on_timeout=true
@@ -107,14 +109,18 @@ packages: $(STAMP) ## the Debian package on clean Debian 12 and 13 systems (as r
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system deb packages)
 	$(PY) -m pytest -q -p no:randomly tests/packages $(ARGS)
 
-OTHER := $(CURDIR)/build/postgresql-17
+VERSIONS ?= 13 15 17 18
+MARKER ?= postgresql
+# Outside of the checkout, which the user `postgres` may not be able to read.
+CACHE := /var/cache/quorumdog-tests
 
-databases: $(STAMP) ## the tests of PostgreSQL with the version of Debian 13 (as root)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system databases)
-	sh tests/system/postgresql.sh $(OTHER)
-	POSTGRESQL=$(OTHER)/usr/lib/postgresql $(PY) -m pytest -q -p no:randomly \
-		tests/system/test_keeper.py tests/system/test_keeper_outside.py \
-		tests/system/test_real_postgresql.py $(ARGS)
+databases: $(STAMP) ## the PostgreSQL tests on VERSIONS="13 15 17 18" (as root; needs micromamba)
+	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system)
+	@set -e; for version in $(VERSIONS); do \
+		echo "PostgreSQL $$version"; export POSTGRESQL=$(CACHE)/postgresql-$$version; \
+		sh tests/system/postgresql.sh $$POSTGRESQL $$version; \
+		$(PY) -m tests.system -m $(MARKER) $(ARGS); \
+	done
 
 fuzz: $(STAMP) ## fuzz every parser with INPUTS=200000 inputs, and a live node
 	$(PY) -m tests.fuzz --inputs $(INPUTS) --jobs $(JOBS) $(ARGS)

@@ -29,10 +29,6 @@ for group in "$@"; do
         need mmdebstrap mmdebstrap
         need lintian lintian
         ;;
-    databases)
-        need mmdebstrap mmdebstrap
-        need patchelf patchelf
-        ;;
     check)
         need shellcheck shellcheck
         ;;

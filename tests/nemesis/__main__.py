@@ -1,7 +1,7 @@
 """`python -m tests.nemesis`: breaks clusters of real daemons, and checks them from outside.
 
 Needs root. Exit code 0: nothing failed, and no fault was injected too seldom; 1: otherwise; 2:
-wrong arguments. CONTRIBUTING.md, "Nemesis", explains the table.
+wrong arguments; 86: a safety violation. CONTRIBUTING.md, "Nemesis", explains the table.
 """
 
 import argparse
@@ -20,13 +20,17 @@ from tests.nemesis.engine import Result, Run
 from tests.nemesis.faults import FAULTS
 from tests.nemesis.server_faults import WITH_SERVERS
 from tests.nemesis.stage import Shape
+from tests.system.safety import (
+    UNSAFE,
+    SafetyViolation,
+)
 from watchdog.config.timing import PROFILES
 
 BOTH: Final = {fault.name: None for fault in (*FAULTS, *WITH_SERVERS)}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run with these arguments. Returns the exit code."""
+    """Run with these arguments. Returns the exit code, or raises SafetyViolation."""
     parser = _parser()
     options = parser.parse_args(arguments)
     if os.geteuid() != 0:
@@ -44,8 +48,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     run = Run(shape)
     began = time.monotonic()
     print(report.head(), flush=True)
-    run.play(steps, _say)
-    return _end(options, run.results, len(steps), command, time.monotonic() - began)
+    try:
+        run.play(steps, _say)
+    finally:
+        code = _end(options, run.results, len(steps), command, time.monotonic() - began)
+    return code
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -99,7 +106,6 @@ def _end(
         "kernel": platform.release(),
         "processors": os.cpu_count(),
         "seconds": round(took_s, 1),
-        "repeated": sum(one.again for one in results),
         "problems": problems,
     }
     if options.json is not None:
@@ -113,4 +119,8 @@ def _end(
 
 if __name__ == "__main__":
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # everything is removed nevertheless
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except SafetyViolation as violation:
+        print(f"SAFETY VIOLATION: {violation}")
+        sys.exit(UNSAFE)

@@ -1,15 +1,14 @@
 """Injects one fault after the other into a cluster, and judges each by observation from outside.
 
 After a fault that has failed, the next one gets a new cluster, so that no effect is passed on. The
-status of the nodes is only used to see when all is well again, and for the gate. A fault that only
-failed by being late, while this machine stood still, is tried again: `may_be_tried_again`.
+status of the nodes is only used to see when all is well again, and for the gate.
+A safety violation stops the run. No fault is retried.
 """
 
 import random
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
-from itertools import takewhile
 from typing import Final
 
 from tests.nemesis import verdict
@@ -17,8 +16,12 @@ from tests.nemesis.faults import Fault, Injection
 from tests.nemesis.plan import Step
 from tests.nemesis.stage import SETTLE_S, START_S, Shape, Stage, opened
 from tests.nemesis.victims import NotInjectedError
-from tests.system.stolen import STOOD_STILL_MS, Sampler
-from watchdog.cli.demo.interrupt import TooLateError
+from tests.system.deadlines import TIMEOUTS, is_timeout
+from tests.system.safety import (
+    expect_safe,
+    is_broken,
+)
+from tests.system.stolen import Sampler
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError
 
@@ -29,8 +32,6 @@ BLIND_S: Final = 1.0
 """If the judge was delayed for longer, it has seen too little."""
 GATED: Final = "nft"
 PICKS_MAX: Final = 100
-TRIES_MAX: Final = 3
-"""How often a fault is injected if this machine stands still each time."""
 
 
 @dataclass
@@ -56,17 +57,20 @@ class Result:
     blind_s: float = 0.0
     stolen_ms: int = 0
     """The largest time that one processor lost to other machines within one second."""
-    number: int = 1
-    """The number of the try."""
-    again: bool = False
-    """It failed, but does not count, and was tried again."""
     alarms: list[str] = field(default_factory=list)
     """Alarms that the nodes still show at the end."""
     gates: dict[str, str] = field(default_factory=dict)
     failures: list[str] = field(default_factory=list)
     late: list[str] = field(default_factory=list)
     """Failures that can be caused by a machine that stands still: delays and moves."""
+    violations: list[str] = field(default_factory=list)
+    """Failures that nothing excuses: two holders, two primaries, lost rows."""
     log: str = ""
+
+    @property
+    def is_only_late(self) -> bool:
+        """True if it failed, but only by missed deadlines."""
+        return bool(self.failures) and set(self.failures) <= set(self.late)
 
 
 @dataclass
@@ -77,19 +81,21 @@ class Run:
     results: list[Result] = field(default_factory=list)
 
     def play(self, steps: Sequence[Step], say: Callable[[Result], None]) -> None:
-        """Inject all faults. `say` is called with each result."""
+        """Inject all faults. `say` is called with each result. Raises SafetyViolation."""
         waiting = list(steps)
-        for number in range(len(steps) * TRIES_MAX):  # each cluster gets at least one fault
+        for number in range(len(steps)):  # each cluster gets at least one fault
             if not waiting:
                 return
             shape = replace(self.shape, kind=waiting[0].kind)
             try:
                 with opened(shape, number) as stage:
                     self._on(stage, waiting, say)
-            except (TooLateError, LabError, OSError) as error:
+            except (*TIMEOUTS, LabError, OSError) as error:
+                if is_broken(error) or not waiting:
+                    raise
                 step = waiting.pop(0)
-                result = Result(step.name, shape.nodes, step.seed, number=self._tried(step) + 1)
-                result.failures.append(f"no healthy cluster to begin with: {error}")
+                result = Result(step.name, shape.nodes, step.seed)
+                _fail(result, "no healthy cluster to begin with", error)
                 self.results.append(result)
                 say(result)
 
@@ -97,33 +103,12 @@ class Run:
         """Inject as many as possible into this cluster."""
         while waiting and waiting[0].kind == stage.shape.kind:
             result = inject(stage, waiting[0])
-            result.number = self._tried(waiting[0]) + 1
-            result.again = may_be_tried_again(result)
-            if not result.again:
-                del waiting[0]
+            del waiting[0]
             self.results.append(result)
             say(result)
+            expect_safe(not result.violations, f"{result.name}: {'; '.join(result.violations)}")
             if result.failures:
                 return
-
-    def _tried(self, step: Step) -> int:
-        """How often this step was tried in a row."""
-        before = takewhile(lambda one: one.again, reversed(self.results))
-        return sum(1 for one in before if (one.name, one.seed) == (step.name, step.seed))
-
-
-def may_be_tried_again(result: Result) -> bool:
-    """True if it only failed by being late while this machine stood still, and not too often.
-
-    Two nodes that answered, or gaps in the observation, are never excused.
-    """
-    return (
-        result.injected
-        and bool(result.failures)
-        and set(result.failures) <= set(result.late)
-        and result.stolen_ms >= STOOD_STILL_MS
-        and result.number < TRIES_MAX
-    )
 
 
 def inject(stage: Stage, step: Step) -> Result:
@@ -160,10 +145,17 @@ def _strike(stage: Stage, step: Step, result: Result) -> None:
         result.recovery_s = (now_ns() - result.healed_ns) / 1e9
     except NotInjectedError as error:
         result.failures.append(f"not injected: {error}")
-    except TooLateError as error:
-        _is_late(result, f"not recovered: {error}")
-    except (LabError, AssertionError, OSError) as error:
-        result.failures.append(f"not recovered: {error}")
+    except (*TIMEOUTS, LabError, AssertionError, OSError) as error:
+        _fail(result, "not recovered", error)
+
+
+def _fail(result: Result, what: str, error: Exception) -> None:
+    text = f"{what}: {error}"
+    result.failures.append(text)
+    if is_broken(error):
+        result.violations.append(text)
+    elif is_timeout(error):
+        result.late.append(text)
 
 
 def _is_late(result: Result, *texts: str) -> None:
@@ -201,23 +193,28 @@ def judge(stage: Stage, step: Step, result: Result) -> None:
     record = stage.look()
     window = stage.window(result.begin_ns, result.end_ns)
     overlaps = verdict.overlaps(record, window)
+    stage.judged_ns = result.end_ns
     result.two_answered_s = verdict.seconds(overlaps)
     result.two_present_s = verdict.seconds(verdict.overlaps(record, window, gates=False))
     result.outage_s = verdict.outage_s(record, window)
     result.moves = verdict.moves(record, window, result.leader)
     result.disturbances = verdict.disturbances(record, window)
     result.blind_s = verdict.unwatched_s(record, window)
-    result.failures += verdict.strays(record, window) + record.problems
-    if stage.site is not None and result.recovery_s is not None:
-        result.failures += stage.site.faults()
+    violations = verdict.strays(record, window) + record.problems
+    if stage.site is not None:
+        violations += stage.site.faults()
+        if not stage.site.is_compared:
+            _is_late(result, "no primary answered, so the rows could not be compared")
     result.failures += proofs_missing(result, stage.shape, step)
     _is_late(result, *lateness(result, step))
-    result.failures += [
+    violations += [
         f"TWO ANSWERED for {one.vip}: {' and '.join(one.nodes)} for {one.seconds * 1000:.3f} ms, "
         f"{(one.begin.t - result.begin_ns) / 1e9:.3f} s after the fault"
         for one in overlaps[:4]
         if not _must_be_two(stage.shape, step)
     ]
+    result.violations += violations
+    result.failures += violations
 
 
 def _must_be_two(shape: Shape, step: Step) -> bool:

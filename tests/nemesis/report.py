@@ -1,6 +1,7 @@
 """The output of a run: the table, the JSON, and whether the run was complete. Pure."""
 
 import json
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from typing import Any, Final
@@ -36,9 +37,15 @@ def row(one: Result) -> str:
             "never" if one.recovery_s is None else f"{one.recovery_s:.1f}",
             f"{one.blind_s * 1000:.0f}",
             f"{one.stolen_ms}",
-            "again" if one.again else "FAILED" if one.failures else "ok",
+            _verdict(one),
         )
     )
+
+
+def _verdict(one: Result) -> str:
+    if one.violations:
+        return "UNSAFE"
+    return "LATE" if one.is_only_late else "FAILED" if one.failures else "ok"
 
 
 def _line(cells: Sequence[str]) -> str:
@@ -47,23 +54,19 @@ def _line(cells: Sequence[str]) -> str:
 
 
 def failure(one: Result) -> Iterator[str]:
-    """Why a fault failed, with the last log lines of the nodes. Shorter if it is tried again."""
-    if one.again:
-        yield f"again: this machine stood still for {one.stolen_ms} ms; try {one.number} was:"
-        yield from (f"  {text}" for text in one.failures)
-        return
-    yield f"FAILED {one.name} (--nodes {one.nodes}, seed {one.seed}, try {one.number}):"
+    """Why a fault failed, with the last log lines of the nodes."""
+    yield f"FAILED {one.name} (--nodes {one.nodes}, seed {one.seed}):"
     yield from (f"  {text}" for text in one.failures)
     yield one.log
 
 
 def summary(results: Sequence[Result], took_s: float) -> str:
-    """The last line: number of faults, how long two nodes answered, number of repeated tries."""
-    again = sum(one.again for one in results)
+    """The last line: number of faults, how long two nodes answered, and the verdicts."""
+    verdicts = ", ".join(f"{n} {word}" for word, n in Counter(map(_verdict, results)).items())
     two_ms = sum(one.two_answered_s for one in results) * 1000
     return (
-        f"{len(results) - again} faults in {took_s:.0f} s; two answered for {two_ms:g} ms in all; "
-        f"{again} tries were repeated because this machine stood still"
+        f"{len(results)} faults in {took_s:.0f} s; two answered for {two_ms:g} ms in all; "
+        f"{verdicts}"
     )
 
 
@@ -76,11 +79,10 @@ def problems(
     faults: Sequence[Fault] = FAULTS,
 ) -> Iterator[str]:
     """Why the run as a whole has failed; empty if it has not."""
-    counted = [one for one in results if not one.again]
-    failed = [one.name for one in counted if one.failures]
+    failed = [one.name for one in results if one.failures]
     if failed:
-        yield f"{len(failed)} of {len(counted)} faults failed: {', '.join(failed)}"
-    injected = [one.name for one in counted if one.injected]
+        yield f"{len(failed)} of {len(results)} faults failed: {', '.join(failed)}"
+    injected = [one.name for one in results if one.injected]
     if len(injected) < asked:
         yield f"only {len(injected)} faults were injected, {asked} were asked for"
     if is_full and (missing := below_floor(nodes, injected, faults)):

@@ -64,7 +64,12 @@ def faults(
     for name, table in tables.items():
         if name != primary:
             found += _diverged(name, table, primary, tables[primary])
-    return [*found, *_two_writers(writes, tables.values()), *_went_back(writes)]
+    return [*found, *two_primaries(writes, tables.values())]
+
+
+def two_primaries(writes: Sequence[Write], tables: Iterable[Table]) -> list[str]:
+    """The violations that can be found without a running primary."""
+    return [*_two_writers(writes, tables), *_went_back(writes)]
 
 
 def _lost(writes: Sequence[Write], table: Table, promise: Promise) -> Iterator[str]:

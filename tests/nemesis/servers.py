@@ -30,6 +30,7 @@ STARTED: Final = "startup.log"
 POLL_S: Final = 0.2
 VIP_EVERY_S: Final = 0.01
 OWN_EVERY_S: Final = 0.1
+STREAMING: Final = "SELECT client_addr FROM pg_stat_replication WHERE state = 'streaming'"
 FOLLOWERS: Final = (
     "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'"
     " AND replay_lsn >= '{position}'"
@@ -44,6 +45,8 @@ class Site:
         self._cluster = cluster
         self._spaces = client, judge
         self.is_synchronous = True
+        self.is_compared = False
+        """Whether the last call of `faults` could read the table of the primary."""
         self._witnesses = 1 if witness else 0
         self._databases: Databases | None = None
         self._writer: Writer | None = None
@@ -81,7 +84,7 @@ class Site:
 
     def primary(self) -> str:
         """The server behind the VIP; "" if there is none."""
-        folder = self.databases.ask(VIP, "SHOW data_directory")
+        folder = self.databases.try_query(VIP, "SHOW data_directory")
         return next((n for n in self.databases.names if str(self.databases.data(n)) == folder), "")
 
     def wait_following(self, seconds: float = FOLLOW_S) -> None:
@@ -104,21 +107,28 @@ class Site:
             self._cluster.pause(POLL_S)
 
     def faults(self) -> list[str]:
-        """Every broken promise so far. The standbys must follow."""
-        assert self._writer is not None
+        """Every safety violation so far. A cluster that has not recovered is checked, too."""
+        if self._writer is None:
+            return []
         writes = self._writer.writes()
-        self.wait_following()
-        primary = self.primary()
-        others = [name for name in self.databases.names if name != primary]
-        tables = {name: self._table(name) for name in (*others, primary)}
+        primary, followers = self.primary(), self.databases.try_query(VIP, STREAMING) or ""
+        names = [n for n in self.databases.names if self.databases.address(n) in followers.split()]
+        # The primary is read last, so that it has every row that a standby has.
+        tables = {name: self._table(name) for name in (*names, primary) if name}
+        readable = {name: table for name, table in tables.items() if table is not None}
+        self.is_compared = primary in readable and primary == self.primary()
+        if not self.is_compared:
+            return rows.two_primaries(writes, readable.values())
         promise = rows.Promise(0.0 if self.is_synchronous else LOSS_S)
-        return rows.faults(writes, tables, primary, promise)
+        return rows.faults(writes, readable, primary, promise)
 
-    def _table(self, name: str) -> rows.Table:
+    def _table(self, name: str) -> rows.Table | None:
         assert self._writer is not None
+        result = self.databases.try_query(self.databases.address(name), SELECT)
+        if result is None:
+            return None
         found = {}
-        address = self._cluster.lab.places[name].address
-        for line in self.databases.ask(address, SELECT).splitlines():
+        for line in result.splitlines():
             number, timeline, system, folder = line.split("|")
             found[int(number)] = self._writer.place(folder, int(timeline), int(system))
         return found

@@ -19,10 +19,14 @@ from typing import Any, Final
 from tests.nemesis.disks import Disk
 from tests.nemesis.judge import Spec
 from tests.nemesis.servers import TABLE, Site
-from tests.nemesis.verdict import Edge, Record, Span, holding
+from tests.nemesis.verdict import Edge, Record, Span, holding, overlaps
 from tests.nemesis.wires import Wires
 from tests.support import REPOSITORY
 from tests.system.cluster import NAMES, VIPS, SystemCluster
+from tests.system.safety import (
+    expect_safe,
+    guarded,
+)
 from watchdog.cli.demo.cluster import Cluster, Layout
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.journal import Journal, now_ns
@@ -90,6 +94,8 @@ class Stage:
     disks: dict[str, Disk] = field(default_factory=dict)
     site: Site | None = None
     """The servers of PostgreSQL, if there are any."""
+    judged_ns: int = 0
+    """The observations up to this time have been checked for two holders."""
     _read: int = 0
 
     @property
@@ -131,6 +137,15 @@ class Stage:
     def window(self, begin: int, end: int) -> Span:
         """The observations between two times."""
         return Span(Edge(begin), Edge(end, 1 << 60))
+
+    def expect_safe(self) -> None:
+        """Check what has happened since the last fault was judged."""
+        window = self.window(self.judged_ns, now_ns())
+        self.pause(SETTLE_S)
+        found = overlaps(self.look(), window) if self.shape.gate != "none" else []
+        expect_safe(not found, f"two nodes answered for a VIP: {found[:4]}")
+        violations = self.site.faults() if self.site else []
+        expect_safe(not violations, "; ".join(violations))
 
     def pause(self, seconds: float) -> None:
         """Let time pass."""
@@ -272,10 +287,11 @@ def _running(stage: Stage, disks: list[Disk]) -> Iterator[Stage]:
             site.create(is_synchronous=stage.shape.postgresql == "sync")
         for name in stage.names:
             stage.start(name)
-        stage.wait_healthy(START_S)
-        if stage.site is not None:
-            site.begin()
-        yield stage
+        with guarded(stage.expect_safe):
+            stage.wait_healthy(START_S)
+            if stage.site is not None:
+                site.begin()
+            yield stage
     finally:
         for disk in disks:
             disk.thaw()

@@ -11,15 +11,16 @@ import pytest
 from tests.nemesis import engine, plan, report
 from tests.nemesis.__main__ import _parser, repeat
 from tests.nemesis.engine import (
-    TRIES_MAX,
     Result,
     lateness,
-    may_be_tried_again,
     proofs_missing,
 )
 from tests.nemesis.faults import BY_NAME, FAULTS
 from tests.nemesis.plan import PlanError
 from tests.nemesis.stage import Shape
+from tests.system.safety import (
+    SafetyViolation,
+)
 
 GOOD = Result(
     "silent-cut@leader",
@@ -171,13 +172,12 @@ TOO_MANY = "2 moves, allowed are 1 to 1"
 LATE = replace(GOOD, moves=2, failures=[TOO_MANY], late=[TOO_MANY], stolen_ms=180)
 
 
-def test_a_fault_that_was_only_late_on_a_stopped_machine_is_tried_again() -> None:
-    """Twice. The third failure counts."""
-    assert may_be_tried_again(LATE)
-    assert may_be_tried_again(replace(LATE, number=TRIES_MAX - 1))
-    assert not may_be_tried_again(replace(LATE, number=TRIES_MAX))
-    assert not may_be_tried_again(replace(LATE, stolen_ms=99)), "nobody stole enough"
-    assert not may_be_tried_again(GOOD), "it did not fail"
+def test_a_fault_that_was_only_late_is_marked_and_fails_the_run() -> None:
+    """Only the runner of the system tests retries."""
+    assert report.row(LATE).endswith("LATE")
+    assert not GOOD.is_only_late
+    assert list(report.problems([LATE], "3", 1, is_full=False))
+    assert report.summary([LATE, GOOD], 9.0).endswith("1 LATE, 1 ok")
 
 
 @pytest.mark.parametrize(
@@ -192,33 +192,15 @@ def test_a_fault_that_was_only_late_on_a_stopped_machine_is_tried_again() -> Non
 )
 def test_nothing_but_lateness_is_excused(grave: str) -> None:
     """However long the machine stood still."""
-    assert not may_be_tried_again(replace(LATE, failures=[grave], late=[]))
-    assert not may_be_tried_again(replace(LATE, failures=[TOO_MANY, grave]))
-    assert not may_be_tried_again(replace(LATE, injected=False))
+    assert not replace(LATE, failures=[grave], late=[]).is_only_late
+    assert not replace(LATE, failures=[TOO_MANY, grave]).is_only_late
 
 
-def test_a_try_that_was_repeated_is_shown_and_does_not_count() -> None:
-    """Neither as failed nor as injected. The last line has their number."""
-    excused = replace(LATE, again=True)
-    assert "again" in report.row(excused)
-    assert "180" in report.row(excused)
-    said = "\n".join(report.failure(excused))
-    assert "again: this machine stood still for 180 ms" in said
-    assert TOO_MANY in said
-    assert list(report.problems([excused, GOOD], "3", 1, is_full=False)) == []
-    assert any("only 0 faults" in t for t in report.problems([excused], "3", 1, is_full=False))
-    assert report.summary([excused, GOOD], 9.0).startswith("1 faults in 9 s; ")
-    assert "; 1 tries were repeated" in report.summary([excused, GOOD], 9.0)
-    told = json.loads(report.document([excused], {}))["faults"][0]
-    assert (told["again"], told["number"], told["stolen_ms"]) == (True, 1, 180)
-
-
-def test_a_try_is_repeated_on_a_new_cluster_and_the_third_counts(
+def test_a_failure_gets_a_new_cluster_and_a_violation_stops_the_run(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """With the same fault and the same victims. Then the next fault follows."""
-    other = plan.step("kill-node@leader", 8)
-    left = {STEP.name: [LATE, LATE, LATE], other.name: [LATE, GOOD]}
+    """No fault is injected twice."""
+    left = [LATE, GOOD, replace(GOOD, failures=["LOST"], violations=["LOST"]), GOOD]
     opened: list[int] = []
 
     @contextmanager
@@ -227,13 +209,12 @@ def test_a_try_is_repeated_on_a_new_cluster_and_the_third_counts(
         yield SimpleNamespace(shape=shape)
 
     def inject(_: object, step: plan.Step) -> Result:
-        return replace(left[step.name].pop(0), name=step.name, seed=step.seed)
+        return replace(left.pop(0), name=step.name, seed=step.seed)
 
     monkeypatch.setattr(engine, "opened", cluster)
     monkeypatch.setattr(engine, "inject", inject)
     run, shown = engine.Run(GATED), list[str]()
-    run.play([STEP, other], lambda one: shown.append(report.row(one).split()[-1]))
-    assert shown == ["again", "again", "FAILED", "again", "ok"]
-    assert opened == [0, 1, 2, 3, 4]
-    assert [one.number for one in run.results] == [1, 2, 3, 1, 2]
-    assert [one.seed for one in run.results] == [7, 7, 7, 8, 8]
+    with pytest.raises(SafetyViolation, match="LOST"):
+        run.play([STEP] * 4, lambda one: shown.append(report.row(one).split()[-1]))
+    assert shown == ["LATE", "ok", "UNSAFE"]
+    assert opened == [0, 1]

@@ -1,19 +1,26 @@
-"""`python -m tests.system [pytest's options]`: all system tests, in two lanes at the same time.
+"""`python -m tests.system [--serial] [pytest's options]`: run the system tests in two lanes.
 
 They mostly wait, so two lanes need little more than half the time. Tests that use this machine's
-own network or loopback are in the first lane, one after the other. The second lane is for tests
-with all processes in a laboratory of their own. Tests that failed, but may fail on a busy machine
-(never by two holders), run once more at the end, alone; the output says so. Exit code 0: all have
-passed, some perhaps only then.
+own network or loopback are in the first lane. `--serial` runs everything in one lane.
+
+A safety violation in one lane interrupts the other. If the only failures are missed deadlines,
+those tests run once more at the end, alone, and each is printed. Nothing else retries a test.
 """
 
 import json
+import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import IO, Final
+
+from tests.system.safety import (
+    UNSAFE,
+)
+from tests.system.stolen import STOOD_STILL_MS, Sampler
 
 FOLDER: Final = Path(__file__).parent
 NEMESIS: Final = FOLDER.parent / "nemesis"
@@ -45,8 +52,10 @@ FIRST: Final = (
 )
 """The first lane: tests in this machine's own network, and more, so that both lanes take equally
 long."""
-LOOKS_MAX: Final = 3
-"""If more tests fail, this is no accident."""
+RETRIES_MAX: Final = 12
+"""If more tests miss a deadline, load is not the explanation."""
+STEADY_S: Final = 5
+STEADY_WAITS: Final = 24
 FAILED: Final = 1
 NONE_SELECTED: Final = 5
 """Exit code of a pytest whose options select no test of its lane."""
@@ -59,54 +68,69 @@ def lanes() -> tuple[list[str], list[str]]:
     return first, [str(path) for path in everything if str(path) not in first]
 
 
-def start(files: Sequence[str], options: Sequence[str], output: IO[str]) -> subprocess.Popen[str]:
-    """Run one lane."""
-    command = [sys.executable, "-m", "pytest", "-q", *options, *files]
-    return subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT, text=True)
+def start(arguments: Sequence[str], output: IO[str] | None) -> subprocess.Popen[bytes]:
+    """Start pytest. It must react to SIGINT even if this process is a background job."""
+    command = ["env", "--default-signal=INT", sys.executable, "-m", "pytest", "-q", *arguments]
+    return subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT)
 
 
-def side_by_side(options: Sequence[str], failed: Sequence[Path]) -> list[int]:
-    """Run both lanes. Returns the exit codes."""
-    with tempfile.TemporaryFile("w+", encoding="utf-8") as later:
-        first, second = lanes()
-        beside = start(second, [*options, f"--failed-to={failed[1]}"], later)
+def run_lanes(arguments: Sequence[Sequence[str]]) -> list[int]:
+    """Run one pytest for each lane, until all have exited or one finds a safety violation."""
+    with tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace") as later:
+        running = [start(one, later if n else None) for n, one in enumerate(arguments)]
         try:
-            ahead = start(first, [*options, f"--failed-to={failed[0]}"], sys.stdout)
-            codes = [ahead.wait(), beside.wait()]
+            while None in (codes := [lane.poll() for lane in running]) and UNSAFE not in codes:
+                time.sleep(0.1)
+            for lane in running:
+                lane.send_signal(signal.SIGINT)  # pytest then tears its clusters down
         finally:
-            beside.terminate()
-        later.seek(0)
-        sys.stdout.write(later.read())
-    return codes
+            statuses = [lane.wait() for lane in running]
+            later.seek(0)
+            print(later.read(), end="", flush=True)
+    return statuses
 
 
-def worth_a_look(failed: Sequence[Path]) -> list[str]:
-    """The tests to run once more: few, and each may fail on a busy machine."""
-    found: dict[str, bool] = {}
-    for path in failed:
-        found |= json.loads(path.read_text(encoding="utf-8")) if path.exists() else {}
-    return list(found) if all(found.values()) and len(found) <= LOOKS_MAX else []
+def wait_until_steady() -> None:
+    """Stalls come in bursts: do not spend the only retry inside of one."""
+    for _ in range(STEADY_WAITS):
+        with Sampler() as sampler:
+            time.sleep(STEADY_S)
+            if sampler.stalled_ms() < STOOD_STILL_MS:
+                return
 
 
-def look_again(tests: Sequence[str], options: Sequence[str]) -> int:
-    """Run these tests again, alone. Returns the exit code."""
-    print(f"a second look, alone, at what failed beside the other lane: {', '.join(tests)}")
-    sys.stdout.flush()
-    return start(tests, options, sys.stdout).wait()
+def run(
+    files: Sequence[Sequence[str]],
+    options: Sequence[str],
+    before_retry: Callable[[], None] = wait_until_steady,
+) -> int:
+    """Run the files of each lane, then retry missed deadlines. Returns the exit status."""
+    with tempfile.TemporaryDirectory() as folder:
+        reports = {Path(folder, str(number)): lane for number, lane in enumerate(files)}
+        codes = run_lanes([[*options, f"--failed-to={to}", *lane] for to, lane in reports.items()])
+        failed = [json.loads(path.read_bytes()) if path.exists() else {} for path in reports]
+    if UNSAFE in codes:
+        print("SAFETY VIOLATION: the run was stopped")
+        return UNSAFE
+    if set(codes) <= {0, NONE_SELECTED}:
+        return min(codes)
+    is_explained = all(
+        code in {0, NONE_SELECTED} or (code == FAILED and tests)
+        for code, tests in zip(codes, failed, strict=True)
+    )
+    missed = {test: deadline for tests in failed for test, deadline in tests.items()}
+    if not is_explained or not all(missed.values()) or len(missed) > RETRIES_MAX:
+        return FAILED
+    for test, deadline in missed.items():
+        print(f"RETRY after a missed deadline: {test}: {deadline}", flush=True)
+    before_retry()
+    return start([*options, *missed], None).wait()
 
 
 def main() -> int:
     """Run the tests."""
-    options = sys.argv[1:]
-    with tempfile.TemporaryDirectory() as folder:
-        failed = [Path(folder, "first"), Path(folder, "second")]
-        codes = side_by_side(options, failed)
-        tests = worth_a_look(failed)
-    if all(code == NONE_SELECTED for code in codes):
-        return NONE_SELECTED
-    if tests and set(codes) <= {0, FAILED, NONE_SELECTED}:
-        return look_again(tests, options)
-    return 0 if set(codes) <= {0, NONE_SELECTED} else 1
+    options = [word for word in sys.argv[1:] if word != "--serial"]
+    return run([[str(FOLDER)]] if "--serial" in sys.argv else lanes(), options)
 
 
 if __name__ == "__main__":

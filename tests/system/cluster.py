@@ -15,10 +15,11 @@ from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from tests.system.exclusion import TwoHoldersError, check_too, watched
+from tests.system.deadlines import daemon_logs
+from tests.system.safety import SafetyViolation, check_too, watched
 from watchdog.cli.demo import timeline
 from watchdog.cli.demo.cluster import Cluster, Layout
-from watchdog.cli.demo.interrupt import Interrupt
+from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.journal import Journal, read
 from watchdog.cli.demo.lab import VIP, VIP6, Lab
 from watchdog.cli.demo.namespaces import laboratory, observed
@@ -130,7 +131,8 @@ class SystemCluster:
     def status(self, name: str) -> dict[str, Any]:
         """The status of a node. Fails if it does not answer."""
         body = self.cluster.status(name)
-        assert body is not None, f"{name} does not answer: {self.log(name)}"
+        if body is None:
+            raise TooLateError(f"{name} does not answer: {self.log(name)}")
         return body
 
     def lifecheck_pid(self, name: str) -> int:
@@ -186,14 +188,14 @@ class SystemCluster:
     def _whole(self) -> list[dict[str, Any]]:
         seen = self.observations()
         if any(one["kind"] == "lost" for one in seen):
-            raise TwoHoldersError("the observer lost messages: there may have been two holders")
+            raise SafetyViolation("the observer lost messages: there may have been two holders")
         return seen
 
     def expect_one_holder(self) -> None:
         """Check that a node has held the VIPs, and never two at the same time."""
         found = self.holders()
         if found.most > 1:
-            raise TwoHoldersError(f"{found.most} holders at once: {', '.join(found.nodes)}")
+            raise SafetyViolation(f"{found.most} holders at once: {', '.join(found.nodes)}")
         assert found.most == 1, "nobody ever held a VIP"
 
     def expect_not_too_many(self) -> None:
@@ -204,7 +206,7 @@ class SystemCluster:
         seen = [o for o in self._whole() if o["kind"] != "address" or o["node"] in self.names]
         found = timeline.holders(seen)
         if self.may_hold is not None and found.most > self.may_hold:
-            raise TwoHoldersError(f"{found.most} holders at once: {', '.join(found.nodes)}")
+            raise SafetyViolation(f"{found.most} holders at once: {', '.join(found.nodes)}")
 
     def holding(self) -> set[str]:
         """The nodes that hold a VIP now."""
@@ -283,7 +285,8 @@ def _running(made: SystemCluster, *, start: bool) -> Iterator[SystemCluster]:
             made.services.start_all()
         if start:
             made.cluster.start_all()
-        with watched(made.expect_not_too_many):
+        logs = map(made.cluster.log, made.names)
+        with watched(made.expect_not_too_many), daemon_logs.following(logs):
             yield made
     except BaseException as failure:
         for name in made.cluster.running:

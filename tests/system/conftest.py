@@ -13,12 +13,10 @@ from pathlib import Path
 import pytest
 
 from tests.support import REPOSITORY
-from tests.system.repeats import Repeats
+from tests.system.failures import FailureClassifier
+from tests.system.versions import VersionSelector
 
 FOLDER = Path(__file__).parent
-NEVER_AGAIN = ("test_gate_kernel.py", "test_repeats.py")
-"""Tests that are never repeated. A gate may close early on a machine that stands still, but never
-late; and the other file uses no real time."""
 INSTALL_S = 240
 PYTHONS = ("/usr/bin/python3", "/usr/local/bin/python3")
 NOT_UNDER_MAKE = {k: v for k, v in os.environ.items() if k not in {"MAKEFLAGS", "MAKELEVEL"}}
@@ -31,12 +29,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Repeat tests that failed while this machine stood still (repeats.py)."""
-    config.pluginmanager.register(Repeats(_may_stand_still))
-
-
-def _may_stand_still(item: pytest.Item) -> bool:
-    return FOLDER in item.path.parents and item.path.name not in NEVER_AGAIN
+    """Register the plug-ins of the system tests."""
+    config.pluginmanager.register(FailureClassifier(lambda item: FOLDER in item.path.parents))
+    config.pluginmanager.register(VersionSelector())
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -6,14 +6,21 @@ The servers ask for no password. Each has the name of its node, as `cluster_name
 
 import shutil
 import subprocess
+import time
 from pathlib import Path
 from typing import Final
 
 from tests.system.cluster import SystemCluster
+from tests.system.deadlines import expect_in_time
 from tests.system.programs import postgresql
+from tests.system.safety import (
+    expect_rows,
+    expect_safe,
+)
 from tests.system.services import PATIENCE_S, Fleet, binary, home
-from watchdog.cli.demo.lab import SUBNET
+from watchdog.cli.demo.lab import SUBNET, VIP
 
+PROBE_S: Final = 5.0
 SETTINGS: Final = """
 listen_addresses = '0.0.0.0'
 unix_socket_directories = '{sockets}'
@@ -43,6 +50,10 @@ class Databases:
         self._place = folder
         self.names = cluster.names[: len(cluster.names) - witnesses]
         self._synchronous = synchronous
+        self.acknowledged: set[int] = set()
+        """The committed values of `n` in the table `rows`."""
+        self.is_lossless = bool(synchronous)
+        """Whether all of them must survive what the test does."""
         user = "--reuid=postgres", "--regid=postgres", "--clear-groups"
         self._as_user = [binary("setpriv"), *user]
 
@@ -117,13 +128,52 @@ class Databases:
 
     def ask(self, address: str, question: str) -> str:
         """Ask from the client's machine. Returns the answer, or "" if there is none."""
+        return self._psql(address, question, PATIENCE_S) or ""
+
+    def try_query(self, address: str, sql: str) -> str | None:
+        """Return the result, or None if the server does not give one soon."""
+        try:
+            return self._psql(address, sql, PROBE_S)
+        except subprocess.TimeoutExpired:
+            return None
+
+    def query(self, address: str, sql: str) -> str:
+        """Repeat a query until it succeeds, so that a failure is never taken for an empty table."""
+        deadline = time.monotonic() + PATIENCE_S
+        while (result := self._psql(address, sql, PATIENCE_S)) is None:
+            expect_in_time(time.monotonic() < deadline, f"no result from {address} for: {sql}")
+            time.sleep(0.1)
+        return result
+
+    def address(self, name: str) -> str:
+        """The node's own address."""
+        return self._cluster.lab.places[name].address
+
+    def primaries(self) -> set[str]:
+        """The servers that answer and are not in recovery."""
+        sql = "select pg_is_in_recovery()"
+        return {name for name in self.names if self.try_query(self.address(name), sql) == "f"}
+
+    def expect_one_primary(self) -> None:
+        """Check that at most one primary runs. It polls twice: one poll may span a failover."""
+        found = self.primaries() & self.primaries()
+        expect_safe(len(found) <= 1, f"two primaries: {', '.join(sorted(found))}")
+
+    def expect_safe(self) -> None:
+        """Check for two primaries and for lost rows, as far as the servers answer."""
+        self.expect_one_primary()
+        acknowledged = set(self.acknowledged)
+        if self.is_lossless and (found := self.try_query(VIP, "select n from rows")) is not None:
+            expect_rows(acknowledged, map(int, found.split()))
+
+    def _psql(self, address: str, question: str, timeout_s: float) -> str | None:
         place = f"host={address} user=postgres dbname=postgres connect_timeout=1"
         words = [postgresql("psql"), "-XAtq", "-v", "ON_ERROR_STOP=1", "-c", question, place]
         asked = subprocess.run(
             ["ip", "netns", "exec", self._cluster.lab.network, *words],
             capture_output=True,
             text=True,
-            timeout=PATIENCE_S,
+            timeout=timeout_s,
             check=False,
         )
-        return asked.stdout.strip() if asked.returncode == 0 else ""
+        return asked.stdout.strip() if asked.returncode == 0 else None

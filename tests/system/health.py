@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from tests.system.cluster import SystemCluster
-from tests.system.exclusion import TwoHoldersError
 from tests.system.prober import SECOND
+from tests.system.safety import SafetyViolation
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.outside import inside
 from watchdog.cli.demo.processes import children
@@ -106,9 +106,9 @@ class Watch:
         return max(0, self.yes(giver)[-1].asked - self.yes(taker)[0].t) / SECOND
 
     def expect_no_overlap(self, giver: str, taker: str) -> None:
-        """Check that no two nodes answered 200 at once. Raises TwoHoldersError."""
+        """Check that no two nodes answered 200 at once. Raises SafetyViolation."""
         if both_s := self.overlap_s(giver, taker):
-            raise TwoHoldersError(f"{giver} and {taker} said that they lead for {both_s} s")
+            raise SafetyViolation(f"{giver} and {taker} said that they lead for {both_s} s")
 
 
 @contextmanager

@@ -15,8 +15,13 @@ from ipc.client import RefusedError, UnreachableError, call
 from tests.system.cluster import SystemCluster, run_cluster
 from tests.system.operating import configure, members_only, quorumdog
 from tests.system.programs import put_script
+from tests.system.safety import (
+    expect_safe,
+    guarded,
+)
 from tests.system.services import home
 from watchdog import clock
+from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.lab import run
 from watchdog.guardian.folders import group_tag_of
 from watchdog.guardian.programs import service_groups
@@ -83,7 +88,8 @@ class Managed:
     def events(self) -> list[str]:
         """What the agents have done since `forget`."""
         found = (self.shared / "events").read_text().splitlines()
-        assert not any(line.endswith("twice") for line in found), found
+        twice = [line for line in found if line.endswith("twice")]
+        expect_safe(not twice, f"a service ran on two nodes at once: {found}")
         return found[self._seen :]
 
     def forget(self) -> None:
@@ -94,7 +100,8 @@ class Managed:
         """Wait until it is true."""
         until_ms = clock.now_ms() + PATIENCE_MS
         while not condition():
-            assert clock.now_ms() < until_ms, (self.events(), [*map(self.view, self.cluster.names)])
+            if clock.now_ms() >= until_ms:
+                raise TooLateError((self.events(), [*map(self.view, self.cluster.names)]))
             self.cluster.pause(0.03)
 
     def status(self, node: str) -> dict[str, Any]:
@@ -242,7 +249,8 @@ def managed(tables: str, cluster: str = "", spare: int = 0) -> Iterator[Managed]
         made.cluster.names = made.names[:3]
         made.cluster.start_all()
         try:
-            yield lab
+            with guarded(lab.events):
+                yield lab
             assert not any("event=crashed" in made.log(name) for name in made.names)
         finally:
             made.cluster.names = made.names

@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.guardian.programs.hook_group import find_mount
 
 ADDRESS: Final = "10.78.0.1"
@@ -126,7 +127,8 @@ class Manager:
         """Wait until it is so."""
         end = time.monotonic() + seconds
         while not fact():
-            assert time.monotonic() < end, f"not within {seconds} s: {what}\n{self.log()}"
+            if time.monotonic() >= end:
+                raise TooLateError(f"not within {seconds} s: {what}\n{self.log()}")
             time.sleep(0.05)
 
     def drop_in(self, name: str) -> None:
@@ -176,7 +178,7 @@ def _manager(process: "subprocess.Popen[bytes]", log: Path) -> Manager:
                 return manager
         time.sleep(0.1)
     process.kill()
-    raise AssertionError(f"systemd did not come up:\n{log.read_text(encoding='utf-8')}")
+    raise TooLateError(f"systemd did not come up:\n{log.read_text(encoding='utf-8')}")
 
 
 def _remove(group: Path) -> None:
@@ -186,7 +188,8 @@ def _remove(group: Path) -> None:
         for line in (group / "cgroup.procs").read_text().split():
             with contextlib.suppress(ProcessLookupError):
                 os.kill(int(line), signal.SIGKILL)
-        assert time.monotonic() < end, f"processes are left in {group}"
+        if time.monotonic() >= end:
+            raise TooLateError(f"processes are left in {group}")
         time.sleep(0.05)
     for path, _, _ in os.walk(group, topdown=False):
         Path(path).rmdir()

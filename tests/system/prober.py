@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
 from tests.system.cluster import LOG_LINES, SystemCluster
-from tests.system.exclusion import TwoHoldersError, check_too
+from tests.system.safety import SafetyViolation, check_too
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import INTERFACE, VIP
 from watchdog.cli.demo.outside import inside
@@ -64,7 +64,7 @@ class Seen:
             if b'"kind":"asked"' not in line and b'"kind":"answer"' not in line:
                 self._kept.append(json.loads(line))
         if any(one["kind"] == "lost" for one in self._kept):
-            raise TwoHoldersError("the observer lost messages: there may have been two holders")
+            raise SafetyViolation("the observer lost messages: there may have been two holders")
         return _first(c for c in changes(self._kept) if c.node in self.names)
 
     def close(self) -> None:
@@ -207,13 +207,13 @@ def _beginning(cluster: SystemCluster) -> str:
 
 
 def _expect(told: Story, arp: "Arp", most: int | None) -> None:
-    """Check the kernels' events and the answers of the machines. Raises TwoHoldersError."""
+    """Check the kernels' events and the answers of the machines. Raises SafetyViolation."""
     if most is None:
         return
     if told.holders() > most:
-        raise TwoHoldersError(f"more than {most} held at once: {told.changes()}")
+        raise SafetyViolation(f"more than {most} held at once: {told.changes()}")
     if arp.most() > most:
-        raise TwoHoldersError(f"more than {most} answered one question: {arp.answers}")
+        raise SafetyViolation(f"more than {most} answered one question: {arp.answers}")
 
 
 class Arp:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from tests.system.deadlines import expect_in_time
 from tests.system.programs import postgresql
 from tests.system.services import binary
 
@@ -142,5 +143,5 @@ def wait(what: str, fact: Callable[[], bool]) -> None:
     """Wait until it is so."""
     end = time.monotonic() + PATIENCE_S
     while not fact():
-        assert time.monotonic() < end, f"not within {PATIENCE_S} s: {what}"
+        expect_in_time(time.monotonic() < end, f"not within {PATIENCE_S} s: {what}")
         time.sleep(0.05)

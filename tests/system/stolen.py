@@ -15,7 +15,7 @@ from watchdog import stolen
 EVERY_S: Final = 0.1
 WITHIN_S: Final = 1.0
 STOOD_STILL_MS: Final = 100
-"""From this value on, a late test is excused."""
+"""A stall of this length can make a daemon miss a deadline."""
 Counters = dict[bytes, int]
 
 
@@ -47,6 +47,7 @@ class Sampler:
         self._read = read
         self._kept: list[Sample] = []
         self._worst = 0
+        self._overslept_s = 0.0
         self._turn = threading.Lock()
         self._end = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -69,8 +70,15 @@ class Sampler:
         self._look()
         return self._worst
 
+    def stalled_ms(self) -> int:
+        """The longest stall so far: stolen time, or a wake-up that local load has delayed."""
+        return max(self.worst_ms(), round(self._overslept_s * 1000))
+
     def _run(self) -> None:
+        due_s = time.monotonic() + EVERY_S
         while not self._end.wait(EVERY_S):
+            self._overslept_s = max(self._overslept_s, time.monotonic() - due_s)
+            due_s = time.monotonic() + EVERY_S
             self._look()
 
     def _look(self) -> None:

@@ -17,6 +17,7 @@ import pytest
 from tests.system.refusing import steady
 from tests.system.yard import Shape, Yard, make_folder, opened, until
 from watchdog.cli.demo import lab as labs
+from watchdog.cli.demo.interrupt import TooLateError
 
 pytestmark = pytest.mark.root
 
@@ -126,7 +127,7 @@ def fail_over_to_alpha(yard: Yard, leader: str, before: int) -> None:
             return
         until("all are fit", lambda: all(is_fit(yard, name) for name in MEMBERS))
         leader = yard.led()
-    raise AssertionError("alpha never tried")
+    raise TooLateError("alpha never tried")
 
 
 def has_tried(yard: Yard, before: int) -> bool:

@@ -13,6 +13,7 @@ from typing import Final
 import pytest
 
 from tests.support import REPOSITORY
+from tests.system.deadlines import expect_in_time
 
 pytestmark = pytest.mark.root
 
@@ -67,11 +68,11 @@ def test_a_mount_that_never_answers_holds_neither_loop_nor_process(tmp_path: Pat
         check=False,
     )
     assert ran.returncode == 0, ran.stderr
-    assert time.monotonic() - start < 30
+    expect_in_time(time.monotonic() - start < 30)
     found = json.loads(ran.stdout)
     assert set(found) == {"file", "log_growth", "log_match", "disk", "command"}
     for kind, (_, *outcomes, took_s) in found.items():
-        assert took_s < 1.0, kind
+        expect_in_time(took_s < 1.0, kind)
         assert len(outcomes) == 2, (kind, outcomes)
         for ok, detail in outcomes:
             assert not ok

@@ -22,6 +22,7 @@ import pytest
 
 from lifecheck.probes import Outcome, Probe
 from tests.shell.probing import look, probe
+from tests.system.deadlines import expect_in_time
 
 pytestmark = pytest.mark.root
 Make = Callable[[], Probe]
@@ -92,7 +93,7 @@ def _becomes(make: Make, ok: bool) -> str:
     end = time.monotonic() + PATIENCE_S
     outcome = _once(make)
     while outcome.ok is not ok:
-        assert time.monotonic() < end, outcome
+        expect_in_time(time.monotonic() < end, outcome)
         time.sleep(0.05)
         outcome = _once(make)
     return outcome.detail
@@ -192,6 +193,7 @@ def data() -> Iterator[Path]:
         shutil.rmtree(folder)
 
 
+@pytest.mark.postgresql
 def test_command_sees_whether_a_real_postgresql_is_ready(data: Path) -> None:
     """With its own pg_isready: working, stopped by a signal, gone, and badly configured."""
     port = _free_port()

@@ -12,8 +12,8 @@ from typing import Final
 import pytest
 
 from tests.system.cluster import VIPS, SystemCluster, run_cluster
-from tests.system.exclusion import TwoHoldersError
 from tests.system.prober import story
+from tests.system.safety import SafetyViolation
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.lab import LabError
 from watchdog.cli.demo.outside import inside
@@ -101,7 +101,7 @@ def test_two_holders_are_reported_also_after_another_failure() -> None:
                 cluster.lab.add_address(name, VIPS[0])
             raise LATE
 
-    with pytest.raises(TwoHoldersError) as found:
+    with pytest.raises(SafetyViolation) as found:
         fail()
     assert found.value.__cause__ is LATE
 
@@ -117,7 +117,7 @@ def test_a_story_that_failed_is_counted_too() -> None:
             raise LATE
 
     with run_cluster(3) as cluster:
-        with pytest.raises(TwoHoldersError) as found:
+        with pytest.raises(SafetyViolation) as found:
             fail(cluster)
         assert found.value.__cause__ is LATE
 

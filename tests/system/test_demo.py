@@ -21,7 +21,8 @@ from pathlib import Path
 import pytest
 
 from tests.support import REPOSITORY
-from tests.system.exclusion import TwoHoldersError
+from tests.system.deadlines import expect_in_time
+from tests.system.safety import SafetyViolation
 from watchdog.cli.demo.journal import read
 from watchdog.cli.demo.timeline import holders, outages
 
@@ -101,8 +102,9 @@ def play(folder: Path, *arguments: str, around: Sequence[str] = ()) -> tuple[int
     demo = start(folder, *arguments, around=around)
     printed, _ = demo.communicate(timeout=SECONDS_MAX)
     if "HOLDERS AT ONCE" in printed and PLANTED not in arguments:
-        raise TwoHoldersError(printed)
+        raise SafetyViolation(printed)
     assert traces(demo.pid, folder) == NOTHING
+    expect_in_time("but not yet" not in printed, printed)
     return demo.returncode, printed
 
 

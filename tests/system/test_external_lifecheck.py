@@ -19,6 +19,7 @@ import pytest
 from ipc.messages import Register, StatusChange
 from tests.shell.ipc_serving import FakeCluster, Served
 from tests.support import REPOSITORY
+from tests.system.deadlines import expect_in_time
 
 SCRIPT: Final = REPOSITORY / "scripts" / "external_lifecheck.py"
 BETA, GAMMA = "127.0.0.2", "127.0.0.3"
@@ -63,7 +64,7 @@ def until(condition: Callable[[], object], timeout_s: float = 20) -> None:
     """Wait for an effect of the script."""
     end_s = time.monotonic() + timeout_s
     while not condition():
-        assert time.monotonic() < end_s, "it never happened"
+        expect_in_time(time.monotonic() < end_s, "it never happened")
         time.sleep(0.02)
 
 

@@ -11,6 +11,7 @@ from typing import Final
 import pytest
 
 from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 from tests.system.prober import MS, SECOND, Story, Wills, story, timing
 from watchdog.cli.demo.journal import now_ns
 
@@ -28,7 +29,7 @@ def three() -> Iterator[SystemCluster]:
 def _off_by_hard(told: Story, since: int) -> None:
     """Check that the old holder gave up within `hard` of its last possible renewal."""
     gone = told.wait_gone(told.leader, since)
-    assert gone.t - since <= timing(told.cluster).hard_ms * MS
+    expect_in_time(gone.t - since <= timing(told.cluster).hard_ms * MS)
 
 
 @pytest.mark.promise
@@ -50,7 +51,7 @@ def test_a_killed_node_process_leaves_a_will_and_the_next_node_takes_over(
         ups = [n for n, change in enumerate(changed) if change.is_up]
         downs = [n for n, change in enumerate(changed) if not change.is_up]
         assert max(downs) < min(ups), "on before the other was off"
-        assert told.came(following, killed).t - killed < timing(three).promise_ms * MS
+        expect_in_time(told.came(following, killed).t - killed < timing(three).promise_ms * MS)
         assert three.node_pid(told.leader) != pid
         assert told.states(told.leader)[-1] == "STANDBY"
 

@@ -16,10 +16,11 @@ from typing import Final
 import pytest
 
 from tests.system.cluster import SystemCluster, run_cluster
-from tests.system.exclusion import TwoHoldersError
+from tests.system.deadlines import expect_in_time
 from tests.system.gated import Ears, Frame
 from tests.system.guardian.bench import in_namespace
 from tests.system.prober import MS, Story, story, timing
+from tests.system.safety import SafetyViolation
 from watchdog.cli.demo.lab import VIP, VIP6
 from watchdog.guardian.network.nft import listing
 from watchdog.guardian.network.nft.kernel import Kernel
@@ -65,10 +66,10 @@ class Ports:
         return [frame for frame in self.frames[name] if frame.at_ns > at_ns]
 
     def expect_no_overlap(self, giver: str, taker: str) -> None:
-        """Check that a node was silent before the next one began. Raises TwoHoldersError."""
+        """Check that a node was silent before the next one began. Raises SafetyViolation."""
         if self.last_ns(giver) >= (first := min(frame.at_ns for frame in self.frames[taker])):
             both_ms = (self.last_ns(giver) - first) / MS
-            raise TwoHoldersError(f"{giver} and {taker} spoke for a VIP for {both_ms} ms")
+            raise SafetyViolation(f"{giver} and {taker} spoke for a VIP for {both_ms} ms")
 
     def start(self) -> None:
         """Start recording."""
@@ -155,7 +156,7 @@ def test_a_renewal_is_one_transaction(three: SystemCluster) -> None:
         count, seconds = generation(three, told.leader) - first, time.monotonic() - began
         rounds = seconds * SECOND / timing(three).beacon_ns
         print(f"{count} transactions for {rounds:.1f} rounds in {seconds:.1f} s")
-        assert 0.5 * rounds < count < 1.5 * rounds
+        expect_in_time(0.5 * rounds < count < 1.5 * rounds)
 
 
 @pytest.mark.promise
@@ -175,7 +176,7 @@ def test_a_frozen_node_is_silent_by_hard_and_before_the_next_one_answers(
             last = ports.last_ns(told.leader)
             took_ms = (last - stopped) / MS
             hard_ns = timing(three).hard_ms * MS
-            assert last <= stopped + hard_ns + TICKS_NS, f"heard for {took_ms:.0f} ms"
+            expect_in_time(last <= stopped + hard_ns + TICKS_NS, f"heard for {took_ms:.0f} ms")
             ports.expect_no_overlap(told.leader, following)
             print(f"silent {took_ms:.0f} ms after all was stopped; hard is {hard_ns // MS} ms")
             three.pause(0.5)
@@ -184,7 +185,7 @@ def test_a_frozen_node_is_silent_by_hard_and_before_the_next_one_answers(
         told.wait("off", lambda: "event=off " in told.log(told.leader))
         three.wait_healthy()
         if ports.last_ns(told.leader) != last:
-            raise TwoHoldersError(f"{told.leader} spoke for a VIP when it woke")
+            raise SafetyViolation(f"{told.leader} spoke for a VIP when it woke")
 
 
 def test_a_flush_of_all_rules_is_mended_and_moves_nothing() -> None:
@@ -221,7 +222,7 @@ def test_reloads_of_ten_thousand_foreign_rules_move_nothing(three: SystemCluster
         nft(three, told.leader, "delete", "table", "inet", "big")
         gap_ms = ports.longest_gap_ns(told.leader) // MS
         print(f"{count} reloads; the longest time without an answer was {gap_ms} ms")
-        assert count >= RELOADS_S / 4
+        expect_in_time(count >= RELOADS_S / 4)
         assert told.changes() == []
         assert "event=gate_was_gone" not in told.log(told.leader)
         told.stays_calm(told.leader)
@@ -238,7 +239,7 @@ def test_a_killed_node_is_silent_by_hard_and_its_next_start_cleans_up(
         following = three.wait_coordinator(other_than=told.leader)
         told.wait("the next is heard", lambda: bool(ports.frames[following]))
         last = ports.last_ns(told.leader)
-        assert last <= killed + timing(three).hard_ms * MS + TICKS_NS
+        expect_in_time(last <= killed + timing(three).hard_ms * MS + TICKS_NS)
         ports.expect_no_overlap(told.leader, following)
         assert nft(three, told.leader, "list", "tables").count("quorumdog_") == 3
         three.cluster.running[told.leader].wait(5)

@@ -12,6 +12,7 @@ from typing import Final
 import pytest
 
 from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 from tests.system.guardian.bench import is_alive
 from tests.system.prober import MS, SECOND, Story, story, timing
 from watchdog.cli.demo.journal import now_ns
@@ -64,10 +65,10 @@ def test_a_killed_guardian_leaves_no_vip_and_its_nodes_will_elects_the_next(
         node, sentinel = cluster.node_pid(told.leader), cluster.sentinel_pid(told.leader)
         cluster.kill(told.leader, "guardian")
         killed = now_ns()
-        assert cluster.cluster.running[told.leader].wait(1) == -signal.SIGKILL
-        assert told.wait_gone(told.leader, told.begin).t - killed < _hard_ns(told)
+        assert cluster.cluster.running[told.leader].wait(10) == -signal.SIGKILL
+        expect_in_time(told.wait_gone(told.leader, told.begin).t - killed < _hard_ns(told))
         following = cluster.wait_coordinator(other_than=told.leader)
-        assert told.came(following, told.begin).t - killed < _hard_ns(told)
+        expect_in_time(told.came(following, told.begin).t - killed < _hard_ns(told))
         told.wait("the sentinel ended", lambda: not is_alive(sentinel))
         assert _sentinel_acted(told)
         assert not is_alive(node)
@@ -83,7 +84,7 @@ def test_a_stopped_guardian_leaves_no_vip_beyond_hard(cluster: SystemCluster, wh
         cluster.freeze(told.leader, what)
         stopped = now_ns()
         try:
-            assert told.wait_gone(told.leader, told.begin).t - stopped < _hard_ns(told)
+            expect_in_time(told.wait_gone(told.leader, told.begin).t - stopped < _hard_ns(told))
             assert _sentinel_acted(told)
             following = cluster.wait_coordinator(other_than=told.leader)
         finally:
@@ -100,7 +101,7 @@ def test_without_its_sentinel_a_guardian_goes_off_and_is_started_again(
     with story(cluster) as told:
         cluster.kill(told.leader, "sentinel")
         killed = now_ns()
-        assert told.wait_gone(told.leader, told.begin).t - killed < _hard_ns(told)
+        expect_in_time(told.wait_gone(told.leader, told.begin).t - killed < _hard_ns(told))
         assert cluster.cluster.running[told.leader].wait(10) == EXIT_AGAIN
         assert "event=sentinel_lost" in told.log(told.leader)
         following = cluster.wait_coordinator(other_than=told.leader)
@@ -115,7 +116,7 @@ def test_a_standby_whose_guardian_dies_moves_nothing(three: SystemCluster) -> No
         standby = told.others[0]
         sentinel = three.sentinel_pid(standby)
         three.kill(standby, "guardian")
-        assert three.cluster.running[standby].wait(1) == -signal.SIGKILL
+        assert three.cluster.running[standby].wait(10) == -signal.SIGKILL
         told.wait("the sentinel ended", lambda: not is_alive(sentinel))
         told.stays_calm(told.leader)
         three.start(standby)
@@ -126,7 +127,7 @@ def test_a_restart_finds_the_sentinel_done(three: SystemCluster) -> None:
     """The service manager is fast. The next guardian waits for a sentinel that is still working."""
     with story(three) as told:
         three.kill(told.leader, "guardian")
-        assert three.cluster.running[told.leader].wait(1) is not None
+        assert three.cluster.running[told.leader].wait(10) is not None
         three.start(told.leader)
         told.wait_gone(told.leader, told.begin)
         told.wait("started", lambda: "event=node_started" in told.log(told.leader))
@@ -144,7 +145,7 @@ def test_all_stopped_together_without_a_gate_leave_two_holders_for_a_while() -> 
         try:
             cluster.wait_coordinator(other_than=told.leader)
             lasted = told.wait_gone(told.leader, told.begin).t - stopped
-            assert _hard_ns(told) < lasted < _hard_ns(told) + BEYOND_HARD_NS + KERNEL_NS
+            expect_in_time(_hard_ns(told) < lasted < _hard_ns(told) + BEYOND_HARD_NS + KERNEL_NS)
             assert told.holders() == 2, "has something else removed it? Then say so in election.md"
         finally:
             cluster.thaw(told.leader, "all")

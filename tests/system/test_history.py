@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 from tests.system.operating import quorumdog
 from tests.system.prober import story
 from watchdog.cli.demo.lab import run
@@ -75,7 +76,7 @@ def test_a_hanging_disk_does_not_hold_up_the_end_of_a_node_process(cluster: Syst
             began = time.monotonic()
             cluster.kill(told.leader)
             cluster.wait_coordinator(other_than=told.leader)
-            assert time.monotonic() - began < OUTAGE_S
+            expect_in_time(time.monotonic() - began < OUTAGE_S)
             cluster.wait_healthy()  # only the next node process can say that its disk is slow
             found = explained(cluster, told.others[0])
             assert any("its disk is too slow" in text for text in found["unknown"]), found

@@ -11,6 +11,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 from tests.system.health import TABLES, ask, crowd, leaders, signal_web, watching, web_pid
 from tests.system.operating import quorumdog
 from tests.system.prober import story
@@ -76,7 +77,7 @@ def test_leader_follows_a_switchover(cluster: SystemCluster) -> None:
         cluster.pause(0.3)
     assert watch.yes(told.leader)
     assert watch.yes(taker)
-    assert watch.overlap_s(told.leader, taker) <= 0.3
+    expect_in_time(watch.overlap_s(told.leader, taker) <= 0.3)
     third = next(name for name in told.others if name != taker)
     assert watch.yes(third) == []
 
@@ -107,7 +108,7 @@ def test_a_killed_health_port_comes_back_and_nothing_moves(cluster: SystemCluste
     """On the coordinator. The lease is not affected."""
     with story(cluster) as told:
         pid = signal_web(cluster, told.leader, signal.SIGKILL)
-        assert lease_left_ms(cluster, told.leader) > LEASE_MS
+        expect_in_time(lease_left_ms(cluster, told.leader) > LEASE_MS)
         told.wait("another one", lambda: web_pid(cluster, told.leader) not in {None, pid})
         told.wait("it answers", lambda: ask(cluster, told.leader, "/leader").code == 200)
         told.stays_calm(told.leader)
@@ -120,7 +121,7 @@ def test_a_stopped_health_port_moves_nothing(cluster: SystemCluster) -> None:
         pid = signal_web(cluster, told.leader, signal.SIGSTOP)
         try:
             with watching(cluster, "/leader") as watch:
-                assert lease_left_ms(cluster, told.leader) > LEASE_MS
+                expect_in_time(lease_left_ms(cluster, told.leader) > LEASE_MS)
             assert watch.yes(told.leader) == []
         finally:
             signal_web(cluster, told.leader, signal.SIGCONT)
@@ -143,7 +144,7 @@ def test_a_thousand_idle_connections_move_nothing(cluster: SystemCluster, said: 
             for _ in range(10):
                 found = ask(cluster, told.leader, "/leader", at)
                 assert found.code == 200, (at, found)
-        assert lease_left_ms(cluster, told.leader) > LEASE_MS
+        expect_in_time(lease_left_ms(cluster, told.leader) > LEASE_MS)
         told.stays_calm(told.leader)
         assert told.changes() == []
 
@@ -152,7 +153,7 @@ def test_readers_that_do_not_read_move_nothing(cluster: SystemCluster) -> None:
     """They request pages without end, on as many connections as permitted."""
     asking = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n" * 200
     with story(cluster) as told, crowd(cluster, told.leader, 40, asking):
-        assert lease_left_ms(cluster, told.leader) > LEASE_MS
+        expect_in_time(lease_left_ms(cluster, told.leader) > LEASE_MS)
         assert ask(cluster, told.leader, "/leader", told.others[0]).code == 200
         told.stays_calm(told.leader)
         assert told.changes() == []

@@ -12,9 +12,11 @@ from pathlib import Path
 import pytest
 
 from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 from tests.system.health import PORT, TABLES, get, leaders
 from tests.system.operating import quorumdog
 from tests.system.prober import SECOND, Story, story
+from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.journal import now_ns
 
 pytestmark = pytest.mark.root
@@ -114,7 +116,8 @@ def followed(proxy: Proxy, to: str) -> tuple[float, list[str]]:
     """Ask until `to` answers. Returns the time that it took, and all nodes that answered."""
     begin, answers = now_ns(), [proxy.query()]
     while answers[-1] != to:
-        assert now_ns() - begin < 20 * SECOND, (proxy.up(), answers[-20:])
+        if now_ns() - begin >= 20 * SECOND:
+            raise TooLateError((proxy.up(), answers[-20:]))
         answers.append(proxy.query())
     return (now_ns() - begin) / SECOND, answers
 
@@ -141,7 +144,7 @@ def _moves(told: Story, proxy: Proxy, giver: str) -> str:
     )
     taker = told.cluster.wait_coordinator(other_than=giver)
     seconds, answers = followed(proxy, taker)
-    assert seconds < FOLLOWED_S
+    expect_in_time(seconds < FOLLOWED_S)
     assert set(answers) <= {giver, "", taker}
     told.wait("one server is up", lambda: proxy.up() == {taker})
     assert {proxy.query() for _ in range(20)} == {taker}
@@ -157,7 +160,7 @@ def test_clients_reach_the_next_coordinator_after_a_death(
         cluster.kill(told.leader)
         taker = cluster.wait_coordinator(other_than=told.leader)
         seconds, answers = followed(proxy, taker)
-        assert seconds < FOLLOWED_S
+        expect_in_time(seconds < FOLLOWED_S)
         assert set(answers) <= {told.leader, "", taker}
         cluster.wait_healthy()
         assert leaders(cluster) == {taker}

@@ -6,13 +6,18 @@ The client inserts numbered rows through the VIP. What it has seen confirmed mus
 import os
 import signal
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 
 import pytest
 
 from tests.system.cluster import SystemCluster, run_cluster
 from tests.system.databases import Databases
+from tests.system.safety import (
+    expect_rows,
+    expect_safe,
+    guarded,
+)
 from watchdog.cli.demo.lab import VIP
 
 pytestmark = pytest.mark.root
@@ -35,7 +40,8 @@ def site(
             cluster.wait_coordinator()
             create = "create table if not exists rows (n int); select 1"
             cluster.cluster.interrupt.wait("a table", lambda: databases.ask(VIP, create) == "1", 30)
-            yield cluster, databases
+            with guarded(databases.expect_safe) if failover == "auto" else nullcontext():
+                yield cluster, databases
             cluster.expect_one_holder()
         finally:
             databases.fleet.end()
@@ -51,7 +57,10 @@ def all_follow(cluster: SystemCluster) -> bool:
 
 def insert(databases: Databases, row: int) -> bool:
     """Write a row through the VIP. True if it was confirmed."""
-    return databases.ask(VIP, f"insert into rows select {row} returning n") == str(row)
+    if databases.ask(VIP, f"insert into rows select {row} returning n") != str(row):
+        return False
+    databases.acknowledged.add(row)
+    return True
 
 
 def wait_for_insert(cluster: SystemCluster, databases: Databases, row: int) -> None:
@@ -61,7 +70,7 @@ def wait_for_insert(cluster: SystemCluster, databases: Databases, row: int) -> N
 
 def rows(databases: Databases) -> set[int]:
     """The rows behind the VIP."""
-    found = databases.ask(VIP, "select distinct n from rows")
+    found = databases.query(VIP, "select distinct n from rows")
     return {int(line) for line in found.splitlines()}
 
 
@@ -81,7 +90,8 @@ def test_the_vip_follows_the_primary_that_an_operator_promotes() -> None:
         cluster.pause(2)
         databases.fleet.kill(second)
         cluster.pause(3)
-        assert cluster.holding() == set(), "the old primary has old data"
+        expect_safe(first not in cluster.holding(), "the VIP leads to the old primary")
+        assert cluster.holding() == set()
         assert "an old primary" in str(cluster.status(first)["unfit"])
 
 
@@ -98,7 +108,7 @@ def test_a_standby_takes_over_from_a_killed_primary(synchronous: str) -> None:
         holder = databases.name_at(VIP)
         assert holder in others
         if synchronous:
-            assert confirmed <= rows(databases)
+            expect_rows(confirmed, rows(databases))
         (other,) = (name for name in others if name != holder)
         address = cluster.lab.places[other].address
         cluster.cluster.interrupt.wait(
@@ -159,7 +169,7 @@ def test_a_witness_keeps_an_old_primary_out() -> None:
         cluster.start(second)
         wait_for_insert(cluster, databases, 3)
         assert databases.name_at(VIP) == second
-        assert rows(databases) == {1, 2, 3}
+        expect_rows({1, 2, 3}, rows(databases))
         address, question = cluster.lab.places[first].address, "select pg_is_in_recovery()"
         cluster.cluster.interrupt.wait(
             "the old primary", lambda: databases.ask(address, question) == "t", 40
@@ -202,6 +212,7 @@ def test_a_restart_of_all_daemons_promotes_nothing() -> None:
         assert databases.name_at(VIP) == cluster.names[0]
         places = [cluster.lab.places[name].address for name in cluster.names]
         recovering = [databases.ask(place, "select pg_is_in_recovery()") for place in places]
+        databases.expect_one_primary()
         assert recovering == ["f", "t", "t"]
 
 

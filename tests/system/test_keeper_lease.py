@@ -11,6 +11,7 @@ import pytest
 
 from tests.system.cluster import SystemCluster
 from tests.system.databases import Databases
+from tests.system.deadlines import expect_in_time
 from tests.system.guardian.bench import is_alive
 from tests.system.prober import timing
 from tests.system.programs import postgresql
@@ -86,7 +87,7 @@ class Death:
     def expect(self) -> None:
         """Nothing is left at `hard`, and another node takes over."""
         cluster, databases = self.servers
-        assert self.wait() < timing(cluster).hard_ms + LOOK_MS
+        expect_in_time(self.wait() < timing(cluster).hard_ms + LOOK_MS)
         wait_for_insert(cluster, databases, 2)
         assert cluster.wait_coordinator() != self.name
 

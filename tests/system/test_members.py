@@ -242,6 +242,7 @@ def test_accept_and_form_without_work_after_a_change_by_command() -> None:
             assert site.healthy(site.leader, kept) == kept
 
 
+@pytest.mark.postgresql
 def test_an_added_node_becomes_the_primary_and_the_old_one_follows_it() -> None:
     """The keepers and guardians of the first nodes have never read its address in a file."""
     table = '[postgresql]\ndata = "{home}/pg"\nfailover = "auto"\n'

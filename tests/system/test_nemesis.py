@@ -14,8 +14,8 @@ from tests.nemesis.__main__ import main
 from tests.nemesis.engine import Result, judge
 from tests.nemesis.stage import SETTLE_S, Shape, opened
 from tests.nemesis.wires import both_ways
-from tests.system.exclusion import TwoHoldersError
 from tests.system.test_split_brain import LIAR, start_with_the_bug
+from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.journal import now_ns
 
 pytestmark = pytest.mark.root
@@ -27,25 +27,25 @@ def run(tmp_path: Path, *words: str) -> tuple[int, dict[str, Any]]:
     file = tmp_path / "nemesis.json"
     code = main([*words, "--seed", SEED, "--json", str(file)])
     found: dict[str, Any] = json.loads(file.read_text(encoding="utf-8"))
+    failures = {text for one in found["faults"] for text in one["failures"]}
+    if failures and failures <= {text for one in found["faults"] for text in one["late"]}:
+        raise TooLateError("; ".join(sorted(failures)))
     return code, found
 
 
 def test_no_fault_of_the_short_run_makes_two_nodes_answer(tmp_path: Path) -> None:
     """Every node uses its gate, nothing moves without a reason, and all recover."""
     code, said = run(tmp_path, "--short")
-    if any(one["two_answered_s"] for one in said["faults"]):
-        raise TwoHoldersError(str(said["problems"]))
     assert code == 0, said["problems"]
 
 
+@pytest.mark.postgresql_short
 def test_no_fault_of_the_short_run_loses_a_row(tmp_path: Path) -> None:
     """With PostgreSQL and synchronous replication: each row that a client saw committed is there.
 
     And never do two primaries take rows.
     """
     code, said = run(tmp_path, "--short", "--postgresql", "sync")
-    if any(one["two_answered_s"] for one in said["faults"]):
-        raise TwoHoldersError(str(said["problems"]))
     assert code == 0, said["problems"]
 
 
@@ -73,4 +73,4 @@ def test_two_holders_that_a_bug_made_are_found() -> None:
         judge(stage, step, result)
         stage.wires.mend_all()
     assert result.two_answered_s > 0.1
-    assert any("TWO ANSWERED for fd77::100" in text for text in result.failures)
+    assert any("TWO ANSWERED for fd77::100" in text for text in result.violations)

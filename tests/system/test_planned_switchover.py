@@ -6,15 +6,20 @@ The standbys are asynchronous, so only the order of the steps protects the last 
 import pytest
 
 from tests.system.operating import quorumdog
+from tests.system.safety import (
+    expect_rows,
+)
 from tests.system.test_keeper import insert, rows, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.postgresql]
 
 
+@pytest.mark.postgresql_short
 def test_a_switchover_and_an_orderly_stop_lose_no_row() -> None:
     """The old primary follows the new one, without an operator."""
     with site("auto") as (cluster, databases):
+        databases.is_lossless = True
         first, second, third = cluster.names
         confirmed = {row for row in range(1, 20) if insert(databases, row)}
         assert quorumdog(cluster, first, "reload").returncode == 0
@@ -23,7 +28,7 @@ def test_a_switchover_and_an_orderly_stop_lose_no_row() -> None:
         assert done.returncode == 0, done.stdout + done.stderr
         wait_for_insert(cluster, databases, 100)
         assert databases.name_at(VIP) == second
-        assert confirmed <= rows(databases)
+        expect_rows(confirmed, rows(databases))
         address = cluster.lab.places[first].address
         cluster.cluster.interrupt.wait(
             "the old primary as a standby",
@@ -34,7 +39,7 @@ def test_a_switchover_and_an_orderly_stop_lose_no_row() -> None:
         cluster.stop(second, 60)
         wait_for_insert(cluster, databases, 102)
         assert databases.name_at(VIP) in (first, third)
-        assert confirmed | {100, 101} <= rows(databases)
+        expect_rows(confirmed | {100, 101}, rows(databases))
 
 
 def test_during_a_pause_a_restart_of_the_primary_moves_nothing() -> None:

@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 from tests.system.operating import is_back, quorumdog, restart
 from tests.system.prober import MS, SECOND, Story, story
 
@@ -40,7 +41,7 @@ def expect_short_outage(told: Story, title: str, most_ns: int = SECOND) -> None:
 
     told.wait("the service is back", lambda: gap_ns() > 0)
     print(f"{title}: {gap_ns() / MS:.0f} ms without an answer")
-    assert gap_ns() < most_ns
+    expect_in_time(gap_ns() < most_ns)
 
 
 def test_a_drained_coordinator_hands_over_and_stays_away(served: SystemCluster) -> None:
@@ -127,5 +128,5 @@ def test_a_switchover_comes_at_its_time(served: SystemCluster) -> None:
         assert planned(told, told.leader) == [("switchover", target)]
         told.stays_calm(told.leader)
         assert served.wait_coordinator(other_than=told.leader) == target
-        assert abs(datetime.now() - at) < timedelta(seconds=3)  # noqa: DTZ005 as above
+        expect_in_time(abs(datetime.now() - at) < timedelta(seconds=3))  # noqa: DTZ005 as above
         assert served.wait_healthy() == target

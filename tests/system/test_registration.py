@@ -14,6 +14,7 @@ import pytest
 
 from ipc.client import UnreachableError
 from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 from tests.system.operating import is_back, quorumdog, restart
 from tests.system.prober import PATIENCE_S, story
 from tests.system.speaking import callers, events, line, unmoved, until
@@ -169,7 +170,7 @@ def test_wait_ends_at_its_timeout_with_the_present_state(cluster: SystemCluster)
         done = quorumdog(cluster, name, "wait", "--coordinator", name, "--timeout", "300ms")
         assert done.returncode == 1
         assert f"not within 0.3 s: {name} is STANDBY, coordinator {leader}" in done.stderr
-        assert 0.3 <= time.monotonic() - began_s < PATIENCE_S
+        expect_in_time(0.3 <= time.monotonic() - began_s < PATIENCE_S)
 
 
 def test_wait_survives_a_restart_of_the_daemon(cluster: SystemCluster) -> None:

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 from tests.system.operating import quorumdog
 from tests.system.prober import MS, Story, story, timing
 from watchdog.cli.demo.journal import now_ns
@@ -92,7 +93,7 @@ def test_of_a_pair_the_tie_breakers_half_goes_on() -> None:
         cluster.cut("beta")
         since = now_ns()
         assert cluster.wait_coordinator(other_than="beta") == "alpha"
-        assert told.wait_gone("beta", since).t - since <= timing(cluster).hard_ms * MS
+        expect_in_time(told.wait_gone("beta", since).t - since <= timing(cluster).hard_ms * MS)
         assert cluster.status("beta")["state"] == "WAITING_FOR_QUORUM"
         cluster.heal("beta")
         assert cluster.wait_healthy() == "alpha"

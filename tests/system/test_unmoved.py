@@ -19,6 +19,7 @@ import pytest
 
 from ipc.client import Subscription
 from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 from tests.system.operating import quorumdog
 from tests.system.prober import MS, PATIENCE_S, story, timing
 from tests.system.speaking import (
@@ -134,7 +135,7 @@ def test_datagrams_that_are_lost_are_counted(minute: Minute) -> None:
     with filtered(cluster, f"{from_to(leader, third)} udp dport {PORT}"):
         until(cluster, "it misses them", lambda: _loss(minute, third, leader, "in") > LOST_PERCENT)
         until(cluster, "so it is told", lambda: _loss(minute, leader, third, "out") > LOST_PERCENT)
-        assert _loss(minute, leader, third, "in") < LOST_PERCENT
+        expect_in_time(_loss(minute, leader, third, "in") < LOST_PERCENT)
         assert all_alive(cluster)
 
 
@@ -216,7 +217,7 @@ def beaconing(minute: Minute) -> Iterator[str]:
         until(cluster, "beacons were seen", lambda: len(beat.times_s) > BEACONS)
     longest_ms, beacon_ms = beat.longest_ms(), timing(cluster).beacon_ns / MS
     print(f"longest silence {longest_ms:.0f} ms; a beacon is due every {beacon_ms:.0f} ms")
-    assert longest_ms < LATE * beacon_ms
+    expect_in_time(longest_ms < LATE * beacon_ms)
 
 
 def test_one_byte_and_then_silence_delays_no_other_client(minute: Minute) -> None:

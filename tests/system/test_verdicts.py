@@ -17,6 +17,7 @@ import pytest
 from ipc.client import inform
 from tests.support import REPOSITORY
 from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 from tests.system.operating import quorumdog
 from tests.system.prober import MS, Seen, Story, story, timing
 from tests.system.speaking import (
@@ -69,7 +70,7 @@ def test_two_of_three_voices_move_the_lead_and_soon_after_only_alarm() -> None:
         successor = cluster.wait_coordinator(other_than=told.leader)
         came = told.came(successor, since)
         print(f"gone after {(gone.t - since) / MS:.0f} ms, on after {(came.t - since) / MS:.0f} ms")
-        assert gone.t - since <= GONE_S * 1000 * MS
+        expect_in_time(gone.t - since <= GONE_S * 1000 * MS)
         assert cluster.status(successor)["last_move"]["reason"] == "called_dead"
         with unmoved(cluster):
             for name in cluster.names:

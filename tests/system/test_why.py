@@ -18,6 +18,7 @@ from typing import Any, Final
 import pytest
 
 from tests.system.cluster import SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 from tests.system.operating import is_back, quorumdog
 from tests.system.prober import story
 from watchdog.cli.demo.lab import VIP, LabError, run
@@ -116,7 +117,7 @@ def test_a_service_that_was_killed(cluster: SystemCluster) -> None:
         found = why(cluster, other)
         assert (found["from"], found["to"]) == (told.leader, taker)
         assert found["cause"].startswith(f"on {told.leader}, the check service went down: ")
-        assert found["away_ms"] < 1000
+        expect_in_time(found["away_ms"] < 1000)
         assert found["unknown"] == []
         began, used_s = time.monotonic(), cpu_s()
         assert quorumdog(cluster, other, "why").returncode == 0
@@ -124,7 +125,7 @@ def test_a_service_that_was_killed(cluster: SystemCluster) -> None:
         print(f"why over three nodes: {took_s * 1000:.0f} ms, {used_s * 1000:.0f} ms of them busy")
         cluster.services.start(told.leader)
         cluster.wait_healthy()
-        assert used_s < WHY_S
+        expect_in_time(used_s < WHY_S)
 
 
 def test_a_node_process_that_was_killed(cluster: SystemCluster) -> None:
@@ -255,7 +256,7 @@ def test_a_machine_that_got_no_processor(cluster: SystemCluster) -> None:
         cluster.thaw(told.leader, "both")
         cluster.wait_healthy()
         assert any("did not answer" in text for text in silent["unknown"])
-        assert took_s < 5 * WHY_HANGING_S, "this machine is busy, but not that much"
+        expect_in_time(took_s < 5 * WHY_HANGING_S, "this machine is busy, but not that much")
         assert "did not run for" in why(cluster, other)["cause"]
 
 

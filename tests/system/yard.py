@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from ipc.client import RefusedError, UnreachableError, call
-from tests.system.exclusion import TwoHoldersError, check_too, watched
+from tests.system.deadlines import daemon_logs, expect_in_time
+from tests.system.safety import SafetyViolation, check_too, watched
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.lab import INTERFACE, VIP, Lab
 from watchdog.cli.demo.processes import Running, stop_all
@@ -37,7 +38,7 @@ def until(what: str, fact: Callable[[], Any], patience_s: float = PATIENCE_S) ->
     """Wait until there is a true value, and return it. Fails with its name."""
     end = time.monotonic() + patience_s
     while not (found := fact()):
-        assert time.monotonic() < end, f"did not happen within {patience_s} s: {what}"
+        expect_in_time(time.monotonic() < end, f"did not happen within {patience_s} s: {what}")
         time.sleep(0.02)
     return found
 
@@ -230,7 +231,7 @@ class Yard:
         """
         first, second = self.holders(), self.holders()
         if len(both := set(first) & set(second)) > 1:
-            raise TwoHoldersError(f"the VIP is on {', '.join(sorted(both))}")
+            raise SafetyViolation(f"the VIP is on {', '.join(sorted(both))}")
 
     def expect_holder(self, *names: str) -> None:
         """Check that this node has the VIP, or none, but never a second one."""
@@ -257,7 +258,7 @@ class Yard:
         left = {name: labs.pids(place.namespace) for name, place in self.lab.places.items()}
         stuck = self.lab.destroy()
         if holders:  # no process could remove it before another node has it
-            raise TwoHoldersError(f"the VIP was left behind on {holders}")
+            raise SafetyViolation(f"the VIP was left behind on {holders}")
         assert not any(left.values()), f"processes were left behind: {left}"
         assert not late, f"had to be killed: {late}"
         assert not stuck, stuck
@@ -283,7 +284,8 @@ def opened(root: Path, names: Sequence[str], shape: Shape) -> Iterator[Yard]:
     yard = Yard(root, names, shape)
     try:
         yard.lab.build()
-        with watched(yard.expect_not_two):
+        logs = (yard.home(name) / "log" for name in names)
+        with watched(yard.expect_not_two), daemon_logs.following(logs):
             yield yard
     except BaseException as failure:
         for name in names:

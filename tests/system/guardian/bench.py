@@ -20,6 +20,8 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from tests.shell.plans import TIMING_MS, plan_json
+from tests.system.deadlines import expect_in_time
+from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.clock import now
 from watchdog.guardian.programs.predecessor import Note, file_of
 from watchdog.instant import Instant
@@ -66,7 +68,7 @@ def wait_for(what: str, fact: Any, patience_s: float = PATIENCE_S) -> None:
     """Wait until fact() is true."""
     end = time.monotonic() + patience_s
     while not fact():
-        assert time.monotonic() < end, f"not within {patience_s} s: {what}"
+        expect_in_time(time.monotonic() < end, f"not within {patience_s} s: {what}")
         time.sleep(0.005)
 
 
@@ -134,7 +136,7 @@ class Node:
             self.say(Escalate(self.n, no, epoch, self.round, s))
             if self._is_escalated():
                 return s
-        raise AssertionError(f"refused {TRIES_MAX} times; the guardian's log says why")
+        raise TooLateError(f"refused {TRIES_MAX} times; the guardian's log says why")
 
     def _is_escalated(self) -> bool:
         end = time.monotonic() + PATIENCE_S
@@ -275,7 +277,7 @@ class Bench:
         try:
             link, _ = self._listener.accept()
         except TimeoutError:
-            raise AssertionError(f"no node process; log:\n{self.log.read_text()}") from None
+            raise TooLateError(f"no node process; log:\n{self.log.read_text()}") from None
         pid, uid, plan_size, key_size = map(int, link.recv(100).split())
         assert plan_size > 100
         self._nodes.append(Node(link, pid, uid, key_size))

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.system.deadlines import daemon_logs
 from tests.system.guardian.bench import Bench
 
 
@@ -17,6 +18,7 @@ def bench(tmp_path: Path) -> Iterator[Bench]:
     made = Bench(tmp_path)
     try:
         made.make()
-        yield made
+        with daemon_logs.following([made.log]):
+            yield made
     finally:
         made.remove()

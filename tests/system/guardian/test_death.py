@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from tests.system.deadlines import expect_in_time
 from tests.system.guardian.bench import HARD_MS, PATIENCE_S, SOFT_MS, Bench, is_alive, wait_for
 from watchdog.clock import now
 from watchdog.instant import MS, elapsed_hi
@@ -45,7 +46,7 @@ def test_a_stalled_node_is_off_by_hard(bench: Bench) -> None:
     os.kill(node.pid, signal.SIGSTOP)
     wait_for("past soft", lambda: elapsed_hi(now(), s) > SOFT_MS * MS)
     bench.wait_off()
-    assert elapsed_hi(now(), s) < HARD_MS * MS
+    expect_in_time(elapsed_hi(now(), s) < HARD_MS * MS)
     os.kill(node.pid, signal.SIGCONT)
     assert node.hear(Off).n == node.n
     assert not bench.has_vip()

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.system.deadlines import expect_in_time
 from tests.system.guardian.bench import HARD_MS, SOFT_MS, Bench, is_alive, wait_for
 from tests.system.guardian.scripted import TIMING, Relayed, check, lifecheck, pids_of, start
 from tests.system.guardian.test_hooks import deescalate, hook
@@ -119,7 +120,7 @@ def test_a_helper_that_ignores_sigterm_delays_no_stop(bench: Bench) -> None:
     wait_for("the VIP is off", lambda: not bench.has_vip(), 0.9)
     assert is_alive(pid), "it was not waited for"
     assert bench.process.wait(5) == 0
-    assert time.monotonic() - began < 2
+    expect_in_time(time.monotonic() - began < 2)
     assert not is_alive(pid)
 
 
@@ -144,7 +145,7 @@ def test_a_helper_that_always_exits_is_started_after_longer_and_longer_delays(be
     node.greet()
     node.escalate(epoch=1)
     node.keep_on(epoch=1, seconds=3)
-    assert 5 <= len(pids_of(bench.folder / "web.pids")) <= 7
+    expect_in_time(5 <= len(pids_of(bench.folder / "web.pids")) <= 7)
     assert bench.has_all_vips()
 
 
@@ -251,7 +252,7 @@ def test_a_helper_that_fills_stderr_stops_no_deadline(bench: Bench) -> None:
     s = node.open_round()
     os.kill(node.pid, signal.SIGSTOP)
     bench.wait_off()
-    assert SOFT_MS / 2 * MS < elapsed_hi(now(), s) < HARD_MS * MS
+    expect_in_time(SOFT_MS / 2 * MS < elapsed_hi(now(), s) < HARD_MS * MS)
     os.kill(node.pid, signal.SIGCONT)
     assert bench.stop() == 0
     for fd in (readable, writable):

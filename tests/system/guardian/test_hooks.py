@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.system.deadlines import expect_in_time
 from tests.system.guardian.bench import HARD_MS, VIP, Bench, Node, ip, is_alive, wait_for
 from watchdog.packets import (
     CheckReady,
@@ -262,7 +263,7 @@ def test_the_state_change_hook_runs_beside_everything(bench: Bench) -> None:
         node.say(Notify("LOADING", new, "", "alpha", 3, "because"))
     began = time.monotonic()
     node.escalate(epoch=3)
-    assert time.monotonic() - began < HARD_MS / 1000
+    expect_in_time(time.monotonic() - began < HARD_MS / 1000)
     wait_for("both ran", lambda: out.exists() and len(out.read_text().splitlines()) == 2)
     assert out.read_text() == "LOADING STANDBY because\nLOADING COORDINATOR because\n"
 

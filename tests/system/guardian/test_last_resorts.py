@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 
+from tests.system.deadlines import expect_in_time
 from tests.system.guardian import launcher
 from tests.system.guardian.bench import HARD_MS, Bench, Node, wait_for
 from watchdog.clock import now
@@ -116,7 +117,7 @@ def test_a_frozen_guardian_is_reset_by_hard(bench: Bench, hardware: Hardware) ->
     os.kill(bench.process.pid, signal.SIGSTOP)
     wait_for("reset", lambda: hardware.fired, HARD_MS / 1000 + LATE_S)
     assert hardware.fired
-    assert elapsed_hi(hardware.fired, s) < (HARD_MS + LATE_S * 1000) * 1_000_000
+    expect_in_time(elapsed_hi(hardware.fired, s) < (HARD_MS + LATE_S * 1000) * 1_000_000)
     os.kill(bench.process.pid, signal.SIGCONT)
 
 
@@ -159,7 +160,7 @@ def test_a_node_that_cannot_go_off_is_reset_by_its_hardware(
     node.say(Deescalate(node.n, "enough"))
     wait_for("reset", lambda: hardware.fired, HARD_MS / 1000 + LATE_S)
     assert hardware.fired
-    assert elapsed_hi(hardware.fired, s) < (HARD_MS + LATE_S * 1000) * 1_000_000
+    expect_in_time(elapsed_hi(hardware.fired, s) < (HARD_MS + LATE_S * 1000) * 1_000_000)
     assert not hardware.disarmed
     assert not any(isinstance(packet, Off) for packet in node.other)
 
@@ -179,7 +180,7 @@ def test_a_node_that_cannot_go_off_resets_itself(
     node.n += 1
     node.say(Deescalate(node.n, "enough"))
     wait_for("asked", trigger.read_bytes, HARD_MS / 1000 + LATE_S)
-    assert elapsed_hi(now(), s) < (HARD_MS + LATE_S * 1000) * 1_000_000
+    expect_in_time(elapsed_hi(now(), s) < (HARD_MS + LATE_S * 1000) * 1_000_000)
     assert trigger.read_bytes() == b"b"
     assert bench.logged("event=self_fence")
 

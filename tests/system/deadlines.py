@@ -1,0 +1,74 @@
+"""Missed deadlines: the only failures that a busy machine can cause, and the only ones retried.
+
+A test misses a deadline by raising TooLateError, or through a timeout of the standard library.
+A daemon can miss one too: it cannot renew a lease while the machine is stalled, so the VIP rightly
+moves under a test that expects it to stay. That takes two pieces of evidence: a stall that was
+measured during the test, and a line in which the daemon reports the missed deadline.
+"""
+
+import re
+import subprocess
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from watchdog.cli.demo.interrupt import TooLateError
+
+TIMEOUTS: Final = (TooLateError, TimeoutError, subprocess.TimeoutExpired)
+MISSED_BY_DAEMON: Final = re.compile(
+    r"event=(lease_lost|extend_refused|escalate_refused|node_stalled|guardian_stalled)\b"
+    r"|not renewed|timed out|no answer (with)?in"
+)
+
+
+def expect_in_time(is_in_time: object, message: object = "a time limit was exceeded") -> None:
+    """Use this instead of `assert` for a bound that depends on the speed of the machine."""
+    __tracebackhide__ = True
+    if not is_in_time:
+        raise TooLateError(str(message))
+
+
+def is_timeout(failure: BaseException | None) -> bool:
+    """True for a missed deadline, also one that was wrapped with `raise ... from`."""
+    if isinstance(failure, BaseExceptionGroup):
+        return all(map(is_timeout, failure.exceptions))
+    return failure is not None and (isinstance(failure, TIMEOUTS) or is_timeout(failure.__cause__))
+
+
+class DaemonLogs:
+    """Finds the deadlines that daemons report as missed during the current test."""
+
+    def __init__(self) -> None:
+        self._offsets: dict[Path, int] = {}
+        self._missed = ""
+
+    @contextmanager
+    def following(self, files: Iterable[Path]) -> Iterator[None]:
+        """Follow these logs. They are read once more on exit, so they may be deleted afterwards."""
+        added = dict.fromkeys(files, 0)
+        self._offsets |= added
+        try:
+            yield
+        finally:
+            self.missed_deadline()
+            for file in added:
+                self._offsets.pop(file, None)
+
+    def begin_test(self) -> None:
+        """Ignore what a shared cluster has logged so far."""
+        self.missed_deadline()
+        self._missed = ""
+
+    def missed_deadline(self) -> str:
+        """The first line that reports one, or ""."""
+        for file, offset in self._offsets.items():
+            with suppress(FileNotFoundError), file.open("rb") as log:
+                log.seek(offset)
+                lines = log.read().decode(errors="replace").splitlines()
+                self._offsets[file] = log.tell()
+                self._missed = self._missed or next(filter(MISSED_BY_DAEMON.search, lines), "")
+        return self._missed
+
+
+daemon_logs: Final = DaemonLogs()

@@ -1,0 +1,106 @@
+"""A pytest plug-in that classifies the failures of system tests. It retries nothing itself.
+
+After every failure it checks the running clusters for safety violations, and tears down shared
+fixtures so that the next test gets a new cluster. A violation stops the session with the exit
+status UNSAFE. `--failed-to FILE` tells the runner (__main__.py) which tests only missed a deadline.
+"""
+
+import json
+from collections.abc import Callable, Generator
+from pathlib import Path
+from typing import Final
+
+import pytest
+from _pytest.runner import runtestprotocol
+
+from tests.system.deadlines import daemon_logs, is_timeout
+from tests.system.safety import UNSAFE, broken_now, is_broken
+from tests.system.stolen import STOOD_STILL_MS, Sampler
+
+LINE_MAX: Final = 300
+
+
+def missed_deadline(failure: BaseException | None, stalled_ms: int, logged: str) -> str:
+    """Describe the deadline that explains a failure; "" if the failure is final.
+
+    `logged` is the line in which a daemon reported a missed deadline during the test, if any.
+    """
+    if is_broken(failure):
+        return ""
+    if is_timeout(failure):
+        return f"{type(failure).__name__}: {failure}".splitlines()[0][:LINE_MAX]
+    if isinstance(failure, AssertionError) and stalled_ms >= STOOD_STILL_MS and logged:
+        return f"the machine stalled for {stalled_ms} ms, and a daemon logged: {logged}"[:LINE_MAX]
+    return ""
+
+
+class FailureClassifier:
+    """The hooks. `concerns` selects the tests; `sampler` measures stalls."""
+
+    def __init__(
+        self, concerns: Callable[[pytest.Item], bool], sampler: Callable[[], Sampler] = Sampler
+    ) -> None:
+        self._concerns = concerns
+        self._sampler = sampler
+        self._running: Sampler | None = None
+        self._is_unsafe = False
+        self._failed: dict[str, str] = {}
+        """Test -> the deadline that it missed; "" for any other failure."""
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_protocol(
+        self, item: pytest.Item, nextitem: pytest.Item | None
+    ) -> bool | None:
+        """Run a test while measuring stalls."""
+        if not self._concerns(item):
+            return None
+        item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
+        daemon_logs.begin_test()
+        with self._sampler() as self._running:
+            runtestprotocol(item, nextitem=nextitem)
+            if item.nodeid in self._failed:
+                self._tear_down_shared(item)
+        self._running = None
+        item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
+        return True
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(
+        self, item: pytest.Item, call: pytest.CallInfo[None]
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Classify a test by its first failure: a teardown that fails next is a consequence."""
+        report = yield
+        if not report.failed:
+            return report
+        failure = call.excinfo.value if call.excinfo else None
+        stalled_ms = self._running.stalled_ms() if self._running else 0
+        missed = missed_deadline(failure, stalled_ms, daemon_logs.missed_deadline())
+        self._failed.setdefault(item.nodeid, missed)
+        if found := broken_now():
+            report.sections.append(("safety check", f"{type(found).__name__}: {found}"))
+        if found or is_broken(failure):
+            self._is_unsafe = True
+            self._failed[item.nodeid] = ""
+            item.session.shouldfail = f"SAFETY VIOLATION in {item.nodeid}"
+        return report
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        """Report to the runner."""
+        if self._is_unsafe:
+            session.exitstatus = UNSAFE
+        if session.shouldfail or session.shouldstop:  # a retry would not run the remaining tests
+            self._failed = dict.fromkeys(self._failed, "")
+        if path := session.config.getoption("failed_to", None):
+            Path(path).write_text(json.dumps(self._failed), encoding="utf-8")
+
+    def _tear_down_shared(self, item: pytest.Item) -> None:
+        """Finalize all fixtures except the session's: a shared cluster may be in any state."""
+        session = item.session
+        call = pytest.CallInfo.from_call(
+            lambda: session._setupstate.teardown_exact(session),
+            when="teardown",
+            reraise=(KeyboardInterrupt, pytest.exit.Exception),
+        )
+        report = item.ihook.pytest_runtest_makereport(item=item, call=call)
+        if report.failed and self._is_unsafe:
+            item.ihook.pytest_runtest_logreport(report=report)

@@ -1,0 +1,45 @@
+"""Selects the tests that apply to the version of PostgreSQL under test."""
+
+import re
+import subprocess
+from functools import cache
+from typing import Final
+
+import pytest
+
+from tests.system.programs import postgresql
+
+FILES: Final = ("system/test_keeper*.py", "system/test_*postgresql*.py")
+"""Their tests get the marker `postgresql` without declaring it."""
+
+
+@cache
+def major_version() -> int:
+    """The major version of the servers that the tests start."""
+    output = subprocess.check_output([postgresql("postgres"), "--version"], text=True)
+    return int(re.findall(r"\d+", output)[0])
+
+
+class VersionSelector:
+    """A pytest plug-in. It deselects rather than skips, because a skip fails a run as root."""
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_itemcollected(self, item: pytest.Item) -> None:
+        """Add the implied markers. What needs a recent server is part of the short set."""
+        if item.get_closest_marker("postgresql_min"):
+            item.add_marker("postgresql_short")
+        if item.get_closest_marker("postgresql_short") or any(map(item.path.match, FILES)):
+            item.add_marker("postgresql")
+
+    @pytest.hookimpl(trylast=True)  # after `-m`: a run without such tests needs no PostgreSQL
+    def pytest_collection_modifyitems(
+        self, config: pytest.Config, items: list[pytest.Item]
+    ) -> None:
+        """Deselect the tests that need a newer server."""
+        too_new = [
+            item
+            for item in items
+            if any(mark.args[0] > major_version() for mark in item.iter_markers("postgresql_min"))
+        ]
+        config.hook.pytest_deselected(items=too_new)
+        items[:] = [item for item in items if item not in too_new]
