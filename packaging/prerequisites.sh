@@ -42,6 +42,8 @@ for group in "$@"; do
         need systemd-analyze systemd
         need ping iputils-ping
         need ps procps
+        need git git
+        need openssl openssl
         # The nemesis uses these to break disks and wall clocks.
         need mkfs.ext4 e2fsprogs
         need mount mount
@@ -75,7 +77,7 @@ for group in "$@"; do
         need /usr/sbin/crm_mon pacemaker-cli-utils
         need /usr/lib/ocf/resource.d/heartbeat/IPaddr2 resource-agents
         need /usr/sbin/pgpool pgpool2
-        need patroni patroni
+        /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || missing="$missing python3-venv"
         need etcd etcd-server
         need curl curl
         ;;
@@ -111,7 +113,7 @@ if [ -n "$missing" ]; then
     apt-get install -y -qq --no-install-recommends "$@" >/dev/null
     case " $* " in *" pacemaker "*) set -- "$@" logd ;; esac # pacemaker installs logd
     case " $* " in *" etcd-server "*) set -- "$@" etcd ;; esac
-    for unit in keepalived corosync pacemaker logd patroni etcd; do
+    for unit in keepalived corosync pacemaker logd etcd; do
         # They must not start at the next boot either: they are only for a comparison.
         case " $* " in
         *" $unit "*) systemctl disable --no-reload "$unit" >/dev/null 2>&1 || true ;;

@@ -35,7 +35,7 @@ WITHIN_S: Final = 60.0
 CALM_S: Final = 1.0
 """How long the load runs on a whole cluster before each fault."""
 ALONE_S: Final = 5.0
-BEGINS_S: Final = 270.0
+BEGINS_S: Final = 480.0
 """A cluster begins no fault later than that."""
 CLUSTERS_MAX: Final = 3
 _number = itertools.count()
@@ -74,7 +74,9 @@ class Variant(NamedTuple):
 
 
 def _patroni(name: str, settings: patroni.Settings, copies: int) -> Variant:
-    says = ", ".join(f"{key} {value}" for key, value in settings._asdict().items())
+    says = f"Patroni {patroni.VERSION}: " + ", ".join(
+        f"{key} {value}" for key, value in settings._asdict().items()
+    )
     make = partial(patroni.Patroni, settings=settings)
     return Variant("patroni", name, make, patroni.Patroni.packages, says, copies)
 
@@ -114,6 +116,8 @@ def measure(reps: int, buffers_mib: int, wanted: frozenset[str] = frozenset()) -
     """Measure all variants, or those of the wanted peers."""
     waves = [[one for one in wave if not wanted or one.peer in wanted] for wave in WAVES]
     require([one for wave in waves for one in wave])
+    if not wanted or "patroni" in wanted:
+        patroni.install()
     interrupt = Interrupt()
     folder = Path(tempfile.mkdtemp(prefix="quorumdog-ha-template-", dir=FOLDER))
     folder.chmod(0o755)

@@ -9,6 +9,7 @@ import json
 import shutil
 import subprocess
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from bench.asking import PORT, USER
@@ -17,6 +18,9 @@ from bench.postgres import AS_USER, binary
 from watchdog.cli.demo.lab import LabError
 from watchdog.cli.demo.processes import Running
 
+VERSION: Final = "4.1.5"
+PROGRAM: Final = Path(f"/var/cache/quorumdog-tests/patroni-{VERSION}/bin/patroni")
+"""Outside of the checkout, which the user `postgres` may not be able to read."""
 API: Final = 8008
 ANSWER_S: Final = 40
 
@@ -32,14 +36,25 @@ class Settings(NamedTuple):
 
 DEFAULT: Final = Settings(30, 10, 10, 300)
 TUNED: Final = Settings(20, 1, 9, 0)
-"""The shortest ttl and loop_wait that its manual allows, and the longest retry_timeout for them.
-With a ttl of 7, which this version accepts, the leader also changes when nothing was lost."""
+"""The shortest ttl and loop_wait that its manual allows, and the longest retry_timeout for them."""
+
+
+def install() -> None:
+    """Install Patroni from PyPI, unless it is there. Debian's package is a major version behind."""
+    if PROGRAM.exists():
+        return
+    create = ["/usr/bin/python3", "-m", "venv", str(PROGRAM.parents[1])]
+    wanted = f"patroni[etcd3,psycopg2-binary]=={VERSION}"
+    for command in (create, [str(PROGRAM.with_name("pip")), "install", "-q", wanted]):
+        done = subprocess.run(command, capture_output=True, text=True, check=False, umask=0o022)
+        if done.returncode:
+            raise LabError(f"cannot install Patroni {VERSION}: {done.stdout}{done.stderr}")
 
 
 class Patroni:
     """Three Patronis with their servers, and etcd."""
 
-    packages: Sequence[str] = ("patroni", "etcd-server")
+    packages: Sequence[str] = ("etcd-server",)
 
     def __init__(self, site: Site, settings: Settings) -> None:
         self._site = site
@@ -56,7 +71,7 @@ class Patroni:
             shutil.chown(home, USER, USER)
             file = home / "patroni.json"
             file.write_text(json.dumps(self._configuration(node), indent=1), encoding="utf-8")
-            self._run(node, "patroni", [*AS_USER, "patroni", str(file)])
+            self._run(node, "patroni", [*AS_USER, str(PROGRAM), str(file)])
             if node == NODES[0]:
                 self._site.wait("Patroni's leader", lambda: self._leader() == NODES[0], 60.0)
                 self._site.wait("Patroni's settings", self._are_settings_stored, 60.0)
