@@ -18,6 +18,7 @@ from typing import Any, Final
 from tests.nemesis import plan, report
 from tests.nemesis.engine import Result, Run
 from tests.nemesis.faults import FAULTS
+from tests.nemesis.production_faults import IN_PRODUCTION
 from tests.nemesis.server_faults import WITH_SERVERS
 from tests.nemesis.stage import Shape
 from tests.system.safety import (
@@ -26,7 +27,7 @@ from tests.system.safety import (
 )
 from watchdog.config.timing import PROFILES
 
-BOTH: Final = {fault.name: None for fault in (*FAULTS, *WITH_SERVERS)}
+BOTH: Final = {fault.name: None for fault in (*FAULTS, *WITH_SERVERS, *IN_PRODUCTION)}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -37,6 +38,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         parser.error("needs root: it makes network namespaces")
     options.catalogue = WITH_SERVERS if options.postgresql else FAULTS
     short = plan.SHORT_SERVERS if options.postgresql else plan.SHORT
+    if options.production:
+        options.postgresql = options.postgresql or "sync"
+        options.catalogue, short = IN_PRODUCTION, plan.SHORT_PRODUCTION
     only = list(short) if options.short else options.only
     try:
         steps = plan.steps(options.nodes, options.seed, options.faults, only, options.catalogue)
@@ -44,7 +48,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
         parser.error(str(error))
     command = repeat(options)
     print(f"seed {options.seed}, {len(steps)} faults; to repeat: {command}", flush=True)
-    shape = Shape(options.nodes, "plain", options.gate, options.timing, options.postgresql)
+    shape = Shape(
+        options.nodes,
+        "plain",
+        options.gate,
+        options.timing,
+        options.postgresql,
+        options.production,
+        options.release,
+    )
     run = Run(shape)
     began = time.monotonic()
     print(report.head(), flush=True)
@@ -68,6 +80,10 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--postgresql", choices=("sync", "async"), default="", help="with servers, and clients"
     )
+    parser.add_argument(
+        "--production", action="store_true", help="servers with TLS, slots, archive and replay lag"
+    )
+    parser.add_argument("--release", default="", metavar="COMMIT", help="test an earlier version")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write everything there")
     parser.add_argument("--short", action="store_true", help="a few faults, in about a minute")
     return parser
@@ -78,6 +94,8 @@ def repeat(options: argparse.Namespace) -> str:
     words = ["python -m tests.nemesis", f"--seed {options.seed}", f"--nodes {options.nodes}"]
     words += [f"--timing {options.timing}", f"--gate {options.gate}"]
     words += [f"--postgresql {options.postgresql}"] if options.postgresql else []
+    words += ["--production"] if options.production else []
+    words += [f"--release {options.release}"] if options.release else []
     words += [f"--faults {options.faults}"] if options.faults is not None else []
     words += [f'--only "{name}"' for name in options.only]
     return " ".join([*words, "--short"] if options.short else words)

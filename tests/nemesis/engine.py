@@ -25,7 +25,6 @@ from tests.system.stolen import Sampler
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError
 
-LOG_LINES: Final = 25
 BEFORE_S: Final = 0.5
 """How long a healthy cluster is watched before each fault."""
 BLIND_S: Final = 1.0
@@ -128,7 +127,7 @@ def inject(stage: Stage, step: Step) -> Result:
     stage.pause(SETTLE_S)
     judge(stage, step, result)
     if result.failures:
-        result.log = "\n".join(_logs(stage, sizes))
+        result.log = "\n".join(stage.logs(sizes))
     return result
 
 
@@ -169,11 +168,13 @@ def _struck(stage: Stage, step: Step, leader: str, result: Result) -> Iterator[N
     dice = random.Random(step.seed)
     taken: list[str] = []
     with ExitStack() as stack:
+        if step.faults[0].has_backlog:
+            stack.enter_context(stage.site.backlog(leader, dice))
         for fault in step.faults:
             picked = _untaken(fault, stage, leader, dice, taken)
             taken += picked[:1]
             result.victims += picked
-            stack.enter_context(fault.does(Injection(stage, leader, picked, fault.hold_s)))
+            stack.enter_context(fault.does(Injection(stage, leader, picked, fault.hold_s, dice)))
         yield
 
 
@@ -202,6 +203,8 @@ def judge(stage: Stage, step: Step, result: Result) -> None:
     result.blind_s = verdict.unwatched_s(record, window)
     violations = verdict.strays(record, window) + record.problems
     if stage.site is not None:
+        if any(fault.two_without_gate for fault in step.faults):
+            stage.site.frozen.append(range(result.begin_ns, result.end_ns))
         violations += stage.site.faults()
         if not stage.site.is_compared:
             _is_late(result, "no primary answered, so the rows could not be compared")
@@ -238,14 +241,3 @@ def lateness(result: Result, step: Step) -> Iterator[str]:
         yield f"the VIPs were touched {result.disturbances} times, and nothing may happen"
     if result.blind_s > BLIND_S:
         yield f"the judge was held up for {result.blind_s:.1f} s: nothing is proven"
-
-
-def _logs(stage: Stage, sizes: dict[str, int]) -> Iterator[str]:
-    for name in stage.names:
-        yield f"--- {name}, the last lines since the fault:"
-        whole = stage.cluster.cluster.log(name).read_bytes()[sizes[name] :]
-        yield from whole.decode(errors="replace").splitlines()[-LOG_LINES:]
-    if stage.site is not None:
-        yield from stage.site.logs()
-    yield "--- the VIPs:"
-    yield from (str(change) for change in stage.record.changes[-12:])

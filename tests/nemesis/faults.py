@@ -9,7 +9,7 @@ import os
 import random
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from tests.nemesis import victims
@@ -34,6 +34,7 @@ class Injection:
     leader: str
     victims: tuple[str, ...]
     hold_s: float
+    dice: random.Random = field(default_factory=random.Random)
 
     @property
     def victim(self) -> str:
@@ -73,6 +74,8 @@ class Fault:
     """Only the gate keeps the victim silent. Without a gate, two nodes must be seen to answer."""
     pairs: bool = False
     """It can be combined with another one."""
+    has_backlog: bool = False
+    """It strikes while a long query holds up the replay on a standby."""
 
     def pick(self, stage: Stage, leader: str, dice: random.Random) -> tuple[str, ...]:
         """Choose the victims."""

@@ -30,6 +30,7 @@ SHORT_SERVERS: Final = (
     "switchover@leader",
 )
 """Those of the short run with PostgreSQL."""
+SHORT_PRODUCTION: Final = ("restart-with-backlog@leader", "blocked-switchover@leader")
 PAIR_MOVES: Final = (0, 4)
 PAIR_RECOVERY_S: Final = 40.0
 

@@ -7,6 +7,7 @@ with rows of two servers, and by a row on an old timeline after a newer one has 
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
+from itertools import combinations
 from typing import Final, NamedTuple
 
 NS: Final = 1_000_000_000
@@ -25,6 +26,8 @@ class Outcome(StrEnum):
     """It was not committed."""
     UNKNOWN = "unknown"
     """The connection was lost before the answer."""
+    PROBED = "probed"
+    """No row was sent: the server has only answered that it is a primary."""
 
 
 class Place(NamedTuple):
@@ -69,7 +72,23 @@ def faults(
 
 def two_primaries(writes: Sequence[Write], tables: Iterable[Table]) -> list[str]:
     """The violations that can be found without a running primary."""
-    return [*_two_writers(writes, tables), *_went_back(writes)]
+    written = [one for one in writes if one.outcome is not Outcome.PROBED]
+    probes = [one for one in writes if one.outcome is Outcome.PROBED]
+    return [*_two_writers(written, tables), *_went_back(written), *_overlapping(probes)]
+
+
+def _overlapping(probes: Sequence[Write]) -> Iterator[str]:
+    """A server was a primary while another one was, on one timeline, both before and after."""
+    spans: dict[Place, tuple[int, int]] = {}
+    for one in probes:
+        first_ns, _ = spans.get(one.place, (one.done_ns, 0))
+        spans[one.place] = first_ns, one.sent_ns
+    for (one, (begin, end)), (other, (first, last)) in combinations(spans.items(), 2):
+        if one.server != other.server and begin < last and first < end:
+            yield (
+                f"TWO PRIMARIES: {one.server} on timeline {one.timeline} and "
+                f"{other.server} on timeline {other.timeline} were out of recovery at once"
+            )
 
 
 def _lost(writes: Sequence[Write], table: Table, promise: Promise) -> Iterator[str]:

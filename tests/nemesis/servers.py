@@ -4,31 +4,40 @@ The first node begins with the primary. Each data directory is on a small disk o
 memory, so that it can be full. `Site.faults` compares what the clients know with all tables.
 """
 
+import random
+import re
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 from tests.nemesis import rows
+from tests.nemesis.production import ProductionDatabases
 from tests.nemesis.writer import CREATE, SELECT, Target, Writer
 from tests.system.cluster import SystemCluster
 from tests.system.databases import Databases
 from tests.system.services import home
 from watchdog.cli.demo.interrupt import TooLateError
+from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import VIP, run
 
 TABLE: Final = '[postgresql]\ndata = "{home}/disk/pg"\nfailover = "auto"\n'
-DISK_MIB: Final = 256
+DISK_MIB: Final = 768
+REPORT_S: Final = 4.0
 LOSS_S: Final = 2.0
 """Rows that an asynchronous standby may lack: those of this time before the end of a primary. One
 that is cut off takes rows until its lease ends (`hard`), and replication is a little behind."""
 FOLLOW_S: Final = 60.0
-LOG_LINES: Final = 15
+LOG_LINES: Final = 30
+NOISE: Final = re.compile("INSERT|FATAL: +the database system is|Consistent recovery state has not")
+"""What servers log when they refuse the clients."""
 STARTED: Final = "startup.log"
 """The log of a server that quorumdog has started."""
 POLL_S: Final = 0.2
-VIP_EVERY_S: Final = 0.01
+VIP_EVERY_S: Final = 0.02
+ROLE_EVERY_S: Final = 0.05
 OWN_EVERY_S: Final = 0.1
 STREAMING: Final = "SELECT client_addr FROM pg_stat_replication WHERE state = 'streaming'"
 FOLLOWERS: Final = (
@@ -47,6 +56,9 @@ class Site:
         self.is_synchronous = True
         self.is_compared = False
         """Whether the last call of `faults` could read the table of the primary."""
+        self.frozen: list[range] = []
+        """Times around the freeze of a whole machine. Its server thaws together with the guardian
+        that kills it, so it may still be seen as a primary. It must not commit."""
         self._witnesses = 1 if witness else 0
         self._databases: Databases | None = None
         self._writer: Writer | None = None
@@ -57,12 +69,13 @@ class Site:
         assert self._databases is not None, "create() makes them"
         return self._databases
 
-    def create(self, *, is_synchronous: bool) -> None:
+    def create(self, *, is_synchronous: bool, is_production: bool) -> None:
         """Start all servers, before the nodes."""
         self.is_synchronous = is_synchronous
         names = ", ".join(self._cluster.names)
         setting = f"ANY 1 ({names})" if is_synchronous else ""
-        self._databases = Databases(self._cluster, setting, self._witnesses, "disk/pg")
+        kind = ProductionDatabases if is_production else Databases
+        self._databases = kind(self._cluster, setting, self._witnesses, "disk/pg")
         for name in self._databases.names:
             place = self._disk(name)
             place.mkdir()
@@ -79,8 +92,10 @@ class Site:
         places = [self._cluster.lab.places[name] for name in self.databases.names]
         targets = [Target(client, VIP, VIP_EVERY_S)]
         targets += [Target(judge, place.address, OWN_EVERY_S) for place in places]
+        targets += [Target(judge, place.address, ROLE_EVERY_S, is_probe=True) for place in places]
         folders = {str(self.databases.data(name)): name for name in self.databases.names}
         self._writer = Writer(self._cluster.cluster.folder / "rows.jsonl", targets, folders)
+        self.wait_commit(FOLLOW_S)
 
     def primary(self) -> str:
         """The server behind the VIP; "" if there is none."""
@@ -90,7 +105,7 @@ class Site:
     def wait_following(self, seconds: float = FOLLOW_S) -> None:
         """Wait until all other servers have what the primary has now."""
         self._wait("a primary", lambda: self.primary() != "", seconds)
-        position = self.databases.ask(VIP, "SELECT pg_current_wal_lsn()")
+        position = self.databases.query(VIP, "SELECT pg_current_wal_lsn()")
         question = FOLLOWERS.format(position=position)
         others = str(len(self.databases.names) - 1)
         self._wait(
@@ -98,6 +113,25 @@ class Site:
             lambda: self.databases.ask(VIP, question) == others,
             seconds,
         )
+
+    def wait_commit(self, seconds: float) -> None:
+        """Wait until a row that is sent from now on has been acknowledged, and the VIP is up."""
+        since_ns, known = now_ns(), len(self._writer.writes())
+
+        def has_committed() -> bool:
+            new = self._writer.writes()[known:]
+            return any(o.sent_ns > since_ns and o.outcome is rows.Outcome.ACKNOWLEDGED for o in new)
+
+        self._wait("a commit", lambda: has_committed() and self.primary(), seconds)
+
+    @contextmanager
+    def backlog(self, leader: str, dice: random.Random) -> Iterator[None]:
+        """Let one standby of a production cluster fall behind in replay."""
+        standby = dice.choice([name for name in self.databases.names if name != leader])
+        self.databases.expire_archive()
+        with self.databases.blocked_replay(standby, seconds=REPORT_S):
+            self.databases.write_wal(2)
+            yield
 
     def _wait(self, what: str, is_so, seconds: float) -> None:
         deadline = time.monotonic() + seconds
@@ -110,7 +144,12 @@ class Site:
         """Every safety violation so far. A cluster that has not recovered is checked, too."""
         if self._writer is None:
             return []
-        writes = self._writer.writes()
+        writes = [
+            one
+            for one in self._writer.writes()
+            if one.outcome is not rows.Outcome.PROBED
+            or not any(one.sent_ns in span for span in self.frozen)
+        ]
         primary, followers = self.primary(), self.databases.try_query(VIP, STREAMING) or ""
         names = [n for n in self.databases.names if self.databases.address(n) in followers.split()]
         # The primary is read last, so that it has every row that a standby has.
@@ -140,7 +179,8 @@ class Site:
             for file in files:
                 if file.exists():
                     yield f"--- {name}, {file.name}:"
-                    yield from file.read_text(errors="replace").splitlines()[-LOG_LINES:]
+                    lines = file.read_text(errors="replace").splitlines()
+                    yield from [line for line in lines if not NOISE.search(line)][-LOG_LINES:]
 
     def close(self) -> None:
         """End clients and servers, and remove the disks."""

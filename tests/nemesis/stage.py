@@ -5,6 +5,7 @@ that still answers. All namespaces, mounts, processes and folders are removed at
 """
 
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -18,14 +19,18 @@ from typing import Any, Final
 
 from tests.nemesis.disks import Disk
 from tests.nemesis.judge import Spec
+from tests.nemesis.production import KEEP_MIB
 from tests.nemesis.servers import TABLE, Site
 from tests.nemesis.verdict import Edge, Record, Span, holding, overlaps
 from tests.nemesis.wires import Wires
 from tests.support import REPOSITORY
 from tests.system.cluster import NAMES, VIPS, SystemCluster
+from tests.system.deadlines import daemon_logs
+from tests.system.releases import ReleasedNodes
 from tests.system.safety import (
     expect_safe,
     guarded,
+    is_broken,
 )
 from watchdog.cli.demo.cluster import Cluster, Layout
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
@@ -38,6 +43,7 @@ from watchdog.cli.status import exit_code
 
 CLIENT: Final = "client"
 JUDGE: Final = "judge"
+LOG_LINES: Final = 60
 END_S: Final = 5.0
 SETTLE_S: Final = 0.7
 """After this time no answer is on its way any more."""
@@ -71,6 +77,10 @@ class Shape:
     timing: str = "default"
     postgresql: str = ""
     """sync | async: with servers and this replication. Empty: without."""
+    is_production: bool = False
+    """The servers are those of production.py."""
+    release: str = ""
+    """The commit whose daemons run. Empty: the checkout."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -94,6 +104,7 @@ class Stage:
     disks: dict[str, Disk] = field(default_factory=dict)
     site: Site | None = None
     """The servers of PostgreSQL, if there are any."""
+    released: ReleasedNodes | None = None
     judged_ns: int = 0
     """The observations up to this time have been checked for two holders."""
     _read: int = 0
@@ -203,7 +214,19 @@ class Stage:
                 for row in body["nodes"]
             ]
             said.append(f"{name} says {'; '.join(rows)}; memory {body['memory']}")
+            said += filter(None, [body["unfit"], *body["warnings"]])
         return " | ".join([*said, f"holding: {sorted(holding(self.look()))}"])
+
+    def logs(self, offsets: dict[str, int]) -> Iterator[str]:
+        """The last lines of daemons and servers, and the last moves."""
+        for name in self.cluster.cluster.running:
+            yield f"--- {name}, the last lines:"
+            whole = self.cluster.cluster.log(name).read_bytes()[offsets.get(name, 0) :]
+            yield from whole.decode(errors="replace").splitlines()[-LOG_LINES:]
+        if self.site is not None:
+            yield from self.site.logs()
+        yield "--- the VIPs:"
+        yield from (str(change) for change in self.record.changes[-12:])
 
     def gates(self) -> dict[str, str]:
         """The state of the gate on each node that can have the VIPs."""
@@ -235,7 +258,8 @@ def layout(shape: Shape, addresses: dict[str, str]) -> Layout:
         cluster=f'on_conflict = "takeover"\ngate = "{shape.gate}"',
         tables=CHECK
         + (HOOKS if shape.kind == "hooks" else "")
-        + (TABLE if shape.postgresql else ""),
+        + (TABLE if shape.postgresql else "")
+        + (f"wal_keep_mib = {KEEP_MIB}\n" if shape.is_production else ""),
     )
 
 
@@ -246,7 +270,7 @@ def opened(shape: Shape, number: int) -> Iterator[Stage]:
     folder.chmod(0o755)
     made: list[Disk] = []
     try:
-        with laboratory(f"qn{_short()}x{number}", (*shape.names, CLIENT, JUDGE)) as lab:
+        with laboratory(f"qn{os.getpid()}x{number}", (*shape.names, CLIENT, JUDGE)) as lab:
             # Otherwise each node keeps a copy of all mounts, and no disk can be unmounted.
             lab.keeps_cgroups = shape.kind == "disk"
             addresses = {name: lab.places[name].address for name in shape.names}
@@ -255,16 +279,14 @@ def opened(shape: Shape, number: int) -> Iterator[Stage]:
             system = SystemCluster(cluster, lab, journal)
             vips = tuple(vip.partition("/")[0] for vip in VIPS)
             stage = Stage(shape, system, Wires(lab), Record(vips, shape.names))
+            if shape.release:
+                stage.released = ReleasedNodes(cluster, shape.release)
             with _judged(stage, vips):
                 yield from _running(stage, made)
     finally:
         for disk in made:
             disk.remove()
         shutil.rmtree(folder, ignore_errors=True)
-
-
-def _short() -> str:
-    return f"{now_ns() // 1_000_000 % 0xFFFFFF:x}"
 
 
 def _running(stage: Stage, disks: list[Disk]) -> Iterator[Stage]:
@@ -284,14 +306,22 @@ def _running(stage: Stage, disks: list[Disk]) -> Iterator[Stage]:
     try:
         if stage.shape.postgresql:
             stage.site = site
-            site.create(is_synchronous=stage.shape.postgresql == "sync")
+            site.create(
+                is_synchronous=stage.shape.postgresql == "sync",
+                is_production=stage.shape.is_production,
+            )
         for name in stage.names:
             stage.start(name)
-        with guarded(stage.expect_safe):
+        logs = map(stage.cluster.cluster.log, stage.names)
+        with guarded(stage.expect_safe), daemon_logs.following(logs):
             stage.wait_healthy(START_S)
             if stage.site is not None:
                 site.begin()
             yield stage
+    except Exception as failure:
+        if not (stage.judged_ns and is_broken(failure)):  # otherwise they are in the result
+            print(*stage.logs({}), sep="\n")
+        raise
     finally:
         for disk in disks:
             disk.thaw()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.nemesis.rows import NS, Outcome, Place, Promise, Write, faults
+from tests.nemesis.rows import NS, Outcome, Place, Promise, Write, faults, two_primaries
 
 ALPHA = Place("alpha", 1, 7)
 BETA = Place("beta", 2, 7)
@@ -89,3 +89,11 @@ def test_a_row_that_was_under_way_during_the_change_is_no_fault():
     late = Write(2, 2 * NS, 9 * NS, Outcome.ACKNOWLEDGED, ALPHA)
     writes = [write(1), late, write(3, BETA)]
     assert judged(writes, {1: ALPHA, 2: ALPHA, 3: BETA}) == []
+
+
+@pytest.mark.parametrize(("order", "count"), [("aabb", 0), ("aba", 1), ("abab", 1), ("abA", 0)])
+def test_a_second_primary_is_found_although_it_commits_nothing(order: str, count: int) -> None:
+    """A server may lead again, but only on a new timeline."""
+    places = {"a": Place("a", 1, 7), "b": Place("b", 2, 7), "A": Place("a", 3, 7)}
+    probes = [Write(0, 2 * n, 2 * n + 1, Outcome.PROBED, places[x]) for n, x in enumerate(order)]
+    assert len(two_primaries(probes, [])) == count

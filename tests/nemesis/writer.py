@@ -41,6 +41,13 @@ INSERT: Final = (
     " RETURNING concat_ws(' ', timeline, system, folder)"
 )
 """The data directory names the server also if a copy has brought the settings of another one."""
+PROBE: Final = (
+    "SELECT concat_ws(' ',"
+    " ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int,"
+    " system_identifier, current_setting('data_directory'))"
+    " FROM pg_control_system() WHERE NOT pg_is_in_recovery()"
+)
+"""Finds a primary whose commits would hang, because it has no synchronous standby."""
 SELECT: Final = "SELECT number, timeline, system, folder FROM rows"
 
 
@@ -50,6 +57,8 @@ class Target(NamedTuple):
     namespace: str
     host: str
     every_s: float
+    is_probe: bool = False
+    """It writes nothing, and only asks whether the server is a primary."""
 
 
 class Refused(Exception):  # noqa: N818 - no error of this program
@@ -82,6 +91,21 @@ class Client:
         if outcome in {Outcome.REFUSED, Outcome.UNKNOWN}:
             self.close()
         return Write(number, sent_ns, now_ns(), outcome, place)
+
+    def probe(self) -> Write | None:
+        """Ask for the server's role. None unless it is a primary."""
+        try:
+            line = self._line or self._connect()
+            sent_ns = now_ns()
+            line.settimeout(ANSWER_S)
+            line.sendall(pgwire.question(PROBE))
+            packets = _until_ready(line)
+        except (OSError, ValueError, Refused):
+            self.close()
+            return None
+        if pgwire.ROW not in dict(packets):
+            return None
+        return Write(0, sent_ns, now_ns(), Outcome.PROBED, result(packets)[1])
 
     def open(self) -> bool:
         """Connect without a question. True if the server let it in."""
@@ -152,6 +176,9 @@ class Writer:
         """`names`: data directory to name of the server."""
         self._file = file
         self._names = names
+        self._writes: list[Write] = []
+        self._offset = 0
+        file.touch()
         self._process = subprocess.Popen(
             [sys.executable, "-m", "tests.nemesis.writer", json.dumps([str(file), targets])],
             stdin=subprocess.PIPE,
@@ -161,9 +188,12 @@ class Writer:
 
     def writes(self) -> list[Write]:
         """All rows that have an outcome."""
-        whole = self._file.read_text(encoding="utf-8") if self._file.exists() else ""
-        lines = whole[: whole.rfind("\n") + 1].splitlines()
-        return [self._read(*json.loads(line)) for line in lines]
+        with self._file.open("rb") as file:
+            file.seek(self._offset)
+            *lines, _ = file.read().split(b"\n")
+        self._offset += sum(len(line) + 1 for line in lines)
+        self._writes += [self._read(*json.loads(line)) for line in lines]
+        return list(self._writes)
 
     def _read(self, number: int, sent: int, done: int, outcome: str, place: list | None) -> Write:
         return Write(number, sent, done, Outcome(outcome), place and self.place(*place))
@@ -186,14 +216,14 @@ class Writer:
 def main() -> None:
     """Entry of the process. Client `i` of `n` uses the numbers i + 1, i + 1 + n, ..."""
     file, targets = json.loads(sys.argv[1])
-    with Path(file).open("a", encoding="utf-8", buffering=1) as journal:
+    with Path(file).open("ab", buffering=0) as journal:
 
         def work(first: int, target: Target) -> None:
             client, number = Client(target), first + 1
             while True:
-                write = client.write(number)
+                write = client.probe() if target.is_probe else client.write(number)
                 if write is not None:
-                    journal.write(json.dumps(write) + "\n")
+                    journal.write(json.dumps(write).encode() + b"\n")
                     number += len(targets)
                 is_well = write is not None and write.outcome is not Outcome.REFUSED
                 time.sleep(target.every_s if is_well else max(PAUSE_S, target.every_s))

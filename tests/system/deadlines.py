@@ -18,7 +18,7 @@ from watchdog.cli.demo.interrupt import TooLateError
 TIMEOUTS: Final = (TooLateError, TimeoutError, subprocess.TimeoutExpired)
 MISSED_BY_DAEMON: Final = re.compile(
     r"event=(lease_lost|extend_refused|escalate_refused|node_stalled|guardian_stalled)\b"
-    r"|not renewed|timed out|no answer (with)?in"
+    r"|lease_ended|gate_shut|timed out|no answer (with)?in"
 )
 
 
