@@ -252,7 +252,17 @@ class ServerWanted(NamedTuple):
 
 
 class VipsWanted(NamedTuple):
-    """From the service runner: all that comes before the VIPs is done in this epoch."""
+    """All that comes before the VIPs is done in this epoch: early services, or a promotion."""
+
+    ticket: int
+    epoch: int
+
+
+class PromotionWanted(NamedTuple):
+    """Hold the VIPs of this epoch back until VipsWanted.
+
+    The answer is positive once the named server would be killed at the end of the epoch's lease.
+    """
 
     ticket: int
     epoch: int
@@ -286,7 +296,7 @@ ToNode = (
     | VipClaims
 )
 
-FromKeeper = ServerFound | ServerWanted | VipsWanted
+FromKeeper = ServerFound | ServerWanted | VipsWanted | PromotionWanted
 """What the keeper may ask the guardian for. Each request has a ticket."""
 
 Packet = ToGuardian | ToNode | RestartWanted | RestartEnded | FromKeeper | RequestEnded
@@ -318,6 +328,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (161, ServerFound, "qq??"),
     (162, ServerWanted, "qtt"),
     (163, VipsWanted, "qq"),
+    (164, PromotionWanted, "qq"),
     (225, RequestEnded, "q?r"),
 )
 """(kind byte, packet, one letter per field). The high bits of the kind are the direction."""

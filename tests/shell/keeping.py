@@ -4,14 +4,31 @@ Its process is that of the test: `find` only accepts one that works in the data 
 """
 
 import asyncio
+import json
 import os
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.unit.watchdog.keeper.speech import LET_IN, READY
+from tests.unit.watchdog.keeper.speech import LET_IN, READY, row_of
 
 PORT = 5432
+
+
+def primary_row(**changes):
+    """A primary's answer to a poll."""
+    return _poll_row({"flushed": "0/30", "wal_file": "00000011", "standbys": 0} | changes)
+
+
+def standby_row(**changes):
+    """A standby's answer to a poll."""
+    wal = {"received": "0/20", "replayed": "0/20", "timeline": 11, "segment_size": 16 << 20}
+    return _poll_row(wal | {"cluster_name": "", "streaming": False, "replay": "idle"} | changes)
+
+
+def _poll_row(specific):
+    common = {"system": 7, "names": "", "waits": True, "conninfo": "", "apply_delay": ""}
+    return row_of(json.dumps(common), json.dumps(specific)) + READY
 
 
 class FakeServer:

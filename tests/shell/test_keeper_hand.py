@@ -1,122 +1,101 @@
 """What the keeper does to a server, as the server sees it."""
 
-from pathlib import Path
+import os
+import signal
 
 import pytest
 
-from tests.shell.keeping import PORT, FakeServer, play
+from tests.shell.keeping import play, standby_row
 from tests.unit.watchdog.keeper.speech import READY, row_of
 from watchdog.keeper import hand
 from watchdog.keeper.hand import Hand
-from watchdog.keeper.replication import Replication
-from watchdog.keeper.rules.conninfo import STOPPED
-from watchdog.keeper.rules.orders import Detach, Follow, Promote, Stopped
+from watchdog.keeper.rules.orders import Detach, Follow, Promote, Resume, Stopped
 from watchdog.keeper.rules.server import Role, Server
 from watchdog.keeper.rules.synchronous import Synchronous
 
-CONNINFO = "host=10.0.0.1 user=rep password=secret"
-DONE = READY
+
+class Recorder:
+    """Stands for the replication settings and the guardian. Records each call's last argument."""
+
+    def __init__(self):
+        self.calls = {}
+
+    def __getattr__(self, name):
+        async def record(*arguments, **_):
+            self.calls[name] = arguments[-1]
+
+        return record
 
 
-def hand_of(data: Path) -> Hand:
+def hand_of(data, recorder=None):
     """The hand of node b."""
-    return Hand(
-        str(data), "postgres", Replication("b", {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"})
-    )
+    return Hand(str(data), "postgres", *[recorder or Recorder()] * 3)
 
 
-def standby(server: FakeServer, cluster_name: str = "b") -> None:
-    """Let the server answer as a standby."""
-    names = "ANY 1 (a, b)"
-    server.answers = {
-        "current_setting('primary_conninfo')": [row_of(CONNINFO, cluster_name, names) + READY],
-        "synchronous_standby_names": [row_of(names) + READY],
-        "pg_stat_wal_receiver": [row_of("1") + READY, row_of("0") + READY],
-        "IDENTIFY_SYSTEM": [row_of("7", "2", "0/40", None) + READY],
-        "ALTER SYSTEM": [DONE],
-        "pg_reload_conf": [row_of("t") + READY],
-    }
+def wanted():
+    """The tenure continues."""
+    return True
 
 
-def test_a_stopped_standby_reports_its_last_position(tmp_path: Path) -> None:
-    """Only after its receiver has ended: until then the position may change."""
+def test_a_stopped_standby_reports_its_last_position(tmp_path, monkeypatch):
+    """Only after its receiver has exited: until then the position may change."""
+    signals, recorder = [], Recorder()
+    monkeypatch.setattr(os, "kill", lambda *sent: signals.append(sent))
 
-    async def story(server: FakeServer) -> None:
-        standby(server)
-        result = await hand_of(tmp_path).carry_out(Detach(9))
-        assert result == Stopped(7, 2, 0x40, Synchronous(1, ("a", "b")))
-        receives = [n for n, text in enumerate(server.asked) if "pg_stat_wal_receiver" in text]
-        assert len(receives) == 2
-        assert server.asked.index("IDENTIFY_SYSTEM") > receives[-1]
-        (change,) = (text for text in server.asked if "primary_conninfo =" in text)
-        assert STOPPED in change
-        assert "secret" in change, "it is needed again"
+    async def story(server):
+        server.answers = {
+            "json_build_object": [standby_row(received="0/40", names="ANY 1 (a, b)")],
+            "pg_stat_wal_receiver": [row_of("4711") + READY, READY],
+        }
+        result = await hand_of(tmp_path, recorder).carry_out(Detach(9), wanted)
+        assert result == Stopped(7, 11, 0x40, Synchronous(1, ("a", "b")))
+        assert ["json_build_object" in text for text in server.asked[:3]] == [False, False, True]
+        assert (4711, signal.SIGTERM) in signals
+        assert "disconnect" in recorder.calls
 
     play(tmp_path, story)
 
 
-def test_a_standby_follows_the_node_with_the_primary(tmp_path: Path) -> None:
-    """All servers have the same port."""
+def test_a_standby_follows_the_node_with_the_primary(tmp_path):
+    """And a resumed server is started as a standby."""
 
-    async def story(server: FakeServer) -> None:
-        standby(server)
-        await hand_of(tmp_path).carry_out(Follow("c", 9))
-        (change,) = (text for text in server.asked if "primary_conninfo =" in text)
-        assert f"10.0.0.3'' port=''{PORT}" in change
-        assert "SELECT pg_reload_conf()" in server.asked
-
-    play(tmp_path, story)
-
-
-def test_a_standby_that_follows_already_is_left_alone(tmp_path: Path) -> None:
-    """A change would interrupt it for a moment."""
-
-    async def story(server: FakeServer) -> None:
-        standby(server)
-        await hand_of(tmp_path).carry_out(Follow("a", 9))
-        assert not [text for text in server.asked if "primary_conninfo =" in text]
+    async def story(_):
+        recorder = Recorder()
+        await hand_of(tmp_path, recorder).carry_out(Follow("c", 9), wanted)
+        await hand_of(tmp_path, recorder).carry_out(Resume(9), wanted)
+        assert recorder.calls == {"follow": "c", "run": "start"}
 
     play(tmp_path, story)
 
 
-def test_a_standby_gets_the_name_of_its_node(tmp_path: Path) -> None:
-    """Otherwise each COMMIT waits as soon as `synchronous_standby_names` has the nodes."""
+def test_a_promotion_that_takes_too_long_or_outlasts_the_tenure_has_failed(tmp_path, monkeypatch):
+    """The rules stop the server then."""
 
-    async def story(server: FakeServer) -> None:
-        standby(server, cluster_name="15/main")
-        await hand_of(tmp_path).carry_out(Follow("a", 9))
-        (change,) = (text for text in server.asked if "primary_conninfo =" in text)
-        assert "application_name=''b''" in change
-        assert "10.0.0.1" in change
-        assert not [text for text in server.asked if "primary_slot_name" in text], "it has its slot"
-
-    play(tmp_path, story)
-
-
-def test_a_promotion_that_takes_too_long_has_failed(tmp_path: Path) -> None:
-    """It is tried again while this node leads."""
-
-    async def story(server: FakeServer) -> None:
-        server.answers = {"pg_promote": [row_of("t") + READY, row_of("f") + READY]}
-        assert await hand_of(tmp_path).carry_out(Promote(9)) is None
-        with pytest.raises(TimeoutError, match="not promoted"):
-            await hand_of(tmp_path).carry_out(Promote(9))
+    async def story(server):
+        yes, no = row_of("t") + READY, row_of("f") + READY
+        server.answer, server.answers = yes, {"pg_is_in_recovery": [yes, no, yes]}
+        assert await hand_of(tmp_path).carry_out(Promote(9), wanted) is None
+        with pytest.raises(InterruptedError):
+            await hand_of(tmp_path).carry_out(Promote(9), lambda: len(server.asked) < 10)
+        monkeypatch.setattr(hand, "PROMOTE_S", 0.1)
+        with pytest.raises(TimeoutError, match="not done within"):
+            await hand_of(tmp_path).carry_out(Promote(9), wanted)
 
     play(tmp_path, story)
 
 
-def test_a_server_that_does_not_run_obeys_nothing(tmp_path: Path) -> None:
+def test_a_server_that_does_not_run_obeys_nothing(tmp_path):
     """The order is repeated later."""
 
-    async def story(server: FakeServer) -> None:
+    async def story(server):
         server.write_pid_file(pid=1)
         with pytest.raises(ConnectionRefusedError):
-            await hand_of(tmp_path).carry_out(Detach(9))
+            await hand_of(tmp_path).carry_out(Detach(9), wanted)
         assert await hand_of(tmp_path).look() == Server(Role.ABSENT, "it does not run")
 
     play(tmp_path, story)
 
 
-def test_a_promotion_ends_before_the_election_gives_up() -> None:
-    """A later one would happen without the lead."""
+def test_a_promotion_ends_before_the_election_gives_up():
+    """So its failure is reported with a reason."""
     assert hand.PROMOTE_S < 30

@@ -5,14 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.shell.keeping import FakeServer, play
-from tests.unit.watchdog.keeper.speech import LET_IN, READY, error, message, row_of
+from tests.shell.keeping import FakeServer, play, primary_row, standby_row
+from tests.unit.watchdog.keeper.speech import LET_IN, READY, error, message
 from watchdog.keeper import look
-from watchdog.keeper.look import Looker, identify
+from watchdog.keeper.look import Looker
 from watchdog.keeper.rules.server import Role, Server
 
-PRIMARY = row_of("f", "7", "00000011", "0/30") + READY
-STANDBY = row_of("t", "7", "11", "0/20") + READY
+PRIMARY, STANDBY = primary_row(), standby_row()
 
 
 def test_a_primary_and_a_standby_are_told_apart(tmp_path: Path) -> None:
@@ -70,14 +69,14 @@ def test_a_refused_question_is_no_death(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
-@pytest.mark.parametrize("answer", [READY, row_of("t", None, "1", "0/0") + READY])
+@pytest.mark.parametrize("answer", [READY, standby_row(replayed=None)])
 def test_an_answer_without_a_value_is_not_used(answer: bytes, tmp_path: Path) -> None:
     """A position that is missing must not count as the beginning."""
 
     async def story(server: FakeServer) -> None:
         server.answer = answer
         found = await Looker(str(tmp_path), "postgres").look()
-        assert (found.role, "without all values" in found.why) == (Role.STARTING, True)
+        assert found.role is Role.STARTING
 
     play(tmp_path, story)
 
@@ -137,16 +136,37 @@ def test_a_missing_data_directory_is_named(tmp_path: Path) -> None:
     assert found == Server(Role.ABSENT, f"there is no {place}")
 
 
-def test_timeline_and_position_of_a_standby_come_in_one_answer(tmp_path: Path) -> None:
-    """Over a replication connection."""
+def test_the_timeline_of_a_standby_is_that_of_its_last_wal_file(tmp_path):
+    """Timeline 13 is only a history file, and 14 begins after the end of this WAL."""
+    wal = tmp_path / "pg_wal"
+    wal.mkdir()
+    for timeline, point in ((12, "0/10"), (13, "0/18"), (14, "0/28")):
+        (wal / f"{timeline:08X}.history").write_text(f"1\t0/8\tx\n\n11\t{point}\tx\n")
+    for timeline in (11, 12, 14):
+        (wal / f"{timeline:08X}{0:016X}").touch()
 
-    async def story(server: FakeServer) -> None:
-        server.answer = row_of("7", "2", "0/40", None) + READY
-        assert await identify(str(tmp_path), "postgres") == (7, 2, 0x40)
-        assert b"replication\0true\0" in server.logins[0]
-        server.write_pid_file(pid=1)
-        with pytest.raises(OSError, match="does not run"):
-            await identify(str(tmp_path), "postgres")
+    async def story(server):
+        server.answer = STANDBY
+        looker = Looker(str(tmp_path), "postgres")
+        assert (await looker.look()).timeline == 12
+        looker.close()
+
+    play(tmp_path, story)
+
+
+def test_an_open_session_does_not_hide_a_hung_or_refusing_postmaster(tmp_path, monkeypatch):
+    """A refusal is reported, and only silence counts as a failure."""
+    monkeypatch.setattr(look, "LOGIN_EVERY_S", 0)
+
+    async def story(server):
+        server.answer = PRIMARY
+        looker = Looker(str(tmp_path), "postgres")
+        await looker.look()
+        server.login = error("53300", "too many clients")
+        assert (await looker.look())[:2] == (Role.PRIMARY, "too many clients")
+        server.login = b""
+        monkeypatch.setattr(look, "LOOK_S", 0.2)
+        assert (await looker.look()).role is Role.STARTING
 
     play(tmp_path, story)
 

@@ -258,7 +258,7 @@ class FakeHand:
         """Nothing has changed."""
         return PRIMARY
 
-    async def carry_out(self, order: Order) -> None:
+    async def carry_out(self, order: Order, is_wanted) -> None:
         """Fail when the test says so."""
         await self.may_fail.wait()
         raise OSError("no space for a copy")
@@ -281,9 +281,28 @@ def test_a_long_order_says_what_it_does_and_why_it_failed(
             hand.may_fail.set()
             await asyncio.sleep(0)
             await asyncio.sleep(0)
-            stage.keeper.repeat()
-            said = "PostgreSQL: cannot make the server a standby of b again: no space for a copy"
-            assert stage.link.sent[-1]["reason"] == said
+            said = "cannot make the server a standby of b again: no space for a copy"
+            assert [problem.cause for problem in stage.keeper._state.problems] == [said]
             work.cancel()
+
+    play(descriptor, story)
+
+
+def test_the_backoff_of_a_failing_order_does_not_delay_another_one(descriptor, monkeypatch):
+    """A failover must not wait for the next attempt of a rejoin."""
+    monkeypatch.setattr("watchdog.keeper.run.AGAIN_S", 3600.0)
+
+    async def story(stage):
+        hand, begun = FakeHand(), []
+        hand.may_fail.set()
+        monkeypatch.setattr(stage.judge, "begun", begun.append)
+        async with asyncio.TaskGroup() as group:
+            work = group.create_task(stage.keeper._obey(hand))
+            for node in "bbc":
+                monkeypatch.setattr(stage.judge, "order", lambda node=node: Rejoin(node))
+                stage.keeper._may_act.set()
+                await asyncio.sleep(0)
+            work.cancel()
+        assert begun == [Rejoin("b"), Rejoin("c")]
 
     play(descriptor, story)

@@ -148,8 +148,17 @@ class Lead:
             return
         if self.phase is Phase.ELECTED:
             self._escalate_if_allowed(start, now)
-        elif self.phase is Phase.ESCALATED and (moved or self._extended_to != start):
+        elif self._is_extended and (moved or self._extended_to != start):
             self._extend(start)
+
+    @property
+    def _is_extended(self) -> bool:
+        return self.phase is Phase.ESCALATED or self._may_be_promoting
+
+    @property
+    def _may_be_promoting(self) -> bool:
+        """True if the guardian may be holding the VIPs back while a standby is promoted (G15)."""
+        return self.phase is Phase.ESCALATING and self._ctx.settings.consent_wait_ns > 0
 
     def _extend(self, start: LeaseRound) -> None:
         self._extended_to = start
@@ -215,7 +224,7 @@ class Lead:
     def _escalation_end_ns(self) -> int:
         timing = self._ctx.timing
         end_ns = self._escalation_from_ns + timing.vote_wait_ns
-        if not self._fitness.has_consent(self.epoch):
+        if self._may_be_promoting or not self._fitness.has_consent(self.epoch):
             end_ns += self._ctx.settings.consent_wait_ns
         return end_ns + (PROBE_GRACE_NS if self._probe.is_answered() else 0)
 

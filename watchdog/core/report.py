@@ -91,6 +91,8 @@ class Council(NamedTuple):
     """An operator has paused the cluster."""
     coming: tuple[tuple[str, int], ...] = ()
     """While the voters change: name and weight of the next ones. Their quorum is needed too."""
+    eligible: bool = True
+    """Nothing but its keeper prevents this node from leading."""
 
 
 def council(parts: Parts, now: Instant) -> Council:
@@ -119,6 +121,8 @@ def council(parts: Parts, now: Instant) -> Council:
         inherited=parts.inherited,
         paused=parts.planned.is_paused,
         coming=votes_of(roster.membership.seats) if roster.membership.before else (),
+        eligible=parts.ctx.voter.is_sitting_out(now)
+        or not parts.fitness.unfit_reason(now, is_prepared=True),
     )
 
 

@@ -99,7 +99,8 @@ class Machine:
         self._repetition = Repetition(plan.group.hooks.escalation, loop, self._hooks, feed)
         self._server = ServerEnd(loop, log, feed)
         self._server_work = ServerWork(plan, self._reaper, log, tag)
-        desk = KeeperDesk(self._server.name, self._server_work)
+        desk = self._desk = KeeperDesk(self._server.name, self._server_work)
+        desk.hold_vips = lambda epoch: feed(act.PromotionAnnounced(epoch))
         desk.allow_vips = lambda epoch: feed(act.VipsAllowed(epoch))
         self._services = ServicesEnd(plan, loop, log, feed, tag)
         self._helpers = Helpers(
@@ -161,6 +162,7 @@ class Machine:
             )
         )
         self.reloads.begin(plan)
+        self._desk.is_server_bound = deadline.is_server_bound
         self._restarts.is_settled = lambda: deadline.is_settled
         self._restarts.epoch = lambda: deadline.last_epoch
         self._repetition.is_settled = lambda: deadline.is_settled

@@ -405,8 +405,11 @@ def _then(scene: _Scene) -> tuple[str, ...]:
     if promoted := next(orders, None):
         why = f", because {promoted.text('why')}" if promoted.text("why") else ""
         said.append(f"PostgreSQL on {move.taker} was promoted{why}")
-        if promoted.text("lost"):
-            said.append(f"{promoted.whole('lost')} bytes were lost")
+        lost = promoted.whole("lost")
+        if not promoted.text("lost"):
+            said.append("the loss is unknown")
+        else:
+            said.append(f"{'at least ' if lost else ''}{lost} bytes were lost")
     said += [f"{move.taker} fenced {e.text('target')}" for e in _won(scene) if e.event == "fenced"]
     up = _vips_up(scene)
     hook = next((e for e in _won(scene) if e.event == "hook_exited"), None)

@@ -49,6 +49,7 @@ def main() -> int:
     parser.add_argument("--memory-fd", type=int, required=True)
     parser.add_argument("--history-fd", type=int, required=True)
     parser.add_argument("--reload-fd", type=int)
+    parser.add_argument("--binds-promotions", action="store_true", help="not passed by 0.2.0")
     options = parser.parse_args()
     die_with_the_guardian(NAME)
     keep_secrets()
@@ -60,15 +61,17 @@ def main() -> int:
     history = Outlet(socket.socket(fileno=options.history_fd), NAME)
     log = LogWriter(node.name, NAME, as_json=node.log_json, also=history.put)
     try:
-        return serve(plan, options.memory_fd, log, guard, feed_of(options.reload_fd, plan))
+        return serve(plan, options, log, guard, feed_of(options.reload_fd, plan))
     finally:
         log.close()
 
 
-def serve(plan: Plan, descriptor: int, log: LogWriter, guard: Guard, feed: Feed | None) -> int:
+def serve(
+    plan: Plan, options: argparse.Namespace, log: LogWriter, guard: Guard, feed: Feed | None
+) -> int:
     """Run the keeper, and log the exception that ends it."""
     try:
-        asyncio.run(_run(plan, descriptor, log, guard, feed))
+        asyncio.run(_run(plan, options, log, guard, feed))
         return 0
     except Exception as error:  # noqa: BLE001 a crash is logged and ends the process
         why = "".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:]
@@ -77,18 +80,18 @@ def serve(plan: Plan, descriptor: int, log: LogWriter, guard: Guard, feed: Feed 
 
 
 async def _run(
-    plan: Plan, descriptor: int, log: LogWriter, guard: Guard, feed: Feed | None
+    plan: Plan, options: argparse.Namespace, log: LogWriter, guard: Guard, feed: Feed | None
 ) -> None:
     node = plan.node
     assert node.postgresql is not None, "started without [postgresql]"
-    file = MemoryFile(descriptor, node.cluster_id, node.name)
+    file = MemoryFile(options.memory_fd, node.cluster_id, node.name)
     memory, fault = file.load()
     if fault:
         log.warning("line_damaged", why=fault)
     data = node.postgresql.data
     user = _owner_of(data)
-    informant = Informant(guard) if node.postgresql.takes_over else None
-    eyes = Looker(data, user, informant) if data else None
+    informant = Informant(guard, may_be_promoting=memory.promoted_in > 0)
+    eyes = Looker(data, user, informant if node.postgresql.takes_over else None) if data else None
     servers = Servers(node.members)
     state = ClusterState()
     hand = takeover = tending = None
@@ -100,7 +103,13 @@ async def _run(
         hand = Hand(data, user, replication, informant, errands)
         lag_mib = node.postgresql.lag_max_mib
         lag_max = None if lag_mib is None else lag_mib << 20
-        takeover = Takeover(node.name, servers.addresses, node.postgresql.drain_ms, lag_max)
+        takeover = Takeover(
+            node.name,
+            servers.addresses,
+            node.postgresql.drain_ms,
+            lag_max,
+            has_guardian_support=options.binds_promotions,
+        )
     judge = Judge(node.name, memory, has_server=bool(data), takeover=takeover)
     if tending is not None:
         tending.is_paused = lambda: state.is_paused

@@ -1,148 +1,147 @@
-"""Acts on the PostgreSQL server of this node: stops its receiver, points it at a node, promotes it.
-
-Everything goes through SQL, so the server itself writes its settings.  `ALTER SYSTEM` cannot run
-beside another statement.
-"""
+"""Carries out the keeper's orders on the local PostgreSQL server, each within a time limit."""
 
 import asyncio
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from watchdog.keeper import postmaster
+from watchdog.keeper import postmaster, recovery, shutdown
+from watchdog.keeper.cancellation import while_wanted
 from watchdog.keeper.errands import Errands
 from watchdog.keeper.informant import Informant
-from watchdog.keeper.look import Looker, identify
+from watchdog.keeper.look import Looker
 from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.replication import Replication
-from watchdog.keeper.rules import synchronous
-from watchdog.keeper.rules.orders import (
-    Detach,
-    Follow,
-    Leave,
-    Order,
-    Promote,
-    Rejoin,
-    Resume,
-    ShutDown,
-    Start,
-    Stopped,
-)
-from watchdog.keeper.rules.server import Server
+from watchdog.keeper.rules import orders, synchronous
+from watchdog.keeper.rules.orders import Order, Stopped
+from watchdog.keeper.rules.server import INHERITED, Server
 from watchdog.keeper.session import Session
-from watchdog.keeper.shutdown import shut_down
 
 ORDER_S: Final = 10.0
-"""Time limit of Detach and Follow."""
-PROMOTE_S: Final = 25
+"""Time limit of an order that is sent by SQL."""
+PROMOTE_S: Final = 25.0
 """Time limit of a promotion: below the time for which the election waits."""
-POLL_S: Final = 0.005
-RECEIVES: Final = "SELECT count(*) FROM pg_stat_wal_receiver"
-NAMES: Final = "SELECT current_setting('synchronous_standby_names')"
 
 
 class Hand:
     """Runs orders against the local server."""
 
     def __init__(
-        self,
-        data: str,
-        user: str,
-        replication: Replication,
-        informant: Informant | None = None,
-        errands: Errands | None = None,
+        self, data: str, user: str, replication: Replication, informant: Informant, errands: Errands
     ) -> None:
+        self._data = Path(data)
+        self._user = user
+        self._replication = replication
         self._informant = informant
         self._errands = errands
         self._progress = ""
-        self._names: str | None = None
-        """`synchronous_standby_names` of the server that was shut down."""
-        self._data = data
-        self._user = user
-        self._replication = replication
+        self._registered_pid = 0
+        """The postmaster that the guardian expects to be promoted."""
 
     async def look(self) -> Server:
-        """Look at the server after an order, without waiting for the next regular look."""
-        looker = Looker(self._data, self._user, self._informant)
+        """Poll the server after an order, without waiting for the next regular poll."""
+        looker = Looker(str(self._data), self._user, self._informant)
         found = await looker.look()
         looker.close()
         return found
 
-    async def carry_out(self, order: Order) -> Stopped | None:
-        """Do it. Raises OSError, RefusedError, ProtocolError, ValueError."""
-        match order:
-            case ShutDown(_, drain_ms):
-                return await self._shut_down(drain_ms / 1000)
-            case Resume() | Start() | Rejoin():
-                if self._errands is None:
-                    raise ValueError("this keeper cannot start a server")
-                node = "" if isinstance(order, Resume) else order.node
-                await self._errands.run(type(order).__name__.lower(), node)
-                return None
-        running = postmaster.find(Path(self._data))
-        if running is None:
-            raise ConnectionRefusedError("it does not run")
-        limit_s = PROMOTE_S + 1 if isinstance(order, Promote) else ORDER_S
-        async with asyncio.timeout(limit_s):
-            session = await Session.log_in(running, self._user)
-            try:
-                return await self._perform(session, running, order)
-            finally:
-                session.close()
-
-    async def _perform(self, session: Session, server: Postmaster, order: Order) -> Stopped | None:
-        match order:
-            case Detach():
-                await self._replication.disconnect(session, server)
-                await _until_silent(session)
-                (names,) = await session.ask(NAMES)
-                place = await identify(self._data, self._user)
-                return Stopped(*place, synchronous.read(names or ""))
-            case Follow(node):
-                await self._replication.follow(session, server, node)
-            case Leave():
-                if self._informant is not None:
-                    await self._informant.leave(server.pid)
-            case Promote():
-                await self._replication.prepare_promotion(session)
-                if self._informant is not None:  # from now on it must end with the lease
-                    await self._informant.tell(server.pid, is_primary=True)
-                (done,) = await session.ask(f"SELECT pg_promote(true, {PROMOTE_S})")
-                if done != "t":
-                    raise TimeoutError(f"it was not promoted within {PROMOTE_S} s")
-                # Until there is a checkpoint, `pg_rewind` does not see the new timeline here.
-                await session.begin("CHECKPOINT")
-        return None
-
     @property
     def progress(self) -> str:
         """What the present order does, for operators; "" if there is nothing to say."""
-        return self._progress or (self._errands.progress if self._errands else "")
+        return self._progress or self._errands.progress
 
-    async def _shut_down(self, drain_s: float) -> Stopped:
-        """The setting is read first, because the server cannot be asked later."""
-        names = self._names
-        running = postmaster.find(Path(self._data))
-        if running is not None and not running.is_stopping:
-            async with asyncio.timeout(ORDER_S):
-                session = await Session.log_in(running, self._user)
+    async def allow_vips(self, epoch: int) -> None:
+        """Let the guardian add the VIPs that it held back during a promotion."""
+        await self._informant.allow_vips(epoch)
+
+    async def carry_out(self, order: Order, is_wanted: Callable[[], bool]) -> Stopped | None:
+        """Run `order` and wait for it. Raises OSError, RefusedError, ProtocolError, ValueError.
+
+        `is_wanted` turns false when the tenure or the switchover that it belongs to has ended.
+        """
+        match order:
+            case orders.ShutDown(_, drain_ms):
                 try:
-                    (names,) = await session.ask(NAMES)
+                    await shutdown.shut_down(
+                        self._data, self._user, drain_ms / 1000, self._tell, is_wanted
+                    )
                 finally:
-                    session.close()
-        self._names = names
-        try:
-            found = await shut_down(Path(self._data), self._user, drain_s, self._tell)
-        finally:
-            self._progress = ""
-        return Stopped(found.system, found.timeline, found.end, synchronous.read(names or ""))
+                    self._progress = ""
+            case orders.Stop():
+                await shutdown.stop_immediately(self._data)
+            case orders.Resume():
+                await self._errands.run("start")
+            case orders.Start(node):
+                await self._errands.run("start", node)
+            case orders.Rejoin(node):
+                await self._errands.run("rejoin", node)
+            case orders.Leave():
+                await self._informant.leave(self._running().pid)
+            case orders.Register(epoch):
+                self._registered_pid = self._running().pid
+                await self._informant.tell(self._registered_pid, is_primary=True)
+                await self._informant.may_promote(epoch)
+            case orders.AwaitLease(epoch):
+                await while_wanted(self._await_lease(epoch), is_wanted)
+            case orders.Promote():
+                await while_wanted(self._by_sql(order, PROMOTE_S), is_wanted)
+            case _:
+                return await self._by_sql(order, ORDER_S)
+        return None
+
+    def _running(self) -> Postmaster:
+        running = postmaster.find(self._data)
+        if running is None:
+            raise ConnectionRefusedError("it does not run")
+        return running
 
     def _tell(self, text: str) -> None:
         self._progress = text
 
+    async def _await_lease(self, epoch: int) -> None:
+        while not await self._informant.may_promote(epoch):  # noqa: ASYNC110 another process
+            await asyncio.sleep(recovery.POLL_S)
 
-async def _until_silent(session: Session) -> None:
-    """Wait until the WAL receiver has ended. No event of PostgreSQL reports that."""
-    while True:
-        if await session.ask(RECEIVES) == ("0",):
-            return
-        await asyncio.sleep(POLL_S)
+    async def _by_sql(self, order: Order, limit_s: float) -> Stopped | None:
+        try:
+            async with asyncio.timeout(limit_s):
+                session = await Session.log_in(self._running(), self._user)
+                try:
+                    # The postmaster is looked up again, so the session cannot be of a later one.
+                    return await self._perform(session, self._running(), order)
+                finally:
+                    session.close()
+        except TimeoutError as error:
+            raise TimeoutError(str(error) or f"not done within {limit_s:g} s") from None
+
+    async def _perform(self, session: Session, server: Postmaster, order: Order) -> Stopped | None:
+        match order:
+            case orders.Detach():
+                await self._replication.disconnect(session, server)
+                at = await recovery.final_position(session, self._data)
+                names = synchronous.read(at.policy.names)
+                return Stopped(at.system, at.timeline, at.position, names, at.is_end_known)
+            case orders.Follow(node):
+                await self._replication.follow(session, server, node)
+            case orders.Fetch(node, position):
+                await self._replication.follow(session, server, node)
+                await recovery.wait_for_wal(session, self._data, position)
+            case orders.TerminateQueries():
+                await session.ask(recovery.TERMINATE_CONFLICTS)
+            case orders.ResumeReplay():
+                await session.ask("SELECT pg_wal_replay_resume()")
+            case orders.SetApplyDelay(value):
+                delay = None if value == INHERITED else value
+                await self._replication.configure(session, {"recovery_min_apply_delay": delay})
+            case orders.Promote(names=wanted):
+                await self._promote(session, server, wanted)
+        return None
+
+    async def _promote(self, session: Session, server: Postmaster, names: str | None) -> None:
+        if self._registered_pid not in (0, server.pid):
+            raise ConnectionResetError("the server was restarted during the promotion")
+        await self._informant.tell(server.pid, is_primary=True)
+        if names is not None and (names,) != await session.ask("SHOW synchronous_standby_names"):
+            await self._replication.configure(session, {"synchronous_standby_names": names})
+        await self._replication.prepare_promotion(session)
+        await recovery.promote(session)

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from watchdog.keeper.guard import Guard
-from watchdog.packets import ServerFound
+from watchdog.packets import PromotionWanted, ServerFound, VipsWanted
 
 PROC: Final = Path("/proc")
 CGROUP: Final = "0::"
@@ -20,7 +20,10 @@ CGROUP: Final = "0::"
 class Informant:
     """Sends a packet only when something has changed."""
 
-    def __init__(self, guard: Guard) -> None:
+    def __init__(self, guard: Guard, *, may_be_promoting: bool = False) -> None:
+        """`may_be_promoting`: the previous keeper may have asked the running server to promote."""
+        self._may_be_promoting = may_be_promoting
+        self._turn = asyncio.Lock()
         self._guard = guard
         self._known = ServerFound(0, 0, is_primary=False, is_alone=False)
         self._is_left = False
@@ -31,6 +34,19 @@ class Informant:
 
         A running server never becomes a standby again.
         """
+        async with self._turn:
+            await self._tell(pid, is_primary=is_primary or self._may_be_promoting)
+            self._may_be_promoting = False
+
+    async def may_promote(self, epoch: int) -> bool:
+        """Have the VIPs of `epoch` held back. True once the named server is bound to its lease."""
+        return not await self._guard.ask(PromotionWanted(0, epoch))
+
+    async def allow_vips(self, epoch: int) -> None:
+        """Let the guardian add the VIPs of `epoch`."""
+        await self._guard.ask(VipsWanted(0, epoch))
+
+    async def _tell(self, pid: int, *, is_primary: bool) -> None:
         known = self._known
         is_same = pid == known.pid
         is_alone = is_same and known.is_alone

@@ -1,60 +1,91 @@
-"""Looks at the PostgreSQL server of this node: its role, timeline and position.
+"""Polls the local PostgreSQL server for its role, its WAL position and the state of its replay.
 
-Rule: whatever the server answers, or does not, becomes a `Server`; nothing here raises.
+Whatever the server answers, or does not, becomes a `Server`; `Looker.look` never raises.
 """
 
 import asyncio
 import contextlib
+import json
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
-from watchdog.keeper import files, postmaster
+from watchdog.keeper import files, postmaster, wal
 from watchdog.keeper.informant import Informant
+from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.protocol import ProtocolError
-from watchdog.keeper.rules import control
-from watchdog.keeper.rules.server import Role, Server, position_of
+from watchdog.keeper.rules import conninfo, control, synchronous
+from watchdog.keeper.rules.durability import COMMITS_WAIT, CommitPolicy
+from watchdog.keeper.rules.server import INHERITED, Replay, Role, Server, position_of
 from watchdog.keeper.session import RefusedError, Session
 
 LOOK_S: Final = 5.0
-"""Time limit of a look."""
+"""Time limit of a poll."""
+LOGIN_EVERY_S: Final = 5.0
+"""How often a new connection is tried. Open sessions keep working while the postmaster hangs."""
 NOT_YET: Final = ("57P01", "57P02", "57P03")
 """SQLSTATE of a server that is starting, stopping, or recovers from a crash."""
-QUESTION: Final = """
-SELECT pg_is_in_recovery(),
-       (SELECT system_identifier FROM pg_control_system()),
-       CASE WHEN pg_is_in_recovery()
-            THEN coalesce((SELECT received_tli FROM pg_stat_wal_receiver),
-                          (SELECT timeline_id FROM pg_control_checkpoint()))::text
-            ELSE substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8) END,
-       CASE WHEN pg_is_in_recovery()
-            THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
-            ELSE pg_current_wal_flush_lsn() END
+IS_CONFLICT: Final = (
+    "(wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin'))"
+)
+"""SQL: the startup process in this row of pg_stat_activity waits for a query."""
+QUESTION: Final = f"""
+SELECT json_build_object(
+  'system', (SELECT system_identifier FROM pg_control_system()),
+  'names', current_setting('synchronous_standby_names'),
+  'waits', {COMMITS_WAIT},
+  'conninfo', current_setting('primary_conninfo'),
+  'apply_delay', CASE current_setting('recovery_min_apply_delay') WHEN '0' THEN '' ELSE
+     (SELECT CASE WHEN sourcefile LIKE '%/postgresql.auto.conf' THEN current_setting(name)
+                  ELSE '{INHERITED}' END
+      FROM pg_settings WHERE name = 'recovery_min_apply_delay') END),
+CASE WHEN pg_is_in_recovery() THEN json_build_object(
+  'received', pg_last_wal_receive_lsn(),
+  'replayed', pg_last_wal_replay_lsn(),
+  'timeline', greatest((SELECT timeline_id FROM pg_control_checkpoint()),
+                       (SELECT min_recovery_end_timeline FROM pg_control_recovery())),
+  'segment_size', pg_size_bytes(current_setting('wal_segment_size')),
+  'cluster_name', current_setting('cluster_name'),
+  'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+  'replay', (SELECT CASE
+     WHEN {IS_CONFLICT} THEN 'blocked'
+     WHEN wait_event = 'RecoveryPause' THEN 'paused'
+     WHEN wait_event = 'RecoveryApplyDelay' THEN 'delayed'
+     WHEN wait_event IN ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval') THEN 'idle' END
+     FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'))
+ELSE json_build_object(
+  'flushed', pg_current_wal_flush_lsn(),
+  'wal_file', pg_walfile_name(pg_current_wal_lsn()),
+  'standbys', (SELECT count(*) FROM pg_stat_get_wal_senders()
+               WHERE sync_priority > 0 AND state = 'streaming')) END
+"""  # noqa: S608 only constants are inserted
+"""`received` is null until replay has first run out of local WAL, so it is read before `replayed`.
 """
-"""The timeline is decimal on a standby, and hexadecimal in the name of a WAL file."""
 SIGNAL: Final = "standby.signal"
 """Every standby has this file."""
-IDENTIFY: Final = "IDENTIFY_SYSTEM"
 
 
 class Looker:
-    """Asks the server of one data directory, over a connection that is kept."""
+    """Polls the server of one data directory, over a connection that is kept."""
 
     def __init__(self, data: str, user: str, informant: Informant | None = None) -> None:
         """`user`: the database user, who has the name of the directory's owner.
 
-        `informant`: names the server to the guardian; None if that does not end it.
+        `informant`: names the server to the guardian; None if that does not kill it.
         """
         self._informant = informant
         self._data = Path(data)
         self._user = user
         self._session: Session | None = None
+        self._login_due = 0.0
+        self._refusal = ""
+        """Why the last new connection was refused, while the open one still works."""
 
     async def look(self) -> Server:
-        """Look once."""
+        """Poll once."""
         try:
             async with asyncio.timeout(LOOK_S):
                 if self._session is not None:
-                    # It may have ended since the last look. Then a new one says more.
+                    # It may have been closed since the last poll. Then a new one says more.
                     with contextlib.suppress(OSError):
                         return await self._look()
                     self.close()
@@ -76,29 +107,35 @@ class Looker:
         except FileNotFoundError:
             return Server(Role.ABSENT, f"there is no {self._data}")
         if running is None:
+            self.close()
             return _absent(self._data)
         if running.is_stopping:
             self.close()  # a smart shutdown waits until all clients have left
             return Server(Role.STARTING, "it is being stopped")
-        if self._session is None:
-            if self._informant is not None and not (self._data / SIGNAL).exists():
-                # A primary must end with the lease, also if it recovers or does not let us in.
-                await self._informant.tell(running.pid, is_primary=True)
-            self._session = await Session.log_in(running, self._user)
-        found = _server(await self._session.ask(QUESTION))
+        found = await poll(await self._connect(running), self._data)
         if self._informant is not None:
             await self._informant.tell(running.pid, is_primary=found.role is Role.PRIMARY)
-        if found.role is Role.PRIMARY:
-            return found
-        if not files.is_diverged(self._data, found.timeline, found.position):
-            return found
-        # Without a receiver that timeline may be old: it is that of the last restart point.
-        _, timeline, position = await identify(str(self._data), self._user)
-        is_diverged = files.is_diverged(self._data, timeline, position)
-        return found._replace(timeline=timeline, position=position, is_diverged=is_diverged)
+        return found._replace(why=self._refusal)
+
+    async def _connect(self, running: Postmaster) -> Session:
+        now = asyncio.get_running_loop().time()
+        if self._session is not None and now < self._login_due:
+            return self._session
+        self._login_due, self._refusal = now + LOGIN_EVERY_S, ""
+        if self._session is None:
+            if self._informant is not None and not (self._data / SIGNAL).exists():
+                # A primary must stop with the lease, also if it recovers or refuses the login.
+                await self._informant.tell(running.pid, is_primary=True)
+            self._session = await Session.log_in(running, self._user)
+            return self._session
+        try:
+            (await Session.log_in(running, self._user)).close()
+        except (RefusedError, FileNotFoundError) as error:  # the latter: a deleted socket file
+            self._refusal = str(error)
+        return self._session
 
     async def rest(self, seconds: float) -> None:
-        """Wait for the next look: less if the server closes the connection."""
+        """Wait for the next poll: less if the server closes the connection."""
         if self._session is None:
             await asyncio.sleep(seconds)
             return
@@ -108,29 +145,53 @@ class Looker:
                 self.close()
 
     def close(self) -> None:
-        """End the connection."""
+        """Close the connection."""
         if self._session is not None:
             self._session.close()
             self._session = None
 
 
-def _server(values: tuple[str | None, ...]) -> Server:
-    """Return the answer to QUESTION. Raises ValueError."""
-    if len(values) != 4 or None in values:
-        raise ValueError(f"an answer without all values: {values}")
-    in_recovery, system, timeline, position = (str(value) for value in values)
-    is_standby = in_recovery == "t"
-    return Server(
-        Role.STANDBY if is_standby else Role.PRIMARY,
-        "",
-        int(system),
-        int(timeline, 10 if is_standby else 16),
-        position_of(position),
+async def poll(session: Session, data: Path) -> Server:
+    """Query a running server. Raises OSError, RefusedError, ProtocolError, ValueError."""
+    row = await session.ask(QUESTION)
+    try:
+        common, specific = (json.loads(value or "") for value in row)
+        return _server(common | specific, data)
+    except (LookupError, TypeError, AttributeError):
+        raise ValueError("the server's answer lacks a value") from None
+
+
+def _server(facts: dict[str, Any], data: Path) -> Server:
+    name = facts.get("cluster_name", "")
+    with contextlib.suppress(ValueError):
+        name = conninfo.read(facts["conninfo"]).get("application_name", name)
+    server = Server(
+        Role.PRIMARY,
+        system=facts["system"] % (1 << 64),  # SQL shows it as a signed number
+        apply_delay=facts["apply_delay"],
+        policy=CommitPolicy(facts["names"], facts["waits"], name),
+    )
+    if "flushed" in facts:
+        return server._replace(
+            timeline=int(facts["wal_file"][:8], 16),
+            position=position_of(facts["flushed"]),
+            lacks_standbys=facts["standbys"] < synchronous.read(facts["names"]).need,
+        )
+    replayed = position_of(facts["replayed"])
+    position = max(replayed, position_of(facts["received"] or "0/0"))
+    return server._replace(
+        role=Role.STANDBY,
+        timeline=wal.timeline_at(data, position, facts["segment_size"], facts["timeline"]),
+        position=position,
+        is_end_known=facts["received"] is not None,
+        backlog=position - replayed,
+        replay=Replay(facts["replay"] or Replay.RUNNING),
+        is_streaming=facts["streaming"],
     )
 
 
 def _absent(data: Path) -> Server:
-    """The look at a server that is down. Its files tell whether it was shut down in order."""
+    """Describe a server that is down. Its files tell whether it was shut down cleanly."""
     server = Server(Role.ABSENT, "it does not run")
     with contextlib.suppress(OSError, ValueError):
         found = files.control_of(data)
@@ -138,20 +199,3 @@ def _absent(data: Path) -> Server:
             place = found.system, found.timeline, found.end
             return Server(Role.ABSENT, server.why, *place, is_shut_down=True)
     return server
-
-
-async def identify(data: str, user: str) -> tuple[int, int, int]:
-    """Return system identifier, timeline and flushed position, as they belong together.
-
-    For a standby that has stopped receiving.  Raises OSError, RefusedError, ProtocolError.
-    """
-    running = postmaster.find(Path(data))
-    if running is None:
-        raise ConnectionRefusedError("it does not run")
-    async with asyncio.timeout(LOOK_S):
-        session = await Session.log_in(running, user, replication=True)
-        try:
-            system, timeline, position, *_ = await session.ask(IDENTIFY)
-        finally:
-            session.close()
-    return int(system or 0), int(timeline or 0), position_of(position or "")

@@ -8,6 +8,7 @@ import os
 from typing import Any, Final
 
 from watchdog import slots
+from watchdog.keeper.rules.durability import policy_of
 from watchdog.keeper.rules.line import Line, Memory
 
 BOTH: Final = slots.SLOTS
@@ -59,7 +60,7 @@ class MemoryFile:
 
     def save(self, memory: Memory) -> None:
         """Make it durable. Raises OSError."""
-        self._file.write(json.dumps(memory._asdict()).encode())
+        self._file.write(json.dumps(memory._asdict(), ensure_ascii=False).encode())
 
 
 def _read(payload: bytes | None) -> Memory:
@@ -67,4 +68,5 @@ def _read(payload: bytes | None) -> Memory:
         return Memory()
     values: dict[str, Any] = json.loads(payload)
     known = {key: values[key] for key in Memory._fields if key in values}  # an old file has fewer
+    known["policy"] = policy_of(values.get("policy"))
     return Memory(**known | {"line": Line(*values["line"]) if values["line"] else None})

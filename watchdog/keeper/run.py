@@ -7,21 +7,22 @@ import asyncio
 import contextlib
 import signal
 from collections.abc import Callable
-from functools import partial
 from typing import Any, Final, Protocol
 
 from lifecheck.node_link import NodeLink
 from watchdog import clock
-from watchdog.keeper.cluster_state import ClusterState
+from watchdog.keeper.cluster_state import ClusterState, Problem
 from watchdog.keeper.memory import MemoryFile
 from watchdog.keeper.protocol import ProtocolError
 from watchdog.keeper.rules.council import Council, Delegate
 from watchdog.keeper.rules.judge import Judge, Statement
 from watchdog.keeper.rules.line import Memory, words
 from watchdog.keeper.rules.orders import (
+    AwaitLease,
     Detach,
     Order,
     Promote,
+    Register,
     Rejoin,
     Resume,
     ShutDown,
@@ -45,10 +46,11 @@ SOON_S: Final = 0.05
 REPEAT_S: Final = 5.0
 VALID_MS: Final = 15_000
 AGAIN_S: Final = 0.2
-"""Pause after an order that failed. It doubles while the same order fails again."""
+"""Pause before the same order is repeated. It doubles with each failure."""
 AGAIN_MAX_S: Final = 30.0
 LONG: Final = (ShutDown, Resume, Start, Rejoin)
 """Orders that may take long, or need an operator after a failure."""
+LOG_REMEDY: Final = "it is retried; see the logs of quorumdog and PostgreSQL"
 ANSWER_S: Final = 2.0
 """How long a standby is waited for that has a keeper, but does not answer."""
 
@@ -69,8 +71,11 @@ class Hand(Protocol):
     async def look(self) -> Server:
         """Look once, beside the regular looks."""
 
-    async def carry_out(self, order: Order) -> Stopped | None:
-        """Do it. Raises OSError, RefusedError, ProtocolError, ValueError."""
+    async def carry_out(self, order: Order, is_wanted: Callable[[], bool]) -> Stopped | None:
+        """Run `order` and wait for it. Raises OSError, RefusedError, ProtocolError, ValueError."""
+
+    async def allow_vips(self, epoch: int) -> None:
+        """Let the guardian add the VIPs that it held back during a promotion."""
 
     @property
     def progress(self) -> str:
@@ -111,9 +116,13 @@ class Keeper:
         self._has_looked = eyes is None
         self._reported: Statement | None = None
         self._progress: Callable[[], str] = str
-        """What a long order does, or why it has failed, for `status`."""
+        """What a long order does, for `status`."""
         self._may_save = asyncio.Event()
         self._may_act = asyncio.Event()
+        self._may_allow_vips = asyncio.Event()
+        self._confirmed = 0
+        self._polling = asyncio.Lock()
+        """Keeps a slow poll from overwriting the result of a later one."""
         self._nap: asyncio.Timeout | None = None
         """The present wait for the next look."""
 
@@ -130,6 +139,7 @@ class Keeper:
                 tasks.append(group.create_task(self._watch(self._eyes)))
             if self._hand is not None:
                 tasks.append(group.create_task(self._obey(self._hand)))
+                tasks.append(group.create_task(self._allow_vips(self._hand)))
             if self._surveyor is not None:
                 tasks.append(group.create_task(self._tell(self._surveyor)))
             await stopped.wait()
@@ -145,7 +155,8 @@ class Keeper:
     async def _watch(self, eyes: Eyes) -> None:
         """Look at the server again and again."""
         while True:
-            self._judge.looked(await eyes.look(), clock.now_ms())
+            async with self._polling:
+                self._judge.looked(await eyes.look(), clock.now_ms())
             self._has_looked = True
             self._go_on()
             await self._rest(eyes)
@@ -188,40 +199,71 @@ class Keeper:
         self._go_on()  # newer facts may have come meanwhile
 
     async def _obey(self, hand: Hand) -> None:
-        """Carry out one order after the other."""
-        failed: Order | None = None
-        failures = 0
+        """Carry out one order after the other. The backoff of one never delays another."""
+        loop = asyncio.get_running_loop()
+        last: Order | None = None
+        pause_s, repeat_at = AGAIN_S, 0.0
         while True:
             await self._may_act.wait()
             self._may_act.clear()
             order = self._judge.order()
             if order is None:
+                self._state.set_problems("orders", [])
                 continue
-            self._judge.begun(order)
-            is_long = isinstance(order, LONG)
-            self._progress = (lambda: hand.progress) if is_long else str
-            try:
-                result = await hand.carry_out(order)
-            except (OSError, RefusedError, ProtocolError, ValueError) as error:
-                self._log.warning("order_failed", order=words_of(order), why=str(error))
-                self._judge.failed(order, str(error))
-                why = f"cannot {words_of(order)}: {error}" if is_long else ""
-                self._progress = partial(str, why)
-                failures = failures + 1 if order == failed else 0
-                failed = order
-                await asyncio.sleep(min(AGAIN_S * 2**failures, AGAIN_MAX_S))
-            else:
-                if not isinstance(order, Start):  # it succeeds between two failures of Rejoin
-                    failed = None
-                self._progress = str
-                self._judge.done(order, result)
-                more = {"why": order.why, "lost": order.lost} if isinstance(order, Promote) else {}
-                self._log.info("order_done", order=words_of(order), **more)
-            self._judge.looked(await hand.look(), clock.now_ms())
+            if order != last:
+                last, pause_s = order, AGAIN_S
+            elif loop.time() < repeat_at:
+                continue
+            if await self._execute(hand, order):
+                pause_s = AGAIN_S
+            repeat_at = loop.time() + pause_s
+            loop.call_at(repeat_at, self._may_act.set)
+            pause_s = min(2 * pause_s, AGAIN_MAX_S)
             if isinstance(order, Detach):
-                loop = asyncio.get_running_loop()
                 loop.call_later(ANSWER_S, self._wait_no_longer, order.epoch)
             self._go_on()
+
+    async def _execute(self, hand: Hand, order: Order) -> bool:
+        """Return True if the order succeeded. The rules get its outcome together with a poll."""
+        before, result, failure = self._judge.council, None, ""
+
+        def is_wanted() -> bool:
+            now = self._judge.council
+            return now.epoch == before.epoch and bool(
+                now.preparation or not isinstance(order, ShutDown)
+            )
+
+        self._judge.begun(order)
+        self._progress = (lambda: hand.progress) if isinstance(order, LONG) else str
+        try:
+            result = await hand.carry_out(order, is_wanted)
+        except (OSError, RefusedError, ProtocolError, ValueError) as error:
+            failure = str(error) or type(error).__name__
+        self._progress = str
+        self._log_outcome(order, failure)
+        if not isinstance(order, Register | AwaitLease):  # these do not change the server
+            async with self._polling:
+                self._judge.looked(await hand.look(), clock.now_ms())
+        if failure:
+            self._judge.failed(order, failure)
+        else:
+            self._judge.done(order, result)
+        return not failure
+
+    def _log_outcome(self, order: Order, failure: str) -> None:
+        problem = Problem("order_failed", f"cannot {words_of(order)}: {failure}", LOG_REMEDY)
+        self._state.set_problems("orders", [problem] if failure else [])
+        if failure:
+            self._log.warning("order_failed", order=words_of(order), why=failure)
+            return
+        more = {"why": order.why, "lost": order.lost} if isinstance(order, Promote) else {}
+        self._log.info("order_done", order=words_of(order), **more)
+
+    async def _allow_vips(self, hand: Hand) -> None:
+        while True:
+            await self._may_allow_vips.wait()
+            self._may_allow_vips.clear()
+            await hand.allow_vips(self._confirmed)
 
     def _wait_no_longer(self, epoch: int) -> None:
         self._judge.wait_no_longer(epoch)
@@ -242,6 +284,9 @@ class Keeper:
         if not self._has_looked:
             return  # the last report of an earlier keeper stays valid, so a coordinator leads on
         said = self._judge.decide(self._state.published)
+        if said.confirmed != self._confirmed:
+            self._confirmed = said.confirmed
+            self._may_allow_vips.set()
         work = self._progress()
         if work and not said.warning:
             said = said._replace(warning=f"PostgreSQL: {work}")

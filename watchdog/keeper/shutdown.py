@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.keeper import files, postmaster
+from watchdog.keeper.cancellation import while_wanted
 from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.rules.control import SHUT_DOWN, Control
 from watchdog.keeper.session import Session
@@ -33,9 +34,17 @@ LINGER_S: Final = 10.0
 was cut off would hold it for a minute (`wal_sender_timeout`)."""
 STOP_S: Final = 300.0
 """Time limit of the whole stop."""
+IMMEDIATE_S: Final = 7.0
+"""The postmaster itself kills children that have not exited after 5 s."""
 
 
-async def shut_down(data: Path, user: str, drain_s: float, tell: Callable[[str], None]) -> Control:
+async def shut_down(
+    data: Path,
+    user: str,
+    drain_s: float,
+    tell: Callable[[str], None],
+    is_wanted: Callable[[], bool],
+) -> Control:
     """Return what the server has written last. `tell` gets the progress.
 
     Raises OSError, ValueError, RefusedError, ProtocolError.
@@ -44,7 +53,7 @@ async def shut_down(data: Path, user: str, drain_s: float, tell: Callable[[str],
     running = postmaster.find(data)
     if running is not None:
         if not running.is_stopping:
-            await _prepare(running, user, drain_s, tell)
+            await while_wanted(_prepare(running, user, drain_s, tell), is_wanted)
         await _stop(running, data, tell)
     found = files.control_of(data)
     if found.state != SHUT_DOWN:
@@ -95,5 +104,22 @@ async def _stop(server: Postmaster, data: Path, tell: Callable[[str], None]) -> 
             with suppress(ProcessLookupError):
                 os.kill(server.pid, signal.SIGQUIT)
         if passed > STOP_S:
+            await stop_immediately(data)
             raise TimeoutError(f"the server has not stopped within {STOP_S:.0f} s")
         await asyncio.sleep(POLL_S)
+
+
+async def stop_immediately(data: Path) -> None:
+    """Stop the server without a checkpoint, and wait for its exit. Raises OSError."""
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGQUIT, signal.SIGKILL):
+        deadline = loop.time() + IMMEDIATE_S
+        while loop.time() < deadline:
+            running = postmaster.find(data)
+            if running is None:
+                return
+            with suppress(ProcessLookupError):
+                os.kill(running.pid, number)
+                os.kill(running.pid, signal.SIGCONT)
+            await asyncio.sleep(POLL_S)
+    raise TimeoutError("the postmaster does not exit after SIGKILL")

@@ -218,6 +218,7 @@ class Helper:
             words, file = [*_prefix(None), *command, "--tag", self._tag], RUNNER_MEMORY
         else:
             words = [*_prefix(given.keeper, has_extra_groups=True), *given.commands[KEEPER]]
+            words.append("--binds-promotions")
             file = MEMORY
         words += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
         words += ["--memory-fd", str(MEMORY_FD), "--history-fd", str(HISTORY_FD)]

@@ -7,7 +7,14 @@ from collections.abc import Callable
 from typing import assert_never
 
 from watchdog.guardian.programs.server_work import ServerWork
-from watchdog.packets import RequestEnded, ServerFound, ServerWanted, VipsWanted, unpack_from_keeper
+from watchdog.packets import (
+    PromotionWanted,
+    RequestEnded,
+    ServerFound,
+    ServerWanted,
+    VipsWanted,
+    unpack_from_keeper,
+)
 
 Answer = Callable[[RequestEnded], None]
 
@@ -19,6 +26,8 @@ class KeeperDesk:
         self._name_server = name_server
         self._work = work
         self.allow_vips: Callable[[int], None] = lambda _: None
+        self.hold_vips: Callable[[int], None] = lambda _: None
+        self.is_server_bound: Callable[[int], bool] = lambda _: False
 
     def take(self, data: bytes, answer: Answer) -> None:
         """Carry out a request. Raises PacketError."""
@@ -32,6 +41,9 @@ class KeeperDesk:
             case VipsWanted():
                 self.allow_vips(request.epoch)
                 answer(RequestEnded(request.ticket, ok=True, detail=""))
+            case PromotionWanted(ticket, epoch):
+                self.hold_vips(epoch)
+                answer(RequestEnded(ticket, ok=self.is_server_bound(epoch), detail=""))
             case _:
                 assert_never(request)
 

@@ -131,8 +131,14 @@ class ServerNamed(NamedTuple):
     server: str
 
 
+class PromotionAnnounced(NamedTuple):
+    """The keeper will promote the named server in this epoch. The VIPs wait for VipsAllowed."""
+
+    epoch: int
+
+
 class VipsAllowed(NamedTuple):
-    """The service runner has done all that comes before the VIPs in this epoch."""
+    """The service runner or the keeper has done all that comes before the VIPs in this epoch."""
 
     epoch: int
 
@@ -282,6 +288,7 @@ Input = (
     | HooksKilled
     | ServerNamed
     | ServerEnded
+    | PromotionAnnounced
     | VipsAllowed
     | HooksChecked
     | VipsProbed

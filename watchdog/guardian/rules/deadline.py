@@ -92,6 +92,10 @@ class Deadline:
         """
         return self._holding.is_settled
 
+    def is_server_bound(self, epoch: int) -> bool:
+        """True if the named database server would be killed when the lease of `epoch` ends."""
+        return self._holding.is_server_bound(epoch)
+
     def step(self, now: Instant, event: act.Input) -> tuple[act.Action, ...]:
         """Process one input: end what has expired, take the input, then do what is due."""
         self._now = now
@@ -150,6 +154,8 @@ class Deadline:
                 self._holding.on_hooks_killed(ticket)
             case act.ServerNamed(server):
                 self._holding.on_server_named(server)
+            case act.PromotionAnnounced(epoch):
+                self._holding.on_promotion_announced(epoch)
             case act.VipsAllowed(epoch):
                 self._holding.on_vips_allowed(epoch)
             case act.ServerEnded(server):

@@ -86,8 +86,9 @@ class Holding:
         """The routes that the hook made may have been deleted since it began."""
         self._no_will_before: Due | None = None
         self._presence = Presence(policy, now)
-        self._awaits_runner = False
-        """In ADDING: services may start, and the VIPs wait for VipsAllowed (G14)."""
+        self._are_vips_held = False
+        """In ADDING: the VIPs wait for VipsAllowed (G14, G15)."""
+        self._promotion_epoch = 0
         self._server = ""
         """The primary that the keeper has named last; empty: a standby, or nothing yet."""
 
@@ -275,6 +276,16 @@ class Holding:
             self.epochs.server = server
             self.out += self._going.on_server_named(server)
 
+    def on_promotion_announced(self, epoch: int) -> None:
+        """The claim of this epoch must cover a promotion before it adds the VIPs (G15)."""
+        self._promotion_epoch = epoch
+
+    def is_server_bound(self, epoch: int) -> bool:
+        """True if this process, the backstops and the next guardian would all kill the server."""
+        durable = self.epochs.durable
+        is_stored = durable is not None and durable.server == self._server != ""
+        return is_stored and self.phase in (Phase.ADDING, Phase.ON) and epoch == self.epochs.last
+
     def on_server_ended(self, server: str) -> None:
         """No process of this server is alive."""
         if self._server == server and not self.policy.has_services:
@@ -375,16 +386,18 @@ class Holding:
     def _add(self) -> None:
         assert self._claim, "adding without a claim"
         self.phase = Phase.ADDING
-        self._awaits_runner = self.policy.has_services
-        if self._awaits_runner:  # that may take long, so the node process must extend the lease
+        self._are_vips_held = self.policy.has_services or self._claim.epoch == self._promotion_epoch
+        if self.policy.has_services:  # that may take long, so the lease must be extended
             self.out += [act.PermitServices(self._claim.epoch), act.Tell(Escalated(self._claim.n))]
-        else:
+        if not self._are_vips_held:
             self._add_vips()
 
     def on_vips_allowed(self, epoch: int) -> None:
-        """Go on with the claim that waits for the service runner."""
-        if self.phase is Phase.ADDING and self._awaits_runner and epoch == self.epochs.last:
-            self._awaits_runner = False
+        """Go on with the claim that waits for the service runner or the keeper."""
+        if epoch == self._promotion_epoch:
+            self._promotion_epoch = 0
+        if self.phase is Phase.ADDING and self._are_vips_held and epoch == self.epochs.last:
+            self._are_vips_held = False
             self._add_vips()
 
     def _add_vips(self) -> None:
@@ -402,7 +415,7 @@ class Holding:
             self.out.append(act.Alarm("vip_failed", added.why))
             self.give_up("vip_failed")
             return
-        if self._awaits_runner:
+        if self._are_vips_held:
             return  # a late answer from the tenure before
         if self.phase is Phase.ADDING:
             self._is_on()

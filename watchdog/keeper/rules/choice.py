@@ -1,15 +1,46 @@
-"""Choice: which server is promoted when the primary is gone. Or none, and who is awaited.
+"""Chooses the standby to promote after the primary is lost, or names the node to wait for.
 
-Only servers count that have stopped receiving in this epoch: the position of any other one may
-still change, and an old primary could get a confirmation from it.  The newest timeline wins before
-the position, because more WAL on an older timeline is WAL that nobody has seen.
+Only standbys that have stopped receiving in this epoch count: the position of any other one may
+still change, and it could acknowledge a commit of the old primary. They are compared by the end of
+the WAL on their disks, whether or not they have replayed it.
 """
 
 from collections.abc import Collection, Sequence
-from typing import NamedTuple
+from enum import Flag
+from typing import Final, NamedTuple
 
+from watchdog.keeper.rules import synchronous
+from watchdog.keeper.rules.durability import CommitPolicy
 from watchdog.keeper.rules.line import Line
-from watchdog.keeper.rules.synchronous import Synchronous
+from watchdog.keeper.rules.synchronous import ANY_NAME, Synchronous
+
+TORN_RECORD_MAX: Final = 16 << 20
+"""A crashed primary discards an incomplete last record that its standbys may have received. If it
+comes back with more than this missing, it was restored from a backup or a snapshot."""
+
+
+class Drawback(Flag):
+    """Reasons to prefer another standby with the same WAL. A higher value is worse."""
+
+    NONE = 0
+    BACKLOG = 1
+    """It has much WAL left to replay."""
+    PAUSED = 2
+    DELAYED = 4
+    """`recovery_min_apply_delay` is set. A promotion would discard the delay."""
+    INELIGIBLE = 8
+    """Its node cannot lead, for example because it is drained."""
+
+
+class Profile(NamedTuple):
+    """What the choice needs to know about a server besides its position."""
+
+    drawbacks: Drawback = Drawback.NONE
+    application_name: str = ""
+    promoted_in: int = 0
+    """The epoch of a promotion that no quorum has confirmed; 0 if there is none."""
+    has_fetched: bool = False
+    """It has tried to fetch the WAL that it lacks from another standby."""
 
 
 class Answer(NamedTuple):
@@ -19,10 +50,13 @@ class Answer(NamedTuple):
     system: int
     timeline: int
     position: int
+    """The end of its WAL; 0 for a running primary."""
     is_fork: bool = False
-    """It became a primary while another node was writing."""
+    """It has started a timeline that no quorum has confirmed."""
     was_there: bool = True
-    """Its keeper has seen the last primary leading, so the standby followed until the end."""
+    """Its keeper has seen the last primary leading, and so knows how far that one got."""
+    profile: Profile | None = None
+    """None from a keeper of version 0.2.0."""
 
 
 class Last(NamedTuple):
@@ -30,19 +64,31 @@ class Last(NamedTuple):
 
     line: Line
     synchronous: Synchronous = Synchronous()
-    """For whom its commits waited."""
+    """The local copy of its `synchronous_standby_names`."""
     position: int = 0
-    """How far its WAL was when it was heard last."""
+    """The highest WAL position that it has reported."""
+    policies: Collection[CommitPolicy] = ()
+    """Its settings as the reachable keepers remember them. If they differ, all of them apply."""
+
+    @property
+    def is_synchronous(self) -> bool:
+        """True if its commits waited for a standby."""
+        if not self.policies:
+            return self.synchronous.need > 0
+        return all(policy.is_synchronous for policy in self.policies)
 
 
 class Choice(NamedTuple):
-    """The result."""
+    """The result of `choose`."""
 
     node: str | None
     """The node whose server is promoted; None if none may be."""
     why: str
-    lost: int = 0
-    """Bytes of WAL of the last primary that the chosen server does not have, as far as known."""
+    lost: int | None = None
+    """Bytes of the last primary's WAL that the chosen server is known to lack. 0 only if no
+    acknowledged commit can be missing; None if the loss is unknown."""
+    transfer: tuple[Answer, str] | None = None
+    """A standby, and the node that should fetch its WAL in order to be promoted instead."""
 
 
 def choose(
@@ -53,28 +99,83 @@ def choose(
     `members`: all nodes with a server. `lag_max`: bytes that a failover may lose.
     """
     line = last.line
-    sound = [a for a in answers if a.system == line.system and not a.is_fork]
-    own = next((a for a in sound if a.node == line.node and a.timeline == line.timeline), None)
-    if own is not None:
-        # It has every row that it has ever confirmed.
-        return Choice(own.node, "it was the last primary")
-    on_line = [answer for answer in sound if answer.timeline == line.timeline]
+    ours = [answer for answer in answers if answer.system == line.system]
+    on_line = [a for a in ours if a.timeline == line.timeline and not a.is_fork]
+    end = max((answer.position for answer in on_line), default=0)
+    own = next((answer for answer in on_line if answer.node == line.node), None)
+    if own and (not own.position or own.position + TORN_RECORD_MAX >= max(end, last.position)):
+        return _with_last_primary(own, on_line)
+    promoted = [a for a in ours if a.is_fork and _profile(a).promoted_in >= line.epoch]
+    if promoted:
+        # It was chosen after the last primary, and no other node has led since.
+        latest = max(promoted, key=lambda answer: _profile(answer).promoted_in)
+        return Choice(latest.node, "its promotion was interrupted")
     if not on_line:
         return Choice(None, f"waits for {line.node}: no other server has timeline {line.timeline}")
-    missing = last.synchronous.missing([a.node for a in on_line], line.node, members)
-    if missing:
+    # A standby whose WAL ends on an older timeline has acknowledged nothing on this one.
+    behind = [a for a in ours if a.timeline < line.timeline and a.profile and not a.is_fork]
+    if missing := _missing([*on_line, *behind], last, members):
         names = ", ".join(missing)
         return Choice(None, f"waits for {names} or {line.node}: they may have confirmed commits")
-    if not last.synchronous.need and not any(answer.was_there for answer in on_line):
+    if not last.is_synchronous and not any(answer.was_there for answer in on_line):
         return Choice(
             None, f"waits for {line.node}: after an outage of all nodes rows may be missing"
         )
-    best = max(on_line, key=lambda answer: answer.position)  # the first one of equal ones
-    lost = 0 if last.synchronous.need else max(0, last.position - best.position)
-    if lag_max is not None and lost > lag_max:
+    lag = max(0, last.position - end)
+    if lag_max is not None and lag > lag_max:
+        best = next(answer.node for answer in on_line if answer.position == end)
         what = (
-            f"{best.node} lacks {lost} bytes, and {lag_max} are allowed "
-            f"(`quorumdog takeover --accept-loss` on {best.node} accepts that)"
+            f"{best} lacks {lag} bytes, and {lag_max} are allowed "
+            f"(`quorumdog takeover --accept-loss` on {best} accepts that)"
         )
         return Choice(None, f"waits for {line.node}: {what}")
-    return Choice(best.node, f"it is ahead on timeline {line.timeline}", lost)
+    is_known = lag > 0 or (bool(last.policies) and last.is_synchronous)
+    return _best_of(on_line, lag if is_known else None)
+
+
+def _with_last_primary(own: Answer, on_line: Sequence[Answer]) -> Choice:
+    """The last primary has every commit that it acknowledged, so no other node is awaited."""
+    itself = Choice(own.node, "it was the last primary", 0)
+    if not own.position or not all(answer.profile for answer in on_line):
+        return itself
+    best = _best_of([own, *on_line], 0)
+    return itself if best.node == own.node else best
+
+
+def _best_of(on_line: Sequence[Answer], lost: int | None) -> Choice:
+    """Take the most WAL, then the fewest drawbacks, then the order of preference."""
+    why = f"it is ahead on timeline {on_line[0].timeline}"
+    if not all(answer.profile for answer in on_line):
+        # Choose as version 0.2.0 does. Otherwise two keepers could each wait for the other.
+        return Choice(max(on_line, key=lambda answer: answer.position).node, why, lost)
+    best = min(on_line, key=lambda answer: (-answer.position, _rank(answer)))
+    other = min(on_line, key=lambda answer: (_rank(answer), -answer.position))
+    avoidable = _profile(best).drawbacks & ~_profile(other).drawbacks
+    is_worth_trying = Drawback.DELAYED in avoidable and not _profile(other).has_fetched
+    if Drawback.INELIGIBLE in avoidable or is_worth_trying:
+        state = "cannot lead" if Drawback.INELIGIBLE in avoidable else "is a delayed standby"
+        why = f"waits until {other.node} has the WAL of {best.node}, which {state}"
+        return Choice(None, why, transfer=(best, other.node))
+    return Choice(best.node, why, lost)
+
+
+def _missing(answers: Sequence[Answer], last: Last, members: Collection[str]) -> list[str]:
+    """Return the absent standbys that may hold the only copy of an acknowledged commit."""
+    nodes = [answer.node for answer in answers]
+    named = [(answer.node, _profile(answer).application_name) for answer in answers]
+    named += [(last.line.node, policy.application_name) for policy in last.policies]
+    aliases = {name.lower() for node, name in named if name.lower() != node.lower()}
+    missing: set[str] = set()
+    for need, names in {last.synchronous, *(synchronous.read(p.names) for p in last.policies)}:
+        # Application names need not be unique, so any member may share one of these.
+        resolved = tuple(ANY_NAME if name.lower() in aliases else name for name in names)
+        missing.update(Synchronous(need, resolved).missing(nodes, last.line.node, members))
+    return sorted(missing)
+
+
+def _profile(answer: Answer) -> Profile:
+    return answer.profile or Profile()
+
+
+def _rank(answer: Answer) -> int:
+    return _profile(answer).drawbacks.value

@@ -1,7 +1,7 @@
 """Council: what the node process tells its keeper about the election."""
 
 from collections.abc import Collection
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 
 class Delegate(NamedTuple):
@@ -36,6 +36,8 @@ class Council(NamedTuple):
     """An operator has announced work: a server that is stopped or restarted moves nothing."""
     coming: tuple[tuple[str, int], ...] = ()
     """While the voters change: name and weight of the next ones."""
+    eligible: bool = True
+    """Nothing but its keeper prevents this node from leading."""
     # The rest is for the service runner, which gets the same message.
     escalated: bool = False
     armed: bool = False
@@ -50,3 +52,7 @@ class Council(NamedTuple):
             return False
         coming = sum(weight for name, weight in self.coming if name in names)
         return not self.coming or 2 * coming > sum(weight for _, weight in self.coming)
+
+
+NOT_TOLD: Final = Council()
+"""The state before the first message of the node process."""

@@ -35,7 +35,7 @@ class CommitPolicy(NamedTuple):
 def policy_of(value: object) -> CommitPolicy | None:
     """Decode a policy from JSON; None if it is not valid."""
     match value:
-        case [str(names), bool(waits), str(name), *_] if len(names + name) <= NAMES_SIZE_MAX:
+        case [str(names), bool(waits), str(name), *_] if len(ascii(names + name)) <= NAMES_SIZE_MAX:
             try:
                 synchronous.read(names)
             except ValueError:

@@ -1,10 +1,10 @@
 """Handover: the coordinator's keeper during a planned switchover.
 
 Three steps, while VIPs and lease stay.  *Ask*: the note has the present position, and every standby
-answers with its own, so one that cannot follow is found before anything is stopped.  *End*: the
-server is shut down in order, and the note has the end of its WAL.  *Prove*: a standby has answered
-with that position, so it lacks nothing, and the node may resign for it.  If no standby gets that
-far, the server is started again as the primary that it was, and the node leads on.
+answers with its replay position, so one that could not be promoted at once is found before anything
+is stopped. *End*: the server is shut down cleanly, and the note has the end of its WAL.  *Prove*: a
+standby has flushed that position, so it lacks nothing, and the node may resign for it.  If no
+standby gets that far, the server is started and promoted again, and the node remains coordinator.
 
 If the daemon stops, and all other nodes have `failover = "off"`, the server runs on: none of them
 would promote a standby.
@@ -13,6 +13,7 @@ would promote a standby.
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
+from watchdog.keeper.rules.choice import Drawback
 from watchdog.keeper.rules.council import Council
 from watchdog.keeper.rules.line import Line
 from watchdog.keeper.rules.note import Note, Place
@@ -125,7 +126,7 @@ class Handover:
         """The standbys that may follow and have all WAL: of the shutdown, or what was asked for."""
         wanted, line = self._council.successor, self._line
         position = self._server.position if self._is_down else self._asked
-        return [
+        complete = [
             name
             for name in self._members
             if wanted in ("", name)
@@ -134,16 +135,41 @@ class Handover:
             and note.place is not None
             and note.place.timeline == note.line.timeline
             and note.place.position >= position
+            and not self._refusal(name)
         ]
+        return sorted(complete, key=lambda name: self._drawbacks(name).value)
+
+    def _drawbacks(self, name: str) -> Drawback:
+        profile = self._notes[name].profile
+        return Drawback.NONE if profile is None else profile.drawbacks
+
+    def _refusal(self, name: str) -> str:
+        """Why this standby must not be the successor, even with all WAL; "" if it may."""
+        drawbacks = self._drawbacks(name)
+        if Drawback.INELIGIBLE in drawbacks:
+            return f"{name} cannot lead: see `quorumdog status`"
+        if Drawback.PAUSED in drawbacks and not self._is_down:
+            return f"WAL replay is paused on {name}: see `quorumdog status`"
+        has_alternative = any(
+            other in self._notes and self._drawbacks(other).value < Drawback.DELAYED.value
+            for other in self._members
+        )
+        if Drawback.DELAYED in drawbacks and has_alternative:
+            return f"{name} is a delayed standby: set its recovery_min_apply_delay to 0 first"
+        return ""
 
     def _why_none(self) -> str:
         wanted = self._council.successor
         note = self._notes.get(wanted)
         if not wanted:
-            return "no standby has all WAL of this node"
+            refusals = (self._refusal(name) for name in self._members if name in self._notes)
+            return "; ".join(["no standby has all WAL of this node", *filter(None, refusals)])
         if note is None or note.place is None:
             return f"{wanted} has no standby that follows this node"
-        return f"the standby of {wanted} has not got all WAL of this node"
+        verb = "received" if self._is_down else "replayed"
+        return (
+            self._refusal(wanted) or f"the standby of {wanted} has not {verb} all WAL of this node"
+        )
 
     # --- what follows
 
@@ -155,7 +181,14 @@ class Handover:
         if self._is_acting or self._is_down:
             is_resuming = not self._council.preparation
             return not is_resuming or self._now_ms - self._since_ms < RESUME_MS
-        return self._server.role is Role.STARTING and self._now_ms - self._since_ms < RESUME_MS
+        is_coming_back = self._server.role is Role.STARTING or self.is_resumed
+        return is_coming_back and self._now_ms - self._since_ms < RESUME_MS
+
+    @property
+    def is_resumed(self) -> bool:
+        """True if the server is back as a standby after a failed switchover, to be promoted."""
+        is_ours = self._leads and self._ended_in == self._council.epoch
+        return is_ours and self._server.role is Role.STANDBY
 
     @property
     def place(self) -> Place | None:

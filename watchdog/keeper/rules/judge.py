@@ -9,12 +9,14 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.keeper.rules import note as notes
-from watchdog.keeper.rules.council import Council
+from watchdog.keeper.rules.council import NOT_TOLD, Council
+from watchdog.keeper.rules.durability import CommitPolicy, policy_of
 from watchdog.keeper.rules.handover import Preparation
 from watchdog.keeper.rules.line import Line, Memory, is_same, line_of, newest, objection
 from watchdog.keeper.rules.note import Note
-from watchdog.keeper.rules.orders import Order, Stopped
-from watchdog.keeper.rules.revival import is_outdated, is_rival
+from watchdog.keeper.rules.orders import Order, Promote, Rejoin, Stopped
+from watchdog.keeper.rules.progress import Progress
+from watchdog.keeper.rules.revival import is_fork, is_outdated, is_rival
 from watchdog.keeper.rules.server import Role, Server
 from watchdog.keeper.rules.takeover import Takeover
 
@@ -33,11 +35,13 @@ class Statement(NamedTuple):
     """Why the VIP may not be here; "" if it may."""
     note: str
     consent: int
-    """The last epoch in which the VIPs may come here; 0 if there was none."""
+    """The last epoch in which the node process may escalate; 0 if there was none."""
     warning: str
     """What an operator should look at although nothing moves."""
     preparation: Preparation = Preparation()
     """What must end here before a planned resignation."""
+    confirmed: int = 0
+    """The last epoch in which a quorum has confirmed our primary, so that the VIPs may come."""
 
 
 class Judge:
@@ -51,6 +55,8 @@ class Judge:
         self._takeover = takeover
         self._memory = memory
         """As it is on the disk."""
+        self._saving = memory
+        """What was last handed out to be stored."""
         self._now = NOT_LOOKED
         """The last look."""
         self._server = NOT_LOOKED
@@ -66,7 +72,11 @@ class Judge:
         self._council = Council()
         self._notes: dict[str, Note] = {}
         """Those of the other keepers that are reachable."""
-        self._consent = 0
+        self._confirmed: Line | None = None
+        """The last claim of this node that a quorum has stored."""
+        self._progress = Progress(node)
+        self._is_rejoined = False
+        """The server was rewound or re-cloned, and its fork is still stored."""
 
     # --- what has happened
 
@@ -93,24 +103,32 @@ class Judge:
     def saved(self, memory: Memory) -> None:
         """This is on the disk now."""
         self._memory = memory
+        self._is_rejoined &= memory.fork > 0
         self._inform()
 
     def _inform(self) -> None:
+        self._progress.inform(self._server, self._memory.line, self._notes.values(), self._now_ms)
         if self._takeover is not None:
             facts = self._memory, self._council, self._notes, self._now_ms
-            self._takeover.inform(self._server, self._now, *facts)
+            self._takeover.inform(self._server, self._now, *facts, self._progress.reached)
 
     # --- what follows
 
     def to_save(self) -> Memory | None:
         """What must be stored now; None if it is on the disk already."""
         line, fork = self._line(), self._fork()
-        wanted = Memory(line, fork, self._member_in(line), self._promoted_in(fork))
+        delay = (self._takeover or self._memory).suspended_delay
+        wanted = Memory(
+            line, fork, self._member_in(line), self._promoted_in(fork), self._policy(line), delay
+        )
+        self._saving = wanted
         return wanted if wanted != self._memory else None
 
     def order(self) -> Order | None:
         """What must be done to the server now; None if nothing."""
-        return None if self._takeover is None else self._takeover.order()
+        order = None if self._takeover is None or self._is_rejoined else self._takeover.order()
+        # A write that is still in progress must not erase the fork of this promotion.
+        return None if isinstance(order, Promote) and not self._saving.fork else order
 
     def begun(self, order: Order) -> None:
         """The order is being carried out."""
@@ -119,22 +137,30 @@ class Judge:
 
     def done(self, order: Order, result: Stopped | None) -> None:
         """The order was carried out."""
+        self._is_rejoined = isinstance(order, Rejoin) and self._memory.fork > 0
         if self._takeover is not None:
             self._takeover.done(order, result)
+        self._inform()
 
     def failed(self, order: Order, why: str) -> None:
         """The order could not be carried out."""
         if self._takeover is not None:
             self._takeover.failed(order, why)
+        self._inform()
 
     @property
     def is_urgent(self) -> bool:
         """True if the next look at the server must come soon.
 
-        A successor proves its position, or the end of a pause makes the state of the server count.
+        Other nodes wait for our position, or the end of a pause makes the server's state count.
         """
-        is_asked = self._takeover is not None and self._takeover.place is not None
+        is_asked = self._takeover is not None and self._takeover.is_urgent
         return is_asked or self._was_paused
+
+    @property
+    def council(self) -> Council:
+        """The latest facts of the election."""
+        return self._council
 
     @property
     def is_paused(self) -> bool:
@@ -148,7 +174,7 @@ class Judge:
         if line is None or line.node != council.coordinator:
             return None
         if council.epoch:
-            return line.node if self._consent == council.epoch else None
+            return line.node if self._is_confirmed else None
         return line.node if self._takeover is None or self._takeover.is_led else None
 
     @property
@@ -171,15 +197,38 @@ class Judge:
         """The report for the node process. It may give the consent for the present epoch."""
         elsewhere, epoch, line = self._elsewhere(), self._council.epoch, self._memory.line
         if epoch and not elsewhere and self._now.role is Role.PRIMARY and self._is_agreed():
-            self._consent = epoch
-        answered, place, reached, preparation = None, None, 0, Preparation()
+            self._confirmed = self._own_line()
+        confirmed = 0 if self._confirmed is None else self._confirmed.epoch
+        consent, preparation = confirmed, Preparation()
         if self._takeover is not None:
-            answered, place = self._takeover.answered, self._takeover.place
-            reached, preparation = self._takeover.reached, self._takeover.preparation
-        is_manual = self._has_server and self._takeover is None
-        facts = answered, place, reached, is_manual, published
-        note = "" if line is None else notes.write(Note(line, *facts))
-        return Statement(elsewhere, note, self._consent, self._warning(), preparation)
+            consent = max(confirmed, self._takeover.promotion.registered_in)
+            preparation = self._takeover.preparation
+        note = notes.NO_LINE if line is None else notes.write(self._note(line, published))
+        return Statement(elsewhere, note, consent, self._warning(), preparation, confirmed)
+
+    def _note(self, line: Line, published: Mapping[str, object] | None) -> Note:
+        takeover = self._takeover
+        return Note(
+            line,
+            answered=takeover.answered if takeover else None,
+            place=takeover.place if takeover else None,
+            reached=self._progress.said(
+                self._server, is_asked=bool(takeover and takeover.is_detached)
+            ),
+            is_manual=self._has_server and takeover is None,
+            published=published,
+            profile=takeover.profile if takeover else None,
+            policy=self._memory.policy,
+            is_confirmed=self._is_confirmed,
+            lacks_standbys=self._server.lacks_standbys,
+        )
+
+    @property
+    def _is_confirmed(self) -> bool:
+        """True if our server is the primary of this epoch, and a quorum has stored that."""
+        return (
+            self._confirmed is not None and self._confirmed == self._own_line() == self._memory.line
+        )
 
     # --- the memory
 
@@ -191,29 +240,47 @@ class Judge:
         else:
             note = self._notes.get(council.coordinator or "")
             claim = None if note is None else note.line
+            if note and note.is_confirmed and known and known.system == note.line.system:
+                # It replaces a stored claim that never reached a quorum, whatever its timeline.
+                return newest(claim, known)
         if claim is None or claim.node != council.coordinator or objection(claim, known):
             return known
         return newest(claim, known)
 
     def _fork(self) -> int:
-        own = self._own_line()
-        if own is not None and own == self._memory.line and 0 < own.epoch == self._consent:
-            return 0  # a quorum has agreed to this server
-        if self._was_promoted_now():
-            return self._memory.fork  # until it is a primary, a look may show either timeline
-        if self._server.role is Role.STANDBY:
-            # Otherwise it follows another server again, so it was copied or rewound.
-            return 0 if self._takeover is None else self._takeover.next_timeline
+        """A fork is forgotten only when it is confirmed, rewound, or known not to have happened."""
+        memory, server, takeover = self._memory, self._server, self._takeover
+        if self._is_confirmed or self._is_rejoined:
+            return 0
+        if takeover is not None and takeover.promotion.requested_in:
+            return memory.fork
+        if takeover is not None and takeover.next_timeline:
+            return memory.fork or takeover.next_timeline
+        if server.role is Role.STANDBY:
+            # The keeper never points a fork at a primary, so an operator has repaired this one.
+            is_repaired = takeover is None or server.is_streaming
+            is_intact = server.is_end_known and not is_fork(server, memory)
+            return 0 if is_repaired or is_intact else memory.fork
         if self._rival_looks >= FORK_LOOKS:
-            return self._memory.fork or self._server.timeline
-        return self._memory.fork
+            return memory.fork or server.timeline
+        return memory.fork
 
     def _promoted_in(self, fork: int) -> int:
         """`fork`: the one that will be remembered."""
-        is_next = self._takeover is not None and fork == self._takeover.next_timeline
-        if fork and is_next:
+        if fork and self._takeover is not None and self._takeover.next_timeline:
             return self._council.epoch
         return self._memory.promoted_in if fork else 0
+
+    def _policy(self, line: Line | None) -> CommitPolicy | None:
+        """`line`: the one that will be remembered."""
+        if line is None:
+            return None
+        if is_same(line, self._own_line()):
+            return policy_of(self._server.policy)
+        note = self._notes.get(line.node)
+        if note is not None and note.line == line:
+            return note.policy
+        return self._memory.policy if is_same(line, self._memory.line) else None
 
     def _member_in(self, line: Line | None) -> int:
         """`line`: the one that will be remembered."""
@@ -239,6 +306,13 @@ class Judge:
     def _elsewhere(self) -> str:
         if not self._has_server:
             return "this node has no PostgreSQL"
+        promotion = self._takeover.promotion if self._takeover else None
+        if (
+            promotion
+            and self._council != NOT_TOLD
+            and (promotion.is_abandoned or promotion.has_failed)
+        ):
+            return "PostgreSQL: its promotion did not complete"
         own = self._own_line()
         if own is None:
             if self._is_excused:
@@ -247,8 +321,8 @@ class Judge:
             return why and f"PostgreSQL: {why}"
         known = newest(self._memory.line, *(note.line for note in self._notes.values()))
         why = objection(own, known)
-        is_fork = 0 < self._memory.fork <= own.timeline and not is_same(own, known)
-        if is_fork and not why and not self._was_promoted_after(known):
+        is_unconfirmed = is_fork(self._server, self._memory) and not is_same(own, known)
+        if is_unconfirmed and not why and not self._was_promoted_after(known):
             why = "it became a primary without the lead, so rows of other nodes may be missing"
         return why and f"PostgreSQL: {why}"
 
@@ -262,17 +336,10 @@ class Judge:
             return True
         return self._takeover is not None and self._takeover.handover.is_excused
 
-    def _was_promoted_now(self) -> bool:
-        epoch = self._council.epoch
-        return self._takeover is not None and 0 < epoch == self._takeover.promoted_in
-
     def _was_promoted_after(self, known: Line | None) -> bool:
-        """True if this keeper has promoted the server in a tenure, and no node has led since.
-
-        Then it lacks nothing, though the promotion took longer than the tenure.
-        """
+        """True if this keeper has promoted the server in a tenure, and no node has led since."""
         epoch = self._memory.promoted_in
-        return epoch > 0 and (known is None or known.epoch < epoch)
+        return epoch > 0 and (known is None or known.epoch <= epoch)
 
     def _why_no_primary(self) -> str:
         if self._server.role is Role.STANDBY:

@@ -6,6 +6,7 @@ the line that it remembers.  So a server with old data finds no quorum that agre
 
 from typing import NamedTuple
 
+from watchdog.keeper.rules.durability import CommitPolicy
 from watchdog.keeper.rules.server import Role, Server
 
 
@@ -33,6 +34,10 @@ class Memory(NamedTuple):
     promoted_in: int = 0
     """The epoch in which this keeper has promoted the server to the timeline `fork`; 0: it has not.
     If no other node has led since, the server lacks nothing."""
+    policy: CommitPolicy | None = None
+    """The settings that the primary of `line` reported last."""
+    suspended_delay: str = ""
+    """The `Server.apply_delay` that must be restored; "" if none is suspended."""
 
 
 def words(line: Line | None) -> str:

@@ -7,9 +7,10 @@ coordinator answers first.  So its answer is the question to all others.
 import json
 import re
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from watchdog.keeper.rules.choice import Answer
+from watchdog.keeper.rules.choice import Answer, Drawback, Profile
+from watchdog.keeper.rules.durability import CommitPolicy, policy_of
 from watchdog.keeper.rules.line import Line
 
 _LINE: Final = r"1 ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([a-z0-9][a-z0-9_.-]{0,62})"
@@ -18,7 +19,9 @@ _PLACE: Final = r"(?: @([0-9]{1,10}) ([0-9a-f]{1,16}) ([01]))?"
 _REACHED: Final = r"(?: \+([0-9a-f]{1,16}))?"
 _MANUAL: Final = r"( off)?"
 _read: Final = re.compile(rf"{_LINE}{_ANSWER}{_PLACE}{_REACHED}{_MANUAL}(?: (.*))?")
-"""The first word is the version. A later one may add words at the end."""
+"""The first word is the version. Keepers of 0.2.0 ignore the JSON object at the end."""
+NO_LINE: Final = "1"
+"""The note of a running keeper that has not stored a line yet."""
 _USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
 
 
@@ -51,11 +54,18 @@ class Note(NamedTuple):
     """The node has a server that only an operator promotes: `failover = "off"`."""
     published: Mapping[str, object] | None = None
     """Values for the background tasks of the other keepers (`ClusterState`)."""
+    profile: Profile | None = None
+    policy: CommitPolicy | None = None
+    """The settings of the primary of `line`."""
+    is_confirmed: bool = False
+    """The sender is the coordinator, and a quorum has stored its line."""
+    lacks_standbys: bool = False
+    """As in `Server`."""
 
 
 def write(note: Note) -> str:
     """Return the text."""
-    line, answered, place, reached, is_manual, published = note
+    line, answered, place, reached, is_manual, *_ = note
     text = f"1 {line.epoch} {line.system:x} {line.timeline} {line.node}"
     if answered is not None:
         text += f" {answered.epoch} {_words(answered.answer)}"
@@ -63,7 +73,15 @@ def write(note: Note) -> str:
         text += f" @{place.timeline} {place.position:x} {place.is_final:d}"
     text += f" +{reached:x}" if reached else ""
     text += " off" if is_manual else ""
-    return f"{text} {json.dumps({'published': published})}" if published else text
+    extension = {
+        "published": note.published,
+        "profile": note.profile and [note.profile.drawbacks.value, *note.profile[1:]],
+        "policy": note.policy,
+        "confirmed": note.is_confirmed,
+        "lacks_standbys": note.lacks_standbys,
+    }
+    present = {key: value for key, value in extension.items() if value}
+    return f"{text} {json.dumps(present, separators=(',', ':'))}" if present else text
 
 
 def _words(answer: Answer | None) -> str:
@@ -73,12 +91,19 @@ def _words(answer: Answer | None) -> str:
     return f"{answer.system:x} {answer.timeline} {answer.position:x} {state}"
 
 
-def _published(text: str | None) -> Mapping[str, object] | None:
+def _object(text: str | None) -> dict[str, Any]:
     try:
-        found = json.loads(text or "")["published"]
-    except (ValueError, LookupError, TypeError, RecursionError):
-        return None
-    return found if isinstance(found, dict) else None
+        found = json.loads(text or "{}")
+    except (ValueError, RecursionError):
+        return {}
+    return found if isinstance(found, dict) else {}
+
+
+def _profile(value: object) -> Profile | None:
+    match value:
+        case [int(bits), str(name), int(promoted_in), bool(has_fetched), *_]:
+            return Profile(Drawback(bits & (~Drawback.NONE).value), name, promoted_in, has_fetched)
+    return None
 
 
 def read(text: str, node: str) -> Note | None:
@@ -90,11 +115,22 @@ def read(text: str, node: str) -> Note | None:
     place = None
     if found[10] is not None:
         place = Place(int(found[10]), int(found[11], 16), is_final=found[12] == "1")
-    rest = place, int(found[13] or "0", 16), found[14] is not None, _published(found[15])
-    if found[5] is None:
-        return Note(line, None, *rest)
-    numbers = int(found[6], 16), int(found[7]), int(found[8], 16)
-    state = found[9]
-    answer = Answer(node, *numbers, is_fork=state == _FORK, was_there=state != _LATE)
-    answered = Answered(int(found[5]), None if state == _NONE else answer)
-    return Note(line, answered, *rest)
+    extension = _object(found[15])
+    published, profile = extension.get("published"), _profile(extension.get("profile"))
+    answered = None
+    if found[5] is not None:
+        numbers, state = (int(found[6], 16), int(found[7]), int(found[8], 16)), found[9]
+        answer = Answer(node, *numbers, state == _FORK, state != _LATE, profile)
+        answered = Answered(int(found[5]), None if state == _NONE else answer)
+    return Note(
+        line,
+        answered,
+        place,
+        reached=int(found[13] or "0", 16),
+        is_manual=found[14] is not None,
+        published=published if isinstance(published, dict) else None,
+        profile=profile,
+        policy=policy_of(extension.get("policy")),
+        is_confirmed=extension.get("confirmed") is True,
+        lacks_standbys=extension.get("lacks_standbys") is True,
+    )

@@ -16,6 +16,43 @@ class Detach(NamedTuple):
     epoch: int
 
 
+class Fetch(NamedTuple):
+    """Stream from the standby of `node` up to `position`. Another Detach must follow."""
+
+    node: str
+    position: int
+
+
+class TerminateQueries(NamedTuple):
+    """Terminate the sessions that block replay."""
+
+
+class ResumeReplay(NamedTuple):
+    """Resume paused replay."""
+
+
+class SetApplyDelay(NamedTuple):
+    """Set `recovery_min_apply_delay` to a value as in `Server.apply_delay`."""
+
+    value: str
+
+
+class Register(NamedTuple):
+    """Tell the guardian that this standby is about to be promoted."""
+
+    epoch: int
+
+
+class AwaitLease(NamedTuple):
+    """Wait until the guardian would kill the registered server at the end of the lease."""
+
+    epoch: int
+
+
+class Stop(NamedTuple):
+    """Stop the server in immediate mode, and wait until it has exited."""
+
+
 class Promote(NamedTuple):
     """Make the standby a primary."""
 
@@ -24,6 +61,8 @@ class Promote(NamedTuple):
     """Why this one, for the log."""
     lost: int | None = None
     """Bytes of WAL of the last primary that it does not have; None if that is not known."""
+    names: str | None = None
+    """The `synchronous_standby_names` that it needs first; None to keep its own."""
 
 
 class Follow(NamedTuple):
@@ -34,7 +73,7 @@ class Follow(NamedTuple):
 
 
 class ShutDown(NamedTuple):
-    """Shut the primary down in order. The result is `Stopped`.
+    """Shut the primary down cleanly.
 
     Write transactions that are open are waited for, but no longer than `drain_ms`.  A checkpoint
     before the shutdown keeps it short.  The order is done only if the server has written its
@@ -52,9 +91,9 @@ class Leave(NamedTuple):
 
 
 class Resume(NamedTuple):
-    """Start the server again as the primary that it was when ShutDown ended it in this epoch.
+    """Start the server again after ShutDown in this epoch, as a standby of no node.
 
-    Only this node can have written since, because it still leads. `standby.signal` is removed.
+    A promotion follows. A start as a primary could complete after the lease has ended.
     """
 
     epoch: int
@@ -63,35 +102,52 @@ class Resume(NamedTuple):
 class Start(NamedTuple):
     """Start the server, which is down, as a standby: `standby.signal` is written first.
 
-    It receives from the server of `node`, or from no server if that is "".
+    It receives from the server of `node`, or from no server if that is "". A server that cannot
+    follow `node` is rewound or re-cloned first, also if it is running.
     """
 
     node: str
 
 
 class Rejoin(NamedTuple):
-    """Make a standby of `node` out of a server whose WAL has diverged from that of `node`.
+    """Rewind or re-clone a server that was promoted, and start it as a standby of `node`.
 
-    The server may be down, or run as a standby that cannot follow.  Its data is rewound or copied,
-    as the file allows, and it is started as a standby.
+    Unlike Start it does not rely on timeline numbers: two promotions can take the same one.
     """
 
     node: str
 
 
-Order = Detach | Promote | Follow | ShutDown | Leave | Resume | Start | Rejoin
+Order = (
+    Detach
+    | Fetch
+    | TerminateQueries
+    | ResumeReplay
+    | SetApplyDelay
+    | Register
+    | AwaitLease
+    | Stop
+    | Promote
+    | Follow
+    | ShutDown
+    | Leave
+    | Resume
+    | Start
+    | Rejoin
+)
 
 
 class Stopped(NamedTuple):
-    """The result of Detach and of ShutDown."""
+    """The result of Detach."""
 
     system: int
     timeline: int
     position: int
-    """The end of the WAL. After ShutDown it is the end of the shutdown checkpoint: a standby with
-    this position lacks nothing."""
+    """The end of the WAL on its disk."""
     synchronous: Synchronous
     """The setting of this server, which is that of all servers."""
+    is_end_known: bool = True
+    """As in `Server`."""
 
 
 def words(order: Order) -> str:
@@ -99,6 +155,20 @@ def words(order: Order) -> str:
     match order:
         case Detach():
             return "stop receiving"
+        case Fetch(node):
+            return f"fetch WAL from {node}"
+        case TerminateQueries():
+            return "terminate the queries that block replay"
+        case ResumeReplay():
+            return "resume replay"
+        case SetApplyDelay(value):
+            return f"set recovery_min_apply_delay to {value}"
+        case Register():
+            return "register the promotion"
+        case AwaitLease():
+            return "bind the promotion to the lease"
+        case Stop():
+            return "stop the server after an abandoned promotion"
         case Promote():
             return "promote the server"
         case Follow(node):

@@ -12,6 +12,9 @@ from watchdog.keeper.rules.note import Note
 from watchdog.keeper.rules.server import Role, Server
 
 EVERY_MS: Final = 1000
+COARSE: Final = 1 << 20
+"""Outside a failover the position is repeated rounded down to this, so that notes rarely change. A
+standby that was cut off learns its lag that way, also from a witness."""
 
 
 class Progress:
@@ -40,4 +43,5 @@ class Progress:
 
     def said(self, server: Server, *, is_asked: bool) -> int:
         """The position for our note: of our own primary, or repeated in a takeover."""
-        return self.reached if server.role is Role.PRIMARY or is_asked else 0
+        is_exact = server.role is Role.PRIMARY or is_asked
+        return self.reached if is_exact else self.reached - self.reached % COARSE

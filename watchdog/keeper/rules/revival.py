@@ -11,16 +11,18 @@ are lost later.
 
 from typing import Final
 
-from watchdog.keeper.rules.council import Council
+from watchdog.keeper.rules.council import NOT_TOLD, Council
 from watchdog.keeper.rules.line import Memory
 from watchdog.keeper.rules.orders import Order, Rejoin, Start
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.rules.server import Replay, Role, Server
 
 ALONE_MS: Final = 5_000
 """How long a server that is down waits for a primary that it can follow."""
 RIVAL_LOOKS: Final = 5
 """Looks in a row that must show a second primary, before it is ended."""
-NOT_TOLD: Final = Council()
+STUCK_MS: Final = 3_000
+STUCK_MAX_MS: Final = 30_000
+"""How long a server may fail to stream before it is compared with the primary. The time doubles."""
 
 
 class Revival:
@@ -33,6 +35,9 @@ class Revival:
         """Looks in a row that have shown a second primary here."""
         self._looked_ms = 0
         """The time of the last look that was counted."""
+        self._stuck_ms: int | None = None
+        """Since when it has failed to stream, or when that was last examined."""
+        self._patience_ms = STUCK_MS
 
     def order(
         self, server: Server, memory: Memory, council: Council, now_ms: int, *, is_led: bool
@@ -48,22 +53,44 @@ class Revival:
         else:
             self._rival_looks = 0
         self._looked_ms = now_ms
+        is_stuck = self._is_stuck(server, now_ms, is_led=is_led)
         if line is None or council == NOT_TOLD or council.epoch or council.paused:
             self._alone_ms = None  # it was never a server of this cluster, or it is not our turn
             return None
-        if line.node == council.coordinator:
+        if is_led and line.node == council.coordinator:
             self._alone_ms = None
-            if server.is_diverged and server.role in (Role.STANDBY, Role.ABSENT):
+            if server.role is Role.PRIMARY:
+                return Rejoin(line.node) if self._rival_looks >= RIVAL_LOOKS else None
+            needs_start = server.role is Role.ABSENT or is_stuck
+            if memory.fork and (
+                needs_start or (is_fork(server, memory) and not server.is_streaming)
+            ):
                 return Rejoin(line.node)
-            if self._rival_looks >= RIVAL_LOOKS:
-                return Rejoin(line.node)
-            if server.role is not Role.ABSENT:
-                return None
-            return Rejoin(line.node) if memory.fork else Start(line.node)
+            return Start(line.node) if needs_start else None
         if self._alone_ms is None:
             self._alone_ms = now_ms
         is_alone = now_ms - self._alone_ms >= ALONE_MS
         return Start("") if is_alone and server.role is Role.ABSENT else None
+
+    def _is_stuck(self, server: Server, now_ms: int, *, is_led: bool) -> bool:
+        """True if the server has been waiting for WAL, or starting, for too long."""
+        is_waiting = server.role is Role.STANDBY and server.replay is Replay.IDLE
+        if not is_led or server.is_streaming:
+            self._stuck_ms, self._patience_ms = None, STUCK_MS
+        elif is_waiting or server.role is Role.STARTING:
+            self._stuck_ms = now_ms if self._stuck_ms is None else self._stuck_ms
+            return now_ms - self._stuck_ms >= self._patience_ms
+        return False
+
+    def done(self, order: Order) -> None:
+        """Give a server that was started or examined time to connect."""
+        if isinstance(order, Start | Rejoin):
+            self._stuck_ms, self._patience_ms = None, min(2 * self._patience_ms, STUCK_MAX_MS)
+
+
+def is_fork(server: Server, memory: Memory) -> bool:
+    """True if the server is on a timeline of its own that no quorum has confirmed."""
+    return 0 < memory.fork <= server.timeline
 
 
 def is_rival(server: Server, memory: Memory, council: Council) -> bool:

@@ -3,6 +3,12 @@
 from enum import Enum
 from typing import Final, NamedTuple
 
+from watchdog.keeper.rules.durability import CommitPolicy
+
+BACKLOG_SMALL: Final = 16 << 20
+"""Bytes of WAL that a standby replays in well under a second."""
+INHERITED: Final = "default"
+"""`Server.apply_delay` when the delay is set elsewhere than in postgresql.auto.conf."""
 HALF: Final = 32
 """Bits after the slash of a position."""
 
@@ -22,12 +28,25 @@ class Role(Enum):
     """It has no process."""
 
 
+class Replay(Enum):
+    """What the startup process of a standby is doing."""
+
+    IDLE = "idle"
+    """It has replayed all complete records, and waits for more WAL."""
+    RUNNING = "running"
+    BLOCKED = "blocked"
+    """It waits for a conflicting query."""
+    PAUSED = "paused"
+    DELAYED = "delayed"
+    """It waits for `recovery_min_apply_delay`."""
+
+
 class Server(NamedTuple):
     """One look at the server."""
 
     role: Role
     why: str = ""
-    """Why it is STARTING, REFUSING or ABSENT, as text for people."""
+    """Why it is STARTING, REFUSING or ABSENT; in another role, why it refuses new connections."""
     system: int = 0
     """The system identifier: the same on a primary and its standbys."""
     timeline: int = 0
@@ -36,8 +55,23 @@ class Server(NamedTuple):
     is_shut_down: bool = False
     """It is ABSENT, and has written its shutdown checkpoint. Then system, timeline and position are
     those of `pg_control`, and `position` is the end of that checkpoint."""
-    is_diverged: bool = False
-    """A newer timeline in its pg_wal began before `position`, so it can follow no server there."""
+    is_end_known: bool = True
+    """False for a standby that has not reached the end of its WAL since it started. PostgreSQL
+    keeps the receive position only in memory, so until then `position` is just a lower bound."""
+    backlog: int = 0
+    """Bytes up to `position` that it has not replayed."""
+    replay: Replay = Replay.IDLE
+    is_streaming: bool = False
+    apply_delay: str = ""
+    """`recovery_min_apply_delay` or INHERITED; "" if there is no delay."""
+    policy: CommitPolicy = CommitPolicy()
+    lacks_standbys: bool = False
+    """It is a primary whose commits wait because too few synchronous standbys are connected."""
+
+    @property
+    def has_caught_up(self) -> bool:
+        """True if so little WAL is left to replay that a promotion would be quick."""
+        return self.is_end_known and (self.backlog <= BACKLOG_SMALL or self.replay is Replay.IDLE)
 
     @property
     def is_known(self) -> bool:

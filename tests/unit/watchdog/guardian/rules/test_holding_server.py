@@ -151,3 +151,41 @@ def test_services_end_with_the_lease_also_before_the_vips_are_up() -> None:
     rig.silent = {act.EndServer}
     assert told(rig.wait(1800)) == [OffFailed(1, "services: not all have stopped")]
     assert "AddVips" not in names(rig.feed(act.VipsAllowed(5)))
+
+
+def promoting():
+    """A node whose keeper has announced a promotion, and whose claim was accepted."""
+    rig = Rig(POLICY).start()
+    rig.feed(act.ServerNamed(OLD))
+    rig.feed(act.PromotionAnnounced(5))
+    assert not rig.deadline.is_server_bound(5)
+    rig.open()
+    rig.escalate()
+    return rig
+
+
+def test_the_vips_wait_for_an_announced_promotion():
+    """Clients must not reach a standby, or a primary that no quorum has confirmed (G15)."""
+    rig = promoting()
+    assert rig.deadline.is_server_bound(5)
+    assert not rig.deadline.is_server_bound(6)
+    rig.feed(act.VipsAllowed(4))
+    assert only(act.AddVips, rig.seen) == []
+    assert only(act.AddVips, rig.feed(act.VipsAllowed(5)))
+
+
+def test_a_server_that_is_being_promoted_is_killed_with_the_lease():
+    """Neither the keeper nor the node process is needed for that."""
+    rig = promoting()
+    assert only(act.EndServer, rig.wait(1000)) == [act.EndServer(OLD)]
+    assert not rig.deadline.is_server_bound(5)
+
+
+def test_a_restarted_server_is_bound_only_when_its_identity_is_durable():
+    """The next guardian must find it, too."""
+    rig = on()
+    rig.silent = {act.SaveLedger}
+    rig.feed(act.ServerNamed(NEW))
+    assert not rig.deadline.is_server_bound(5)
+    rig.feed(act.LedgerSaved(True, ""))
+    assert rig.deadline.is_server_bound(5)

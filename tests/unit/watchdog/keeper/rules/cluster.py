@@ -12,18 +12,25 @@ from watchdog.keeper.rules.council import Council, Delegate
 from watchdog.keeper.rules.judge import Judge
 from watchdog.keeper.rules.line import Memory
 from watchdog.keeper.rules.orders import (
+    AwaitLease,
     Detach,
+    Fetch,
     Follow,
     Leave,
     Order,
     Promote,
+    Register,
     Rejoin,
     Resume,
+    ResumeReplay,
+    SetApplyDelay,
     ShutDown,
     Start,
+    Stop,
     Stopped,
+    TerminateQueries,
 )
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.rules.server import Replay, Role, Server
 from watchdog.keeper.rules.synchronous import Synchronous
 from watchdog.keeper.rules.takeover import Takeover
 
@@ -46,6 +53,8 @@ class Node:
     synchronous: Synchronous = ASYNCHRONOUS
     upstream: str | None = None
     is_up: bool = True
+    is_drained: bool = False
+    is_stalled: bool = False
     is_broken: bool = False
     """No order to start its server succeeds."""
     is_manual: bool = False
@@ -70,7 +79,11 @@ class Node:
         """The keeper looks at its server. One that was not shut down says nothing of its WAL."""
         if self.server is None:
             return
-        seen = self.server
+        is_connected = self.upstream is not None and not self.is_stalled
+        seen = self.server._replace(is_streaming=is_connected and self.server.role is Role.STANDBY)
+        if self.synchronous.need and not seen.policy.names:
+            names = f"ANY {self.synchronous.need} ({', '.join(self.synchronous.names)})"
+            seen = seen._replace(policy=seen.policy._replace(names=names))
         if seen.role is Role.ABSENT:
             why = "it does not run"
             seen = seen._replace(why=why) if seen.is_shut_down else Server(Role.ABSENT, why)
@@ -150,12 +163,12 @@ class Cluster:
             before = self.leader
             self._end_tenure()
             self.lease_ended(before)
-        fit = [n.name for n in self.reachable if not n.judge.decide().elsewhere]
+        fit = [n.name for n in self.reachable if not (n.judge.decide().elsewhere or n.is_drained)]
         if self.leader not in fit:
             self._end_tenure()
             if fit and has_quorum:
                 self.leader, self.epoch = fit[0], next(self._epochs)
-        elif self.nodes[self.leader].judge.decide().consent == self.epoch != 0:
+        elif self.nodes[self.leader].judge.decide().confirmed == self.epoch != 0:
             if self.holder is None:
                 self.holders.append(self.leader)
             self.holder = self.leader
@@ -198,12 +211,9 @@ class Cluster:
             self.preparation = 0
 
     def _convene(self) -> None:
+        everyone = [Delegate(node.name, 1, node.judge.decide().note) for node in self.reachable]
         for node in self.reachable:
-            others = tuple(
-                Delegate(other.name, 1, other.judge.decide().note)
-                for other in self.reachable
-                if other is not node
-            )
+            others = tuple(other for other in everyone if other.node != node.name)
             leads = self.leader == node.name
             facts = Council(
                 epoch=self.epoch if leads else 0,
@@ -216,8 +226,10 @@ class Cluster:
                 must=self.must and leads,
                 inherited=node.inherited,
                 paused=self.is_paused,
+                eligible=not node.is_drained,
             )
-            node.judge.convened(facts)
+            if facts != node.judge.council:
+                node.judge.convened(facts)
 
     # --- the servers
 
@@ -225,6 +237,11 @@ class Cluster:
         """The server does what its keeper wants."""
         assert node.server is not None
         node.judge.begun(order)
+        if isinstance(order, Register | AwaitLease):  # the guardian agrees at once
+            node.judge.done(order, None)
+            if (following := node.judge.order()) is not None:
+                self.obey(node, following)
+            return
         node.orders.append(type(order).__name__.lower())
         if node.is_broken and isinstance(order, Start | Rejoin | Resume):
             node.judge.failed(order, "planted")
@@ -237,7 +254,19 @@ class Cluster:
                 result = self._stopped(node, node.server)
             case Follow(upstream):
                 self.connect(node, upstream)
+            case Fetch(source):
+                self.copy(source, node)
+            case TerminateQueries() | ResumeReplay():
+                self._replay(node)
+            case SetApplyDelay("0"):
+                self.change(node.name, apply_delay="")
+                self._replay(node)
+            case SetApplyDelay(value):
+                self.change(node.name, apply_delay=value)
+            case Stop():
+                self.crash(node.name)
             case Promote():
+                node.upstream = None
                 timeline = node.server.timeline + 1
                 node.server = node.server._replace(role=Role.PRIMARY, timeline=timeline)
             case ShutDown():
@@ -246,20 +275,32 @@ class Cluster:
                 pass
             case Resume():
                 assert node.server.is_shut_down, "it was not shut down"
-                node.server = node.server._replace(role=Role.PRIMARY, is_shut_down=False)
+                node.server = node.server._replace(role=Role.STANDBY, is_shut_down=False)
+                node.upstream = None
             case Start(upstream) | Rejoin(upstream):
                 is_running = node.server.role is Role.PRIMARY
                 assert isinstance(order, Rejoin) or not is_running, "it is no standby"
-                if isinstance(order, Rejoin):
+                source = self.nodes.get(upstream)
+                is_there = (
+                    source is not None and source.is_up and source.server.role is Role.PRIMARY
+                )
+                if isinstance(order, Rejoin) or (is_there and not self.may_follow(node, source)):
                     self.copy(upstream, node)
                 node.server = node.server._replace(role=Role.STANDBY, is_shut_down=False)
                 self.connect(node, upstream)
-        node.judge.done(order, result)
         node.look(self.now_ms)
+        node.judge.done(order, result)
+
+    def _replay(self, node: Node) -> None:
+        """Nothing holds up its replay any more."""
+        self.change(node.name, replay=Replay.IDLE, backlog=0, is_end_known=True)
+        self.connect(node, node.upstream or "")
 
     @staticmethod
     def _stopped(node: Node, server: Server) -> Stopped:
-        return Stopped(server.system, server.timeline, server.position, node.synchronous)
+        return Stopped(
+            server.system, server.timeline, server.position, node.synchronous, server.is_end_known
+        )
 
     def _shut_down(self, node: Node, server: Server) -> Stopped:
         """Like a walsender, it ends only when the connected standbys have everything."""
@@ -281,10 +322,10 @@ class Cluster:
             return
         if source.server.role is not Role.PRIMARY or not source.is_up:
             return
-        if self.may_follow(node, source):
+        if self.may_follow(node, source) and node.server.replay is Replay.IDLE:
             self.copy(upstream, node)
         else:
-            node.server = node.server._replace(is_diverged=True)
+            node.is_stalled = True
 
     def is_connected(self, node: Node) -> bool:
         """True if the standby receives until the end of a shutdown."""
@@ -301,9 +342,8 @@ class Cluster:
         source = self.nodes[upstream].server
         assert source is not None
         assert node.server is not None
-        node.server = node.server._replace(
-            timeline=source.timeline, position=source.position, is_diverged=False
-        )
+        node.server = node.server._replace(timeline=source.timeline, position=source.position)
+        node.is_stalled = False
 
     # --- what tests do
 

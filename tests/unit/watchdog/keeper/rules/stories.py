@@ -146,9 +146,8 @@ class Teller:
             role=Role.STANDBY,
             timeline=source.timeline,
             is_shut_down=False,
-            is_diverged=False,
         )
-        node.upstream = holder
+        node.upstream, node.is_stalled = holder, False
 
     def restart_as_standby(self) -> None:
         """An operator restarts the primary with `standby.signal`."""

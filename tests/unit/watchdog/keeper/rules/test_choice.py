@@ -37,7 +37,7 @@ def test_more_wal_on_an_older_timeline_does_not_count() -> None:
 def test_the_last_primary_leads_again_after_an_outage_of_all_nodes() -> None:
     """It has every row that it has confirmed."""
     found = choose([answer("b", 10), answer("a", 10)], Last(A_WROTE, ONE_OF_ALL), NAMES)
-    assert found == Choice("a", "it was the last primary")
+    assert found == Choice("a", "it was the last primary", 0)
 
 
 def test_nobody_is_promoted_if_only_old_servers_answer() -> None:

@@ -60,12 +60,12 @@ def test_a_standby_that_cannot_follow_is_found_before_anything_stops() -> None:
     cluster.change("b", position=50)
     cluster.switch_over("b")
     assert cluster.settle() == "a"
-    assert cluster.failures == ["the standby of b has not got all WAL of this node"]
+    assert cluster.failures == ["the standby of b has not replayed all WAL of this node"]
     assert cluster.nodes["a"].orders == []
 
 
 def test_the_old_primary_leads_on_if_its_successor_is_lost_after_the_shutdown() -> None:
-    """It starts again on the same timeline, as if nothing had happened."""
+    """It is promoted again in the same epoch."""
     cluster = settled()
     shut_down = cluster._shut_down
 
@@ -77,8 +77,9 @@ def test_the_old_primary_leads_on_if_its_successor_is_lost_after_the_shutdown() 
     cluster.switch_over("b")
     assert cluster.settle() == "a"
     assert cluster.failures == ["b has no standby that follows this node"]
-    assert cluster.nodes["a"].orders == ["shutdown", "resume"]
-    assert (cluster.epoch, cluster.nodes["a"].server.timeline) == (1, 1)
+    assert cluster.nodes["a"].orders == ["shutdown", "resume", "promote"]
+    assert (cluster.epoch, cluster.nodes["a"].server.timeline) == (1, 2)
+    assert cluster.nodes["w"].memory.line.timeline == 2
 
 
 def test_a_server_that_does_not_start_again_is_no_reason_to_keep_the_lead() -> None:

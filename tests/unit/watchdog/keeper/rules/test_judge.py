@@ -7,7 +7,7 @@ import pytest
 from watchdog.keeper.rules.council import Council, Delegate
 from watchdog.keeper.rules.judge import FORK_LOOKS, START_MS, Judge, Statement
 from watchdog.keeper.rules.line import Line, Memory
-from watchdog.keeper.rules.note import Note, write
+from watchdog.keeper.rules.note import Note, read, write
 from watchdog.keeper.rules.server import Role, Server
 
 PRIMARY = Server(Role.PRIMARY, "", 7, 1, 100)
@@ -49,6 +49,11 @@ def settle(made: Judge) -> Statement:
     return made.decide()
 
 
+def claim(found: Statement):
+    """A statement with the line in place of its whole note."""
+    return found.elsewhere, read(found.note, "a").line, found.consent, found.warning
+
+
 @pytest.mark.parametrize(
     ("server", "why"),
     [
@@ -75,7 +80,7 @@ def test_nothing_leads_before_the_first_look() -> None:
 def test_the_vips_wait_until_a_quorum_agrees() -> None:
     """One member and this node are a quorum of three."""
     made = judge(PRIMARY, facts=council(epoch=9, b=None, c=None))
-    assert settle(made) == Statement("", said(A_CLAIMS), 0, "")
+    assert claim(settle(made)) == ("", A_CLAIMS, 0, "")
     made.convened(council(epoch=9, b=A_CLAIMS, c=None))
     assert made.decide().consent == 9
 
@@ -116,13 +121,13 @@ def test_an_old_primary_stays_out_although_only_a_witness_remembers_the_new_one(
     made.convened(council(epoch=9, w=B_WROTE))
     found = settle(made)
     assert ("an old primary" in found.elsewhere, found.consent) == (True, 0)
-    assert found.note == said(A_WRITES), "it must not claim its own line again"
+    assert claim(found)[1] == A_WRITES, "it must not claim its own line again"
 
 
 def test_after_an_outage_of_all_nodes_the_last_primary_leads_again() -> None:
     """Everything was read from the disks."""
     made = judge(PRIMARY, line=A_WRITES, facts=council(epoch=9, b=A_CLAIMS))
-    assert settle(made) == Statement("", said(A_CLAIMS), 9, "")
+    assert claim(settle(made)) == ("", A_CLAIMS, 9, "")
 
 
 def test_a_standby_that_an_operator_promoted_after_a_failure_leads() -> None:

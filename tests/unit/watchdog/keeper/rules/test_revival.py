@@ -27,8 +27,8 @@ def test_a_server_with_wal_of_its_own_is_rebuilt() -> None:
     cluster.change("a", position=150)
     cluster.crash("a")
     assert cluster.settle() == "b"
-    assert cluster.nodes["a"].orders == ["start", "rejoin", "follow"]
-    assert not cluster.nodes["a"].server.is_diverged
+    assert cluster.nodes["a"].orders == ["start", "follow"]
+    assert not cluster.nodes["a"].is_stalled
 
 
 def test_after_an_outage_of_all_nodes_the_last_primary_is_started_elected_and_promoted() -> None:

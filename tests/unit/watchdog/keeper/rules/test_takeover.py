@@ -196,7 +196,6 @@ def successor_without_proof(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Handover, "_following", lambda self: sorted(self._notes.keys() & set("abc")))
 
     def compare(self: Takeover, line: Line | None) -> None:
-        self._timeline = max(self._timeline, self._server.timeline)
         self._complete = line if self._server.role is Role.STANDBY else None
 
     patch.setattr(Takeover, "_compare", compare)
@@ -364,7 +363,7 @@ def test_a_prepared_successor_that_comes_too_late_promotes_nothing_without_a_cho
 def test_a_promotion_that_took_longer_than_the_tenure_was_not_in_vain(
     synchronous: Synchronous, is_restarted: bool
 ) -> None:
-    """The standby had much WAL to replay. No other one may replace it."""
+    """It is stopped, and promoted again in a later tenure: no other standby may replace it."""
     cluster = Cluster("ab", synchronous)
     cluster.settle()
     obey = cluster.obey
@@ -373,11 +372,13 @@ def test_a_promotion_that_took_longer_than_the_tenure_was_not_in_vain(
         obey(node, order)
         if isinstance(order, Promote):
             cluster.lose("w")
+            cluster.obey = obey
 
     cluster.obey = slowly
     cluster.lease_ended = lambda _: None
     cluster.lose("a")
     assert cluster.settle() is None
+    assert "stop" in cluster.nodes["b"].orders
     if is_restarted:
         cluster.nodes["b"].start()
     cluster.bring_back("w")

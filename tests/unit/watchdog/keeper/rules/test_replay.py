@@ -1,0 +1,122 @@
+"""Failover and switchover with standbys whose replay is behind, blocked, paused or delayed."""
+
+import pytest
+
+from tests.unit.watchdog.keeper.rules.cluster import Cluster
+from watchdog.keeper.rules.server import Replay
+from watchdog.keeper.rules.synchronous import Synchronous
+
+ANY_ONE = Synchronous(1, ("a", "b", "c"))
+DELAYED = {"replay": Replay.DELAYED, "apply_delay": "1h", "backlog": 10}
+
+
+def settled(synchronous=ANY_ONE):
+    """A cluster whose primary is `a`."""
+    cluster = Cluster(synchronous=synchronous)
+    assert cluster.settle() == "a"
+    return cluster
+
+
+def test_a_restarted_standby_counts_as_missing_until_it_knows_the_end_of_its_wal():
+    """It may have acknowledged commits that it has not replayed yet."""
+    cluster = settled()
+    cluster.change("c", position=50, is_end_known=False, replay=Replay.RUNNING)
+    cluster.lose("a")
+    assert cluster.settle() is None
+    assert "waits for c or a" in cluster.why("b")
+    cluster.change("c", position=120, is_end_known=True, replay=Replay.IDLE)
+    assert cluster.settle() == "c"
+
+
+@pytest.mark.parametrize("state", [DELAYED, {"replay": Replay.PAUSED}, {"replay": Replay.BLOCKED}])
+def test_an_awaited_standby_is_made_to_replay(state):
+    """And keeps its delay for the future."""
+    cluster = settled()
+    cluster.change("c", is_end_known=False, **state)
+    cluster.lose("a")
+    assert cluster.settle() == "b"
+    assert cluster.nodes["c"].server.apply_delay == state.get("apply_delay", "")
+    assert cluster.nodes["c"].memory.suspended_delay == ""
+
+
+@pytest.mark.parametrize("position", [100, 120])
+def test_a_delayed_standby_hands_its_wal_to_another_one(position):
+    """Its delay survives the failover."""
+    cluster = settled()
+    cluster.change("b", position=position, **DELAYED)
+    cluster.lose("a")
+    assert cluster.settle() == "c"
+    assert cluster.nodes["c"].server.position == position
+    assert "setapplydelay" not in cluster.nodes["b"].orders
+
+
+def test_a_delayed_standby_is_promoted_if_its_wal_cannot_be_fetched():
+    """The commits matter more than the delay."""
+    cluster = settled()
+    cluster.copy = lambda *_: None
+    cluster.change("b", position=120, **DELAYED)
+    cluster.lose("a")
+    assert cluster.settle() == "b"
+
+
+@pytest.mark.parametrize("position", [100, 120])
+def test_a_drained_standby_hands_its_wal_to_another_one(position):
+    """If it were chosen, no node could lead."""
+    cluster = settled()
+    cluster.nodes["b"].is_drained = True
+    cluster.change("b", position=position)
+    cluster.lose("a")
+    assert cluster.settle() == "c"
+    assert cluster.nodes["c"].server.position == position
+
+
+def test_a_delayed_standby_catches_up_when_commits_wait_for_it():
+    """It connects to the new primary only at the end of its own WAL."""
+    cluster = settled()
+    cluster.change("c", **DELAYED)
+    cluster.lose("a")
+    assert cluster.settle() == "b"
+    assert cluster.nodes["c"].is_stalled
+    cluster.change("b", lacks_standbys=True)
+    cluster.settle()
+    assert not cluster.nodes["c"].is_stalled
+    assert cluster.nodes["c"].server.apply_delay == "1h"
+
+
+def test_the_next_keeper_restores_a_suspended_delay():
+    """It was stored before it was changed."""
+    cluster = settled()
+    node = cluster.nodes["c"]
+    node.memory = node.memory._replace(suspended_delay="1h")
+    node.start()
+    cluster.settle()
+    assert (node.server.apply_delay, node.memory.suspended_delay) == ("1h", "")
+
+
+def test_queries_are_terminated_only_when_the_primary_changes():
+    """Otherwise `max_standby_streaming_delay` decides."""
+    cluster = settled()
+    cluster.change("b", replay=Replay.BLOCKED, backlog=10)
+    cluster.settle()
+    assert "terminatequeries" not in cluster.nodes["b"].orders
+    cluster.switch_over("b")
+    assert cluster.settle() == "b"
+
+
+@pytest.mark.parametrize(
+    ("state", "why"),
+    [
+        (DELAYED, "delayed standby"),
+        ({"replay": Replay.PAUSED}, "paused"),
+        ({"replay": Replay.RUNNING, "backlog": 10}, "not replayed"),
+        ({"why": "no pg_hba.conf entry"}, "cannot lead"),
+    ],
+)
+def test_a_switchover_checks_its_target_before_the_primary_stops(state, why):
+    """The refusal has the reason."""
+    cluster = settled()
+    cluster.change("b", **state)
+    cluster.switch_over("b")
+    assert cluster.settle() == "a"
+    assert why in cluster.failures[0]
+    assert cluster.nodes["a"].orders == []

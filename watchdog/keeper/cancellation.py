@@ -1,0 +1,33 @@
+"""Gives up waiting for an operation when the reason for it has gone."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+POLL_S: Final = 0.02
+
+
+async def while_wanted(work: Awaitable[object], is_wanted: Callable[[], bool]) -> None:
+    """Await `work`, or cancel it and raise InterruptedError once `is_wanted` is false.
+
+    What the server was already asked to do may still complete.
+    """
+    loop = asyncio.get_running_loop()
+
+    def check() -> None:
+        nonlocal timer
+        if is_wanted():
+            timer = loop.call_later(POLL_S, check)
+        else:
+            limit.reschedule(0)
+
+    limit, timer = asyncio.timeout(None), loop.call_soon(check)
+    try:
+        async with limit:
+            await work
+    except TimeoutError:
+        if limit.expired():
+            raise InterruptedError("the switchover or failover was cancelled") from None
+        raise
+    finally:
+        timer.cancel()
