@@ -64,6 +64,16 @@ groups:
           summary: "{{ $labels.job }}: the checks of {{ $labels.instance }} do not run"
           description: "A service that ends there is not noticed. See the log of the node (part=lifecheck)."
 
+      # Every node reports the problems of all servers, except those of drained nodes.
+      - alert: QuorumdogPostgresqlNotReady
+        expr: max by (job, node, code) (quorumdog_postgresql_problem) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: PostgreSQL on {{ $labels.node }}: {{ $labels.code }}"
+          description: "A failover or rejoin may fail. `quorumdog status` on any node has cause and remedy."
+
       # Every node has the same samples, so one of them is enough.
       - alert: QuorumdogPlannedWorkLasts
         expr: max by (job, kind, node) (quorumdog_planned_work_age_seconds{kind!="switchover"}) > 4 * 3600

@@ -33,6 +33,8 @@ PLACES: Final = {
     "nft-answers": "kernel:nft_answers",
     "link-frames": "kernel:link_frames",
     "proc-files": "kernel:proc_files",
+    "postgresql": "keeper:server_messages",
+    "keeper-notes": "keeper:notes",
     "echoes": "kernel:echoes",
 }
 """By name: the module below tests.fuzz.targets, and the function that creates the target."""

@@ -1,5 +1,6 @@
 """Verdicts on nodes: from which source, how long they are valid, and what the core gets."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -375,5 +376,23 @@ def test_a_missing_keeper_and_its_warning_are_shown(monkeypatch: pytest.MonkeyPa
         odd = replace(own, reason="PostgreSQL does not let the keeper in: no pg_hba.conf entry")
         stage.desk.report(keeper, Report(odd, {}, 1000))
         assert odd.reason in stage.desk.warnings()
+
+    play(story, postgresql=SERVER)
+
+
+def test_a_keeper_that_never_starts_is_published(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It cannot report that itself."""
+    monkeypatch.setattr(lifecheck_desk, "START_S", 0)
+
+    async def story(stage: Stage) -> None:
+        stage.desk.start()
+        await asyncio.sleep(0.01)
+        (event,) = stage.events()
+        assert isinstance(event, ev.KeeperReported)
+        assert "keeper_down" in event.note
+        assert [problem.code for problem in stage.desk.problems] == ["keeper_down"]
+        stage.desk.report(stage.join("keeper", 1, uid=26), report())
+        assert ev.KeeperReported("", 0) in stage.events()
+        assert stage.desk.problems == []
 
     play(story, postgresql=SERVER)

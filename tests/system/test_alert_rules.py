@@ -71,6 +71,11 @@ CASES = {
         "2m",
         "QuorumdogNotWatched",
     ),
+    "a standby cannot take over": (
+        [*up(), series("quorumdog_postgresql_problem", "1x200", node="b", code="replay_paused")],
+        "2m",
+        "QuorumdogPostgresqlNotReady",
+    ),
     "forgotten work": (
         [*up(), series(WORK, "14395+5x200", instance="a", kind="pause", node="")],
         "1m",

@@ -17,7 +17,7 @@ from typing import Any, Final, NoReturn
 import click
 
 from ipc.client import RefusedError, UnreachableError, call
-from watchdog import authkey
+from watchdog import authkey, postgresql_problems
 from watchdog.cli import clusters
 from watchdog.cli.audit import audit_problem, is_recorded
 from watchdog.cli.configured import flags_of, note, warn
@@ -291,6 +291,10 @@ def _measured(found: Findings) -> None:
     found.warn(Problem(("postgresql",), text) for text in said)
     server = body.get("postgresql") or {}  # earlier versions do not have this field
     found.warn(Problem(("postgresql",), text) for text in server.get("advice", []))
+    found.warn(
+        Problem(("postgresql",), f"PostgreSQL on {one.node}: {one.cause}", "", one.remedy)
+        for one in postgresql_problems.in_status(body)
+    )
 
 
 def _membership(found: Findings) -> None:

@@ -10,24 +10,36 @@ UNITS: Final = ("B", "kB", "MB", "GB", "TB")
 def lines(body: Mapping[str, Any]) -> Iterator[str]:
     """Yield nothing without [postgresql], and for daemons of earlier versions."""
     found = body.get("postgresql")
-    if not found:
+    if not found or "role" not in found:
         return
     if found["role"] != "primary":
         behind = found.get("behind_bytes")
         place = "it receives nothing" if behind is None else f"{_size(behind)} behind"
-        yield f"PostgreSQL: a standby, {place}"
+        yield f"PostgreSQL: a standby, {place}{_replay(found)}"
         return
-    standbys = [f"{row['node']} {_lag(row)}" for row in found["standbys"]]
+    standbys = [f"{row['node']} {_lag(row)}{_replay(row)}" for row in found["standbys"]]
     names = found["synchronous"]
     kind = f"synchronous ({names})" if names else "asynchronous"
+    if names and not found.get("commits_wait", True):
+        kind = f"asynchronous (synchronous_commit weakens {names})"
     yield f"PostgreSQL: the primary; {kind}; {', '.join(standbys) or 'no standby is connected'}"
-    if found["loss_bytes"] is None:
-        return
-    lost = "no committed row" if not found["loss_bytes"] else _loss(found)
-    yield f"PostgreSQL: a failover now would lose {lost}"
+    if standbys and found.get("failover") == "off":
+        yield f"PostgreSQL: failover is off; a manual promotion now would lose {_loss(found)}"
+    elif standbys:
+        yield f"PostgreSQL: a failover now would lose {_loss(found)}"
+
+
+def _replay(standby: Mapping[str, Any]) -> str:
+    backlog = standby.get("replay_behind_bytes")
+    text = f" (replay lag {_size(backlog)})" if backlog else ""
+    return f"{text}; replay is paused" if standby.get("replay_paused") else text
 
 
 def _loss(found: Mapping[str, Any]) -> str:
+    if found["loss_bytes"] is None:
+        return "an unknown number of commits"
+    if not found["loss_bytes"]:
+        return "no committed row"
     return f"{_size(found['loss_bytes'])} of changes ({found['loss_s']:.1f} s)"
 
 

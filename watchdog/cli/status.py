@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import click
 
-from watchdog import service_view
+from watchdog import postgresql_problems, service_view
 from watchdog.cli import member_lines, planned, server_lines, service_lines
 from watchdog.cli.local import (
     CONFIG_FILE,
@@ -151,6 +151,7 @@ def problems(body: Mapping[str, Any]) -> Iterator[str]:
     working = [row for row in body["nodes"] if not row.get("drained")]
     for row in sorted(working, key=lambda row: bool(row["reachable"])):  # missing ones first
         yield from _node_problems(row)
+    yield from map(str, postgresql_problems.in_status(body))
     if not any(row.get("drained") for row in body["nodes"] if row["name"] == body["local"]):
         yield from _own_problems(body)
 
@@ -313,6 +314,7 @@ def _footer(body: dict[str, Any]) -> Iterator[str]:
         place = "held here" if vip["held"] else "not held here"
         yield f"VIP {vip['name']} {vip['address']}: {place}"
     yield from server_lines.lines(body)
+    yield from (f"problem: {problem}" for problem in postgresql_problems.in_status(body))
     quorum = body["quorum"]
     lost = "" if quorum["ok"] else " LOST"
     lease = body["lease_left_ms"]

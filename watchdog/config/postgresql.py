@@ -12,12 +12,13 @@ from typing import Any, Final
 
 from watchdog.config.errors import Problem
 from watchdog.config.schema import ANY_LOSS, Config
+from watchdog.keeper import binaries
 from watchdog.keeper.files import control_of
-from watchdog.keeper.rules import settings
+from watchdog.keeper.rules import requirements, settings
 
-OLDEST: Final = 13
-"""Since this version a standby can be pointed at another primary without a restart."""
 VERSION_SIZE: Final = 16
+FILES_MAX: Final = 100
+FILE_SIZE_MAX: Final = 1 << 20
 DEBIAN: Final = FilePath("/etc/postgresql")
 _WHERE: Final = ("postgresql", "data")
 
@@ -75,15 +76,48 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[Problem]:
     except (OSError, ValueError) as error:
         yield Problem(_WHERE, f"{table.data} cannot be read: {error}", "", f"see `ls -l {place}`")
         return
-    if not version.isdecimal() or int(version) < OLDEST:
-        yield Problem(
-            _WHERE,
-            f"{table.data} belongs to PostgreSQL {version}, and {OLDEST} is the oldest that works",
-            "an older standby cannot change its primary without a restart",
-            "upgrade the server, or remove the table and use [check.NAME]",
-        )
-    if table.failover == "auto":
-        yield from _takeover_warnings(FilePath(table.data), version, table.rejoin)
+    major = requirements.number(version.partition(".")[0])
+    if not major:
+        yield Problem(_WHERE, f"{table.data}/PG_VERSION is damaged", "", "restore the directory")
+        return
+    unmet = list(requirements.version_problems(major))
+    if table.failover == "auto" and not unmet:
+        data = FilePath(table.data)
+        servers = sum(member.role != "witness" for member in config.nodes.values())
+        with contextlib.suppress(OSError, ValueError):
+            unmet += requirements.program_problems(binaries.installed(data), table.rejoin)
+            unmet += requirements.setting_problems(_configured(data, version), servers)
+        yield from _takeover_warnings(data, version, table.rejoin)
+    for problem in unmet:
+        yield Problem(_WHERE, problem.cause, "a failover or a rejoin may fail", problem.remedy)
+
+
+def _configured(data: FilePath, version: str) -> dict[str, str]:
+    """Return the settings in the server's configuration files. Raises OSError."""
+    found = _with_includes(data / "postgresql.conf", set())
+    for file in DEBIAN.glob(f"{version}/*/postgresql.conf"):
+        values = _with_includes(file, set())
+        if values.get("data_directory") == str(data):
+            found = values
+    return found | _with_includes(data / "postgresql.auto.conf", set())
+
+
+def _with_includes(file: FilePath, seen: set[FilePath]) -> dict[str, str]:
+    if not file.is_file() or file.resolve() in seen or len(seen) >= FILES_MAX:
+        return {}
+    seen.add(file.resolve())
+    found: dict[str, str] = {}
+    with file.open(encoding="utf-8", errors="replace") as stream:
+        lines = stream.read(min(file.stat().st_size, FILE_SIZE_MAX)).splitlines()
+    for name, value in (item for line in lines for item in settings.read(line).items()):
+        if name == "include_dir":
+            for included in sorted((file.parent / value).glob("[!.]*.conf")):
+                found |= _with_includes(included, seen)
+        elif name in ("include", "include_if_exists"):
+            found |= _with_includes(file.parent / value, seen)
+        else:
+            found[name] = value
+    return found
 
 
 def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Problem]:

@@ -116,17 +116,19 @@ async def _run(
     log.info("keeper_started", data=data, line=words(memory.line))
     async with asyncio.TaskGroup() as group:
         beside = [group.create_task(tending.run())] if tending else []
-        surveyor = _surveyor(plan, user, servers) if data else None
+        surveyor = _surveyor(plan, user, servers, state, log) if data else None
         await Keeper(judge, file, eyes, log, hand, surveyor, servers, state).run(node.ipc, feed)
         for task in beside:
             task.cancel()
 
 
-def _surveyor(plan: Plan, user: str, servers: Servers) -> Survey:
+def _surveyor(
+    plan: Plan, user: str, servers: Servers, state: ClusterState, log: LogWriter
+) -> Survey:
     timing, server = plan.group.timing, plan.node.postgresql
     assert server is not None, "a server without [postgresql]"
     limits = Limits(timing.soft_ns // MS, timing.slack_ns // MS, timing.hard_ms)
-    return Survey(server.data, user, servers.addresses, limits, ends_it=server.takes_over)
+    return Survey(server, user, plan.node.name, servers.addresses, limits, state, log)
 
 
 def _owner_of(data: str) -> str:

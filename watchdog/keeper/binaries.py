@@ -46,3 +46,15 @@ def directory(version: str, *executables: str) -> Path:
     raise FileNotFoundError(
         f"cannot find the binaries of PostgreSQL {version}; install them, or start the server once"
     )
+
+
+def installed(data: Path) -> set[str]:
+    """Return the server's executables whose names begin with "p". Raises OSError, ValueError."""
+    version, started = major_version(data), last_start(data, data.stat().st_uid)[:1]
+    try:
+        place = directory(version, *started)
+    except FileNotFoundError:
+        if not started:
+            return set()
+        place = Path(started[0]).parent
+    return {file.name for file in place.glob("p*") if os.access(file, os.X_OK)}

@@ -85,7 +85,7 @@ class Hand(Protocol):
 class Surveyor(Protocol):
     """What collects the facts for `status`."""
 
-    async def look(self) -> dict[str, Any]:
+    async def look(self, now_ms: int) -> dict[str, Any]:
         """Look once."""
 
 
@@ -174,7 +174,7 @@ class Keeper:
     async def _tell(self, surveyor: Surveyor) -> None:
         """Send what `status` shows of the server, as an answer that needs no question."""
         while True:
-            found = await surveyor.look()
+            found = await surveyor.look(clock.now_ms())
             if self._link is not None:
                 self._link.send({"verb": "answer", "rid": 0, "ok": True, "body": found})
             await asyncio.sleep(EVERY_S)

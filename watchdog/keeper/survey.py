@@ -1,72 +1,129 @@
-"""Survey: asks the server once a second for what `status` shows of it.
-
-It has a connection of its own, so that a slow answer here delays no decision.
-"""
+"""Survey: collects what `status` shows of the local server, and publishes its problems."""
 
 import asyncio
 import contextlib
-from collections.abc import Collection
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.keeper import files, postmaster
-from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.protocol import ProtocolError
-from watchdog.keeper.rules import survey
+from watchdog import postgresql_problems
+from watchdog.keeper import binaries, files, postmaster
+from watchdog.keeper.cluster_state import ClusterState, Problem
+from watchdog.keeper.rules import readiness, requirements, survey
+from watchdog.keeper.rules.grace import Finding, GraceFilter
+from watchdog.keeper.rules.readiness import ReadinessRules
 from watchdog.keeper.rules.survey import Limits
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.sampler import ServerSampler
+from watchdog.log.writer import LogWriter
+from watchdog.plan import PostgresqlPlan
+from watchdog.postgresql_problems import NodeProblem
 
-LOOK_S: Final = 5.0
+INSPECT_EVERY_MS: Final = 10_000
 
 
 class Survey:
-    """`members`: all nodes with a server. `ends_it`: the server ends with the lease."""
+    """`members`: name and address of each node with a server."""
 
     def __init__(
-        self, data: str, user: str, members: Collection[str], limits: Limits, *, ends_it: bool
+        self,
+        plan: PostgresqlPlan,
+        user: str,
+        node: str,
+        members: Mapping[str, str],
+        limits: Limits,
+        state: ClusterState,
+        log: LogWriter,
     ) -> None:
-        self._data = Path(data)
-        self._user = user
+        self._plan = plan
+        self._data = Path(plan.data)
+        self._node = node
         self._members = members
         self._limits = limits
-        self._ends_it = ends_it
-        self._session: Session | None = None
+        self._state = state
+        self._log = log
+        self._sampler = ServerSampler(self._data, user)
+        lag_max = None if plan.lag_max_mib is None else plan.lag_max_mib << 20
+        self._rules = ReadinessRules(node, members, state, lag_max)
+        self._grace = GraceFilter()
+        self._inspect_due_ms = 0
+        self._installation: list[Problem] = []
+        self._can_rewind = True
+        self._memory = 0
 
-    async def look(self) -> dict[str, Any]:
-        """Return the facts; {} if the server gives none."""
-        try:
-            async with asyncio.timeout(LOOK_S):
-                return await self._look()
-        except (OSError, RefusedError, ProtocolError, ValueError):
-            self.close()
-            return {}
+    async def look(self, now_ms: int) -> dict[str, Any]:
+        """Return `problems` and `advice`, and the server's facts if it answers."""
+        sample = await self._sampler.sample(now_ms)
+        if now_ms >= self._inspect_due_ms:
+            self._inspect_due_ms = now_ms + INSPECT_EVERY_MS
+            await asyncio.to_thread(self._inspect_installation)
+        facts: dict[str, Any] = {}
+        if sample:
+            self._publish_settings(is_standby=sample["role"] == "standby")
+            awaits_delay = sample["replay_delayed"] and not sample["streaming"]
+            self._state.publish(readiness.DELAY_KEY, awaits_delay or None)
+            others = {node: at for node, at in self._members.items() if node != self._node}
+            facts = survey.facts(sample, others, self._rules.standby_names())
+            facts["failover"] = "auto" if self._plan.takes_over else "off"
+        if not self._plan.takes_over:
+            advice = [f"{problem.cause}; {problem.remedy}" for problem in self._installation]
+            return facts | {"advice": advice, postgresql_problems.KEY: []}
+        problems = self._publish_problems(facts, now_ms)
+        return facts | {"advice": self._advice(facts), postgresql_problems.KEY: problems}
 
-    async def _look(self) -> dict[str, Any]:
-        running = postmaster.find(self._data)
-        if running is None:
-            raise ConnectionRefusedError("it does not run")
-        if running.is_stopping:  # a smart shutdown waits until all clients have left
-            raise ConnectionRefusedError("it is being stopped")
-        if self._session is None:
-            self._session = await Session.log_in(running, self._user)
-        (text,) = await self._session.ask(survey.QUESTION)
-        found = survey.facts(text or "", self._members)
-        found["advice"] = self._advice(found, running) if self._ends_it else []
+    def _inspect_installation(self) -> None:
+        found = list(requirements.version_problems(postmaster.major_version(self._data)))
+        server = self._sampler.server
+        if self._plan.takes_over and server is not None:
+            self._memory = postmaster.memory_of(server.pid)
+            with contextlib.suppress(OSError, ValueError):
+                installed = binaries.installed(self._data)
+                found += requirements.program_problems(installed, self._plan.rejoin)
+                self._can_rewind = files.control_of(self._data).can_rewind
+        self._installation = found
+
+    def _publish_settings(self, *, is_standby: bool) -> None:
+        running, in_files, *_ = self._sampler.settings
+        limits, coming = readiness.limits_of(running), readiness.limits_of({**running, **in_files})
+        self._state.publish(readiness.LIMITS_KEY, limits)
+        self._state.publish(readiness.NEXT_LIMITS_KEY, None if coming == limits else coming)
+        name = survey.standby_name(running, self._node, is_standby=is_standby)
+        self._state.publish(readiness.NAME_KEY, name)
+
+    def _publish_problems(self, facts: Mapping[str, Any], now_ms: int) -> list[dict[str, str]]:
+        state = self._state
+        findings = [
+            *(Finding(self._node, problem) for problem in self._installation),
+            *self._rules.findings(facts, self._sampler.settings, self._sampler.failure),
+            *(Finding(self._node, problem, readiness.BRIEF_MS) for problem in state.problems),
+        ]
+        lasting = self._grace.update(findings, now_ms, state.primary, is_paused=state.is_paused)
+        rows = postgresql_problems.encode(NodeProblem(one.node, *one.problem) for one in lasting)
+        before = postgresql_problems.decode(state.published.get(postgresql_problems.KEY))
+        self._log_changes(before, postgresql_problems.decode(rows))
+        state.publish(postgresql_problems.KEY, rows)
+        return rows
+
+    def _log_changes(self, before: list[NodeProblem], now: list[NodeProblem]) -> None:
+        for node, code, cause, remedy in sorted(set(now) - set(before)):
+            self._log.warning(
+                "postgresql_problem", subject=node, code=code, why=cause, remedy=remedy
+            )
+        for node, code in sorted({one[:2] for one in before} - {one[:2] for one in now}):
+            self._log.info("postgresql_problem_cleared", subject=node, code=code)
+
+    def _advice(self, facts: Mapping[str, Any]) -> list[str]:
+        found = self._state.advice
+        if facts:
+            found += self._rules.advice(self._sampler.settings)
+            found += survey.advice(
+                facts,
+                [*self._members, *self._rules.standby_names().values()],
+                memory=self._memory,
+                limits=self._limits,
+                can_rewind=self._can_rewind,
+            )
         return found
 
-    def _advice(self, found: dict[str, Any], server: Postmaster) -> list[str]:
-        can_rewind = True
-        with contextlib.suppress(OSError, ValueError):
-            can_rewind = files.control_of(self._data).can_rewind
-        memory = postmaster.memory_of(server.pid)
-        return list(
-            survey.advice(
-                found, self._members, memory=memory, limits=self._limits, can_rewind=can_rewind
-            )
-        )
-
     def close(self) -> None:
-        """End the connection."""
-        if self._session is not None:
-            self._session.close()
-            self._session = None
+        """Close the connection."""
+        self._sampler.close()

@@ -224,6 +224,7 @@ class Daemon:
         with binding.bind(path, gid) as listener:
             control = ipc_server.Server(listener, self._control, read_ipc_key(ipc.authkey_file))
             self._open()
+            self._lifecheck.start()
             if self._feed is not None:
                 self._feed.listen(asyncio.get_running_loop(), partial(self._take_plan, control))
             async with asyncio.TaskGroup() as tasks:
@@ -287,6 +288,8 @@ class Daemon:
             scheduling=scheduling_class(),
             health=self._lifecheck.health(),
             server=self._lifecheck.server,
+            problems=self._lifecheck.problems,
+            notes=[other.note for other in self._council().others],
             services=self._lifecheck.services,
             stalls=self._ticks.stats(),
             key=key,

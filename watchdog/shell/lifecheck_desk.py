@@ -27,7 +27,7 @@ from ipc.messages import (
     timed_out,
 )
 from ipc.words import NATIVE_PUSH
-from watchdog import clock
+from watchdog import clock, postgresql_problems
 from watchdog.core.events import (
     INFORM,
     KEEPER,
@@ -44,6 +44,7 @@ from watchdog.core.events import (
 from watchdog.instant import SECOND
 from watchdog.log.writer import LogWriter
 from watchdog.plan import Plan
+from watchdog.postgresql_problems import NodeProblem
 from watchdog.shell.health_view import Health
 from watchdog.shell.inbox import Inbox
 
@@ -56,6 +57,8 @@ FRESH_S: Final = 0.1
 CHANGE_S: Final = 3.0
 START_S: Final = 10.0
 """In this time after our start a missing lifecheck causes no warning."""
+KEEPER_RESTART_S: Final = 5.0
+"""Time for the guardian to restart the keeper before its absence is a problem."""
 REPLACED: Final = "another lifecheck of this node has registered since"
 NOT_RUNNING: Final = "the built-in lifecheck does not run here"
 NO_RUNNER: Final = "the service runner does not answer, so no service is watched: see the log"
@@ -113,6 +116,15 @@ class LifecheckDesk:
         """Whether any lifecheck has reported to this process."""
         self._began_ns = clock.now().boot_ns
         self._has_heard_builtin = False
+        self.problems: list[NodeProblem] = []
+        """What would prevent a PostgreSQL failover, as found on this node."""
+        self._advice: object = None
+        self._keeper_report = KeeperReported("", 0)
+        self._keeper_timer: asyncio.TimerHandle | None = None
+
+    def start(self) -> None:
+        """Begin to wait for the keeper. Needs the event loop."""
+        self._expect_keeper(START_S)
 
     def take_plan(self, plan: Plan) -> None:
         """Go on with the plan of a reload. All verdicts stay."""
@@ -183,7 +195,8 @@ class LifecheckDesk:
         if source.timer is not None:
             source.timer.cancel()
         if source is self._keeper:
-            self.server, self.services = {}, None
+            self.server, self.services, self._advice = {}, None, None
+            self._expect_keeper(KEEPER_RESTART_S)
             if self._plan.node.has_runner:  # the other runners must not wait for its answers
                 self._inbox.put_local(KeeperReported("", 0))
         if source.is_current:
@@ -194,6 +207,25 @@ class LifecheckDesk:
             if not is_dismissed:
                 self._log.warning("lifecheck_lost", source=source.id, why=why)
             self._inbox.put_local(LifecheckLost(source.id, why))
+
+    def _expect_keeper(self, within_s: float) -> None:
+        if self._plan.node.postgresql is not None and self._keeper_timer is None:
+            loop = asyncio.get_running_loop()
+            self._keeper_timer = loop.call_later(within_s, self._publish_missing_keeper)
+
+    def _publish_missing_keeper(self) -> None:
+        """The other nodes still see its last note, so the problem is added to that."""
+        cause = "the keeper process is not running or hangs"
+        remedy = "see quorumdog's log on that node, or restart quorumdog there"
+        self.problems = [NodeProblem(self._plan.node.name, "keeper_down", cause, remedy)]
+        note = postgresql_problems.replace_in_note(self._keeper_report.note, self.problems)
+        self._inbox.put_local(KeeperReported(note, self._keeper_report.consent))
+
+    def _keeper_reported(self, report: Report) -> None:
+        self._keeper_report = KeeperReported(report.own.note, report.own.consent)
+        if self._keeper_timer is not None:
+            self._keeper_timer.cancel()
+            self._keeper_timer, self.problems = None, []
 
     # --- verdicts
 
@@ -233,6 +265,8 @@ class LifecheckDesk:
             return in_transition("too many reports at once, try again")
         for event in self._events(source, report):
             self._inbox.put_local(event)
+        if source is self._keeper:
+            self._keeper_reported(report)
         if not source.is_current:
             self._log.info("lifecheck_reports", source=source.id, pid=client.pid, uid=client.uid)
         source.said = {name: judgement.verdict for name, judgement in report.peers.items()}
@@ -390,7 +424,7 @@ class LifecheckDesk:
             if asked is None and self._plan.node.has_runner:
                 self._take_services(answer.body)
             elif asked is None:
-                self.server = answer.body
+                self._take_server(answer.body)
             elif not asked.done():
                 asked.set_result(answer)
             return ok()
@@ -403,6 +437,11 @@ class LifecheckDesk:
         if asked is not None and not asked.done():
             asked.set_result(answer)
         return ok()
+
+    def _take_server(self, body: dict[str, object]) -> None:
+        facts = dict(body)
+        self.problems = postgresql_problems.decode(facts.pop(postgresql_problems.KEY, None))
+        self.server, self._advice = facts if "role" in facts else {}, facts.get("advice")
 
     def _take_services(self, body: dict[str, object]) -> None:
         started, alarms = body.get("started"), body.get("alarms")
@@ -490,7 +529,7 @@ class LifecheckDesk:
             return [
                 "the keeper does not run, so nobody looks at PostgreSQL: see the guardian's log"
             ]
-        advice = self.server.get("advice")
+        advice = self._advice
         found = [f"PostgreSQL: {text}" for text in advice] if isinstance(advice, list) else []
         return [self._keeper.reason, *found] if self._keeper.reason else found
 

@@ -8,9 +8,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from watchdog import postgresql_problems
 from watchdog.clock import timestamp
 from watchdog.instant import SECOND
 from watchdog.plan import Plan
+from watchdog.postgresql_problems import NodeProblem
 from watchdog.shell import health_view
 from watchdog.shell.health_view import NOTHING, Health
 from watchdog.shell.hook_marks import HOOK
@@ -49,6 +51,10 @@ class Surroundings:
     key: Mapping[str, object] = field(default_factory=dict)
     """`KeyDesk.status()`"""
     last_reload: Mapping[str, object] | None = None
+    problems: Sequence[NodeProblem] = ()
+    """What would prevent a PostgreSQL failover, as found on this node."""
+    notes: Sequence[str] = ()
+    """The notes of the reachable peers' keepers."""
 
 
 def view(
@@ -89,6 +95,7 @@ def view(
         },
         "services": around.services,
         "postgresql": dict(around.server) or None,
+        postgresql_problems.FIELD: _problems(rows, around) if plan.node.postgresql else None,
         "membership": core["membership"],
         "called_dead": core["called_dead"],
         "planned_work": [_work(row, around.wall_ms) for row in core["planned_work"]],
@@ -117,6 +124,13 @@ def view(
         "past_alarms": [_past(row, around.wall_ms) for row in core["past_alarms"]],
         "warnings": warnings(plan, core, around),
     }
+
+
+def _problems(nodes: Mapping[str, Mapping[str, Any]], around: Surroundings) -> list[dict[str, str]]:
+    """The PostgreSQL problems of all nodes, except drained ones: their server may be off."""
+    found = set(around.problems).union(*map(postgresql_problems.in_note, around.notes))
+    working = {name for name, row in nodes.items() if not row["drained"]}
+    return [problem._asdict() for problem in sorted(found) if problem.node in working]
 
 
 def warnings(plan: Plan, core: Mapping[str, Any], around: Surroundings) -> list[str]:

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from watchdog import __version__, service_view
+from watchdog import __version__, postgresql_problems, service_view
 from watchdog.web.series import SERIES
 from watchdog.web.status import ROWS_MAX, Status, amount, rows, text
 
@@ -155,7 +155,11 @@ def _told(body: Mapping[str, Any]) -> Iterator[Sample]:
 
 
 def _server(body: Mapping[str, Any]) -> Iterator[Sample]:
-    """The database server of this node."""
+    """The database server of this node, and the problems of all servers."""
+    if isinstance(body.get(postgresql_problems.FIELD), list):
+        problems = postgresql_problems.in_status(body)
+        yield Sample("postgresql_problems", (), len(problems))
+        yield from (Sample("postgresql_problem", (one.node, one.code), 1) for one in problems)
     found = body.get("postgresql")
     if not isinstance(found, dict):
         return
@@ -166,6 +170,8 @@ def _server(body: Mapping[str, Any]) -> Iterator[Sample]:
         standby = (text(row.get("node")),)
         yield Sample("postgresql_standby_behind_bytes", standby, row.get("behind_bytes"))
         yield Sample("postgresql_standby_behind_seconds", standby, row.get("behind_s"))
+        backlog = row.get("replay_behind_bytes")
+        yield Sample("postgresql_standby_replay_behind_bytes", standby, backlog)
 
 
 def _services(status: Status) -> Iterator[Sample]:

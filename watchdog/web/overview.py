@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
-from watchdog import service_view
+from watchdog import postgresql_problems, service_view
 from watchdog.history.causes import Explanation
 from watchdog.web.status import Status, amount, rows, text
 
@@ -213,6 +213,8 @@ def _problems(
     for row in sorted(working, key=lambda row: bool(row.get("reachable"))):  # missing ones first
         name = text(row.get("name"))
         yield from _node_problems(base, row, views.get(name, View(name, None)))
+    for one in postgresql_problems.in_status(base.body):
+        yield Problem(Level.CARE, f"PostgreSQL on {one.node}: {one.cause}", one.remedy)
     yield from _link_problems(links, missing)
     yield from _remarks(views.values())
 
@@ -321,6 +323,7 @@ def _alarms(view: View) -> list[Mapping[str, Any]]:
 
 
 def _nodes(base: Status, views: Mapping[str, View]) -> Iterator[Node]:
+    unready = {problem.node for problem in postgresql_problems.in_status(base.body)}
     for row in rows(base.body.get("nodes")):
         name, role, state = (text(row.get(key)) for key in ("name", "role", "state"))
         view = views.get(name, View(name, None, "it is no member in this node's file"))
@@ -338,7 +341,7 @@ def _nodes(base: Status, views: Mapping[str, View]) -> Iterator[Node]:
         elif state == "STANDBY" and not row.get("eligible") and not row.get("drained"):
             word = NO_LEADER
         level = Level.NOTE if row.get("drained") or word == NO_LEADER else Level.WELL
-        if not row.get("drained") and (not is_well or has_alarms or failed):
+        if not row.get("drained") and (not is_well or has_alarms or failed or name in unready):
             level = Level.CARE
         yield Node(
             level=level,

@@ -1,33 +1,49 @@
 """What an operator should know of the servers: who is behind, and what a failover would lose now.
 
-Only the primary knows how far its standbys are.  With synchronous replication no row is lost whose
-COMMIT has succeeded, however far they are behind.
+Only the primary knows how far its standbys are. No acknowledged commit is lost if every commit
+waits until a member has flushed it; `synchronous_standby_names` alone does not ensure that.
 """
 
-import json
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.keeper.rules import synchronous
+from watchdog.keeper.rules import conninfo, synchronous
+from watchdog.keeper.rules.durability import COMMITS_WAIT
 from watchdog.keeper.rules.synchronous import ANY_NAME
 
-QUESTION: Final = """
+QUESTION: Final = f"""
 SELECT json_build_object(
   'role', CASE WHEN pg_is_in_recovery() THEN 'standby' ELSE 'primary' END,
   'synchronous', current_setting('synchronous_standby_names'),
-  'behind_bytes', CASE WHEN pg_is_in_recovery() THEN
-     (SELECT greatest(0, pg_wal_lsn_diff(latest_end_lsn, flushed_lsn))
-      FROM pg_stat_wal_receiver) END,
+  'synchronous_commit', current_setting('synchronous_commit'),
+  'commits_wait', {COMMITS_WAIT},
+  'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+  'behind_bytes', (SELECT greatest(0, latest_end_lsn - flushed_lsn)
+                   FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+  'replay_paused', CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END,
+  'replay_delayed', current_setting('recovery_min_apply_delay') <> '0'
+     AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'RecoveryApplyDelay'),
+  'replay_lsn', CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() END,
+  'replay_behind_bytes', CASE WHEN pg_is_in_recovery() AND pg_last_wal_receive_lsn() IS NOT NULL
+     THEN greatest(0, pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn()) END,
   'standbys', CASE WHEN pg_is_in_recovery() THEN '[]' ELSE
      (SELECT coalesce(json_agg(json_build_object(
-         'node', application_name,
+         'application_name', application_name,
+         'address', client_addr,
          'state', state,
          'sync', sync_state,
-         'behind_bytes', greatest(0, pg_wal_lsn_diff(pg_current_wal_flush_lsn(), flush_lsn)),
-         'behind_s', round(extract(epoch FROM coalesce(flush_lag, '0'))::numeric, 3)
-       ) ORDER BY application_name), '[]')
-      FROM pg_stat_replication WHERE flush_lsn IS NOT NULL) END)
-"""
+         'flush_lsn', flush_lsn,
+         'behind_bytes', greatest(0, pg_current_wal_flush_lsn() - flush_lsn),
+         'behind_s', round(extract(epoch FROM coalesce(flush_lag, '0'))::numeric, 3),
+         'replay_behind_bytes', flush_lsn - least(flush_lsn, replay_lsn),
+         'is_standby', replay_lsn IS NOT NULL AND logical IS NULL
+       ) ORDER BY backend_start DESC), '[]')
+      FROM pg_stat_replication LEFT JOIN
+        (SELECT active_pid, database FROM pg_replication_slots) AS slot (pid, logical) USING (pid)
+      WHERE flush_lsn IS NOT NULL AND (logical IS NULL OR sync_state <> 'async')) END),
+  pg_conf_load_time()
+"""  # noqa: S608 constants only
+NAME_SIZE_MAX: Final = 63
 GIB: Final = 1 << 30
 FREE_MS: Final = 80
 """Time in ms that the kernel needs for each GiB of shared memory, to end a killed server."""
@@ -45,21 +61,58 @@ class Limits(NamedTuple):
     """When everything must be off."""
 
 
-def facts(text: str, members: Collection[str]) -> dict[str, Any]:
-    """The answer to QUESTION, with what a failover would lose. Raises ValueError.
+def facts(
+    sample: Mapping[str, Any], members: Mapping[str, str], names: Mapping[str, str]
+) -> dict[str, Any]:
+    """Return the result of QUESTION with the members' standbys, and what a failover would lose.
 
-    `members`: all nodes with a server. Other receivers of WAL are left out.
+    `members`: name and address of the other nodes with a server. `names`: their `application_name`,
+    where it is known. A loss of None is unknown.
     """
-    found: dict[str, Any] = json.loads(text)
-    names = {name.lower() for name in members}
-    found["standbys"] = [row for row in found["standbys"] if row["node"].lower() in names]
+    standbys, others = _assign(sample["standbys"], members, names)
+    found = {**sample, "standbys": standbys, "other_receivers": len(others)}
     found["loss_bytes"] = found["loss_s"] = None
-    if found["role"] == "primary" and found["standbys"]:
-        best = min(found["standbys"], key=lambda row: (row["behind_bytes"], row["behind_s"]))
-        is_safe = synchronous.read(found["synchronous"]).need > 0
-        found["loss_bytes"] = 0 if is_safe else best["behind_bytes"]
-        found["loss_s"] = 0 if is_safe else best["behind_s"]
+    if standbys:
+        best = min(standbys, key=lambda row: (row["behind_bytes"], row["behind_s"]))
+        outsiders = sum(row["sync"] != "async" for row in others)
+        if sample["commits_wait"] and synchronous.read(sample["synchronous"]).need > outsiders:
+            found["loss_bytes"] = found["loss_s"] = 0
+        elif sample["commits_wait"] or best["behind_bytes"]:
+            # Otherwise a commit may have returned that not even the primary has flushed.
+            found["loss_bytes"], found["loss_s"] = best["behind_bytes"], best["behind_s"]
     return found
+
+
+def _assign(
+    rows: list[dict[str, Any]], members: Mapping[str, str], names: Mapping[str, str]
+) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
+    """Split WAL senders into those of members and the rest.
+
+    Names need not be unique, and a replication network has other addresses, so a match of both
+    goes first, then one of the name, then one of the address.
+    """
+    assigned: dict[str, dict[str, Any]] = {}
+    rest = list(rows)
+    for wanted in ((True, True), (True, False), (False, True)):
+        for node, address in members.items():
+            for row in rest if node not in assigned else []:
+                has_name = row["application_name"].lower() in (node, names.get(node))
+                if row["is_standby"] and (has_name, row["address"] == address) == wanted:
+                    assigned[node] = {"node": node, **row}
+                    del assigned[node]["is_standby"]
+                    rest.remove(row)
+                    break
+    return [assigned[node] for node in sorted(assigned)], rest
+
+
+def standby_name(settings: Mapping[str, str], node: str, *, is_standby: bool) -> str | None:
+    """Return the server's `application_name` as a standby; None if it cannot be read."""
+    try:
+        name = conninfo.read(settings["primary_conninfo"]).get("application_name")
+    except (KeyError, ValueError):
+        return None
+    default = (settings.get("cluster_name") or "walreceiver") if is_standby else node
+    return (name or default)[:NAME_SIZE_MAX]
 
 
 def hard_needed(memory: int, limits: Limits) -> int:
@@ -88,6 +141,15 @@ def advice(
     if found["role"] == "primary" and not found["standbys"]:
         yield "no standby is connected, so none can take over"
     names = {name.lower() for name in synchronous.read(found["synchronous"]).names}
+    if names and not found["commits_wait"]:
+        level = found["synchronous_commit"]
+        is_default = level not in ("on", "remote_apply")
+        what = level if is_default else "lowered for a role or database (see `\\drds` in psql)"
+        yield (
+            f"synchronous_commit is {what}, so a failover can lose acknowledged commits despite "
+            "synchronous_standby_names: set it to on"
+        )
+    names -= {row["application_name"].lower() for row in found["standbys"]}
     if ANY_NAME in names:
         yield (
             "synchronous_standby_names has `*`: a COMMIT may wait for a program that is no server, "

@@ -48,3 +48,18 @@ def test_a_primary_without_standbys_and_a_standby() -> None:
     assert said() == ["PostgreSQL: the primary; asynchronous; no standby is connected"]
     assert said(role="standby", behind_bytes=2048) == ["PostgreSQL: a standby, 2.0 kB behind"]
     assert said(role="standby") == ["PostgreSQL: a standby, it receives nothing"]
+
+
+def test_nothing_is_promised_that_the_settings_do_not_ensure() -> None:
+    """Neither zero loss nor a failover."""
+    first, last = said(standbys=[row("b")], synchronous="b", commits_wait=False, failover="off")
+    assert "; asynchronous (synchronous_commit" in first
+    assert last.endswith("is off; a manual promotion now would lose an unknown number of commits")
+
+
+def test_replay_lag_is_shown_on_both_sides() -> None:
+    """A promotion has to wait for it."""
+    lag = {"replay_behind_bytes": 2048}
+    assert said(standbys=[row("b") | lag])[0].endswith("b has everything (replay lag 2.0 kB)")
+    (line,) = said(role="standby", behind_bytes=0, replay_paused=True, **lag)
+    assert line.endswith("0 B behind (replay lag 2.0 kB); replay is paused")

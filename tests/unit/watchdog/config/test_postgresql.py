@@ -10,6 +10,7 @@ from tests.unit.watchdog.keeper.rules.test_control import pg_control
 from watchdog.config import postgresql
 from watchdog.config.plan import group_digests, resolve
 from watchdog.config.postgresql import owner_of, postgresql_warnings
+from watchdog.keeper.rules.requirements import PROGRAMS
 from watchdog.plan import PostgresqlPlan, parse_plan
 
 pytestmark = pytest.mark.usefixtures("fake_controldata")
@@ -73,6 +74,9 @@ def test_the_owner_of_a_missing_directory_is_unknown(tmp_path: Path) -> None:
         ("9.6", "13 is the oldest"),
         ("15\n", ""),
         ("17", ""),
+        ("18", ""),
+        ("19", "PostgreSQL 19 is not supported"),
+        ("", "is damaged"),
     ],
 )
 def test_a_directory_without_a_suitable_server_is_a_warning(
@@ -95,6 +99,14 @@ def test_a_file_in_place_of_the_directory_is_a_warning(tmp_path: Path) -> None:
     config = loaded(tmp_path, with_server(file)).config
     (problem,) = postgresql_warnings(config, None)
     assert "Not a directory" in problem.what
+
+
+def install(data: Path, *programs: str) -> None:
+    """Let the server's last start point to a directory with these programs."""
+    (data / "bin").mkdir()
+    for name in programs:
+        (data / "bin" / name).touch(0o755)
+    (data / "postmaster.opts").write_text(f"{data}/bin/postgres\n", encoding="utf-8")
 
 
 def takeover(data: Path, rejoin: str = "copy") -> str:
@@ -121,6 +133,7 @@ def test_what_would_keep_an_old_primary_out_is_a_warning(
     (data / "pg_tblspc").mkdir()
     (data / "PG_VERSION").write_text("15\n", encoding="ascii")
     (data / "global/pg_control").write_bytes(pg_control(sums=sums))
+    install(data, *PROGRAMS, "pg_rewind", "pg_basebackup")
     if has_tablespace:
         (data / "pg_tblspc/16384").touch()
     found = list(postgresql_warnings(loaded(tmp_path, takeover(data, rejoin)).config, "alpha"))
@@ -150,3 +163,22 @@ def test_the_table_is_a_check_of_the_service(tmp_path: Path) -> None:
     """So nobody is asked to add one."""
     assert "nothing watches" in str(loaded(tmp_path).notices)
     assert loaded(tmp_path, with_server("/srv/pg")).notices == ()
+
+
+def test_programs_and_settings_are_checked_without_a_server(tmp_path: Path) -> None:
+    """The last value counts, also in an included file."""
+    files = {
+        "PG_VERSION": "15",
+        "postgresql.conf": "hot_standby = off\nmax_wal_senders = 0\ninclude_dir 'conf.d'",
+        "conf.d/a.conf": "max_wal_senders = 10\ninclude '../postgresql.conf'",
+        "postgresql.auto.conf": "recovery_target_timeline = 'current'",
+    }
+    (tmp_path / "conf.d").mkdir()
+    for name, text in files.items():
+        (tmp_path / name).write_text(text, encoding="ascii")
+    install(tmp_path, *PROGRAMS)
+    config = loaded(tmp_path, takeover(tmp_path, "rewind")).config
+    found = "; ".join(problem.what for problem in postgresql_warnings(config, "alpha"))
+    for words in ("cannot find pg_rewind of", "hot_standby is off", "recovery_target_timeline"):
+        assert words in found
+    assert "max_wal_senders" not in found

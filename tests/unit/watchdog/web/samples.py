@@ -54,8 +54,11 @@ BODY: Final[dict[str, Any]] = {
         "role": "primary",
         "loss_bytes": 300,
         "loss_s": 0.1,
-        "standbys": [{"node": "beta", "behind_bytes": 300, "behind_s": 0.1}],
+        "standbys": [
+            {"node": "beta", "behind_bytes": 300, "behind_s": 0.1, "replay_behind_bytes": 9}
+        ],
     },
+    "postgresql_problems": [{"node": "beta", "code": "replay_paused", "cause": "x", "remedy": "y"}],
     "last_reload": {"at": "2026-01-01T00:00:00.000Z", "ok": True, "restart": []},
     "services": {
         "waiting": "",

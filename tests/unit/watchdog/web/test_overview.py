@@ -14,7 +14,7 @@ NAMES = ("alpha", "beta", "gamma")
 
 def well(**changes: Any) -> dict[str, Any]:
     """The status of alpha while all is well."""
-    made = samples.body(alarms=[], warnings=[], coordinator_ready=True)
+    made = samples.body(alarms=[], warnings=[], postgresql_problems=[], coordinator_ready=True)
     for row in made["nodes"]:
         row |= {"reachable": True, "alarms": [], "eligible": row["name"] != "gamma"}
     return made | changes
@@ -135,6 +135,7 @@ def test_without_the_others_only_the_own_directions_are_known() -> None:
         well(),
         well(coordinator=None),
         well(coordinator_ready=False),
+        well(postgresql_problems=samples.body()["postgresql_problems"]),
         well(memory="amnesiac"),
         well(quorum={"have": 1, "need": 2, "ok": False}),
         well(lifecheck=well()["lifecheck"] | {"verdict": None}),

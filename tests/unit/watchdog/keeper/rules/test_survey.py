@@ -1,13 +1,13 @@
 """What is said of the servers: the loss of a failover, and what an operator should change."""
 
-import json
 from typing import Any
 
 import pytest
 
+from tests.unit.watchdog.keeper.rules.samples import sample, sender
 from watchdog.keeper.rules.survey import GIB, Limits, advice, facts, hard_needed
 
-MEMBERS = ("alpha", "beta", "gamma")
+MEMBERS = {"alpha": "10.0.0.1", "beta": "10.0.0.2", "gamma": "10.0.0.3"}
 LIMITS = Limits(soft=900, slack=100, hard=1200)
 
 
@@ -15,12 +15,8 @@ def answer(
     *standbys: tuple[str, int, float], synchronous: str = "", role: str = "primary"
 ) -> dict[str, Any]:
     """The facts of a server with these standbys: name, bytes and seconds behind."""
-    rows = [
-        {"node": name, "state": "streaming", "sync": "", "behind_bytes": size, "behind_s": age}
-        for name, size, age in standbys
-    ]
-    text = {"role": role, "synchronous": synchronous, "behind_bytes": None, "standbys": rows}
-    return facts(json.dumps(text), MEMBERS)
+    found = sample(*(sender(*row) for row in standbys), synchronous=synchronous, role=role)
+    return facts(found, MEMBERS, {})
 
 
 def said(found: dict[str, Any], memory: int = 0, *, can_rewind: bool = True) -> list[str]:
@@ -66,3 +62,18 @@ def test_settings_that_do_not_fit_are_named() -> None:
     texts = "; ".join(said(found, can_rewind=False))
     for words in ("name the nodes", "has delta: no node has that name", "pg_rewind cannot work"):
         assert words in texts
+
+
+@pytest.mark.parametrize(("lag", "loss"), [(5000, 5000), (0, None)])
+def test_a_weak_synchronous_commit_never_promises_zero_loss(lag: int, loss: int | None) -> None:
+    """The names alone make no commit wait."""
+    weak = {"synchronous": "beta", "synchronous_commit": "off", "commits_wait": False}
+    found = facts(sample(sender("beta", lag), **weak), MEMBERS, {})
+    assert found["loss_bytes"] == loss
+    assert said(found)[0].startswith("synchronous_commit is off, so a failover can lose")
+
+
+def test_a_commit_that_a_non_member_confirmed_can_be_lost() -> None:
+    """`*` also matches pg_receivewal."""
+    senders = sender("beta", 5000, sync="quorum"), sender("pg_receivewal", sync="quorum")
+    assert facts(sample(*senders, synchronous="ANY 1 (*)"), MEMBERS, {})["loss_bytes"] == 5000

@@ -1,0 +1,111 @@
+"""What a keeper reads: the bytes of a PostgreSQL server, and the notes of other keepers."""
+
+import json
+from itertools import accumulate, pairwise
+from random import Random
+from typing import Final
+
+from tests.fuzz.engine import PAST, REFUSED, VALID, Target
+from tests.fuzz.mutate import Mutator, Sample, damaged
+from tests.fuzz.texts import JsonMutator, pieces_sample
+from tests.unit.watchdog.keeper.rules.samples import sample
+from tests.unit.watchdog.keeper.speech import LET_IN, READY, error, message, row_of
+from watchdog import postgresql_problems
+from watchdog.keeper import protocol
+from watchdog.keeper.cluster_state import ClusterState
+from watchdog.keeper.protocol import ProtocolError, Splitter
+from watchdog.keeper.rules import note, survey
+from watchdog.keeper.rules.readiness import ReadinessRules, ServerSettings
+from watchdog.postgresql_problems import NodeProblem
+
+PROBLEM: Final = NodeProblem("b", "server_down", "it is down", "start it")
+HEADS: Final = (b"1 7 6a1f 2 a", b"1 7 6a1f 2 a 8 6a1f 2 3000148 0 @2 3000148 1 +3000148 off")
+EXTENSION: Final = {
+    "published": {
+        "problems": [PROBLEM._asdict()],
+        "limits": [100, 8, 10, 0, 64],
+        "next_limits": [200, 8, 10, 0, 64],
+        "standby_name": "own",
+    },
+    "profile": [1, "own", 7, False],
+    "policy": ["ANY 1 (a, own)", True, "a"],
+    "confirmed": True,
+}
+
+
+def server_messages() -> Target:
+    """Only ProtocolError is raised, and the result does not depend on how the bytes arrive."""
+    parts = (LET_IN, row_of("t", None, "", "0/3000148"), error("57P03", "starting up"), READY)
+    spans = tuple(pairwise(accumulate(map(len, parts), initial=0)))
+    pool = (b"D\x7f\xff\xff\xff", message(b"D", b"\x7f\xff"), message(b"E", b"\xff\0C"), row_of())
+    mutate = Mutator([Sample(b"".join(parts), spans)], pool)
+
+    def make(rng: Random) -> bytes:
+        part = rng.choice(parts)
+        return mutate(rng) if rng.random() < 0.5 else message(part[:1], damaged(part[5:], rng))
+
+    def judge(data: bytes) -> int:
+        try:
+            whole = list(Splitter().feed(data))
+        except ProtocolError:
+            return REFUSED
+        splitter = Splitter()
+        assert whole == [
+            m for at in range(0, len(data), 7) for m in splitter.feed(data[at : at + 7])
+        ]
+        try:
+            for kind, body in whole:
+                if kind == protocol.ROW:
+                    values = protocol.row(body)
+                    assert sum(4 + len((value or "").encode()) for value in values) < len(body)
+                elif kind == protocol.ERROR:
+                    assert "\n" not in protocol.refusal(body).text
+        except ProtocolError:
+            return PAST
+        return VALID if whole else PAST
+
+    return Target("postgresql", make, judge, past_min=60, valid_min=40)
+
+
+def notes() -> Target:
+    """No note crashes a reader, and a node process can add a problem without changing the rest."""
+    pool = (b"0", b"9" * 19, b"9" * 20, b"f" * 16, b"f" * 17, b"-1", b"off", b"{", b"")
+    heads = Mutator([pieces_sample(head, rb"\w+") for head in HEADS], pool)
+    extensions = JsonMutator(EXTENSION, size_max=3000)
+
+    def make(rng: Random) -> bytes:
+        return (heads(rng) if rng.random() < 0.3 else rng.choice(HEADS)) + b" " + extensions(rng)
+
+    def judge(data: bytes) -> int:
+        text = data.decode(errors="replace")
+        assert all(str(problem).isprintable() for problem in postgresql_problems.in_note(text))
+        assert postgresql_problems.in_note(
+            postgresql_problems.replace_in_note(text, [PROBLEM])
+        ) == [PROBLEM]
+        found = note.read(text, "b")
+        if found is None:
+            return REFUSED
+        again = note.read(postgresql_problems.replace_in_note(note.write(found), [PROBLEM]), "b")
+        assert again is not None
+        assert again._replace(published=None) == found._replace(published=None)
+        if not found.published:
+            return PAST
+        state = ClusterState()
+        state.peers = {"b": found.published}
+        _use_published(state)
+        return VALID
+
+    return Target("keeper-notes", make, judge, past_min=50, valid_min=30, share=0.25)
+
+
+def _use_published(state: ClusterState) -> None:
+    rules = ReadinessRules("a", {"a": "10.0.0.1", "b": "10.0.0.2"}, state, lag_max=0)
+    settings = ServerSettings({"max_connections": "50", "max_wal_senders": "5"})
+    for primary, role in (("a", "primary"), ("b", "standby")):
+        state.primary = primary
+        facts = survey.facts(sample(role=role, synchronous="own"), {}, rules.standby_names())
+        found = (
+            NodeProblem(one.node, *one.problem) for one in rules.findings(facts, settings, None)
+        )
+        assert len(json.dumps(postgresql_problems.encode(found))) < 8000
+        assert all(text.isprintable() for text in rules.advice(settings))

@@ -1,0 +1,78 @@
+"""What failover requires of a server's version and settings. Shared by `check` and the keeper."""
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final
+
+from watchdog.keeper.cluster_state import Problem
+
+OLDEST: Final = 13
+"""Since this version a standby can be pointed at another primary without a restart."""
+NEWEST: Final = 18
+RECOVERY_TARGETS: Final = (
+    "recovery_target",
+    "recovery_target_lsn",
+    "recovery_target_name",
+    "recovery_target_time",
+    "recovery_target_xid",
+)
+SETTINGS: Final = (*RECOVERY_TARGETS, "recovery_target_timeline", "hot_standby", "max_wal_senders")
+FALSE: Final = ("off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0")
+PROGRAMS: Final = ("postgres", "pg_ctl", "pg_controldata", "psql")
+REJOIN_PROGRAMS: Final = {"copy": ("pg_rewind", "pg_basebackup"), "rewind": ("pg_rewind",)}
+
+
+def version_problems(major: int) -> Iterator[Problem]:
+    """`major` is 0 if the version is unknown."""
+    if major and not OLDEST <= major <= NEWEST:
+        yield Problem(
+            "unsupported_version",
+            f"PostgreSQL {major} is not supported: {OLDEST} is the oldest supported version and "
+            f"{NEWEST} the newest",
+            "upgrade PostgreSQL" if major < OLDEST else "upgrade quorumdog",
+        )
+
+
+def program_problems(installed: Collection[str], rejoin: str) -> Iterator[Problem]:
+    """`installed`: the executables in the server's binary directory."""
+    needed = (*PROGRAMS, *REJOIN_PROGRAMS.get(rejoin, ()))
+    if missing := [name for name in needed if name not in installed]:
+        yield Problem(
+            "programs_missing",
+            f"cannot find {', '.join(missing)} of this PostgreSQL version",
+            "install its server and client packages",
+        )
+
+
+def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator[Problem]:
+    """Check for both roles, since every server may get either. Missing settings pass."""
+    if settings.get("hot_standby", "").lower() in FALSE:
+        yield Problem(
+            "hot_standby_off",
+            "hot_standby is off, so as a standby the server cannot be monitored or promoted",
+            "set hot_standby = on; a standby needs a restart",
+        )
+    targets = [name for name in RECOVERY_TARGETS if settings.get(name)]
+    if settings.get("recovery_target_timeline", "latest") != "latest":
+        targets.append("recovery_target_timeline")
+    if targets:
+        yield Problem(
+            "recovery_target_set",
+            f"{' and '.join(targets)} can keep the server from following a primary",
+            "remove the setting; a standby needs a restart",
+        )
+    # One for each other server, and a second one for the server that runs pg_basebackup.
+    senders = number(settings.get("max_wal_senders", ""))
+    if senders is not None and senders < server_count:
+        yield Problem(
+            "too_few_wal_senders",
+            f"max_wal_senders = {senders} is too low to serve every standby and a rejoin",
+            f"set it to at least {server_count} and restart the servers, standbys first",
+        )
+
+
+def number(setting: str) -> int | None:
+    """Return the value of a plain decimal setting."""
+    try:
+        return int(setting)
+    except ValueError:
+        return None
