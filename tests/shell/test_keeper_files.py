@@ -5,10 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.shell.keeping import FakeServer, play
+from tests.shell.keeping import FakeServer, play, standby_row
 from tests.unit.watchdog.keeper.rules.test_control import pg_control
-from tests.unit.watchdog.keeper.speech import READY, row_of
-from watchdog.keeper.files import is_diverged
 from watchdog.keeper.look import Looker
 from watchdog.keeper.rules.server import Role, Server
 
@@ -26,42 +24,18 @@ def test_a_server_that_was_shut_down_has_a_position(tmp_path: Path) -> None:
     assert found == Server(Role.ABSENT, why, 7, 3, 0x28 + 120, is_shut_down=True)
 
 
-@pytest.mark.parametrize(("position", "is_late"), [("0/30", False), ("0/38", True)])
-def test_a_standby_with_rows_of_its_own_cannot_follow(
-    position: str, is_late: object, tmp_path: Path
-) -> None:
-    """It has fetched the history of the timeline that it should follow."""
+@pytest.mark.parametrize(("has_segment", "timeline"), [(False, 1), (True, 2)])
+def test_a_standby_is_on_a_newer_timeline_only_if_it_has_wal_of_it(has_segment, timeline, tmp_path):
+    """A diverged one has only the history, and pg_control may be behind the last restart point."""
     (tmp_path / "pg_wal").mkdir()
     (tmp_path / "pg_wal/00000002.history").write_text(HISTORY, encoding="ascii")
+    if has_segment:
+        (tmp_path / "pg_wal/000000020000000000000000").touch()
 
     async def story(server: FakeServer) -> None:
-        server.answer = row_of("t", "7", "1", position) + READY
-        server.answers = {"IDENTIFY": [row_of("7", "1", position, None) + READY]}
+        server.answer = standby_row(timeline=1, replayed="0/48")
         looker = Looker(str(tmp_path), "postgres")
-        assert (await looker.look()).is_diverged == is_late
+        assert await looker.look() == Server(Role.STANDBY, "", 7, timeline, 0x48)
         looker.close()
 
     play(tmp_path, story)
-
-
-def test_a_standby_without_a_receiver_may_be_ahead_of_its_pg_control(tmp_path: Path) -> None:
-    """There the timeline is that of the last restart point."""
-    (tmp_path / "pg_wal").mkdir()
-    (tmp_path / "pg_wal/00000002.history").write_text(HISTORY, encoding="ascii")
-
-    async def story(server: FakeServer) -> None:
-        server.answer = row_of("t", "7", "1", "0/40") + READY
-        server.answers = {"IDENTIFY": [row_of("7", "2", "0/48", None) + READY]}
-        looker = Looker(str(tmp_path), "postgres")
-        assert await looker.look() == Server(Role.STANDBY, "", 7, 2, 0x48)
-        looker.close()
-
-    play(tmp_path, story)
-
-
-def test_only_a_newer_timeline_counts(tmp_path: Path) -> None:
-    """The history of its own timeline says where older ones were left."""
-    (tmp_path / "pg_wal").mkdir()
-    assert not is_diverged(tmp_path, 1, 0x40)
-    (tmp_path / "pg_wal/00000002.history").write_text(HISTORY, encoding="ascii")
-    assert not is_diverged(tmp_path, 2, 0x40)

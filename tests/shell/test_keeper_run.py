@@ -12,7 +12,7 @@ from watchdog.keeper.memory import MemoryFile
 from watchdog.keeper.rules.council import Council, Delegate
 from watchdog.keeper.rules.judge import Judge, Statement
 from watchdog.keeper.rules.line import Line, Memory
-from watchdog.keeper.rules.note import Note, Place, write
+from watchdog.keeper.rules.note import NO_LINE, Note, Place, write
 from watchdog.keeper.rules.orders import Order, Rejoin
 from watchdog.keeper.rules.server import Role, Server
 from watchdog.keeper.rules.takeover import Takeover
@@ -95,8 +95,10 @@ def test_a_line_is_on_the_disk_before_a_note_has_it(descriptor: int) -> None:
     async def story(stage: Stage) -> None:
         stage.judge.looked(PRIMARY, 0)
         stage.keeper.pushed(COUNCIL)
-        assert stage.link.sent[-1]["note"] == ""
-        await stage.settled(lambda: stage.link.sent[-1]["note"] == NOTE)
+        assert stage.link.sent[-1]["note"] == NO_LINE
+        await stage.settled(
+            lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
+        )
         assert stage.file.load()[0] == Memory(A_CLAIMS, member_in=A_CLAIMS.epoch)
         assert stage.link.sent[-1]["consent"] == 0
 
@@ -109,7 +111,9 @@ def test_the_consent_is_sent_with_the_last_note_that_was_missing(descriptor: int
     async def story(stage: Stage) -> None:
         stage.judge.looked(PRIMARY, 0)
         stage.keeper.pushed(COUNCIL)
-        await stage.settled(lambda: stage.link.sent[-1]["note"] == NOTE)
+        await stage.settled(
+            lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
+        )
         other = {**COUNCIL["others"][0], "note": NOTE}
         stage.keeper.pushed({**COUNCIL, "others": [other]})
         assert stage.link.sent[-1]["consent"] == 9
@@ -154,7 +158,7 @@ def test_a_disk_that_refuses_the_line_keeps_the_note_as_it_was(
         stage.keeper.pushed(COUNCIL)
         await called.wait()
         stage.keeper.repeat()
-        assert stage.link.sent[-1]["note"] == ""
+        assert stage.link.sent[-1]["note"] == NO_LINE
 
     play(descriptor, story)
 
@@ -212,7 +216,7 @@ def test_a_successor_looks_at_once_when_its_position_is_asked_for(descriptor: in
         async with asyncio.timeout(5):
             await eyes.has_looked.wait()
         await asyncio.sleep(0)
-        assert stage.link.sent[-1]["note"] == write(Note(line, None, Place(1, 102)))
+        assert stage.link.sent[-1]["note"].startswith(write(Note(line, None, Place(1, 102))))
         watching.cancel()
 
     play(descriptor, story)
