@@ -99,7 +99,7 @@ def test_a_line_is_on_the_disk_before_a_note_has_it(descriptor: int) -> None:
         await stage.settled(
             lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
         )
-        assert stage.file.load()[0] == Memory(A_CLAIMS, member_in=A_CLAIMS.epoch)
+        assert stage.file.load()[0] == Memory(A_CLAIMS, 0, A_CLAIMS.epoch, 0, PRIMARY.policy)
         assert stage.link.sent[-1]["consent"] == 0
 
     play(descriptor, story)
