@@ -13,7 +13,7 @@ from watchdog.keeper.rules.council import Council, Delegate
 from watchdog.keeper.rules.judge import Judge, Statement
 from watchdog.keeper.rules.line import Line, Memory
 from watchdog.keeper.rules.note import NO_LINE, Note, Place, write
-from watchdog.keeper.rules.orders import Order, Rejoin
+from watchdog.keeper.rules.orders import Order, Rejoin, Start
 from watchdog.keeper.rules.server import Role, Server
 from watchdog.keeper.rules.takeover import Takeover
 from watchdog.keeper.run import VALID_MS, Keeper, body_of, council_of
@@ -302,11 +302,11 @@ def test_the_backoff_of_a_failing_order_does_not_delay_another_one(descriptor, m
         monkeypatch.setattr(stage.judge, "begun", begun.append)
         async with asyncio.TaskGroup() as group:
             work = group.create_task(stage.keeper._obey(hand))
-            for node in "bbc":
-                monkeypatch.setattr(stage.judge, "order", lambda node=node: Rejoin(node))
+            for order in (Rejoin("b"), Rejoin("b"), Start("b")):
+                monkeypatch.setattr(stage.judge, "order", lambda order=order: order)
                 stage.keeper._may_act.set()
                 await asyncio.sleep(0)
             work.cancel()
-        assert begun == [Rejoin("b"), Rejoin("c")]
+        assert list(map(type, begun)) == [Rejoin, Start]
 
     play(descriptor, story)

@@ -210,7 +210,7 @@ class Keeper:
             if order is None:
                 self._state.set_problems("orders", [])
                 continue
-            if order != last:
+            if (type(order), order) != (type(last), last):  # tuples compare by their fields only
                 last, pause_s = order, AGAIN_S
             elif loop.time() < repeat_at:
                 continue
