@@ -11,12 +11,15 @@ from collections.abc import Iterator, Sequence
 
 from tests.simulation import report
 from tests.simulation.mix import PROFILES, TOPOLOGIES, name_of
+from tests.simulation.postgresql.mix import FIRST_SEED
 from tests.simulation.swarm import Outcome, Total, run_many, run_seed
 from tests.simulation.trace import Trace
 from tests.simulation.world import World
 
 FAILURES_SHOWN = 20
 TRACE_SHOWN = 400
+POSTGRESQL_EVERY = 5
+"""With `--hours`, one seed in so many runs PostgreSQL."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -47,6 +50,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--jobs", type=int, default=1, help="processes")
     parser.add_argument("--profile", choices=profiles, help="instead of the seed's own")
     parser.add_argument("--nodes", choices=[name for name, _ in TOPOLOGIES], help="likewise")
+    parser.add_argument(
+        "--postgresql", action="store_true", help=f"only PostgreSQL seeds: count from {FIRST_SEED}"
+    )
     return parser
 
 
@@ -76,8 +82,14 @@ def _one(options: argparse.Namespace) -> int:
 
 
 def _seeds(options: argparse.Namespace) -> Iterator[int]:
-    first, last = options.seeds or (0, None)
-    return iter(itertools.count(first) if last is None else range(first, last + 1))
+    offset = FIRST_SEED if options.postgresql else 0
+    if options.seeds:
+        first, last = options.seeds
+        return iter(range(offset + first, offset + last + 1))
+    sources = [itertools.count(FIRST_SEED)]
+    if not options.postgresql:
+        sources += [itertools.count()] * (POSTGRESQL_EVERY - 1)
+    return map(next, itertools.cycle(sources))
 
 
 def _many(options: argparse.Namespace) -> int:
@@ -117,7 +129,7 @@ def _verdict(total: Total, options: argparse.Namespace, *, tell: bool = True) ->
     if tell:
         for outcome in total.failed:
             _tell(outcome, options)
-    is_fixed = options.profile or options.nodes
+    is_fixed = options.profile or options.nodes or options.postgresql
     hours = report.hours_owed(total, options.hours, is_bounded=options.minutes is not None)
     if hours != options.hours:
         print(f"the time was up after {total.hours:.1f} of {options.hours:g} cluster-hours")

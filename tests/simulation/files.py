@@ -32,6 +32,8 @@ class ConfigFile:
     failback: bool = False
     on_loss_release: bool = False
     has_keeper: bool = False
+    consent_wait_ns: int = CONSENT_NS
+    preparation_ns: int = PREPARATION_NS
 
 
 def address_of(index: int) -> str:
@@ -89,8 +91,8 @@ def settings_for(
         lifecheck_deadtime_ns=2 * SECOND,
         has_vip=True,
         has_keeper=file.has_keeper and not is_witness,
-        consent_wait_ns=CONSENT_NS,
-        preparation_ns=PREPARATION_NS,
+        consent_wait_ns=file.consent_wait_ns,
+        preparation_ns=file.preparation_ns,
         file_seats=tuple(member.seat for member in file.members),
     )
     if stored is None:

@@ -43,6 +43,8 @@ def mac_of(number: int) -> bytes:
 class Machine:
     """A configured machine. `file` is the configuration that its next processes read."""
 
+    guardian_class = GuardianProcess
+
     def __init__(self, stage: Stage, index: int, name: str, file: ConfigFile) -> None:
         self.stage = stage
         self.index = index
@@ -147,7 +149,7 @@ class Machine:
         if self.is_gated:
             self.kernel.make_gate()
         self.sentinel = SentinelProcess(self, timing.slack_ns, owes_hooks=self.file.has_hook)
-        self.guardian = GuardianProcess(self, policy)
+        self.guardian = self.guardian_class(self, policy)
         self.guardian.begin()
 
     def crash_guardian(self) -> None:
@@ -355,8 +357,12 @@ class Machine:
         if self.vip_link is not USABLE:
             process.post(self.vip_link)
         self.lifecheck.replay(process.post)
-        if process.settings.has_keeper:
+        if self.runs_keeper(process):
             self.keeper.replay()
+
+    def runs_keeper(self, process: NodeProcess) -> bool:
+        """Whether a keeper connects to this node process."""
+        return process.settings.has_keeper
 
     def set_uplink(self, *, up: bool) -> None:
         """Change the carrier and address of the cluster network."""

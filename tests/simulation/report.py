@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from tests.simulation.mix import KINDS
+from tests.simulation.postgresql.faults import POSTGRES_FAULTS
 from tests.simulation.swarm import Outcome, Total
 from watchdog.instant import MS
 
@@ -41,7 +42,7 @@ def summary(total: Total, elapsed_s: float) -> Iterator[str]:
     """The histogram, the counts and the rate."""
     yield "faults by kind:"
     width = max(map(len, KINDS))
-    for kind in KINDS:
+    for kind in (*KINDS, *POSTGRES_FAULTS):
         yield f"  {kind:{width}} {total.faults[kind]:7d}"
     clusters = ", ".join(f"{name}: {count}" for name, count in sorted(total.clusters.items()))
     yield f"clusters (seeds each): {clusters}"

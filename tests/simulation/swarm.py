@@ -15,6 +15,8 @@ from functools import partial
 from typing import Final
 
 from tests.simulation.mix import draw, name_of
+from tests.simulation.postgresql.mix import FIRST_SEED, draw_cluster
+from tests.simulation.postgresql.world import PostgresWorld
 from tests.simulation.stage import Violation
 from tests.simulation.world import World
 from watchdog.instant import SECOND
@@ -57,11 +59,17 @@ def run_seed(
     outcomes_only: bool = False,
 ) -> Outcome:
     """Run one seed to its end, or to its first violation."""
-    mix = draw(seed, profile=profile, topology=topology)
-    world = World(mix, outcomes_only=outcomes_only)
+    if seed >= FIRST_SEED:
+        mix, database = draw_cluster(seed, profile=profile, topology=topology)
+        world: World = PostgresWorld(mix, database, outcomes_only=outcomes_only)
+        cluster = f"PostgreSQL {database.durability} {mix.topology}"
+    else:
+        mix = draw(seed, profile=profile, topology=topology)
+        world = World(mix, outcomes_only=outcomes_only)
+        cluster = f"{name_of(mix.profile, has_hook=mix.has_hook)} {mix.topology}"
     if log is not None:
         world.stage.log = log(world)
-    outcome = Outcome(seed, f"{name_of(mix.profile, has_hook=mix.has_hook)} {mix.topology}")
+    outcome = Outcome(seed, cluster)
     started = time.process_time()
     try:
         world.run()

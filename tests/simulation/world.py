@@ -51,6 +51,8 @@ def liveness_bound(timing: Timing, *, escalation_failed: bool) -> int:
 class World:
     """One run."""
 
+    faults = FAULTS
+
     def __init__(
         self,
         mix: Mix,
@@ -106,13 +108,18 @@ class World:
 
     def add_machine(self, name: str) -> Machine:
         """Make one more machine, without power."""
-        stage, machine = self.stage, Machine(self.stage, len(self.machines), name, self.file)
-        machine.is_gated, machine.has_server = self.mix.is_gated, self.mix.has_server
-        machine.has_services = self.mix.has_server and self.mix.has_services
+        stage, machine = self.stage, self._new_machine(name)
+        machine.is_gated = self.mix.is_gated
         stage.index_of[machine.address] = machine.index
         half = self.mix.wall_spread_ms // 2
         stage.wall_offsets_ms.append(self.rng.randint(-half, half))
         self.machines.append(machine)
+        return machine
+
+    def _new_machine(self, name: str) -> Machine:
+        machine = Machine(self.stage, len(self.machines), name, self.file)
+        machine.has_server = self.mix.has_server
+        machine.has_services = self.mix.has_server and self.mix.has_services
         return machine
 
     def _watch_outcomes(self) -> None:
@@ -129,7 +136,7 @@ class World:
         checkers.OffByHard(stage)
         checkers.GateShutsByHard(stage)
         checkers.KeeperAgrees(stage)
-        checkers.WorkEndsFirst(stage)
+        self._watch_handovers()
         checkers.LeaseIsCovered(stage)
         memory_checkers.LostMemoryWaits(stage)
         memory_checkers.MembersAgree(stage)
@@ -142,6 +149,9 @@ class World:
         promise_checkers.SitsOut(stage)
         promise_checkers.ForgottenPromises(stage)
         promise_checkers.PromiseCoversHard(stage)
+
+    def _watch_handovers(self) -> None:
+        checkers.WorkEndsFirst(self.stage)
 
     @property
     def voters(self) -> list[Machine]:
@@ -195,7 +205,7 @@ class World:
 
     def inject(self, kind: str) -> None:
         """Cause one fault now."""
-        if FAULTS[kind](self, self.rng):
+        if self.faults[kind](self, self.rng):
             self.stage.faults[kind] += 1
             if self.stage.log is not None:
                 self.stage.log("world", "fault", kind)

@@ -358,7 +358,8 @@ class Takeover:
             return "a standby, and no node has led to its primary yet"
         if self._inherits or self.promotion.chosen is not None:
             return ""
-        if line == self._complete and leader in (None, self._node, line.node):
+        is_successor = line == self._complete and self._stopped is None
+        if is_successor and leader in (None, self._node, line.node):
             return ""
         if 0 < self._epoch == line.epoch:
             return "a standby again, though it took writes in this epoch"

@@ -1,0 +1,85 @@
+"""Bugs planted in the keeper, each with the checker that must find it."""
+
+from typing import Any, Final
+
+from tests.simulation.planted import Function, Plant
+from tests.simulation.postgresql import checkers
+from tests.simulation.postgresql.world import COMMITS_RESUME
+from watchdog.keeper import look
+from watchdog.keeper.rules import takeover
+from watchdog.keeper.rules.replay import ReplayControl
+
+
+def _end_always_known(right: Function) -> Function:
+    return lambda *args: right(*args)._replace(is_end_known=True)
+
+
+def _unbound(right: Function) -> Function:
+    return lambda **_: right(has_guardian_support=False)
+
+
+def _never_stopped(right: Any) -> Function:
+    return _unbound(type("ForgetfulPromotion", (right,), {"is_abandoned": False}))
+
+
+def _unknown_is_zero(right: Function) -> Function:
+    def choose(*args: Any) -> Any:
+        choice = right(*args)
+        return choice._replace(lost=choice.lost or 0)
+
+    return choose
+
+
+def _stale_end(right: Function) -> Function:
+    def absent(*args: Any) -> Any:
+        return right(*args)._replace(position=1)
+
+    return absent
+
+
+REPLAY_POSITION: Final = Plant(
+    "a restarted standby answers with its replay position",
+    look,
+    "_server",
+    _end_always_known,
+    "restart_with_replay_backlog",
+)
+ABANDONED_PROMOTION: Final = Plant(
+    "an abandoned promotion is left to complete",
+    takeover,
+    "Promotion",
+    _never_stopped,
+    "promotion_outlasts_its_timeout",
+)
+POSTGRES_PLANTS: Final = {
+    REPLAY_POSITION: checkers.SYNCHRONOUS_COMMITS,
+    ABANDONED_PROMOTION: checkers.ONE_WRITER,
+    Plant(
+        "a promotion is not bound to the lease",
+        takeover,
+        "Promotion",
+        _unbound,
+        "keeper_hangs_during_promotion",
+    ): checkers.ONE_WRITER,
+    Plant(
+        "an unknown loss is reported as 0",
+        takeover,
+        "choose",
+        _unknown_is_zero,
+        "asynchronous_failover",
+    ): checkers.HONEST_LOSS,
+    Plant(
+        "the end of the old primary's WAL is understated",
+        look,
+        "_absent",
+        _stale_end,
+        "successor_misses_the_last_commits",
+    ): checkers.SWITCHOVER,
+    Plant(
+        "blocked replay is left alone",
+        ReplayControl,
+        "order",
+        lambda _: lambda *_: None,
+        "queries_block_all_standbys",
+    ): COMMITS_RESUME,
+}

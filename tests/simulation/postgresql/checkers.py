@@ -1,0 +1,86 @@
+"""The safety promises of docs/postgresql.md, judged by what clients were told.
+
+Clients write to every server that lets them, with or without the VIP.
+"""
+
+from typing import Any, Final
+
+from tests.simulation.postgresql.server import PostgresServer
+from tests.simulation.postgresql.wal import Timeline
+from tests.simulation.stage import Violation
+from watchdog.core.messages import Release
+from watchdog.instant import SECOND
+
+ONE_WRITER: Final = "never two servers accept writes"
+SYNCHRONOUS_COMMITS: Final = "no synchronous commit is lost"
+SWITCHOVER: Final = "a switchover loses nothing"
+HONEST_LOSS: Final = "a reported loss of 0 is true"
+
+
+class CommitChecker:
+    """Commits are acknowledged in WAL order, so the last one of each timeline stands for all."""
+
+    def __init__(self, *, is_synchronous: bool) -> None:
+        self._is_synchronous = is_synchronous
+        self._acknowledged: dict[Timeline, int] = {}
+        """Without the asynchronous commits that a completed failover has lost."""
+        self._handover: tuple[str, dict[Timeline, int]] | None = None
+        """The successor of a switchover in progress, and what it must have."""
+        self._handover_epoch = 0
+        self.last_commit_ns = -1
+        """When a commit was last acknowledged through the VIP."""
+
+    def on_writable(self, server: PostgresServer) -> None:
+        """`server` accepts writes now."""
+        for machine in server.machine.stage.machines:
+            other = machine.postgres
+            if other is not server and other.accepts_writes:
+                raise Violation(ONE_WRITER, f"{_origin(server)} and {_origin(other)}")
+        if not server.machine.is_serving:
+            return
+        if self._is_synchronous:
+            self._require(SYNCHRONOUS_COMMITS, server, self._acknowledged)
+        self._check_handover(server)
+        self._handover = None
+        history = server.instance.target
+        kept = self._acknowledged.items()
+        self._acknowledged = {one: end for one, end in kept if history.includes(one, end)}
+
+    def on_acknowledged(self, server: PostgresServer, timeline: Timeline, end: int) -> None:
+        """COMMIT has returned for everything up to `end`."""
+        if end > self._acknowledged.get(timeline, 0):
+            self._acknowledged[timeline] = end
+            if server.machine.is_serving:
+                self.last_commit_ns = server.machine.stage.heap.now
+
+    def on_release(self, _: Any, __: str, release: Release) -> None:
+        """A coordinator has stepped down."""
+        if release.prepared > self._handover_epoch and release.successor:
+            self._handover_epoch = release.prepared
+            self._handover = (release.successor, dict(self._acknowledged))
+
+    def on_no_loss_reported(self, server: PostgresServer) -> None:
+        """The keeper has logged a promotion with `lost=0`."""
+        if server.accepts_writes:
+            self._check_handover(server)
+            checker = SYNCHRONOUS_COMMITS if self._is_synchronous else HONEST_LOSS
+            self._require(checker, server, self._acknowledged)
+
+    def _check_handover(self, server: PostgresServer) -> None:
+        if self._handover is not None and self._handover[0] == server.name:
+            self._require(SWITCHOVER, server, self._handover[1])
+
+    def _require(self, checker: str, server: PostgresServer, commits: dict[Timeline, int]) -> None:
+        for timeline, end in commits.items():
+            if not server.instance.target.includes(timeline, end):
+                machines = [one for one in server.machine.stage.machines if one.has_server]
+                states = "; ".join(f"{one.name}: {one.postgres.describe()}" for one in machines)
+                raise Violation(checker, f"{server.name} lacks {timeline.number}:{end:x}. {states}")
+
+
+def _origin(server: PostgresServer) -> str:
+    requested_ns = server.instance.promotion_requested_ns
+    if requested_ns is None:
+        return f"{server.name} (started as a primary)"
+    ago_s = (server.machine.stage.heap.now - requested_ns) / SECOND
+    return f"{server.name} (asked to promote {ago_s:.1f} s ago)"

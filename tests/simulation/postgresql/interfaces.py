@@ -1,0 +1,270 @@
+"""Answers the keeper's SQL, file reads and signals from the model.
+
+Statements are recognised by their text, not interpreted; the system tests check the SQL itself.
+"""
+
+import asyncio
+import json
+import os
+import signal
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from types import SimpleNamespace
+from typing import Any, Final, NamedTuple
+
+from tests.simulation.postgresql.event_loop import local_machine
+from tests.simulation.postgresql.server import PostgresServer
+from tests.simulation.postgresql.wal import SEGMENT
+from watchdog.instant import MS
+from watchdog.keeper import files, hand, informant, look, postmaster, recovery, run, shutdown
+from watchdog.keeper.protocol import Refusal
+from watchdog.keeper.rules import control
+from watchdog.keeper.rules.server import text_of
+from watchdog.keeper.session import RefusedError, Session
+
+SYSTEM: Final = 7_000_000_000_000_000_001
+REPLAY_STATES: Final = {
+    "RecoveryConflictSnapshot": "blocked",
+    "RecoveryPause": "paused",
+    "RecoveryApplyDelay": "delayed",
+    "RecoveryWalStream": "idle",
+    "RecoveryRetrieveRetryInterval": "idle",
+}
+Row = tuple[str | None, ...]
+
+
+class SimulatedSession:
+    """A connection to the local server."""
+
+    def __init__(self, server: PostgresServer) -> None:
+        self.server = server
+        self._instance = server.instance
+        self._closed = asyncio.Event()
+        self._instance.on_disconnect.append(self._closed.set)
+
+    async def round_trip(self) -> None:
+        """Let a little time pass. Raises OSError if the server has closed the connection."""
+        await asyncio.sleep(local_machine().rng.uniform(0.0005, 0.015))
+        if self._closed.is_set():
+            raise ConnectionResetError("the server has closed the connection")
+
+    async def ask(self, sql: str) -> Row:
+        """Execute a statement. Its result is slightly out of date when it arrives."""
+        await self.round_trip()
+        row = self._execute(sql)
+        await self.round_trip()
+        return row
+
+    async def begin(self, sql: str) -> None:
+        """Execute a statement without waiting."""
+        self._execute(sql)
+
+    def _execute(self, sql: str) -> Row:
+        server, instance = self.server, self._instance
+        match sql:
+            case look.QUESTION:
+                specific = _standby_facts if instance.in_recovery else _primary_facts
+                return json.dumps(_settings(server)), json.dumps(specific(server))
+            case recovery.RECEIVER:
+                return (str(instance.receiver.pid),) if instance.receiver else ()
+            case recovery.IN_RECOVERY:
+                return ("t" if instance.in_recovery else "f",)
+            case shutdown.WRITERS:
+                return "0", "0"
+            case "SHOW synchronous_standby_names":
+                return (server.machine.database.standby_names,)
+            case "CHECKPOINT":
+                server.checkpoint()
+            case recovery.TERMINATE_CONFLICTS:
+                if instance.wait_event == "RecoveryConflictSnapshot":
+                    instance.query_until_ns = 0
+            case "SELECT pg_wal_replay_resume()":
+                self._require_recovery()
+                instance.is_paused = False
+            case "SELECT pg_promote(false)":
+                self._require_recovery()
+                server.signal_postmaster(server.request_promotion)
+            case _:
+                raise NotImplementedError(f"add this statement to the simulator: {sql}")
+        return ()
+
+    def _require_recovery(self) -> None:
+        if not self._instance.in_recovery:
+            raise RefusedError(Refusal("55000", "recovery is not in progress"))
+
+    async def ended(self) -> None:
+        """Return when the server has closed the connection."""
+        await self._closed.wait()
+
+    def close(self) -> None:
+        """Disconnect."""
+        if not self._closed.is_set():
+            self._instance.on_disconnect.remove(self._closed.set)
+            self._closed.set()
+
+
+def _settings(server: PostgresServer) -> dict[str, object]:
+    database = server.machine.database
+    return {
+        "system": SYSTEM,
+        "names": database.standby_names,
+        "waits": database.synchronous_commit == "on",
+        "conninfo": f"application_name={server.name}",
+        "apply_delay": str(server.apply_delay_ns // MS or ""),
+    }
+
+
+def _primary_facts(server: PostgresServer) -> dict[str, object]:
+    timeline, position = server.flush_position
+    return {
+        "flushed": text_of(position),
+        "wal_file": f"{timeline.number:08X}{position // SEGMENT:016X}",
+        "standbys": len(server.wal_senders()),
+    }
+
+
+def _standby_facts(server: PostgresServer) -> dict[str, object]:
+    instance = server.instance
+    return {
+        "received": instance.received and text_of(instance.received[1]),
+        "replayed": text_of(instance.replayed),
+        "timeline": server.data.min_recovery[0].number,
+        "segment_size": SEGMENT,
+        "cluster_name": "",
+        "streaming": bool(instance.receiver and instance.receiver.sender),
+        "replay": REPLAY_STATES.get(instance.wait_event),
+    }
+
+
+class SimulatedReplication:
+    """Has the interface of the keeper's `Replication`, without slots and connection options."""
+
+    async def follow(self, session: SimulatedSession, _: object, node: str) -> None:
+        """Set `primary_conninfo`."""
+        await session.round_trip()
+        if not node or session.server.upstream != node:
+            await self._alter_system(session, "upstream", node)
+
+    async def disconnect(self, session: SimulatedSession, server: object) -> None:
+        """Point it at a host that refuses connections."""
+        await self.follow(session, server, "")
+
+    async def prepare_promotion(self, session: SimulatedSession) -> None:
+        """Only takes time."""
+        await session.round_trip()
+
+    async def configure(self, session: SimulatedSession, values: Mapping[str, str]) -> None:
+        """Change the apply delay. All servers have the same `synchronous_standby_names`."""
+        delay_ns = int(values["recovery_min_apply_delay"]) * MS
+        await self._alter_system(session, "apply_delay_ns", delay_ns)
+
+    async def _alter_system(self, session: SimulatedSession, name: str, value: object) -> None:
+        await session.round_trip()
+        while session.server.instance.is_hung:  # the postmaster forwards SIGHUP
+            await session.round_trip()
+        setattr(session.server, name, value)
+        session.server.reload()
+        await session.round_trip()
+
+
+class SimulatedPath(NamedTuple):
+    """A file in the local data directory."""
+
+    stem: str
+
+    def __truediv__(self, name: str) -> "SimulatedPath":
+        return SimulatedPath(name)
+
+    def exists(self) -> bool:
+        """For standby.signal and WAL segments."""
+        data = local_machine().postgres.data
+        if self.stem == look.SIGNAL:
+            return data.has_standby_signal
+        number, start = int(self.stem[:8], 16), int(self.stem[8:], 16) * SEGMENT
+        return any(
+            timeline.number == number and timeline.begin - SEGMENT < start < end
+            for timeline, end in data.written.items()
+        )
+
+    def glob(self, _: str) -> list["SimulatedPath"]:
+        """The history files."""
+        numbers = local_machine().postgres.data.histories
+        return [SimulatedPath(f"{number:08X}") for number in numbers if number > 1]
+
+    def read_bytes(self) -> bytes:
+        """The contents of a history file."""
+        points = local_machine().postgres.data.histories[int(self.stem, 16)].switch_points
+        return "".join(f"{one.number}\t{text_of(end)}\t-\n" for one, end in points.items()).encode()
+
+
+async def _log_in(*_: object) -> SimulatedSession:
+    server = local_machine().postgres
+    await asyncio.sleep(0.003)
+    instance = server.instance
+    while instance and instance is server.instance and instance.is_hung:  # noqa: ASYNC110
+        await asyncio.sleep(0.2)
+    if instance is None or instance is not server.instance:
+        raise ConnectionRefusedError("connection refused")
+    if not server.accepts_connections:
+        raise RefusedError(Refusal("57P03", "the database system is not accepting connections"))
+    return SimulatedSession(server)
+
+
+def _find_postmaster(_: object) -> postmaster.Postmaster | None:
+    instance = local_machine().postgres.instance
+    if instance is None:
+        return None
+    return postmaster.Postmaster(instance.pid, 5432, "", "", instance.stop_at_ns is not None)
+
+
+def _control_of(_: object) -> SimpleNamespace:
+    data = local_machine().postgres.data
+    timeline, end = data.checkpoint
+    state = control.STATES.index(data.cluster_state)
+    return SimpleNamespace(state=state, system=SYSTEM, timeline=timeline.number, end=end)
+
+
+def _kill(pid: int, number: int) -> None:
+    server = local_machine().postgres
+    instance = server.instance
+    if instance and instance.receiver and instance.receiver.pid == pid:
+        server.stop_receiver()
+    elif instance is None or instance.pid != pid:
+        raise ProcessLookupError
+    elif number == signal.SIGCONT:
+        server.continue_postmaster()
+    elif number == signal.SIGKILL:
+        server.kill()
+    else:
+        server.signal_postmaster(server.shut_down if number == signal.SIGINT else server.kill)
+
+
+def _now_ms() -> int:
+    machine = local_machine()
+    return machine.clock.read(machine.stage.heap.now).boot_ns // MS
+
+
+REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
+    (Session, "log_in", _log_in),
+    (postmaster, "find", _find_postmaster),
+    (files, "control_of", _control_of),
+    (look, "Path", SimulatedPath),
+    (hand, "Path", SimulatedPath),
+    (os, "kill", _kill),  # for every module: a simulated pid must never get a real signal
+    (informant, "has_own_cgroup", lambda _: True),
+    (run, "clock", SimpleNamespace(now_ms=_now_ms)),
+    (run, "NodeLink", lambda *_: local_machine().keeper.link),
+)
+
+
+@contextmanager
+def simulated_io() -> Iterator[None]:
+    """Redirect the keeper's I/O to the model."""
+    originals = [(owner, name, vars(owner)[name]) for owner, name, _ in REPLACEMENTS]
+    for replacement in REPLACEMENTS:
+        setattr(*replacement)
+    try:
+        yield
+    finally:
+        for original in originals:
+            setattr(*original)

@@ -1,0 +1,178 @@
+"""Runs the shipped keeper on a simulated machine, connected to its node process and guardian."""
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any, Final
+
+from ipc.requests import parse_verb
+from tests.simulation.postgresql.event_loop import SimulatedLoop, local_machine
+from tests.simulation.postgresql.interfaces import SimulatedReplication, simulated_io
+from watchdog.core import events
+from watchdog.core.events import KEEPER
+from watchdog.core.report import Council
+from watchdog.instant import MS
+from watchdog.keeper import run
+from watchdog.keeper.hand import Hand
+from watchdog.keeper.informant import Informant
+from watchdog.keeper.look import Looker
+from watchdog.keeper.rules.judge import Judge
+from watchdog.keeper.rules.line import Memory
+from watchdog.keeper.rules.takeover import Takeover
+
+DELAY_NS: Final = MS // 2
+"""Latency of the control socket."""
+DRAIN_MS: Final = 10_000
+DATA: Final = "/nonexistent/simulated"
+USER: Final = "postgres"
+
+
+class KeeperProcess:
+    """The keeper of one machine, across restarts. Has the interface of the stand-in `Keeper`."""
+
+    def __init__(self, machine: Any, observer: Any) -> None:
+        self._machine = machine
+        self._observer = observer
+        self.memory = Memory()
+        """What is on disk."""
+        self.loop: SimulatedLoop | None = None
+        self.link: ControlConnection | None = None
+        self.agreed: set[int] = set()
+
+    def start(self) -> None:
+        """Start the process, unless it runs or has no guardian."""
+        if self.loop is None and self._machine.guardian is not None:
+            self.loop = SimulatedLoop(self._machine)
+            self.loop.create_task(self._main()).add_done_callback(asyncio.Task.result)
+
+    def stop(self) -> None:
+        """SIGKILL."""
+        loop, link, self.loop, self.link = self.loop, self.link, None, None
+        if link is not None:
+            link.close()
+        if loop is not None:
+            with simulated_io():
+                loop.kill()
+
+    def thaw(self) -> None:
+        """SIGCONT."""
+        if self.loop is not None:
+            self.loop.is_frozen = False
+            self.loop.run_ready()
+
+    def look(self, council: Council) -> None:
+        """The node process has finished a step."""
+        if self.link is not None:
+            self.link.push(council)
+
+    def replay(self) -> None:
+        """A new node process runs."""
+        if self.link is not None:
+            self.loop.call_later(self._machine.rng.uniform(0.01, 0.4), self.link.register)
+
+    async def _main(self) -> None:
+        """The wiring of `watchdog.keeper.__main__`, without the background tasks."""
+        machine = self._machine
+        await asyncio.sleep(machine.rng.uniform(0.05, 0.3))
+        looker = hand = takeover = None
+        if machine.has_server:
+            informant = Informant(machine.guardian, may_be_promoting=self.memory.promoted_in > 0)
+            looker = Looker(DATA, USER, informant)
+            hand = Hand(DATA, USER, SimulatedReplication(), informant, machine.jobs)
+            members = [member.name for member in machine.file.members if not member.witness]
+            takeover = Takeover(machine.name, members, DRAIN_MS, machine.database.lag_max)
+        judge = Judge(machine.name, self.memory, has_server=machine.has_server, takeover=takeover)
+        log = SimpleNamespace(info=self._log, warning=self._log, error=self._log)
+        keeper = run.Keeper(judge, SimpleNamespace(save=self._save), looker, log, hand)
+        self.link = ControlConnection(machine, keeper)
+        await keeper.run(SimpleNamespace(path="", authkey_file=None))
+
+    def _save(self, memory: Memory) -> None:
+        if local_machine().disk.fails:
+            raise OSError(5, "Input/output error")
+        self.memory = memory
+
+    def _log(self, event: str, **fields: object) -> None:
+        machine = local_machine()
+        if machine.stage.log is not None:
+            machine.stage.log(machine.name, "keeper", f"{event} {fields}")
+        if event == "order_done" and fields.get("lost") == 0:
+            self._observer.on_no_loss_reported(machine.postgres)
+
+
+class ControlConnection:
+    """Both ends of the control socket: `NodeLink`, and the node process's `LifecheckDesk`."""
+
+    def __init__(self, machine: Any, keeper: run.Keeper) -> None:
+        self._machine = machine
+        self._heap = machine.stage.heap
+        self._loop = machine.keeper.loop
+        self._keeper = keeper
+        self._node: Any = None
+        self._pushed: Council | None = None
+        self._reports = 0
+        self.last_report: Any = None
+
+    async def run(self) -> None:
+        """Register, and have the report repeated."""
+        await asyncio.sleep(0.002)
+        self.register()
+        while True:
+            await asyncio.sleep(run.REPEAT_S)
+            self._keeper.repeat()
+
+    def register(self) -> None:
+        """Connect to the present node process, which sends the council first."""
+        node = local_machine().node
+        if node is None or node is self._node:
+            return
+        if node.frozen:
+            self._loop.call_later(0.1, self.register)
+            return
+        self._node = self.last_report = None
+        self._pushed = node.node.council()
+        self._keeper.pushed(_message(self._pushed))
+        self._node = node
+        self._keeper.registered()
+
+    def push(self, council: Council) -> None:
+        """Send the council to the keeper if it has changed."""
+        if self._node is self._machine.node and council != self._pushed:
+            self._pushed = council
+            self._heap.after(DELAY_NS, self._loop.call_soon, self._keeper.pushed, _message(council))
+
+    def send(self, body: dict[str, object]) -> bool:
+        """Send a request to the node process. False if there is no connection."""
+        if self._node is None or not self._node.alive:
+            return False
+        if body["verb"] == "report":
+            self._heap.after(DELAY_NS, self._deliver, self._node, parse_verb(body))
+        return True
+
+    def close(self) -> None:
+        """The keeper has exited."""
+        node, self._node = self._node, None
+        if node is not None:
+            self._heap.after(DELAY_NS, lambda: self._invalidate(node, self._reports))
+
+    def _deliver(self, node: Any, report: Any) -> None:
+        self._reports += 1
+        self._heap.after(report.valid_ms * MS, self._invalidate, node, self._reports)
+        if report == self.last_report or not node.alive:
+            return
+        self.last_report = report
+        own, said = report.own, report.own.preparation
+        self._machine.keeper.agreed.add(own.consent)
+        node.post(events.StandingReported(KEEPER, own.handicap, own.veto, own.elsewhere))
+        node.post(events.KeeperReported(own.note, own.consent))
+        result = said.done, said.successor, said.failure
+        node.post(events.PreparationReported(said.needed, said.heir, *result))
+
+    def _invalidate(self, node: Any, reports: int) -> None:
+        if reports == self._reports and self.last_report is not None:
+            self.last_report = None
+            node.post(events.LifecheckLost(KEEPER, "simulated"))
+
+
+def _message(council: Council) -> dict[str, object]:
+    others = [other._asdict() for other in council.others]
+    return council._asdict() | {"event": "council", "others": others}

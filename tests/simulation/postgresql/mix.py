@@ -1,0 +1,91 @@
+"""What a PostgreSQL seed stands for: the cluster, its replication settings, and its faults."""
+
+from dataclasses import dataclass, replace
+from random import Random
+from typing import Final
+
+from tests.simulation.files import NAMES
+from tests.simulation.mix import Mix, draw
+from tests.simulation.postgresql.faults import HOUR_NS, POSTGRES_FAULTS
+from watchdog.instant import SECOND
+
+FIRST_SEED: Final = 1_000_000_000
+"""Seeds from here on run PostgreSQL."""
+GENERAL_KINDS: Final = (
+    "node crash",
+    "guardian crash",
+    "power loss",
+    "node freeze",
+    "guardian freeze",
+    "freeze of user space",
+    "loss",
+    "TCP stalled",
+    "delay of seconds",
+    "one-way cut",
+    "symmetric partition",
+    "bridge partition",
+    "fsync delay",
+    "fsync error",
+    "health flap",
+    "stop of a node",
+    "drain",
+    "pause",
+    "keeper gone",
+)
+"""Without the documented limits: lost state files, and a machine whose sentinel is stopped too."""
+SWITCHOVERS: Final = ("switchover", "resign", "switchover in trouble")
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseConfig:
+    """The settings of all servers."""
+
+    standby_count: int = 1
+    """The number in `synchronous_standby_names`; 0: that setting is empty."""
+    synchronous_commit: str = "on"
+    delayed_node: str = ""
+    apply_delay_ns: int = HOUR_NS
+    """`recovery_min_apply_delay` of that node."""
+    lag_max: int | None = 64 << 20
+
+    @property
+    def standby_names(self) -> str:
+        """`synchronous_standby_names`."""
+        return f"ANY {self.standby_count} (*)" if self.standby_count else ""
+
+    @property
+    def confirmations(self) -> int:
+        """How many standbys a commit waits for."""
+        return self.standby_count if self.synchronous_commit == "on" else 0
+
+    @property
+    def durability(self) -> str:
+        """A word for reports."""
+        return "sync" if self.confirmations else "async"
+
+
+def draw_cluster(
+    seed: int, *, profile: str | None = None, topology: str | None = None
+) -> tuple[Mix, DatabaseConfig]:
+    """Draw the parameters of `seed`. Given values replace the drawn ones."""
+    rng = Random(f"postgresql/{seed}")
+    drawn = rng.choice(("default", "wan")), rng.choice(("3", "3", "3", "3", "2w", "2w", "5"))
+    mix = draw(seed, profile=profile or drawn[0], topology=topology or drawn[1])
+    kinds = [kind for kind in GENERAL_KINDS if rng.random() < 0.2]
+    kinds += [kind for kind in (*POSTGRES_FAULTS, *SWITCHOVERS) if rng.random() < 0.5]
+    mix = replace(
+        mix,
+        kinds=tuple(kinds) or ("power loss",),
+        gap_ns=rng.choice((2, 3, 6)) * SECOND,
+        phase_ns=60 * SECOND,
+        rounds=1 if mix.profile == "default" else 2,
+        has_keeper=True,
+    )
+    servers = int(mix.topology.rstrip("wt"))
+    return mix, DatabaseConfig(
+        standby_count=rng.choice((0, 1, 1, servers // 2)),
+        synchronous_commit="local" if rng.random() < 0.1 else "on",
+        delayed_node=rng.choice(NAMES[1:servers]) if rng.random() < 0.25 else "",
+        apply_delay_ns=rng.choice((10 * SECOND, HOUR_NS)),
+        lag_max=rng.choice((None, 1 << 20, 64 << 20)),
+    )

@@ -1,0 +1,176 @@
+"""Directed PostgreSQL scenarios: sequences that random faults produce only rarely.
+
+Each starts with alpha as the primary. Afterwards all faults end, and the cluster must recover.
+"""
+
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import replace
+from typing import Final
+
+from tests.simulation.postgresql.faults import HOUR_NS
+from tests.simulation.postgresql.mix import DatabaseConfig, draw_cluster
+from tests.simulation.postgresql.server import WRITE_MAX, PostgresServer
+from tests.simulation.postgresql.world import PostgresWorld
+from tests.simulation.stage import Violation
+from watchdog.core.events import Command
+from watchdog.core.planned_work import DRAIN
+from watchdog.instant import SECOND
+
+FAILOVER_NS: Final = 20 * SECOND
+EXPECTATION: Final = "the scenario's expectation"
+Scenario = Callable[..., None]
+SCENARIOS: Final[dict[str, tuple[Scenario, str, DatabaseConfig]]] = {}
+
+
+def run_scenario(name: str, seed: int) -> None:
+    """Raises Violation."""
+    play, topology, database = SCENARIOS[name]
+    mix, _ = draw_cluster(seed, profile="default", topology=topology)
+    with closing(PostgresWorld(replace(mix, failback=False), database)) as world:
+        world.expect_replication()
+        world.advance(2 * SECOND)
+        play(world, *world.servers)
+        world.heal()
+        world.expect_progress()
+        world.expect_full_recovery()
+
+
+def scenario(topology: str = "3", **settings: object) -> Callable[[Scenario], Scenario]:
+    """Register a scenario. It gets the world and its servers."""
+
+    def register(play: Scenario) -> Scenario:
+        SCENARIOS[play.__name__] = (play, topology, DatabaseConfig(**settings))
+        return play
+
+    return register
+
+
+def _expect_primary(world: PostgresWorld, server: PostgresServer) -> None:
+    world.expect_commits(FAILOVER_NS)
+    if not server.accepts_writes:
+        raise Violation(EXPECTATION, f"{server.name} is not the primary: {server.describe()}")
+
+
+def _await_promotion_request(world: PostgresWorld, server: PostgresServer) -> None:
+    world.wait_until(EXPECTATION, lambda: server.instance.promotion_requested_ns, FAILOVER_NS)
+
+
+def _fall_behind(world: PostgresWorld, server: PostgresServer) -> None:
+    world.advance(2 * SECOND)
+    server.is_cut_off = True
+    world.advance(2 * SECOND)
+
+
+@scenario()
+def restart_with_replay_backlog(world, alpha, beta, gamma):
+    """Only gamma has the last commits, and after a reboot it does not know that yet."""
+    gamma.replay_speed = WRITE_MAX // 64
+    _fall_behind(world, beta)
+    alpha.machine.lose_power()
+    gamma.machine.lose_power()
+    gamma.machine.power_on()
+    beta.is_cut_off = False
+    world.advance(15 * SECOND)
+    gamma.replay_speed = WRITE_MAX
+    _expect_primary(world, gamma)
+
+
+@scenario()
+def promotion_outlasts_its_timeout(world, alpha, beta, _):
+    """The successor's promotion would complete after another node has taken over."""
+    beta.slowness_ns = 50 * SECOND
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    _await_promotion_request(world, beta)
+    world.advance(SECOND)
+    beta.machine.lifecheck.set_health(healthy=False)
+    world.advance(52 * SECOND)
+
+
+@scenario()
+def keeper_hangs_during_promotion(world, alpha, beta, _):
+    """Only the guardian can stop the server when its node is cut off as well."""
+    beta.slowness_ns = 15 * SECOND
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    _await_promotion_request(world, beta)
+    beta.machine.keeper.loop.is_frozen = True
+    world.network.isolate(beta.machine.index)
+    world.advance(17 * SECOND)
+
+
+@scenario()
+def query_blocks_the_successor(world, alpha, beta, _):
+    """A switchover terminates the query."""
+    beta.instance.query_until_ns = HOUR_NS
+    world.advance(2 * SECOND)
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    _await_promotion_request(world, beta)
+    _expect_primary(world, beta)
+
+
+@scenario()
+def queries_block_all_standbys(world, alpha, beta, gamma):
+    """One must be promoted, and the other must confirm its commits."""
+    beta.instance.query_until_ns = gamma.instance.query_until_ns = HOUR_NS
+    world.advance(2 * SECOND)
+    alpha.machine.lose_power()
+    world.expect_commits(FAILOVER_NS)
+
+
+@scenario()
+def replay_paused_on_all_standbys(world, alpha, beta, gamma):
+    """As after a higher `max_connections` on the primary."""
+    beta.instance.is_paused = gamma.instance.is_paused = True
+    world.advance(2 * SECOND)
+    alpha.machine.lose_power()
+    world.expect_commits(FAILOVER_NS)
+
+
+@scenario(delayed_node="beta")
+def delayed_standby_is_ahead(world, alpha, _, gamma):
+    """Gamma fetches the missing WAL from it, and then needs it to confirm commits."""
+    _fall_behind(world, gamma)
+    alpha.machine.lose_power()
+    gamma.is_cut_off = False
+    _expect_primary(world, gamma)
+
+
+@scenario()
+def drained_standby_is_ahead(world, alpha, beta, gamma):
+    """Gamma fetches the missing WAL from it."""
+    alpha.machine.plan_work(DRAIN, beta.name, 30_000)
+    _fall_behind(world, gamma)
+    alpha.machine.lose_power()
+    gamma.is_cut_off = False
+    _expect_primary(world, gamma)
+
+
+@scenario()
+def two_promotions_take_the_same_timeline(world, alpha, beta, _):
+    """Beta is cut off at the moment when it accepts writes, so nobody has its history file."""
+    beta.slowness_ns = SECOND // 4
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    _await_promotion_request(world, beta)
+    world.network.isolate(beta.machine.index)
+    world.expect_commits(FAILOVER_NS)
+    if beta.data.histories.get(2) in (None, world.holder.postgres.data.histories[2]):
+        raise Violation(EXPECTATION, "there is only one timeline 2")
+
+
+@scenario(standby_count=0)
+def successor_misses_the_last_commits(world, alpha, beta, _):
+    """Replication stalls between the check of the successor and the shutdown."""
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    world.advance(SECOND // 20)
+    beta.is_cut_off = True
+    world.advance(20 * SECOND)
+    _expect_primary(world, alpha)
+
+
+@scenario("2w", standby_count=0)
+def asynchronous_failover(world, alpha, beta):
+    """The last commits are lost, although no keeper has seen a lag."""
+    beta.is_cut_off = True
+    world.advance(SECOND // 10)
+    alpha.machine.lose_power()
+    _expect_primary(world, beta)
