@@ -100,6 +100,8 @@ class PostgresqlPlan:
     """Old WAL that the server keeps for the others; 0: its own setting stays."""
     lag_max_mib: int | None = None
     """WAL that a failover may lose; None: any amount."""
+    hosts: Mapping[str, str] | None = None
+    """The host name or address of a member's server, where it is not to be derived."""
 
     @property
     def handover_ms(self) -> int:

@@ -40,6 +40,8 @@ def postgresql_part(config: Config, node: str) -> dict[str, Any] | None:
         "drain_ms": config.postgresql.drain_timeout,
         "wal_keep_mib": config.postgresql.wal_keep_mib,
         "lag_max_mib": None if loss == ANY_LOSS else loss,
+        # A guardian of version 0.2.0 rejects a plan with a key that it does not know.
+        **({"hosts": config.postgresql.hosts} if config.postgresql.hosts else {}),
     }
 
 
@@ -59,6 +61,10 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[Problem]:
     table = config.postgresql
     if table is None or (node is not None and config.nodes[node].role == "witness"):
         return
+    for name in sorted((table.hosts or {}).keys() - config.nodes.keys()):
+        yield Problem(
+            ("postgresql", "hosts"), f"{name} is not in [nodes]", "", "correct or remove it"
+        )
     place = shlex.quote(table.data)
     try:
         FilePath(table.data).stat()

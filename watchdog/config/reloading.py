@@ -50,7 +50,7 @@ def options_of(config: Config) -> Options:
     for name, service in config.service.items():
         found[f"service.{name}"] = {"digest": digest_of(service.model_dump())}
     found["http"] = http_part(config)
-    found["postgresql"] = config.postgresql and config.postgresql.model_dump()
+    found["postgresql"] = config.postgresql and config.postgresql.model_dump(exclude_none=True)
     return dict(json.loads(json.dumps(found)))  # as the plan gives them back: lists, not tuples
 
 

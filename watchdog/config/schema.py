@@ -27,6 +27,7 @@ from watchdog.config.values import (
     Duration,
     DurationPair,
     FilePath,
+    Hosts,
     Interfaces,
     KeyPath,
     Kind,
@@ -228,6 +229,7 @@ class Postgresql(BaseModel):
     drain_timeout: Duration = 10_000
     wal_keep_mib: WalSize = 1024
     lag_max_mib: Loss = 64
+    hosts: Hosts | None = None
 
 
 class Config(BaseModel):

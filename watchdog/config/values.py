@@ -226,6 +226,20 @@ def read_interfaces(value: object) -> str | dict[str, str]:
     return {check_name(node): read_interface(name) for node, name in value.items()}
 
 
+def read_hosts(value: object) -> dict[str, str]:
+    """Read a table with one host name or address for each node in it."""
+    hint = 'write hosts = { alpha = "db1.example.com", beta = "10.1.0.12" }'
+    if not isinstance(value, dict):
+        refuse("is not a table", hint=hint)
+    hosts = {check_name(node): need_text(host) for node, host in value.items()}
+    for host in hosts.values():
+        if not re.fullmatch(
+            r"\w[\w.-]{0,252}|([0-9a-fA-F]{0,4}:){2,7}[0-9a-fA-F.]*", host, re.ASCII
+        ):
+            refuse(f"has {host!r}, which is not one host name or address", hint=hint)
+    return hosts
+
+
 def read_path(value: object) -> str:
     """Read an absolute path, because the daemon may be started in any directory."""
     text = need_text(value)
@@ -281,6 +295,7 @@ DurationPair = Annotated[tuple[int, int], Kind("pair of durations"), BeforeValid
 Address = Annotated[str, Kind("address"), BeforeValidator(read_address)]
 NodeAddress = Annotated[str, Kind("address"), BeforeValidator(read_node_address)]
 VipAddress = Annotated[str, Kind("address/prefix"), BeforeValidator(read_vip)]
+Hosts = Annotated[dict[str, str], Kind("table"), BeforeValidator(read_hosts)]
 Interfaces = Annotated[
     str | dict[str, str], Kind("interface or table"), BeforeValidator(read_interfaces)
 ]

@@ -21,9 +21,11 @@ from watchdog.keeper.errands import Errands
 from watchdog.keeper.guard import Guard
 from watchdog.keeper.hand import Hand
 from watchdog.keeper.informant import Informant
+from watchdog.keeper.login_probe import LoginProbe
 from watchdog.keeper.look import Looker
 from watchdog.keeper.memory import MemoryFile
 from watchdog.keeper.replication import Replication
+from watchdog.keeper.route_finder import RouteFinder
 from watchdog.keeper.rules.judge import Judge
 from watchdog.keeper.rules.line import words
 from watchdog.keeper.rules.survey import Limits
@@ -94,12 +96,17 @@ async def _run(
     eyes = Looker(data, user, informant if node.postgresql.takes_over else None) if data else None
     servers = Servers(node.members)
     state = ClusterState()
-    hand = takeover = tending = None
+    hand = takeover = None
+    background: list[Tending | LoginProbe] = []
     if node.postgresql.takes_over:
         errands = Errands(guard, node.run_dir, servers.for_guardian)
-        keep = node.postgresql.wal_keep_mib
-        tending = Tending(data, user, node.name, servers.addresses, keep, errands, log)
-        replication = Replication(node.name, servers.addresses)
+        replication = Replication(node.name, servers.addresses, state)
+        vips = [vip.address for vip in plan.group.vips]
+        finder = RouteFinder(replication, node.postgresql.hosts or {}, vips)
+        background = [
+            Tending(data, user, replication, node.postgresql.wal_keep_mib, errands, log),
+            LoginProbe(data, user, replication, finder, node.postgresql.rejoin),
+        ]
         hand = Hand(data, user, replication, informant, errands)
         lag_mib = node.postgresql.lag_max_mib
         lag_max = None if lag_mib is None else lag_mib << 20
@@ -111,11 +118,9 @@ async def _run(
             has_guardian_support=options.binds_promotions,
         )
     judge = Judge(node.name, memory, has_server=bool(data), takeover=takeover)
-    if tending is not None:
-        tending.is_paused = lambda: state.is_paused
     log.info("keeper_started", data=data, line=words(memory.line))
     async with asyncio.TaskGroup() as group:
-        beside = [group.create_task(tending.run())] if tending else []
+        beside = [group.create_task(work.run()) for work in background]
         surveyor = _surveyor(plan, user, servers, state, log) if data else None
         await Keeper(judge, file, eyes, log, hand, surveyor, servers, state).run(node.ipc, feed)
         for task in beside:

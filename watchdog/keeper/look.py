@@ -13,7 +13,7 @@ from watchdog.keeper import files, postmaster, wal
 from watchdog.keeper.informant import Informant
 from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.protocol import ProtocolError
-from watchdog.keeper.rules import conninfo, control, synchronous
+from watchdog.keeper.rules import control, synchronous, topology
 from watchdog.keeper.rules.durability import COMMITS_WAIT, CommitPolicy
 from watchdog.keeper.rules.server import INHERITED, Replay, Role, Server, position_of
 from watchdog.keeper.session import RefusedError, Session
@@ -32,6 +32,7 @@ QUESTION: Final = f"""
 SELECT json_build_object(
   'system', (SELECT system_identifier FROM pg_control_system()),
   'names', current_setting('synchronous_standby_names'),
+  'cluster_name', current_setting('cluster_name'),
   'waits', {COMMITS_WAIT},
   'conninfo', current_setting('primary_conninfo'),
   'apply_delay', CASE current_setting('recovery_min_apply_delay') WHEN '0' THEN '' ELSE
@@ -44,7 +45,6 @@ CASE WHEN pg_is_in_recovery() THEN json_build_object(
   'timeline', greatest((SELECT timeline_id FROM pg_control_checkpoint()),
                        (SELECT min_recovery_end_timeline FROM pg_control_recovery())),
   'segment_size', pg_size_bytes(current_setting('wal_segment_size')),
-  'cluster_name', current_setting('cluster_name'),
   'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
   'replay', (SELECT CASE
      WHEN {IS_CONFLICT} THEN 'blocked'
@@ -162,9 +162,14 @@ async def poll(session: Session, data: Path) -> Server:
 
 
 def _server(facts: dict[str, Any], data: Path) -> Server:
-    name = facts.get("cluster_name", "")
+    settings = {
+        "primary_conninfo": facts["conninfo"],
+        "cluster_name": facts.get("cluster_name", ""),
+        "synchronous_standby_names": facts["names"],
+    }
+    name = ""  # that of the node
     with contextlib.suppress(ValueError):
-        name = conninfo.read(facts["conninfo"]).get("application_name", name)
+        name = topology.application_name(settings, name)
     server = Server(
         Role.PRIMARY,
         system=facts["system"] % (1 << 64),  # SQL shows it as a signed number

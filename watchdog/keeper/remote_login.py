@@ -11,13 +11,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from watchdog.keeper.rules import conninfo
+from watchdog.keeper.rules import conninfo, session_settings
 
-SESSION_OPTIONS: Final = (
-    "-c search_path=pg_catalog,pg_temp -c statement_timeout=0 -c lock_timeout=0 "
-    "-c idle_in_transaction_session_timeout=0 -c default_transaction_read_only=off "
-    r"-c default_transaction_isolation=read\ committed -c standard_conforming_strings=on "
-    "-c client_min_messages=error"
+SESSION_OPTIONS: Final = " ".join(
+    f"-c {name}=" + value.replace(" ", "\\ ")
+    for name, value in session_settings.FOR_ANY_ROLE.items()
 )
 """Overrides what the owner of a database or a role may have set. Also valid as PGOPTIONS."""
 KEEPALIVES: Final = {"keepalives_idle": "10", "keepalives_interval": "5", "keepalives_count": "4"}

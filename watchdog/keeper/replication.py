@@ -1,54 +1,146 @@
-"""Configures from which server the local standby streams WAL."""
+"""Configures from which server the local standby streams WAL.
 
-from collections.abc import Mapping
+All changes of the server's settings and slots go through one lock, and are decided on a state that
+was read under it. So a background task cannot undo a `disconnect`. Nothing that holds the lock
+waits for DNS or for another machine.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Mapping
 from typing import Final
 
+from watchdog.keeper import alter_system
+from watchdog.keeper.cluster_state import ClusterState
 from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.rules import conninfo, synchronous
-from watchdog.keeper.session import Session
+from watchdog.keeper.rules import conninfo, local_state, routes, slots, topology
+from watchdog.keeper.rules.local_state import LocalState, MemberInfo
+from watchdog.keeper.session import RefusedError, Session
 
-PRESENT: Final = """
-SELECT current_setting('primary_conninfo'), current_setting('cluster_name'),
-       current_setting('synchronous_standby_names')
+TERMINATE: Final = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE pid = {} AND pid <> pg_backend_pid() AND application_name LIKE 'quorumdog%'
+"""
+CREATE_SLOT: Final = """
+SELECT pg_create_physical_replication_slot({0}, {1})
+WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {0})
 """
 
 
 class Replication:
     """`servers`: name and address of each node with a server."""
 
-    def __init__(self, node: str, servers: Mapping[str, str]) -> None:
-        self._node = node
-        self._servers = servers
+    def __init__(
+        self, node: str, servers: Mapping[str, str], state: ClusterState | None = None
+    ) -> None:
+        self.node = node
+        self.servers = servers
+        self.state = state or ClusterState()
+        self.info = MemberInfo()
+        self._lock = asyncio.Lock()
+        self._frozen_start: str | None = None
+        """The start time of the server that was disconnected, or prepared for a promotion."""
+        self._interrupted_pid = 0
+        """A backend whose statement may still be running after a timeout."""
+        self._followed = ""
 
     async def follow(self, session: Session, server: Postmaster, node: str) -> bool:
         """Configure streaming from `node`. Return True if the configuration had to change."""
-        if node not in self._servers:
+        del server
+        if node not in self.servers:
             raise ValueError(f"{node} is no longer a member")
-        return await self._point(session, self._servers[node], server.port)
+        address = self.servers[node]
+        others = [other for other in self.servers.values() if other != address]
+        async with self.locked(session) as local:
+            wanted = routes.following(local, address, others, self.peers.get(node))
+            await self.change(session, local, wanted)
+            self._frozen_start, self._followed = None, node
+            return wanted != local
 
     async def disconnect(self, session: Session, server: Postmaster) -> None:
         """Configure an unreachable host. The caller stops a WAL receiver that is still running."""
-        await self._point(session, conninfo.STOPPED, server.port)
+        async with self.locked(session) as local:
+            self._frozen_start = local.started_at
+            nowhere = topology.ServerRoute(conninfo.STOPPED, "", str(server.port))
+            wanted = routes.pointed(local, nowhere)
+            # Always written: the file may have a value that the server has not loaded yet.
+            await self.change(session, local.after({"primary_conninfo": ""}), wanted)
 
     async def prepare_promotion(self, session: Session) -> None:
-        """Create what the other standbys need in order to follow this server."""
+        """Create the slots of the other members. `SlotMaintainer` repeats and reports a failure."""
+        with contextlib.suppress(RefusedError, ValueError):
+            async with self.locked(session) as local:
+                self._frozen_start = local.started_at
+                created = {}
+                for node, name in local.stored.slots.items():
+                    with contextlib.suppress(RefusedError):
+                        await session.ask(CREATE_SLOT.format(conninfo.literal(name), "true"))
+                        created[node] = name
+                up = {node for node, info in self.peers.items() if info.is_up} - {self._followed}
+                listed = {
+                    *local.stored.awaited_slots,
+                    *slots.names_in(local.settings[slots.AWAITED]),
+                }
+                awaited = tuple(sorted(listed & {*created.values()}))
+                self.publish(
+                    self.info._replace(free_slots=tuple(created.values()), awaited_slots=awaited)
+                )
+                wanted = local.storing(local.stored._replace(awaited_slots=awaited))
+                available = [name for node, name in created.items() if node in up]
+                await self.change(session, local, slots.awaiting(wanted, (), available))
 
     async def configure(self, session: Session, values: Mapping[str, str | None]) -> None:
         """Change settings durably and reload them. None removes an earlier change."""
-        for name, value in values.items():
-            text = "DEFAULT" if value is None else conninfo.literal(value)
-            await session.ask(f"ALTER SYSTEM SET {name} = {text}")
-        await session.ask("SELECT pg_reload_conf()")
+        async with self.locked(session):
+            await alter_system.apply(session, values)
 
-    async def _point(self, session: Session, host: str, port: int) -> bool:
-        found = await session.ask(PRESENT)
-        present, cluster_name, names = (value or "" for value in found)
-        known = self._node, *synchronous.read(names).names
-        is_there = conninfo.is_at(present, host, port)
-        if is_there and conninfo.is_named(present, cluster_name, known):
-            return False
-        values = {"primary_conninfo": conninfo.pointed_at(present, host, port, self._node)}
-        if not is_there:  # the slot is on the old primary
-            values["primary_slot_name"] = ""
-        await self.configure(session, values)
-        return True
+    # --- for the background tasks
+
+    async def read(self, session: Session) -> LocalState:
+        """Return the state of the server."""
+        return local_state.parse(self.node, await session.ask(local_state.QUERY))
+
+    @contextlib.asynccontextmanager
+    async def locked(self, session: Session) -> AsyncIterator[LocalState]:
+        """Yield the state of the server, which no other task changes meanwhile."""
+        async with self._lock:
+            if self._interrupted_pid:
+                await session.ask(TERMINATE.format(self._interrupted_pid))
+                self._interrupted_pid = 0
+            local = await self.read(session)
+            try:
+                yield local
+            except asyncio.CancelledError:
+                self._interrupted_pid = local.backend_pid
+                raise
+
+    async def change(self, session: Session, local: LocalState, wanted: LocalState) -> None:
+        """Apply the difference, within `locked`. What is to be remembered is stored first."""
+        names = sorted(wanted.settings, key=lambda name: name != topology.SETTING)
+        changed = [name for name in names if wanted.settings[name] != local.settings[name]]
+        if changed:
+            await alter_system.apply(session, {name: wanted.settings[name] for name in changed})
+
+    def upstream(self, local: LocalState) -> str | None:
+        """The primary of this standby; None while only `follow` may connect it to one."""
+        is_disconnected = topology.route_of(local.conninfo).host == conninfo.STOPPED
+        if not local.is_standby or is_disconnected or local.started_at == self._frozen_start:
+            return None
+        primary = self.state.primary
+        return primary if primary != self.node and primary in self.servers else None
+
+    @property
+    def peers(self) -> dict[str, MemberInfo]:
+        """What the other members have published."""
+        return {
+            node: info
+            for node in self.servers
+            if node != self.node
+            and (info := local_state.member_info(self.state.peers.get(node, {})))
+        }
+
+    def publish(self, info: MemberInfo) -> None:
+        """Send it to the other keepers."""
+        self.info = info
+        values = info._replace(options=dict(info.options))._asdict()
+        self.state.publish(local_state.KEY, {key: value for key, value in values.items() if value})

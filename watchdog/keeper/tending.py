@@ -1,45 +1,38 @@
 """Tending: keeps the settings that every server needs. Nothing here needs a restart.
 
 - A server that is down becomes a standby at its next start, and only quorumdog starts it.
-- It keeps old WAL for the others, up to a limit.
-- A standby has the `synchronous_standby_names` that it will need as a primary.
+- It keeps old WAL and replication slots for the others, up to a limit.
 - A primary knows with which user it would receive as a standby.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+import contextlib
 from pathlib import Path
 from typing import Final
 
-from watchdog.keeper import postmaster, upstream
+from watchdog.keeper import alter_system, postmaster
+from watchdog.keeper.cluster_state import Problem
 from watchdog.keeper.errands import Errands
 from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.protocol import ProtocolError
-from watchdog.keeper.rules import conninfo, synchronous
+from watchdog.keeper.replication import Replication
+from watchdog.keeper.rules import conninfo
+from watchdog.keeper.rules.local_state import SHARED_FILES, LocalState
 from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.slot_maintainer import SlotMaintainer
 from watchdog.log.writer import LogWriter
 
 LOOK_S: Final = 0.25
 AGAIN_S: Final = 5.0
 """Pause after a failure."""
-SETTINGS_S: Final = 10.0
-"""Time between two looks at the settings."""
+SETTINGS_S: Final = 5.0
+"""Time between two passes over settings and slots, if nothing changes in the cluster."""
+UNSETTLED_S: Final = 1.0
+"""The same while the server starts, or a standby does not stream."""
 LIMIT_S: Final = 10.0
+ERRORS: Final = (OSError, RefusedError, ProtocolError, ValueError)
 KEPT: Final = "SELECT setting FROM pg_settings WHERE name = 'wal_keep_size'"
-SLOTS: Final = """
-SELECT current_setting('max_slot_wal_keep_size') = '-1'
-       AND EXISTS (SELECT FROM pg_replication_slots)
-       AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'logical')
-"""
-"""True if a slot of a lost standby would keep WAL without a limit. Slots of other programs stay."""
-USER: Final = """
-SELECT usename FROM pg_stat_replication
-WHERE current_setting('primary_conninfo') = '' AND NOT pg_is_in_recovery() LIMIT 1
-"""
-UPSTREAM: Final = """
-SELECT current_setting('primary_conninfo'), current_setting('synchronous_standby_names')
-FROM pg_stat_wal_receiver WHERE status = 'streaming'
-"""
+USER: Final = "SELECT usename FROM pg_stat_replication WHERE state = 'streaming' LIMIT 1"
 
 
 class Tending:
@@ -49,91 +42,120 @@ class Tending:
         self,
         data: str,
         user: str,
-        node: str,
-        servers: Mapping[str, str],
+        replication: Replication,
         wal_keep_mib: int,
         errands: Errands,
         log: LogWriter,
     ) -> None:
-        """`servers`: name and address of each node with a server."""
         self._data = Path(data)
         self._user = user
-        self._node = node
-        self._servers = servers
+        self._replication = replication
+        self._state = replication.state
+        self._slots = SlotMaintainer(replication, is_bounded=wal_keep_mib > 0)
         self._wal_keep_mib = wal_keep_mib
         self._errands = errands
         self._log = log
-        self._failure = ""
-        self.is_paused: Callable[[], bool] = bool
-        """True while an operator may restart the server, which must come back as it was."""
+        self._failures: dict[str, str] = {}
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Work until cancelled. An adoption may wait behind a rejoin, which needs the slots."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._adopt())
+            group.create_task(self._maintain())
+
+    def _failed(self, task: str, error: Exception) -> None:
+        if str(error) != self._failures.get(task):
+            self._log.warning("server_not_tended", why=str(error))
+        self._failures[task] = str(error)
+
+    async def _adopt(self) -> None:
         adopted: int | None = None
         """The last server that was adopted; 0: it was down."""
-        loop = asyncio.get_running_loop()
-        due = loop.time()
         while True:
             pause_s = LOOK_S
             try:
                 found = postmaster.find(self._data)
                 pid = 0 if found is None else found.pid
-                if pid != adopted and (pid or not self.is_paused()):
+                # During a pause an operator may restart the server, which must come back as it was.
+                if pid != adopted and (pid or not self._state.is_paused):
                     await self._errands.run("adopt")
-                    adopted, due = pid, loop.time()
-                if found is not None and loop.time() >= due:
-                    due = loop.time() + SETTINGS_S
-                    await self._set(found)
-                self._failure = ""
-            except (OSError, RefusedError, ProtocolError, ValueError) as error:
+                    adopted = pid
+                self._failures.pop("adopt", None)
+            except ERRORS as error:
                 pause_s = AGAIN_S
-                if str(error) != self._failure:
-                    self._log.warning("server_not_tended", why=str(error))
-                self._failure = str(error)
+                self._failed("adopt", error)
             await asyncio.sleep(pause_s)
 
-    async def _set(self, server: Postmaster) -> None:
-        async with asyncio.timeout(LIMIT_S):
-            session = await Session.log_in(server, self._user)
-            try:
-                await self._keep_wal(session)
-                await self._copy_names(session, server)
-                found = await session.ask(USER)
-                if found and found[0]:
-                    place = {"host": conninfo.STOPPED, "user": found[0]}
-                    place["application_name"] = self._node
-                    await change(session, "primary_conninfo", conninfo.write(place))
-            finally:
-                session.close()
+    async def _maintain(self) -> None:
+        loop, replication = asyncio.get_running_loop(), self._replication
+        seen: object = None
+        due = 0.0
+        while True:
+            found = None
+            with contextlib.suppress(OSError):  # the adoption logs it
+                found = postmaster.find(self._data)
+            inputs = found, self._state.primary, replication.peers
+            if found is None or found.is_stopping:
+                down = replication.info._replace(is_up=False, is_streaming=False, free_slots=())
+                replication.publish(down)
+                self._state.set_problems("slots", ())
+            elif inputs != seen or loop.time() >= due:
+                await self.tend(found)
+                is_settled = replication.info.is_streaming or inputs[1] == replication.node
+                seen, due = inputs, loop.time() + (SETTINGS_S if is_settled else UNSETTLED_S)
+            await asyncio.sleep(LOOK_S)
 
-    async def _keep_wal(self, session: Session) -> None:
+    async def tend(self, server: Postmaster) -> None:
+        """One pass over settings and slots."""
+        session = None
+        try:
+            async with asyncio.timeout(LIMIT_S):
+                session = await Session.log_in(server, self._user)
+                with contextlib.closing(session):
+                    async with self._replication.locked(session) as local:
+                        await alter_system.restore_log_level(session)
+                        await self._keep_wal(session, local)
+                        await self._inherit_login(session, local)
+                    await self._slots.maintain(session)
+            self._failures.pop("settings", None)
+        except ERRORS as error:
+            if session is None:
+                return  # the server is starting, or its refusal is reported already
+            if "settings" in self._failures:
+                cause = f"cannot maintain replication settings and slots: {str(error) or 'timeout'}"
+                problem = Problem("settings_not_stored", cause, "see the server log")
+                self._state.set_problems("slots", [problem])
+            self._failed("settings", error)
+
+    async def _keep_wal(self, session: Session, local: LocalState) -> None:
         """A larger value of the operator stays."""
-        if not self._wal_keep_mib:
-            return
         value = f"{self._wal_keep_mib}MB"
+        if not local.stored.is_limit_checked:
+            # Version 0.2.0 wrote this pair. The limit also invalidates the slots of other programs.
+            present = await alter_system.stored_values(session)
+            if present.get("wal_keep_size") == present.get("max_slot_wal_keep_size") == value:
+                await alter_system.apply(session, {"max_slot_wal_keep_size": None})
+            wanted = local.storing(local.stored._replace(is_limit_checked=True))
+            await self._replication.change(session, local, wanted)
         (kept,) = await session.ask(KEPT)
         if int(kept or 0) < self._wal_keep_mib:
-            await change(session, "wal_keep_size", value)
-        if await session.ask(SLOTS) == ("t",):
-            await change(session, "max_slot_wal_keep_size", value)
+            await alter_system.apply(session, {"wal_keep_size": value})
 
-    async def _copy_names(self, session: Session, server: Postmaster) -> None:
-        """Take over what the operator has set on the primary, also if that is nothing."""
-        found = await session.ask(UPSTREAM)
-        if not found:
+    async def _inherit_login(self, session: Session, local: LocalState) -> None:
+        """Give a primary without `primary_conninfo` the user and the TLS options of a standby."""
+        present = conninfo.read(local.conninfo) or {"host": conninfo.STOPPED}
+        is_ours = present.get("host") == conninfo.STOPPED
+        if local.is_standby or not is_ours or present.keys() - {"host", "user", "application_name"}:
             return
-        place, present = found[0] or "", found[1] or ""
-        host = conninfo.read(place).get("host", "")
-        primary = next((name for name, at in self._servers.items() if at == host), None)
-        if primary is None:
-            return
-        names = await upstream.setting(server, place, "synchronous_standby_names")
-        wanted = synchronous.turned(names, primary, self._node)
-        if wanted != present:
-            await change(session, "synchronous_standby_names", wanted)
-
-
-async def change(session: Session, name: str, value: str) -> None:
-    """Change a setting that needs no restart."""
-    await session.ask(f"ALTER SYSTEM SET {name} = {conninfo.literal(value)}")
-    await session.ask("SELECT pg_reload_conf()")
+        standbys = (info for info in self._replication.peers.values() if info.is_streaming)
+        options = {
+            key: value
+            for key, value in next(standbys, self._replication.info).options.items()
+            if key not in SHARED_FILES or value == "system" or (self._data / value).exists()
+        }
+        if not options and "user" not in present and (row := await session.ask(USER)):
+            options = {"user": row[0] or ""}
+        if present | options != present:
+            await alter_system.apply(
+                session, {"primary_conninfo": conninfo.write(present | options)}
+            )

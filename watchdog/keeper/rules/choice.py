@@ -104,7 +104,7 @@ def choose(
     end = max((answer.position for answer in on_line), default=0)
     own = next((answer for answer in on_line if answer.node == line.node), None)
     if own and (not own.position or own.position + TORN_RECORD_MAX >= max(end, last.position)):
-        return _with_last_primary(own, on_line, line)
+        return _with_last_primary(own, on_line)
     promoted = [a for a in ours if a.is_fork and _profile(a).promoted_in >= line.epoch]
     if promoted:
         # It was chosen after the last primary, and no other node has led since.
@@ -133,14 +133,12 @@ def choose(
     return _best_of(on_line, lag if is_known else None)
 
 
-def _with_last_primary(own: Answer, on_line: Sequence[Answer], line: Line) -> Choice:
+def _with_last_primary(own: Answer, on_line: Sequence[Answer]) -> Choice:
     """The last primary has every commit that it acknowledged, so no other node is awaited."""
-    # If its own promotion was never confirmed, the loss of that failover takes effect only now.
-    lost = None if _profile(own).promoted_in == line.epoch else 0
-    itself = Choice(own.node, "it was the last primary", lost)
+    itself = Choice(own.node, "it was the last primary", 0)
     if not own.position or not all(answer.profile for answer in on_line):
         return itself
-    best = _best_of([own, *on_line], lost)
+    best = _best_of([own, *on_line], 0)
     return itself if best.node == own.node else best
 
 

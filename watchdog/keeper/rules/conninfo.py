@@ -5,7 +5,6 @@ The setting may also be a URI.  It is written as key=value then.
 """
 
 import re
-from collections.abc import Collection
 from typing import Final
 from urllib.parse import unquote
 
@@ -19,8 +18,9 @@ SECRETS: Final = ("password", "sslpassword", "oauth_client_secret", "scram_clien
 PASSFILE: Final = "quorumdog.pgpass"
 """In the data directory. It holds the password, because PostgreSQL logs each changed setting."""
 _ANY_SERVER: Final = "*:*:*:*:"
-_PLACE: Final = ("host", "hostaddr", "port")
-_pair: Final = re.compile(r"\s*(\w+)\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:[^\s'\\]|\\.)*))\s*")
+_pair: Final = re.compile(
+    r"\s*(\w+)\s*=\s*+(?:'((?:[^'\\]|\\.)*)'|(?!')((?:[^\s\\]|\\.)*)\\?)\s*", re.ASCII | re.DOTALL
+)
 _escaped: Final = re.compile(r"\\(.)", re.DOTALL)
 
 
@@ -38,7 +38,7 @@ def read(text: str) -> dict[str, str]:
         return _read_uri(uri)
     found: dict[str, str] = {}
     at = 0
-    while at < len(text):
+    while text[at:].strip():
         pair = _pair.match(text, at)
         if pair is None:
             raise ValueError("primary_conninfo is not written as key=value")
@@ -82,25 +82,8 @@ def pointed_at(text: str, host: str, port: int, name: str) -> str:
     `synchronous_standby_names` finds it by this name.
     """
     options = read(text)
-    kept = {key: value for key, value in options.items() if key not in _PLACE}
+    kept = {key: value for key, value in options.items() if key not in ("host", "hostaddr", "port")}
     return write({"host": host, "port": str(port), "application_name": name, **kept})
-
-
-def is_at(text: str, host: str, port: int) -> bool:
-    """True if the setting has this place already, however it is written."""
-    options = read(text)
-    place = options.get("hostaddr") or options.get("host")
-    return place == host and options.get("port", DEFAULT_PORT) == str(port)
-
-
-def is_named(text: str, cluster_name: str, known: Collection[str]) -> bool:
-    """True if the standby has a name of its own, or one that `synchronous_standby_names` finds.
-
-    Without `application_name` it is called by its `cluster_name`: `15/main` on every Debian.
-    `known`: the name of its node, and the names in that setting.
-    """
-    name = (cluster_name or UNNAMED).lower()
-    return "application_name" in read(text) or name in [one.lower() for one in known]
 
 
 def passfile_with(password: str) -> str:

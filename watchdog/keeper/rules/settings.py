@@ -22,14 +22,15 @@ def _plain(quoted: str) -> str:
     return _escaped.sub(lambda found: found[1] or "'", quoted)
 
 
-def changed(text: str, values: Mapping[str, str]) -> str:
-    """Return the text with other values. All other lines stay as they are."""
+def changed(text: str, values: Mapping[str, str | None]) -> str:
+    """Return the text with other values; None removes one. All other lines stay as they are."""
     kept = [
         line
         for line in text.splitlines()
         if not ((found := _line.match(line)) and found[1].lower() in values)
     ]
-    return "\n".join([*kept, *(f"{name} = {_quoted(value)}" for name, value in values.items()), ""])
+    added = [f"{name} = {_quoted(value)}" for name, value in values.items() if value is not None]
+    return "\n".join([*kept, *added, ""])
 
 
 def _quoted(value: str) -> str:

@@ -14,7 +14,7 @@ NAMES_MAX: Final = 1000
 _method: Final = re.compile(r"(?:(?:first|any)\s*)?(\d+)\s*\((.*)\)", re.IGNORECASE | re.DOTALL)
 _name: Final = re.compile(r'\s*(?:"((?:[^"]|"")*)"|([^\s",()]+))\s*(?:,|$)')
 
-_token: Final = re.compile(r'"([^"]+)"|([^\s",()]+)')
+_token: Final = re.compile(r'"((?:[^"]|"")+)"|([^\s",()]+)')
 
 
 class Synchronous(NamedTuple):
@@ -49,11 +49,13 @@ def turned(text: str, primary: str, node: str) -> str:
     head, bracket, rest = text.partition("(")
     names = rest if bracket else head
     tokens = [found[1] or found[2] for found in _token.finditer(names)]
-    if primary.lower() in [token.lower() for token in tokens]:
+    quoted = primary.replace('"', '""')
+    if quoted.lower() in [token.lower() for token in tokens]:
         return text
 
     def replaced(found: re.Match[str]) -> str:
-        return f'"{primary}"' if (found[1] or found[2]).lower() == node.lower() else found[0]
+        name = (found[1] or found[2]).replace('""', '"')
+        return f'"{quoted}"' if name.lower() == node.lower() else found[0]
 
     changed = _token.sub(replaced, names)
     return f"{head}({changed}" if bracket else changed

@@ -397,7 +397,9 @@ class Takeover:
         # Only a quorum of keepers is certain to know the last line.
         heard = {self._node, *(other.node for other in self._council.others if other.note)}
         if choice and choice.node == self._node and self._council.has_quorum(heard, self._node):
-            return Promote(epoch, choice.why, choice.lost, self._names())
+            # If its last promotion was never confirmed, the loss of that one takes effect now.
+            lost = None if is_fork(self._server, self._memory) else choice.lost
+            return Promote(epoch, choice.why, lost, self._names())
         return None
 
     def _names(self) -> str | None:

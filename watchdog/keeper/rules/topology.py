@@ -34,9 +34,15 @@ class Topology(NamedTuple):
     application_name: str = ""
     """The name of this standby if `primary_conninfo` has none."""
     slots: Mapping[str, str] = MappingProxyType({})
-    """The physical slot of each member that uses one, by node."""
+    """The physical slot of each other member that uses one, by node."""
     awaited_slots: tuple[str, ...] = ()
     """To be added to `synchronized_standby_slots` when this server is the primary."""
+    retired_slots: tuple[str, ...] = ()
+    """Slots on this server that a member no longer uses."""
+    suspended_slot: str = ""
+    """`primary_slot_name`, while this standby must stream without it."""
+    is_limit_checked: bool = False
+    """`max_slot_wal_keep_size` is known to be the operator's own."""
 
     def route_to(self, address: str, port: str, present: str) -> ServerRoute:
         """The stored route; else the member's address, under the host name used so far."""
@@ -48,7 +54,7 @@ class Topology(NamedTuple):
     def with_origin(self, present: str) -> "Topology":
         """Remember the target of `primary_conninfo` before it is replaced for the first time."""
         route = route_of(present)
-        is_ours = route.host in ("", conninfo.STOPPED) or route in self.routes.values()
+        is_ours = route.host in ("", conninfo.STOPPED)
         return self if self.origin.host or is_ours else self._replace(origin=route)
 
 
@@ -63,10 +69,13 @@ def read(text: str, node: str = "") -> Topology:
             found["application_name"],
             dict(found["slots"]),
             tuple(found["awaited_slots"]),
+            tuple(found["retired_slots"]),
+            found["suspended_slot"],
+            found["is_limit_checked"],
         )
     except (ValueError, LookupError, TypeError, AttributeError):
         return Topology(node)
-    return stored if node in ("", stored.node) else Topology(node)
+    return stored if node in ("", stored.node) else Topology(node, is_limit_checked=True)
 
 
 def write(topology: Topology) -> str:

@@ -2,21 +2,30 @@
 
 import pytest
 
-from watchdog.keeper.rules.conninfo import is_at, is_named, literal, pointed_at, read, write
+from watchdog.keeper.rules.conninfo import literal, read, write
+from watchdog.keeper.rules.topology import (
+    ServerRoute,
+    application_name,
+    effective_name,
+    primary_conninfo,
+    route_of,
+)
 
+ROUTE = ServerRoute("10.0.0.2", "10.0.0.2", "5432")
 OPTIONS = {"user": "rep", "password": "it's \\ a secret", "sslmode": "prefer", "passfile": ""}
 
 
 def test_all_options_are_kept_except_the_place() -> None:
     """Above all the password."""
     text = "host=10.0.0.1 hostaddr=10.0.0.1 port=5433 " + write(OPTIONS)
-    found = read(pointed_at(text, "10.0.0.2", 5432, "b"))
+    found = read(primary_conninfo({"primary_conninfo": text}, ROUTE, "b"))
     assert found == {"host": "10.0.0.2", "port": "5432", "application_name": "b", **OPTIONS}
 
 
 def test_a_standby_keeps_its_own_name() -> None:
     """`synchronous_standby_names` may have it."""
-    assert read(pointed_at("application_name=mine", "h", 1, "b"))["application_name"] == "mine"
+    settings = {"primary_conninfo": "application_name=mine"}
+    assert read(primary_conninfo(settings, ROUTE, "b"))["application_name"] == "mine"
 
 
 @pytest.mark.parametrize(
@@ -86,7 +95,7 @@ def test_another_form_is_refused(text: str) -> None:
 )
 def test_a_standby_that_is_at_its_place_is_recognised(text: str, expected: bool) -> None:
     """An existing standby must not be interrupted."""
-    assert is_at(text, "10.0.0.1", 5432) is expected
+    assert (route_of(text)[1:] == ("10.0.0.1", "5432")) is expected
 
 
 @pytest.mark.parametrize(
@@ -101,7 +110,8 @@ def test_a_standby_that_is_at_its_place_is_recognised(text: str, expected: bool)
 )
 def test_a_name_that_commits_wait_for_is_kept(text: str, cluster_name: str, expected: bool) -> None:
     """`old` is in `synchronous_standby_names`."""
-    assert is_named(text, cluster_name, ("b", "old")) is expected
+    settings = {"primary_conninfo": text, "cluster_name": cluster_name}
+    assert (application_name(settings, "b", "b, old") == effective_name(settings)) is expected
 
 
 def test_a_value_is_quoted_for_sql() -> None:
