@@ -20,6 +20,9 @@ if [ -z "$root" ] && [ -d /run/systemd/system ]; then
     systemctl stop 'quorumdog@*.service' 2>/dev/null || true
     systemctl disable quorumdog@.service 2>/dev/null || true # this disables all instances
 fi
+if [ -z "$root" ] && [ -x /opt/quorumdog/bin/python ]; then
+    /opt/quorumdog/bin/python -I -m watchdog.keeper.outside.uninstall || true
+fi
 
 rmdir "$root/run/quorumdog" "$root"/run/quorumdog-* 2>/dev/null || true
 rm -rf "$root/opt/quorumdog" "$root/opt/quorumdog.new" "$root/opt/quorumdog.old"

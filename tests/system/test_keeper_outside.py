@@ -104,7 +104,8 @@ def test_half_rewound_data_is_started_again_only_after_a_new_copy(make: Make) ->
     state = servers.folder / "guardian.b"
     state.write_text(json.dumps({**json.loads(state.read_text()), "half_done": "planted"}))
     servers.stop("b")
-    assert "planted" in servers.work("start", "b", "a")
+    assert "planted" in servers.work("start", "b")
+    assert "planted" in servers.work("start", "b", "a", rejoin="rewind")
     shutil.rmtree(servers.data("b"))
     servers.copy()
     assert servers.work("adopt", "b") == ""

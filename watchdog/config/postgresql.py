@@ -175,11 +175,5 @@ def _starts_itself(file: FilePath, data: FilePath) -> bool:
 
 
 def _why_no_copy(data: FilePath) -> str:
-    """As `watchdog.keeper.outside.rejoin` decides. Raises OSError."""
-    if any((data / "pg_tblspc").iterdir()):
-        return "it has tablespaces"
-    if (data / "pg_wal").is_symlink():
-        return "its pg_wal is elsewhere"
-    if data.is_symlink() or data.is_mount():
-        return "the data directory is a link or a mount point"
-    return ""
+    """As `watchdog.keeper.outside.clone` decides. Raises OSError."""
+    return "it has tablespaces" if any((data / "pg_tblspc").iterdir()) else ""

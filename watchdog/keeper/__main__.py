@@ -17,6 +17,7 @@ from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read
 from watchdog.history.outlet import Outlet
 from watchdog.instant import MS
 from watchdog.keeper.cluster_state import ClusterState
+from watchdog.keeper.diverged_wal import DivergedWalLog
 from watchdog.keeper.errands import Errands
 from watchdog.keeper.guard import Guard
 from watchdog.keeper.hand import Hand
@@ -99,7 +100,8 @@ async def _run(
     hand = takeover = None
     background: list[Tending | LoginProbe] = []
     if node.postgresql.takes_over:
-        errands = Errands(guard, node.run_dir, servers.for_guardian)
+        saved_wal = DivergedWalLog(Path(data), log)
+        errands = Errands(guard, node.run_dir, servers.for_guardian, saved_wal.update)
         replication = Replication(node.name, servers.addresses, state)
         vips = [vip.address for vip in plan.group.vips]
         finder = RouteFinder(replication, node.postgresql.hosts or {}, vips)

@@ -13,6 +13,7 @@ async def while_wanted(work: Awaitable[object], is_wanted: Callable[[], bool]) -
     What the server was already asked to do may still complete.
     """
     loop = asyncio.get_running_loop()
+    timer: asyncio.Handle
 
     def check() -> None:
         nonlocal timer

@@ -1,4 +1,4 @@
-"""Reads the files of a server's data directory that say how far its WAL goes."""
+"""Reads the control file of a data directory with `pg_controldata`."""
 
 import os
 import pwd
@@ -11,8 +11,6 @@ from watchdog.keeper import binaries
 from watchdog.keeper.rules import control
 from watchdog.keeper.rules.control import Control
 
-HISTORIES: Final = "pg_wal/*.history"
-HISTORY_SIZE_MAX: Final = 1 << 20
 CONTROL_SIZE: Final = 8192
 CONTROLDATA_S: Final = 10.0
 ATTEMPTS: Final = 3
@@ -78,16 +76,3 @@ def _credentials(uid: int) -> dict[str, Any]:
         raise PermissionError(f"the data directory belongs to the unknown user {uid}") from None
     groups = os.getgrouplist(user.pw_name, user.pw_gid)
     return {"user": uid, "group": user.pw_gid, "extra_groups": groups}
-
-
-def is_diverged(data: Path, timeline: int, position: int) -> bool:
-    """True if the newest timeline that is known began before `position`, on `timeline`.
-
-    A standby fetches the history of a newer timeline before it notices that it cannot follow.
-    """
-    newest = max(data.glob(HISTORIES), default=None)
-    if newest is None or int(newest.stem, 16) <= timeline:
-        return False
-    with newest.open(encoding="utf-8", errors="replace") as file:
-        place = control.left_at(file.read(HISTORY_SIZE_MAX), timeline)
-    return place is not None and place < position

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog import postgresql_problems
-from watchdog.keeper import binaries, files, postmaster
+from watchdog.keeper import binaries, diverged_wal, files, postmaster
 from watchdog.keeper.cluster_state import ClusterState, Problem
 from watchdog.keeper.rules import readiness, requirements, survey
 from watchdog.keeper.rules.grace import Finding, GraceFilter
@@ -113,6 +113,8 @@ class Survey:
 
     def _advice(self, facts: Mapping[str, Any]) -> list[str]:
         found = self._state.advice
+        if notice := diverged_wal.notice(self._data):
+            found.append(notice)
         if facts:
             found += self._rules.advice(self._sampler.settings)
             found += survey.advice(

@@ -8,10 +8,9 @@ import re
 from pathlib import Path
 from typing import Final
 
-from watchdog.keeper.rules.server import position_of
+from watchdog.keeper.rules import timelines
 
 _history_name: Final = re.compile(r"[0-9A-F]{8}")
-_switch_point: Final = re.compile(rb"^\s*\d+\s+([0-9A-F]+/[0-9A-F]+)", re.MULTILINE)
 
 
 def timeline_at(data: Path, position: int, segment_size: int, lowest: int) -> int:
@@ -21,12 +20,12 @@ def timeline_at(data: Path, position: int, segment_size: int, lowest: int) -> in
     fetches those of timelines that it cannot follow.
     """
     directory = data / "pg_wal"
-    high, low = divmod(position - 1, 1 << 32)
+    segment = (position - 1) // segment_size
     for history in sorted(directory.glob("*.history"), reverse=True):
-        if not _history_name.fullmatch(history.stem) or int(history.stem, 16) <= lowest:
-            continue
-        if (directory / f"{history.stem}{high:08X}{low // segment_size:08X}").exists():
-            points = _switch_point.findall(history.read_bytes())
-            if points and position_of(points[-1].decode()) <= position:
-                return int(history.stem, 16)
+        timeline = int(history.stem, 16) if _history_name.fullmatch(history.stem) else 0
+        name = timelines.segment_name(timeline, segment, segment_size)
+        if timeline > lowest and (directory / name).exists():
+            spans = timelines.lineage(timeline, history.read_bytes().decode(errors="replace"))
+            if spans[-1].begin <= position:
+                return timeline
     return lowest

@@ -2,7 +2,7 @@
 
 The keeper chooses one of four orders and a node.  All other words come from the plan or the node
 process.  Under systemd the program runs in a unit of its own, because the guardian's unit may not
-write there.  One runs at a time.  It is never killed: a half rewound server is of no use.
+write there.  One runs at a time.  It enforces its own deadlines, and is never killed here.
 """
 
 import os
@@ -33,6 +33,8 @@ REPORT: Final = "server.report"
 SYSTEMD: Final = "/run/systemd/system"
 SYSTEMD_RUN: Final = ("/usr/bin/systemd-run", "--quiet", "--collect", "--service-type=oneshot")
 """Without D-Bus it only waits for the start. A oneshot unit has started when it has ended."""
+DURING_SHUTDOWN: Final = ("--property=DefaultDependencies=no", "--property=Before=shutdown.target")
+"""The last `adopt` writes `standby.signal`, when systemd already refuses ordinary units."""
 CLOSE_NS: Final = SECOND
 CLOSE_LOOKS_MAX: Final = 1000
 CLOSE_PAUSE_S: Final = 0.005
@@ -134,7 +136,8 @@ class ServerWork:
         }
         argv = [*COMMAND, work, *(f"--{name}={value}" for name, value in words.items())]
         if is_under_systemd():
-            return [*SYSTEMD_RUN, f"--unit=quorumdog-server-work-{self._tag}", "--", *argv]
+            unit = f"--unit=quorumdog-server-work-{self._tag}"
+            return [*SYSTEMD_RUN, *(DURING_SHUTDOWN if work == "adopt" else ()), unit, "--", *argv]
         return in_group(self._group, processes.KEPT_OOM_SCORE, argv)
 
     def _on_exited(self, code: int) -> None:

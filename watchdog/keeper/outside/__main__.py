@@ -9,140 +9,95 @@ for a failure.  Exit codes: 0 done, 1 not done.
 import argparse
 import os
 import sys
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from watchdog.keeper.outside import adoption, installation, rejoin, standby, starting
+from watchdog.keeper import postmaster
+from watchdog.keeper.outside import adoption, rejoin, standby, starting
+from watchdog.keeper.outside.following import StandbyStarter
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.owner import FailedError, Owner
-from watchdog.keeper.outside.source import Source
-from watchdog.keeper.outside.state import Changes, StateFile
-from watchdog.keeper.rules.conninfo import STOPPED
-
-FOLLOW_S: Final = 300.0
-"""How long the old data waits for the copy to follow. Later the next adoption removes it."""
+from watchdog.keeper.outside.owner import FailedError, as_root
+from watchdog.keeper.outside.state import StateFile
 
 SOUND_S: Final = 30.0
-"""How long a server may take to follow, after an operator has copied half rewound data anew."""
-HALF_DONE: Final = "an earlier pg_rewind did not end well, so the data must be copied anew"
+"""How long a server may take to follow, after an operator has replaced half-rewound data."""
+POLL_S: Final = 0.5
+IS_SOUND: Final = """
+SELECT NOT pg_is_in_recovery()
+    OR EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')
+"""
 
 
 class Work:
     """One order. `primary`: the address to receive from; "" for none."""
 
-    def __init__(self, options: argparse.Namespace, file: StateFile) -> None:
+    def __init__(self, options: argparse.Namespace, state: StateFile) -> None:
         self._options = options
-        self._file = file
-        self._changes = file.load()
-        self._report = Path(options.report)
+        self._state = state
+        self._report = Path(options.report).absolute()
 
     def carry_out(self) -> None:
         """Raises FailedError, OSError, ValueError."""
-        options = self._options
+        options, state = self._options, self._state
         if options.work == "release":
-            if self._changes != Changes():
-                adoption.give_back(self._changes, _owner(self._changes.data))
-            Path(options.state).unlink()
+            self._release()
             return
-        data = Path(options.data)
-        if not data.exists():
-            rejoin.mend(data, _owner(str(data.parent)))
-        site = installation.find(data, _owner(options.data))
-        match options.work:
-            case "adopt":
-                self._remember(adoption.adopt(site, self._changes))
-                if self._changes.half_done and rejoin.is_sound(site, SOUND_S):
-                    self._remember(self._changes._replace(half_done=""))
-                rejoin.remove_old(site, 0)
-            case "start":
-                self._start(site)
-            case "resume":
-                self._resume(site)
-            case "rejoin":
-                self._rejoin(site)
+        with adoption.opened(Path(options.data), state) as site:
+            self._accept_replaced_data(site)
+            starter = StandbyStarter(
+                site, state, options.node, options.primary, options.rejoin, self.tell
+            )
+            match options.work:
+                case "adopt":
+                    adoption.adopt(site, state, options.node)
+                case "start":
+                    starter.start()
+                case "rejoin":
+                    starter.rejoin()
+                case "resume":
+                    self._resume(site)
+            if starting.is_up(site) and not state.changes.half_done:
+                rejoin.remove_leftovers(site.data)
 
     def tell(self, text: str) -> None:
         """Write the progress. Only whole files are seen, and no link is followed."""
         new = self._report.with_name(f"{self._report.name}.{os.getpid()}")
-        with suppress(OSError):  # its folder is removed when quorumdog is stopped meanwhile
+        with as_root(), suppress(OSError):  # stopping quorumdog removes its directory
             new.unlink(missing_ok=True)
             with new.open("x", encoding="utf-8") as output:
                 output.write(text)
                 os.fchmod(output.fileno(), 0o644)
             new.replace(self._report)
 
-    def _remember(self, changes: Changes) -> None:
-        if changes != self._changes:
-            self._file.save(changes)
-            self._changes = changes
+    def _release(self) -> None:
+        data = Path(self._state.changes.data)
+        if self._state.changes.data and data.exists():
+            with adoption.pinned_owner(data, self._state).rights():
+                rejoin.finish_interrupted(data, self._state)
+        adoption.give_back(self._state)
 
-    def _start(self, site: Installation) -> None:
-        """Start it as a standby."""
-        if self._changes.half_done:
-            raise FailedError(self._changes.half_done)
-        self.tell("starts the server")
-        if not standby.is_running(site):
-            standby.mark(site)
-            standby.point(site, self._options.primary or STOPPED, self._options.node)
-            starting.start(site, self._changes.unit)
+    def _accept_replaced_data(self, site: Installation) -> None:
+        """Clear `half_done` if an operator has started a server that works."""
+        end = time.monotonic() + SOUND_S
+        while self._state.changes.half_done and postmaster.find(site.data):
+            if site.query(IS_SOUND) == "t":
+                self._state.update(half_done="")
+            elif time.monotonic() > end:
+                return
+            else:
+                time.sleep(POLL_S)
 
     def _resume(self, site: Installation) -> None:
-        """Start it as the primary that it was when it was shut down in order."""
+        """Start a cleanly stopped primary as a primary. Only a keeper of 0.2.0 asks for this."""
         self.tell("starts the server again")
-        if not standby.is_running(site):
-            standby.unmark(site)
-            starting.start(site, self._changes.unit)
-
-    def _rejoin(self, site: Installation) -> None:
-        allowed = self._options.rejoin
-        if allowed == "off":
-            raise FailedError('rejoin = "off": an operator must rewind or copy the data')
-        source = Source(site, self._options.primary)
-        source.require_same_system()
-        contents = rejoin.own_files(site)
-        self.tell("stops the server")
-        starting.stop(site)
-        standby.mark(site)
-        try:
-            if self._changes.half_done:
-                raise FailedError(self._changes.half_done)
-            self.tell("compares the data with that of the primary")
-            rejoin.check_rewind(site, source, self.tell)
-            self._remember(self._changes._replace(half_done=HALF_DONE))
-            rejoin.rewind(site, source, contents, self.tell)
-            standby.mark(site)
-        except FailedError as error:
-            if allowed == "rewind":
-                raise
-            self._copy(site, source, contents, str(error))
-        standby.point(site, self._options.primary, self._options.node)
-        self._remember(self._changes._replace(half_done=""))
-        self._start(site)
-        self.tell("waits until the server follows")
-        if not rejoin.remove_old(site, FOLLOW_S):
-            old = rejoin.beside(site.data, rejoin.OLD)
-            raise FailedError(f"the copy does not follow yet, so the old data stays in {old}")
-
-    def _copy(
-        self, site: Installation, source: Source, contents: dict[Path, bytes], why: str
-    ) -> None:
-        try:
-            rejoin.check_copy(site)
-            rejoin.copy(site, source, contents, self.tell)
-        except FailedError as error:
-            raise FailedError(f"{error} (and no pg_rewind: {why})") from None
-
-
-def _owner(place: str) -> Owner:
-    """The owner, whose programs are run. Never root: the path may be a link that he has made."""
-    try:
-        owner = Owner(Path(place).stat().st_uid)
-    except (OSError, KeyError) as error:
-        raise FailedError(f"{place} has no known owner: {error}") from None
-    if owner.uid == 0:
-        raise FailedError(f"{place} belongs to root, who may not run PostgreSQL")
-    return owner
+        if postmaster.find(site.data) is None:
+            standby.unmark(site.data)
+            try:
+                starting.start(site, self._state.changes.unit, {})
+            finally:
+                standby.mark(site.data)
 
 
 def main() -> int:

@@ -4,87 +4,135 @@ A running server is not touched.  Everything is remembered, and given back when 
 longer has `failover = "auto"`.
 """
 
+import os
 import re
+from collections.abc import Iterator
+from contextlib import chdir, contextmanager
 from pathlib import Path
 from typing import Final
 
-from watchdog.keeper import postmaster
-from watchdog.keeper.outside import standby, starting
+from watchdog.keeper import binaries, postmaster
+from watchdog.keeper.outside import durable, installation, rejoin, standby, units
+from watchdog.keeper.outside.commands import run
 from watchdog.keeper.outside.installation import DEBIAN, Installation
-from watchdog.keeper.outside.owner import Owner, run
-from watchdog.keeper.outside.state import Changes
+from watchdog.keeper.outside.owner import FailedError, Owner, as_root, owner_of
+from watchdog.keeper.outside.state import FILE, LastStart, StateFile
 
 START: Final = "start.conf"
 _auto: Final = re.compile(r"^([ \t]*)auto\b", re.MULTILINE)
 _manual: Final = re.compile(r"^([ \t]*)manual\b", re.MULTILINE)
-_unit: Final = re.compile(r"^(?:0:|\d+:name=systemd):.*/([^/]+\.service)$", re.MULTILINE)
+_unit: Final = re.compile(
+    r"^(?:0:|\d+:name=systemd):.*/([^/\n]+\.(?:service|scope))$", re.MULTILINE
+)
+_not_inherited: Final = re.compile(
+    r"PG(DATA|HOST|HOSTADDR|SERVICE|LOCALEDIR|_GRANDPARENT_PID|_OOM_.*)|(OLD)?PWD|HOME|SHLVL|_"
+    r"|NOTIFY_SOCKET|INVOCATION_ID|JOURNAL_STREAM|(SYSTEMD|WATCHDOG|LISTEN|XDG|SSH|SUDO)_.*"
+)
+"""Variables that describe one start or login, or that would redirect a connection."""
 
 
-def adopt(site: Installation, changes: Changes) -> Changes:
-    """Return what is to be remembered. Raises FailedError, OSError.
+@contextmanager
+def opened(data: Path, state: StateFile) -> Iterator[Installation]:
+    """Work as the owner of the data, after finishing what an interrupted run has left."""
+    owner = pinned_owner(data, state)
+    os.chdir("/")
+    with owner.rights():
+        rejoin.finish_interrupted(data, state)
+        with chdir(data):  # paths in primary_conninfo and restore_command may be relative
+            yield installation.find(data, owner, state.last_start())
+
+
+def pinned_owner(data: Path, state: StateFile) -> Owner:
+    """The owner can replace the directory, and must not choose as whom programs run that way."""
+    old = rejoin.beside(data, rejoin.OLD)
+    owner = owner_of(old if old.exists() and not data.exists() else data)
+    uid, _, directory = state.changes.owner.partition(":")
+    if directory == str(data) and uid != str(owner.uid):
+        raise FailedError(
+            f"the owner of {data} has changed from uid {uid} to {owner.uid}; if that is intended, "
+            f'remove "owner" from {FILE} in data_dir'
+        )
+    if directory not in ("", str(data)):
+        state.remember_start(LastStart([], {}))
+    state.update(owner=f"{owner.uid}:{data}")
+    return owner
+
+
+def adopt(site: Installation, state: StateFile, node: str) -> None:
+    """Each change is recorded before it is made. Raises FailedError, OSError.
 
     A server that is down at the first adoption is left alone: it may be the only one.
     """
-    with site.owner.rights():
-        found = postmaster.find(site.data)
+    found = postmaster.find(site.data)
     if found is None:
-        if changes.data:
-            standby.mark(site)
-        if changes.unit and starting.SYSTEMD.exists():
-            starting.forget_failure(changes.unit)
-        return changes
-    changes = changes._replace(data=str(site.data))
-    if starting.SYSTEMD.exists():
-        changes = _take_unit(changes, found.pid)
+        if state.changes.data:
+            standby.mark(site.data)
+        if state.changes.unit and units.SYSTEMD.exists():
+            units.forget_failure(state.changes.unit)
+        return
+    state.update(data=str(site.data), node=node)
+    standby.override(site, {})
+    command = binaries.last_start(site.data, site.owner.uid)
+    state.remember_start(LastStart(command, _environment_of(found.pid)))
+    if units.SYSTEMD.exists():
+        _take_unit(state, found.pid)
     file = DEBIAN / site.version / site.cluster / START
-    if site.cluster and _replace(file, site.owner, _auto, "manual"):
-        changes = changes._replace(start_conf=str(file))
-    return changes
+    if site.cluster and _auto.search(durable.read(file)):
+        state.update(start_conf=str(file))
+        _replace(file, _auto, "manual")
 
 
-def _take_unit(changes: Changes, pid: int) -> Changes:
+def _environment_of(pid: int) -> dict[str, str]:
+    text = Path(f"/proc/{pid}/environ").read_text(encoding="utf-8", errors="replace")
+    pairs = (entry.partition("=") for entry in text.split("\0"))
+    return {
+        name: value
+        for name, _, value in pairs
+        if name.isidentifier() and not _not_inherited.fullmatch(name)
+    }
+
+
+def _take_unit(state: StateFile, pid: int) -> None:
     """Remember the unit whose main process this is, and let it start the server only for us."""
-    unit = _unit_of(pid)
-    state = starting.state_of(unit) if unit else {}
-    if state.get("MainPID") != str(pid):  # it was started in a login, or by cron
-        return changes._replace(unit="")
-    starting.keep_down(unit, state)
-    if state["UnitFileState"] == "enabled":
+    found = _unit.search(Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8"))
+    unit = found[1] if found else ""
+    properties = units.state_of(unit) if unit else {}
+    if unit:
+        units.stop_after_quorumdog(unit)
+    is_starting = unit == state.changes.unit and properties.get("ActiveState") == "activating"
+    is_main = properties.get("MainPID") == str(pid) or is_starting
+    if not is_main or unit.startswith(units.OWN_UNIT):  # started in a login, by cron or by us
+        state.update(unit="")
+        return
+    state.update(unit=unit)
+    units.keep_down(unit, properties)
+    if properties["UnitFileState"] == "enabled":
+        state.update(disabled=unit)
         run("systemctl", "disable", unit)
-        changes = changes._replace(disabled=unit)
-    return changes._replace(unit=unit)
 
 
-def give_back(changes: Changes, owner: Owner) -> None:
+def give_back(state: StateFile) -> None:
     """Undo it: the next boot starts the server again. Raises FailedError, OSError."""
+    changes = state.changes
     if changes.start_conf:
-        _replace(Path(changes.start_conf), owner, _manual, "auto")
+        with as_root():
+            uid = changes.owner.partition(":")[0]
+            owner = Owner(int(uid)) if uid else owner_of(Path(changes.data))
+        with owner.rights():
+            _replace(Path(changes.start_conf), _manual, "auto")
     if changes.disabled:
         run("systemctl", "enable", changes.disabled)
-    drop_in = starting.SYSTEMD / f"{changes.unit}.d/quorumdog.conf"
-    if changes.unit and drop_in.exists():
-        drop_in.unlink()
-        run("systemctl", "daemon-reload")
+    if changes.unit:
+        units.allow_restarts(changes.unit)
+    if changes.half_done:  # a later adoption must still know
+        state.update(start_conf="", disabled="")
+    else:
+        state.remove()
 
 
-def _unit_of(pid: int) -> str:
-    """The unit to which this process belongs; "" if there is none that could be started again."""
-    found = _unit.search(Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8"))
-    return "" if found is None or found[1].startswith(starting.OWN_UNIT) else found[1]
-
-
-def _replace(file: Path, owner: Owner, old: re.Pattern[str], new: str) -> bool:
-    """Change one word of the file. True if it was there."""
-    with owner.rights():
-        if not file.exists():
-            return False
-        text = file.read_text(encoding="utf-8")
-        changed = old.sub(rf"\g<1>{new}", text)
-        if changed == text:
-            return False
-        mode = file.stat().st_mode
-        standby.write(file, changed)
-        file.chmod(mode & 0o777)
-    if starting.SYSTEMD.exists():
-        run("systemctl", "daemon-reload")  # its generator reads this file
-    return True
+def _replace(file: Path, old: re.Pattern[str], new: str) -> None:
+    text = durable.read(file)
+    if old.search(text):
+        durable.write(file, old.sub(rf"\g<1>{new}", text))
+        if units.SYSTEMD.exists():
+            run("systemctl", "daemon-reload")  # its generator reads this file

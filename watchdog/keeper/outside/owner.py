@@ -1,17 +1,16 @@
-"""The owner of the database server's data: as this user its files are changed and its programs run.
+"""The owner of the data directory. All work is done as this user, except where root is needed.
 
 So no link in the data directory can lead root to a file of another user.
 """
 
 import os
 import pwd
-import subprocess
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from pathlib import Path
 from typing import Any, Final
 
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-TEXT_MAX: Final = 300
 
 
 class FailedError(Exception):
@@ -19,73 +18,59 @@ class FailedError(Exception):
 
 
 class Owner:
-    """Without root's rights, everything is done as the present user."""
+    """Without root's privileges, everything is done as the current user."""
 
     def __init__(self, uid: int) -> None:
-        """Raises KeyError if there is no such user."""
-        entry = pwd.getpwuid(uid)
-        self.name, self.uid = entry.pw_name, uid
-        self._gid = entry.pw_gid
+        """Raises FailedError if there is no such user."""
+        try:
+            entry = pwd.getpwuid(uid)
+        except KeyError:
+            raise FailedError(f"the data directory belongs to the unknown user {uid}") from None
+        self.name, self.uid, self.gid = entry.pw_name, uid, entry.pw_gid
         self._groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
         self._home = entry.pw_dir
-        self._is_other = os.geteuid() == 0 != uid
+        self._is_other = os.getuid() == 0 != uid
 
-    @contextmanager
-    def rights(self) -> Iterator[None]:
+    def rights(self) -> AbstractContextManager[None]:
         """Access files as this user."""
-        if not self._is_other:
-            yield
-            return
-        groups = os.getgroups()
-        os.setgroups(self._groups)
-        os.setegid(self._gid)
-        os.seteuid(self.uid)
-        try:
-            yield
-        finally:
-            os.seteuid(0)
-            os.setegid(0)
-            os.setgroups(groups)
+        return _acting_as(self.uid, self.gid, self._groups) if self._is_other else nullcontext()
 
-    def how(self, extra: Mapping[str, str] | None = None) -> dict[str, Any]:
+    def how(self, extra: Mapping[str, str]) -> dict[str, Any]:
         """Return the arguments with which `subprocess` runs a program as this user."""
-        environment = {"PATH": PATH, "LC_ALL": "C", "HOME": self._home, **(extra or {})}
-        how: dict[str, Any] = {"env": environment, "cwd": "/", "umask": 0o077}
+        how: dict[str, Any] = {"env": {"PATH": PATH, "HOME": self._home, **extra}, "umask": 0o077}
         if self._is_other:
-            how |= {"user": self.uid, "group": self._gid, "extra_groups": self._groups}
+            how |= {"user": self.uid, "group": self.gid, "extra_groups": self._groups}
         return how
 
-    def run(self, *argv: str, extra: Mapping[str, str] | None = None, limit_s: float = 60) -> str:
-        """Run a program as this user, and return its output. Raises FailedError."""
-        return run(*argv, how=self.how(extra), limit_s=limit_s)
+
+def as_root() -> AbstractContextManager[None]:
+    """Leave `Owner.rights` for a moment. Never use it on a path that the owner controls."""
+    return _acting_as(0, 0, []) if os.getuid() == 0 else nullcontext()
 
 
-def run(*argv: str, how: Mapping[str, Any] | None = None, limit_s: float | None = 60) -> str:
-    """Run a program, and return its output. Raises FailedError with its last words."""
-    name = os.path.basename(argv[0])  # noqa: PTH119 - text, not a file
-    done: subprocess.CompletedProcess[str]
+@contextmanager
+def _acting_as(uid: int, gid: int, groups: list[int]) -> Iterator[None]:
+    before = os.geteuid(), os.getegid(), os.getgroups()
+    _become(uid, gid, groups)
     try:
-        done = subprocess.run(
-            argv,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-            timeout=limit_s,
-            check=False,
-            **(how or {}),
-        )
-    except subprocess.TimeoutExpired:
-        raise FailedError(f"{name} has not ended within {limit_s:g} s") from None
-    except OSError as error:
-        raise FailedError(f"{name} cannot be started: {error.strerror}") from None
-    if done.returncode:
-        raise FailedError(f"{name}: {last_words(done.stderr or done.stdout)}")
-    return done.stdout
+        yield
+    finally:
+        _become(*before)
 
 
-def last_words(output: str) -> str:
-    """Return what a program said last: its errors, if it marks them."""
-    lines = [line.strip() for line in output.splitlines() if line.strip()]
-    errors = [line for line in lines if "error:" in line or "FATAL:" in line]
-    return " ".join(errors or lines[-2:])[-TEXT_MAX:] or "it has said no reason"
+def _become(uid: int, gid: int, groups: list[int]) -> None:
+    os.seteuid(0)
+    os.setgroups(groups)
+    os.setegid(gid)
+    os.seteuid(uid)
+
+
+def owner_of(data: Path) -> Owner:
+    """Refuse root, and a user to whom another user's link leads. Raises FailedError, OSError."""
+    uid = data.stat().st_uid
+    if uid == 0:
+        raise FailedError(f"{data} belongs to root, who may not run PostgreSQL")
+    for part in (data, *data.parents):
+        if part.is_symlink() and part.lstat().st_uid not in (0, uid):
+            raise FailedError(f"{part} is a link to another user's data; set `data` to its target")
+    return Owner(uid)

@@ -1,79 +1,137 @@
-"""The server that a node follows from now on, as its standbys reach it: with their own password."""
+"""The primary that this node is to follow, queried with the login of its own WAL receiver."""
 
+import os
+import re
 import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
-from watchdog.keeper import files
+from watchdog.keeper.outside import commands, connection
+from watchdog.keeper.outside.commands import ExitStatusError
 from watchdog.keeper.outside.installation import Installation
 from watchdog.keeper.outside.owner import FailedError
-from watchdog.keeper.rules import conninfo
+from watchdog.keeper.remote_login import MAY_REWIND
+from watchdog.keeper.rules import timelines
+from watchdog.keeper.rules.server import position_of, text_of
 
+CONNECT_S: Final = 3
+QUERY_S: Final = 15.0
 CHECKPOINT_S: Final = 300.0
-PAUSE_S: Final = 1.0
-TIMELINE: Final = """SELECT (SELECT timeline_id FROM pg_control_checkpoint()),
-    pg_is_in_recovery(), substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)"""
-FUNCTIONS: Final = (
-    "pg_ls_dir(text, boolean, boolean)",
-    "pg_stat_file(text, boolean)",
-    "pg_read_binary_file(text)",
-    "pg_read_binary_file(text, bigint, bigint, boolean)",
-)
-"""Those that `pg_rewind` calls."""
+PAUSE_S: Final = 0.5
+SILENT_S: Final = 5.0
+"""When a transfer has been idle for this long, the primary must still accept connections."""
+PING_S: Final = 10
+CHECKPOINT_TIMELINE: Final = "SELECT timeline_id FROM pg_control_checkpoint()"
+
+
+class ForeignClusterError(FailedError):
+    """The local data is not a copy of the primary's, and may exist nowhere else."""
 
 
 class Source:
-    """The server at `host`, seen from a server that is down."""
+    """A primary of the same database cluster, as it was when it was queried."""
 
-    def __init__(self, site: Installation, host: str) -> None:
-        """Raises FailedError, ValueError."""
-        options = conninfo.read(site.setting("primary_conninfo"))
-        for key in ("hostaddr", "application_name", "dbname"):
-            options.pop(key, None)
-        options |= {"host": host, "port": site.setting("port"), "connect_timeout": "10"}
-        password = options.pop("password", None)
-        self.secret = {} if password is None else {"PGPASSWORD": password}
-        """For the environment: other users see the command line."""
-        self.user = options.get("user", site.owner.name)
-        self.place = conninfo.write(options)
-        self.database = conninfo.write({**options, "dbname": "postgres"})
-        self._stream = conninfo.write({**options, "replication": "true"})
+    def __init__(
+        self, site: Installation, settings: Mapping[str, str], address: str, system: int
+    ) -> None:
+        """Raises FailedError unless the server at `address` is such a primary."""
         self._site = site
-
-    def require_same_system(self) -> None:
-        """Raises FailedError if the data here belongs to another database cluster."""
-        with self._site.owner.rights():
-            here = files.control_of(self._site.data).system
-        there = self.ask("IDENTIFY_SYSTEM", self._stream)[0]
-        if there != str(here):
-            raise FailedError(
-                f"another database cluster: its system identifier is {here}, and the primary has "
+        self.login = connection.login(settings, address, site.owner)
+        # Version 13 has no in_hot_standby, but a standby's transactions are always read-only.
+        answer = self._replication("SHOW transaction_read_only", "IDENTIFY_SYSTEM")
+        read_only, identity = answer.splitlines()
+        there, timeline, position, _ = identity.split("|")
+        if int(there) != system:
+            raise ForeignClusterError(
+                f"another database cluster: its system identifier is {system}, and the primary has "
                 f"{there}; an operator must replace the data"
             )
+        if read_only != "off":
+            raise FailedError(f"the server at {address} is not a primary")
+        self.timeline, self.position = int(timeline), position_of(position)
+        self.history = self.history_of(self.timeline) if self.timeline > 1 else ""
+        self.lineage = timelines.lineage(self.timeline, self.history)
 
-    def ask(self, question: str, place: str = "") -> list[str]:
-        """Return the values of the first row. Raises FailedError."""
-        words = ["-XAtqw", "-v", "ON_ERROR_STOP=1", "-c", question, "-d", place or self.database]
-        output = self._site.owner.run(self._site.program("psql"), *words, extra=self.secret)
-        return (output.splitlines() or [""])[0].split("|")
+    def history_of(self, timeline: int) -> str:
+        """The contents of a history file. Raises FailedError."""
+        answer = self._replication(f"TIMELINE_HISTORY {timeline}")
+        return answer.partition("|")[2].removesuffix("\n")
+
+    def name_of(self, number: int, size: int) -> str:
+        """The primary's file for a segment."""
+        timeline = timelines.timeline_of_segment(self.lineage, number, size)
+        return timelines.segment_name(timeline, number, size)
+
+    def read_wal(self, end: int, size: int) -> bytes | None:
+        """Stream a segment from its beginning to `end`; None if the primary has removed it.
+
+        This needs no privilege beyond those of a standby. Without a slot `pg_receivewal` reports no
+        flush position, so it cannot confirm a synchronous commit. Raises FailedError.
+        """
+        number = (end - 1) // size
+        name = self.name_of(number, size)
+        with TemporaryDirectory(prefix="quorumdog-") as scratch:
+            # It continues after the newest file that it finds, but never after segment 0.
+            previous = Path(scratch) / timelines.segment_name(int(name[:8], 16), number - 1, size)
+            if number == 1:
+                previous = Path(scratch) / f"{name}.partial"
+            previous.touch()
+            os.truncate(previous, size)
+            words = ["-D", scratch, "-E", text_of(end - 1), "--no-loop", "--no-sync"]
+            words += ["-w", "-d", self.login.base_backup]
+            try:
+                self._site.run("pg_receivewal", *words, extra=self.login.environment)
+            except ExitStatusError as error:
+                # In every language the server names a removed segment, and other files by a path.
+                if re.search(rf"(?<!/){name}(?!\.partial)", error.output):
+                    return None
+                raise
+            for file in Path(scratch).glob(f"{name}*"):
+                return file.read_bytes()[: end - number * size]
+        raise FailedError(f"pg_receivewal did not receive {name}")
 
     def require_rights(self) -> None:
         """Raises FailedError if `pg_rewind` may not read files there."""
-        rights = (f"has_function_privilege('{name}', 'execute')" for name in FUNCTIONS)
-        if self.ask(f"SELECT {' AND '.join(rights)}") != ["t"]:
+        if self._psql(self.login.database, MAY_REWIND).strip() != "t":
             raise FailedError(
-                f"pg_rewind may not read the primary's files: user {self.user} needs EXECUTE on "
-                "pg_ls_dir, pg_stat_file and pg_read_binary_file (docs/postgresql.md)"
+                f"pg_rewind may not read the primary's files: user {self.login.user} needs EXECUTE "
+                "on pg_ls_dir, pg_stat_file and pg_read_binary_file (docs/postgresql.md)"
             )
 
-    def wait_for_checkpoint(self) -> int:
-        """Wait for the first checkpoint after a promotion. Return the timeline.
-
-        Until then `pg_rewind` finds the old timeline there, and does nothing.
-        """
+    def wait_for_checkpoint(self) -> None:
+        """Until the first checkpoint after a promotion, `pg_rewind` may find the old timeline."""
         end = time.monotonic() + CHECKPOINT_S
-        while time.monotonic() < end:
-            stored, in_recovery, current = self.ask(TIMELINE)
-            if in_recovery == "f" and int(stored) == int(current, 16):
-                return int(stored)
+        while int(self._psql(self.login.database, CHECKPOINT_TIMELINE)) < self.timeline:
+            if time.monotonic() > end:
+                raise FailedError("the new primary has written no checkpoint; run CHECKPOINT there")
             time.sleep(PAUSE_S)
-        raise FailedError("the new primary has written no checkpoint yet")
+
+    def transfer(self, program: str, *words: str, on_output: Callable[[str], object] = len) -> None:
+        """Run a program that copies from the primary, and kill it if that stops responding."""
+
+        def watch(output: str, idle_s: float) -> None:
+            on_output(output)
+            if idle_s > SILENT_S and not self.responds():
+                raise FailedError(f"the primary stopped responding, so {program} was killed")
+
+        how = self._site.how(self.login.environment)
+        commands.run_while_progressing(self._site.program(program), *words, how=how, watch=watch)
+
+    def responds(self) -> bool:
+        """Unlike a query, this needs no free WAL sender or connection slot."""
+        words = "-t", str(PING_S), "-d", self.login.database
+        try:
+            self._site.run("pg_isready", *words, extra=self.login.environment)
+        except FailedError:
+            return False
+        return True
+
+    def _replication(self, *statements: str) -> str:
+        return self._psql(f"{self.login.replication} connect_timeout={CONNECT_S}", *statements)
+
+    def _psql(self, place: str, *statements: str) -> str:
+        words = ["-XAtqw", "-v", "ON_ERROR_STOP=1", "-d", place]
+        words += [f"--command={statement}" for statement in statements]
+        return self._site.run("psql", *words, extra=self.login.environment, limit_s=QUERY_S)

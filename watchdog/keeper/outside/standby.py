@@ -1,86 +1,77 @@
-"""Makes a server that is down a standby, so that no start makes it a primary."""
+"""Prepares the files of a server that is down, so that no start makes it a primary."""
 
-import os
+import stat
 import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
 from watchdog.keeper import files, postmaster
+from watchdog.keeper.outside import durable
 from watchdog.keeper.outside.installation import CHANGED, Installation
 from watchdog.keeper.outside.owner import FailedError
-from watchdog.keeper.rules import conninfo, settings
-from watchdog.keeper.rules.control import SHUT_DOWN
+from watchdog.keeper.rules import settings
+from watchdog.keeper.rules.control import IN_PRODUCTION, SHUT_DOWN
 
 SIGNAL: Final = "standby.signal"
-IN_PRODUCTION: Final = 6
-"""State of a primary in pg_control."""
+BLOCKED: Final = stat.S_IWOTH
+"""PostgreSQL refuses a data directory with this bit. On its own it grants nothing."""
+ONE_START: Final = "  # quorumdog: for one start\n"
 RACE_S: Final = 60.0
 POLL_S: Final = 0.05
 
 
-def is_running(site: Installation) -> bool:
-    """True if the server has a postmaster."""
-    with site.owner.rights():
-        return postmaster.find(site.data) is not None
-
-
-def mark(site: Installation) -> None:
+def mark(data: Path) -> None:
     """Write `standby.signal` if the server is down. Raises FailedError, OSError.
 
     In the directory of a running primary the file would make it a standby after the crash of one
     backend.  So if it was started in this moment, and has not seen the file, that is removed.
     """
-    with site.owner.rights():
-        if postmaster.find(site.data) is not None or (site.data / SIGNAL).exists():
-            return
-        write(site.data / SIGNAL, "")
-        end = time.monotonic() + RACE_S
-        while postmaster.find(site.data) is not None and time.monotonic() < end:
-            if files.control_of(site.data).state == IN_PRODUCTION:
-                (site.data / SIGNAL).unlink()
-                raise FailedError("it was started in this moment, as a primary")
-            time.sleep(POLL_S)
+    if postmaster.find(data) is not None or (data / SIGNAL).exists():
+        return
+    durable.write(data / SIGNAL, "")
+    end = time.monotonic() + RACE_S
+    while postmaster.find(data) is not None and time.monotonic() < end:
+        if files.control_of(data).state == IN_PRODUCTION:
+            (data / SIGNAL).unlink()
+            raise FailedError("it was started in this moment, as a primary")
+        time.sleep(POLL_S)
 
 
-def unmark(site: Installation) -> None:
-    """Let the server, which was shut down in order, start as a primary. Raises FailedError."""
-    with site.owner.rights():
-        if files.control_of(site.data).state != SHUT_DOWN:
-            raise FailedError("it was not shut down in order as a primary")
-        (site.data / SIGNAL).unlink(missing_ok=True)
+def unmark(data: Path) -> None:
+    """Let a primary that was shut down cleanly start as one again. Raises FailedError."""
+    if files.control_of(data).state != SHUT_DOWN:
+        raise FailedError("it was not shut down cleanly as a primary")
+    (data / SIGNAL).unlink(missing_ok=True)
 
 
-def point(site: Installation, host: str, node: str) -> None:
-    """Let the server, which is down, receive from `host`. Raises FailedError, OSError, ValueError.
+def block_starts(data: Path) -> None:
+    """Make every start fail. No file could do that, because `pg_rewind` replaces them all."""
+    data.chmod(data.stat().st_mode | BLOCKED)
+    durable.sync(data)
+    if postmaster.find(data) is not None:
+        allow_starts(data)
+        raise FailedError("the server was started during its rejoin; leave that to quorumdog")
 
-    User and password stay.  Slots are not used: only the last primary has them.
-    """
-    present = site.setting("primary_conninfo")
-    value = conninfo.pointed_at(present, host, int(site.setting("port")), node)
-    change(site, {"primary_conninfo": value, "primary_slot_name": ""})
+
+def allow_starts(data: Path) -> None:
+    """Undo `block_starts`."""
+    if data.stat().st_mode & BLOCKED:
+        mark(data)
+        data.chmod(data.stat().st_mode & ~BLOCKED)
 
 
 def change(site: Installation, values: Mapping[str, str]) -> None:
-    """Change settings of a server that is down, as `ALTER SYSTEM` would. Raises OSError."""
+    """Change settings as `ALTER SYSTEM` would. Raises OSError."""
     file = site.data / CHANGED
-    with site.owner.rights():
-        text = file.read_text(encoding="utf-8") if file.exists() else ""
-        write(file, settings.changed(text, values))
+    durable.write(file, settings.changed(durable.read(file), values))
 
 
-def write(file: Path, text: str) -> None:
-    """Replace a file as a whole, and make it durable. Raises OSError."""
-    new = file.with_name(f"{file.name}.tmp")
-    new.unlink(missing_ok=True)
-    with new.open("x", encoding="utf-8") as output:
-        output.write(text)
-        output.flush()
-        os.fchmod(output.fileno(), 0o600)
-        os.fsync(output.fileno())
-    new.replace(file)
-    folder = os.open(file.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(folder)
-    finally:
-        os.close(folder)
+def override(site: Installation, values: Mapping[str, str]) -> None:
+    """Replace the settings that are meant for one start. The operator's own lines stay."""
+    file = site.data / CHANGED
+    lines = [f"{line}\n" for line in durable.read(file).splitlines()]
+    kept = [line for line in lines if not line.endswith(ONE_START)]
+    if values or kept != lines:
+        added = [f"{name} = '{value}'{ONE_START}" for name, value in values.items()]
+        durable.write(file, "".join(kept + added))

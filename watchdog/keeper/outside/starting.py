@@ -1,131 +1,181 @@
-"""Starts the server of a node, so that it does not end with quorumdog.
+"""Starts the server of a node, so that it outlives quorumdog.
 
 In this order: the unit under which it ran, Debian's `pg_ctlcluster`, a unit of our own or `pg_ctl`.
 """
 
 import os
 import resource
-import signal
+import shlex
 import time
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import Final
 
 from watchdog.keeper import postmaster
+from watchdog.keeper.outside import commands, durable, standby, stopping, units
+from watchdog.keeper.outside.commands import RunningProgram
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.owner import FailedError, run
+from watchdog.keeper.outside.owner import FailedError, as_root
 
-SYSTEMD: Final = Path("/run/systemd/system")
-OWN_UNIT: Final = "quorumdog-postgresql"
 LOG: Final = "startup.log"
 """In the data directory, for a server that logs to stderr and has neither systemd nor Debian's
 tools."""
 RLIMIT_LOCKS: Final = 10
-UP_S: Final = 60.0
+LAUNCH_S: Final = 60.0
+"""A start that has not produced a postmaster by then is cancelled."""
+UP_S: Final = 15.0
 """After this time a server that still recovers counts as started."""
-STOP_S: Final = 60.0
-POLL_S: Final = 0.05
-STATE: Final = ("MainPID", "Restart", "UnitFileState")
+EXIT_S: Final = 5.0
+POLL_S: Final = 0.01
 UP: Final = ("ready", "standby")
+DPKG_LOCK: Final = Path("/var/lib/dpkg/lock")
 
 
-def start(site: Installation, unit: str) -> None:
-    """Start it, and wait until it takes connections or has recovered for UP_S.
+def start(site: Installation, unit: str, overrides: Mapping[str, str]) -> None:
+    """Start it, and wait until it accepts connections or has recovered for UP_S.
 
-    `unit`: the one under which it ran; "" if none.  Raises FailedError.
+    `unit`: the one under which it ran, if any. `overrides`: settings for this start only; they are
+    removed as soon as the postmaster has read them. After an exception the server is stopped.
     """
-    if SYSTEMD.exists():
-        unit = unit or (f"postgresql@{site.version}-{site.cluster}.service" if site.cluster else "")
-        if unit:
-            keep_down(unit, state_of(unit))
-            forget_failure(unit)
-            run("systemctl", "start", unit, limit_s=None)
-        else:
-            _start_in_own_unit(site)
-    elif site.cluster:
-        _leave_the_daemon()
-        run("pg_ctlcluster", site.version, site.cluster, "start", limit_s=None)
-    else:
-        _leave_the_daemon()
-        _start_by_hand(site)
-    _wait_until_up(site)
-
-
-def state_of(unit: str) -> dict[str, str]:
-    """What systemd knows about a unit. Raises FailedError."""
-    output = run("systemctl", "show", f"--property={','.join(STATE)}", unit)
-    pairs = (line.partition("=") for line in output.splitlines())
-    return dict.fromkeys(STATE, "") | {name: value for name, _, value in pairs}
-
-
-def forget_failure(unit: str) -> None:
-    """Let systemd start it again at once. Debian's ExecStop= fails after a kill or a signal."""
-    with suppress(FailedError):  # a unit that has not failed may not be loaded
-        run("systemctl", "reset-failed", unit)
-
-
-def keep_down(unit: str, state: Mapping[str, str]) -> None:
-    """Let systemd not restart it. After a kill it would come back as a primary."""
-    if state["Restart"] == "no":
+    _require_no_upgrade(site)
+    if postmaster.find(site.data) is not None:
         return
-    folder = SYSTEMD / f"{unit}.d"
-    folder.mkdir(exist_ok=True)
-    (folder / "quorumdog.conf").write_text("[Service]\nRestart=no\n", encoding="utf-8")
-    run("systemctl", "daemon-reload")
+    unit = _unit_for(site, unit)
+    _wait_for_last_server(site, unit)
+    try:
+        standby.override(site, overrides)
+        beaten = [f"--{name}={v}" for name, v in overrides.items() if site.setting(name) != v]
+        with _launch(site._replace(options=(*site.options, *beaten)), unit) as launcher:
+            _wait_for_postmaster(site, unit, launcher)
+            standby.override(site, {})
+            wait_until_up(site, UP_S)
+            if unit and is_up(site):
+                launcher.has_exited(EXIT_S)  # so that the adoption finds the unit's main process
+    except (FailedError, OSError):
+        if unit:
+            units.cancel(unit)
+        stopping.stop(site.data)
+        standby.override(site, {})
+        raise
 
 
-def _start_in_own_unit(site: Installation) -> None:
-    how = ["--quiet", "--collect", "--service-type=exec", f"--unit={OWN_UNIT}-{site.data.name}"]
-    how += [f"--uid={site.owner.name}", "--description=PostgreSQL, started by quorumdog"]
-    values = "KillMode=mixed", "KillSignal=SIGINT", "TimeoutStopSec=1h", "OOMScoreAdjust=-900"
-    how += [f"--property={value}" for value in values]
-    how += ["--setenv=PG_OOM_ADJUST_FILE=/proc/self/oom_score_adj"]
-    run("systemd-run", *how, "--", site.program("postgres"), *site.place)
+def _require_no_upgrade(site: Installation) -> None:
+    """dpkg stops the server before it replaces the binaries, and does not restart it afterwards."""
+    if not site.cluster or not _is_dpkg_running():
+        return
+    package, status = f"postgresql-{site.version}", ""
+    with suppress(FailedError):
+        status = commands.run("dpkg-query", "-W", "-f=${db:Status-Status}", package)
+    if status.startswith("half-"):
+        raise FailedError(f"dpkg is upgrading {package}; the server will be started afterwards")
 
 
-def _start_by_hand(site: Installation) -> None:
-    place, log = ["-D", str(site.data)], str(site.data / LOG)
-    options = f"-c config_file='{site.config}'"
-    words = ["-s", "-w", "-t", str(int(UP_S)), "-l", log, "-o", options]
-    with suppress(FailedError):  # it may still recover: see _wait_until_up
-        site.owner.run(site.program("pg_ctl"), *place, *words, "start", limit_s=UP_S + 10)
+def _is_dpkg_running() -> bool:
+    with as_root(), suppress(OSError), DPKG_LOCK.open("rb") as lock:
+        try:
+            os.lockf(lock.fileno(), os.F_TEST, 0)
+        except OSError:
+            return True
+    return False
+
+
+def _unit_for(site: Installation, remembered: str) -> str:
+    if not units.SYSTEMD.exists():
+        return ""
+    if remembered:
+        return remembered
+    if site.cluster and not _has_manual_options(site):
+        return f"postgresql@{site.version}-{site.cluster}.service"
+    return units.own_unit(site)
+
+
+def _has_manual_options(site: Installation) -> bool:
+    """True if a Debian cluster was last started with options that its tools would not repeat."""
+    lines = durable.read(site.config.with_name("pg_ctl.conf")).splitlines()
+    return bool(site.options) and not any("-o" in line.partition("#")[0] for line in lines)
+
+
+def _wait_for_last_server(site: Installation, unit: str) -> None:
+    """A start fails while the old postmaster is exiting, or systemd has not noticed its exit."""
+    stopping.kill_remains(site.data)
+    pid = durable.read(site.data / postmaster.FILE).partition("\n")[0].lstrip("-")
+    end = time.monotonic() + EXIT_S
+    while time.monotonic() < end and (_is_exiting(pid) or (unit and not units.is_down(unit))):
+        time.sleep(POLL_S)
+    if unit:
+        units.cancel(unit)
+
+
+def _is_exiting(pid: str) -> bool:
+    with suppress(OSError, ValueError):
+        entry = Path(f"/proc/{int(pid)}")
+        is_server = (entry / "comm").read_bytes() in stopping.NAMES
+        return is_server and not (entry / "cmdline").read_bytes()
+    return False
+
+
+def _launch(site: Installation, unit: str) -> AbstractContextManager[RunningProgram]:
+    if unit:
+        units.stop_after_quorumdog(unit)
+        if unit == units.own_unit(site):
+            return commands.spawn(units.own_unit_command(site))
+        units.keep_down(unit, units.state_of(unit))
+        units.forget_failure(unit)
+        return commands.spawn(["systemctl", "start", unit])
+    _leave_the_daemon()
+    if site.cluster:
+        options = ["-o", shlex.join(site.options)] if _has_manual_options(site) else []
+        return commands.spawn(["pg_ctlcluster", *options, site.version, site.cluster, "start"])
+    words = ["-D", str(site.data), "-s", "-w", "-l", str(site.data / LOG)]
+    words += ["-o", shlex.join(site.place), "start"]
+    how = site.owner.how(site.environment) | {"cwd": "/"}
+    return commands.spawn([site.program("pg_ctl"), *words], how)
 
 
 def _leave_the_daemon() -> None:
     """Remove the mark by which the next guardian would find and kill the server."""
-    with suppress(OSError, ValueError):  # without CAP_SYS_RESOURCE the OOM score protects it
+    with as_root(), suppress(OSError, ValueError):  # else the OOM score protects it
         resource.setrlimit(RLIMIT_LOCKS, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
 
 
-def _wait_until_up(site: Installation) -> None:
-    end = time.monotonic() + UP_S
-    while time.monotonic() < end:
-        with site.owner.rights():
-            if postmaster.find(site.data) is None:
-                raise FailedError(f"the server has ended at once: see its log{_hint(site)}")
-            state = (site.data / postmaster.FILE).read_text(encoding="utf-8").splitlines()[-1]
-        if state.strip() in UP:
+def _wait_for_postmaster(site: Installation, unit: str, launcher: RunningProgram) -> None:
+    """A unit of Type=simple or exec counts as started before `postmaster.pid` exists."""
+    end = time.monotonic() + LAUNCH_S
+    while True:
+        is_over = launcher.has_exited() and (not unit or units.is_down(unit))
+        if postmaster.find(site.data) is not None:
             return
+        if is_over:
+            raise FailedError(f"{_exited(site)} ({commands.last_words(launcher.errors)})")
+        if time.monotonic() > end:
+            raise FailedError(f"no postmaster appeared within {LAUNCH_S:g} s; see {_log_of(site)}")
         time.sleep(POLL_S)
 
 
-def _hint(site: Installation) -> str:
-    return "" if site.cluster else f", {site.data / LOG}"
+def is_up(site: Installation) -> bool:
+    """True if the server runs and has reached a consistent state."""
+    is_running = postmaster.find(site.data) is not None
+    return is_running and durable.read(site.data / postmaster.FILE).rstrip().endswith(UP)
 
 
-def stop(site: Installation) -> None:
-    """Stop a server that runs, without waiting for its clients. Raises FailedError."""
-    for number in (signal.SIGINT, signal.SIGQUIT):
-        end = time.monotonic() + STOP_S
-        with site.owner.rights():
-            found = postmaster.find(site.data)
-            if found is None:
-                return
-            with suppress(ProcessLookupError):
-                os.kill(found.pid, number)
-            while time.monotonic() < end:
-                if postmaster.find(site.data) is None:
-                    return
-                time.sleep(POLL_S)
-    raise FailedError("the server does not stop")
+def wait_until_up(site: Installation, limit_s: float) -> bool:
+    """False if the server still recovers after `limit_s`. Raises FailedError if it exits."""
+    end = time.monotonic() + limit_s
+    while not is_up(site):
+        if postmaster.find(site.data) is None:
+            raise FailedError(_exited(site))
+        if time.monotonic() > end:
+            return False
+        time.sleep(POLL_S)
+    return True
+
+
+def _exited(site: Installation) -> str:
+    return f"the server exited during its start; see {_log_of(site)}"
+
+
+def _log_of(site: Installation) -> str:
+    if units.SYSTEMD.exists():
+        return "its log and the journal"
+    return "its log" if site.cluster else str(site.data / LOG)

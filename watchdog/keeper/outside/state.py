@@ -4,18 +4,20 @@ Only root may write the file: it names the unit that is started.  While it is lo
 program works on the server.
 """
 
-import errno
 import fcntl
 import json
 import os
+import time
+from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
 from watchdog.guardian.ledger import open_own
-from watchdog.keeper.outside.owner import FailedError
+from watchdog.keeper.outside.owner import FailedError, as_root
 
 FILE: Final = "guardian.server"
 """In the data directory of quorumdog."""
-SIZE_MAX: Final = 64 * 1024
+SIZE_MAX: Final = 1 << 20
+POLL_S: Final = 0.1
 
 
 class Changes(NamedTuple):
@@ -30,37 +32,78 @@ class Changes(NamedTuple):
     """The unit that would have started it at the boot."""
     half_done: str = ""
     """Not empty while the data is rewound. Such data must never be started."""
+    owner: str = ""
+    """`UID:DIRECTORY`: who owned the data directory when it was first seen."""
+    node: str = ""
+    target: str = ""
+    """The `recovery_target_timeline` of the last start."""
+
+
+class LastStart(NamedTuple):
+    """How the adopted postmaster was started."""
+
+    command: list[str]
+    environment: dict[str, str]
 
 
 class StateFile:
     """The locked file. Use `open`."""
 
-    def __init__(self, descriptor: int) -> None:
+    def __init__(self, path: str, descriptor: int) -> None:
+        self._path = path
+        self._start_path = f"{path}.start"
+        """A file of its own: it spans many sectors, and a torn write must not lose `half_done`."""
         self._fd = descriptor
+        found = _load(descriptor)
+        self.changes = Changes(**{key: str(found.get(key, "")) for key in Changes._fields})
 
     @classmethod
-    def open(cls, path: str) -> Self:
+    def open(cls, path: str, wait_s: float = 0) -> Self:
         """Raises FailedError if another program works on the server, and OSError."""
-        descriptor = open_own(path)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as error:
-            os.close(descriptor)
-            if error.errno == errno.EWOULDBLOCK:
-                raise FailedError("an earlier order is still being carried out") from None
-            raise
-        return cls(descriptor)
+        descriptor, end = open_own(path), time.monotonic() + wait_s
+        while True:
+            try:
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                if time.monotonic() >= end:
+                    os.close(descriptor)
+                    raise FailedError("an earlier order is still being carried out") from None
+                time.sleep(POLL_S)
+            else:
+                return cls(path, descriptor)
 
-    def load(self) -> Changes:
-        """Return what is remembered."""
-        try:
-            found: dict[str, Any] = json.loads(os.pread(self._fd, SIZE_MAX, 0))
-        except ValueError:
-            return Changes()  # it is new
-        return Changes(**{key: str(found.get(key, "")) for key in Changes._fields})
+    def update(self, **fields: str) -> None:
+        """Change fields durably. Raises OSError."""
+        changes = self.changes._replace(**fields)
+        _store(self._fd, changes._asdict())
+        self.changes = changes
 
-    def save(self, changes: Changes) -> None:
-        """Remember this. Raises OSError."""
-        text = json.dumps(changes._asdict()).encode()
-        os.pwrite(self._fd, text.ljust(os.fstat(self._fd).st_size), 0)
-        os.fsync(self._fd)
+    def last_start(self) -> LastStart:
+        """Empty before the first adoption."""
+        with as_root(), os.fdopen(open_own(self._start_path)) as file:
+            found = _load(file.fileno())
+        return LastStart(found.get("command", []), found.get("environment", {}))
+
+    def remember_start(self, start: LastStart) -> None:
+        """Raises OSError."""
+        with as_root(), os.fdopen(open_own(self._start_path)) as file:
+            _store(file.fileno(), start._asdict())
+
+    def remove(self) -> None:
+        """Forget the server."""
+        with as_root():
+            Path(self._start_path).unlink(missing_ok=True)
+            Path(self._path).unlink()
+
+
+def _load(descriptor: int) -> dict[str, Any]:
+    try:
+        return dict(json.loads(os.pread(descriptor, SIZE_MAX, 0)))
+    except ValueError:
+        return {}  # it is new
+
+
+def _store(descriptor: int, values: dict[str, Any]) -> None:
+    if values != _load(descriptor):
+        os.pwrite(descriptor, json.dumps(values).encode().ljust(os.fstat(descriptor).st_size), 0)
+        os.fsync(descriptor)

@@ -1,5 +1,19 @@
 """The command line of a postmaster, as `postmaster.opts` records it."""
 
+import getopt
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+FLAGS: Final = "B:bc:D:d:EeFf:h:ijk:lN:nOo:Pp:r:S:sTt:W:"
+
+
+class StartOptions(NamedTuple):
+    """The arguments of `postgres`."""
+
+    directory: str
+    config_file: str
+    others: tuple[str, ...]
+
 
 def split(text: str) -> list[str]:
     """Return the executable and its arguments, which the server quotes but does not escape."""
@@ -7,3 +21,26 @@ def split(text: str) -> list[str]:
     if not executable:
         return []
     return [executable, *(rest.removesuffix('"').split('" "') if rest else ())]
+
+
+def join(words: Sequence[str]) -> str:
+    """The reverse of `split`."""
+    return " ".join([words[0], *(f'"{word}"' for word in words[1:])]) + "\n"
+
+
+def options_of(arguments: Sequence[str]) -> StartOptions:
+    """Keep the last value of each option, so that restarts do not lengthen the command line."""
+    short = [f"-c{word[2:]}" if word.startswith("--") else word for word in arguments]
+    try:
+        pairs, _ = getopt.getopt(short, FLAGS)
+    except getopt.GetoptError as error:
+        raise ValueError(f"postmaster.opts: {error}; start the server once by hand") from None
+    last: dict[str, tuple[str, ...]] = {}
+    for flag, value in pairs:
+        key = value.partition("=")[0].replace("-", "_").lower() if flag == "-c" else flag
+        last.pop(key, None)
+        last[key] = (flag, value) if f"{flag[1]}:" in FLAGS else (flag,)
+    directory = last.pop("-D", ("",))[-1]
+    config_file = last.pop("config_file", ("",))[-1].partition("=")[2]
+    others = tuple(word for option in last.values() for word in option)
+    return StartOptions(directory, config_file, others)

@@ -76,16 +76,6 @@ def _quoted(value: str) -> str:
     return value.replace("\\", "\\\\").replace("'", "\\'")
 
 
-def pointed_at(text: str, host: str, port: int, name: str) -> str:
-    """Return the setting with another place. `name`: how a standby without a name is called.
-
-    `synchronous_standby_names` finds it by this name.
-    """
-    options = read(text)
-    kept = {key: value for key, value in options.items() if key not in ("host", "hostaddr", "port")}
-    return write({"host": host, "port": str(port), "application_name": name, **kept})
-
-
 def passfile_with(password: str) -> str:
     """Return the contents of PASSFILE."""
     return _ANY_SERVER + re.sub(r"[\\:]", r"\\\g<0>", password) + "\n"

@@ -1,6 +1,5 @@
 """Interprets the output of `pg_controldata` in the C locale, and timeline history files."""
 
-import re
 from typing import Final, NamedTuple
 
 from watchdog.keeper.rules.server import position_of
@@ -32,7 +31,6 @@ RECORD: Final = 120
 PAGE_HEAD: Final = 24
 FILE_HEAD: Final = 40
 """Bytes at the beginning of each WAL page, and of the first page of a WAL file."""
-_left: Final = re.compile(r"^\s*(\d+)\s+([0-9A-Fa-f]+/[0-9A-Fa-f]+)", re.MULTILINE)
 
 
 class Control(NamedTuple):
@@ -91,14 +89,3 @@ def _end_of(checkpoint: int, page: int, file: int) -> int:
     if end <= border:
         return end
     return end + (PAGE_HEAD if border % file else FILE_HEAD)
-
-
-def left_at(history: str, timeline: int) -> int | None:
-    """Where a newer timeline began that does not continue `timeline` to its end; None if unknown.
-
-    `history`: the text of the newer timeline's `.history` file.
-    """
-    for match in _left.finditer(history):
-        if int(match[1]) == timeline:
-            return position_of(match[2])
-    return None

@@ -2,7 +2,7 @@
 
 import pytest
 
-from watchdog.keeper.rules import control
+from watchdog.keeper.rules import control, timelines
 from watchdog.keeper.rules.control import SHUT_DOWN
 
 PAGE, FILE = 8192, 16 << 20
@@ -77,7 +77,7 @@ def test_a_file_of_another_version_is_not_guessed(data: bytes) -> None:
 
 def test_the_history_says_where_a_timeline_was_left() -> None:
     """A server with WAL behind that place cannot follow."""
-    assert [control.left_at(HISTORY, number) for number in (1, 2, 3)] == [
+    assert [span.end for span in timelines.lineage(3, HISTORY)] == [
         0x3000060,
         0x5000000,
         None,

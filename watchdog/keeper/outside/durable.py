@@ -1,0 +1,81 @@
+"""File operations that survive a loss of power. All raise OSError."""
+
+import os
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+
+def sync(path: Path) -> None:
+    """Flush a file, or the entries of a directory."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def read(file: Path) -> str:
+    """Return text that `write` reproduces whatever its encoding; empty if the file is missing."""
+    try:
+        return file.read_text(encoding="utf-8", errors="surrogateescape")
+    except FileNotFoundError:
+        return ""
+
+
+def write(file: Path, text: str) -> None:
+    """Replace a file atomically, and keep its mode."""
+    new = file.with_name(f"{file.name}.quorumdog-tmp")
+    new.unlink(missing_ok=True)
+    with new.open("x", encoding="utf-8", errors="surrogateescape") as output:
+        output.write(text)
+    new.chmod(file.stat().st_mode & 0o777 if file.exists() else file.parent.stat().st_mode & 0o640)
+    sync(new)
+    rename(new, file)
+
+
+def rename(old: Path, new: Path) -> None:
+    """Rename, and flush both directories."""
+    old.replace(new)
+    for parent in dict.fromkeys((new.parent, old.parent)):
+        sync(parent)
+
+
+def make_directory(path: Path) -> None:
+    """Create a directory and its parents."""
+    if not path.is_dir():
+        make_directory(path.parent)
+        path.mkdir(mode=0o700)
+        sync(path.parent)
+
+
+def remove(path: Path) -> None:
+    """Remove a file, a link or a tree, if it exists. The caller flushes the parent if needed."""
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
+
+
+def copy(source: Path, target: Path, *, may_link: bool = False) -> None:
+    """Copy a file, a link or a tree to a free name. The caller flushes the parent."""
+    if source.is_symlink():
+        target.symlink_to(source.readlink())
+        return
+    if source.is_dir():
+        target.mkdir()
+        for entry in source.iterdir():
+            copy(entry, target / entry.name, may_link=may_link)
+    elif not source.is_file():
+        return  # a socket or a FIFO
+    elif may_link:
+        with suppress(OSError):  # another file system
+            target.hardlink_to(source)
+            sync(target)
+            return
+    if not target.exists():
+        shutil.copyfile(source, target)
+    shutil.copystat(source, target)
+    if source.stat().st_uid != os.geteuid():  # PostgreSQL accepts a key of 0640 only from root
+        target.chmod(source.stat().st_mode & 0o700)
+    sync(target)
