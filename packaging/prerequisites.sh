@@ -44,6 +44,8 @@ for group in "$@"; do
         need ps procps
         need git git
         need openssl openssl
+        need curl curl
+        need wget wget
         # The nemesis uses these to break disks and wall clocks.
         need mkfs.ext4 e2fsprogs
         need mount mount

@@ -44,7 +44,8 @@ END
 add() {
     has "$1" "$2" && return 0
     case $1 in
-        *:*) ip address add "$1" dev "$2" nodad ;;
+        # Deprecated, so that the kernel does not choose it as the source of outgoing connections.
+        *:*) ip address add "$1" dev "$2" nodad preferred_lft 0 ;;
         *)
             ip address add "$1" dev "$2"
             keep_others "$2" # here, because the removal has less time
@@ -52,10 +53,33 @@ add() {
     esac
 }
 
-announce() { # in the background, because arping waits for answers
+# Unsolicited neighbour advertisements (RFC 4861, 7.2.6). A router must set its flag in them, or
+# hosts delete their default route.
+advertise() { # advertise ADDRESS INTERFACE
+    python3 -I - "$1" "$2" << 'END' || echo "vip.sh: $1 is not announced; that needs python3" >&2
+import socket, struct, sys
+
+address, index = sys.argv[1], socket.if_nametoindex(sys.argv[2])
+name = socket.if_indextoname(index)
+link = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+link.bind((name, 0))
+with open(f"/proc/sys/net/ipv6/conf/{name}/forwarding") as forwarding:
+    flags = 0xA0 if int(forwarding.read()) else 0x20  # router and override, or only override
+target = socket.inet_pton(socket.AF_INET6, address)
+message = struct.pack("!B3xB3x16sBB6s", 136, flags, target, 2, 1, link.getsockname()[4])
+icmp = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
+icmp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
+icmp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 0)
+icmp.bind((address, 0, 0, index))
+for _ in range(3):
+    icmp.sendto(message, ("ff02::1", 0, 0, index))
+END
+}
+
+announce() {
     case $1 in
-        *:*) ;;
-        *)
+        *:*) advertise "${1%/*}" "$2" ;;
+        *) # in the background, because arping waits for answers
             if command -v arping > /dev/null 2>&1; then
                 arping -q -U -c 3 -I "$2" "${1%/*}" > /dev/null 2>&1 &
             fi
@@ -75,13 +99,14 @@ remove() {
 if [ $# -lt 2 ] || [ $(($# % 2)) -ne 0 ]; then
     usage
 fi
+status=0
 while [ $# -gt 0 ]; do
     case ${QUORUMDOG_EVENT:-} in
         escalation)
             add "$1" "$2"
             announce "$1" "$2"
             ;;
-        de_escalation) remove "$1" "$2" ;;
+        de_escalation) remove "$1" "$2" || status=1 ;; # the other addresses must still go
         *)
             echo "vip.sh: QUORUMDOG_EVENT is '${QUORUMDOG_EVENT:-}'; it is a hook for escalation" \
                 "and de_escalation" >&2
@@ -90,3 +115,4 @@ while [ $# -gt 0 ]; do
     esac
     shift 2
 done
+exit "$status"

@@ -1,6 +1,7 @@
 """The example hooks, each run twice in a row, and also by the guardian."""
 
 import os
+import shutil
 import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -11,6 +12,7 @@ import pytest
 from tests.support import REPOSITORY
 from tests.system.guardian.bench import Bench, ip, is_alive
 from tests.system.guardian.test_hooks import TIMING
+from tests.system.yard import until
 from watchdog.packets import Deescalate, HookEnded, Off
 
 SCRIPTS = REPOSITORY / "scripts"
@@ -61,6 +63,32 @@ def test_the_vip_script_leaves_the_own_address(bench: Bench, *, is_read_only: bo
     assert (done.returncode, done.stderr) == (0, "")
     assert f" {ADDRESS}/" not in bench.addresses()
     assert " 10.77.0.1/24 " in bench.addresses()
+
+
+@pytest.mark.parametrize("forwarding", [0, 1])
+def test_the_vip_script_announces_an_ipv6_vip_and_does_not_make_it_the_source(
+    bench: Bench, forwarding: int
+) -> None:
+    """A neighbour replaces the former holder's hardware address, and keeps a router as a router."""
+    former, setting = "02:00:00:00:00:99", "/proc/sys/net/ipv6/conf/v0/forwarding"
+    ip("netns", "exec", bench.inside, "sh", "-c", f"echo {forwarding} > {setting}")
+    ip("-n", bench.inside, "addr", "replace", "fd77::1/64", "dev", "v0", "nodad")
+    neighbours = "-n", bench.outside, "neigh"
+    ip(*neighbours, "add", "fd77::55", "lladdr", former, "dev", "v1", "nud", "stale")
+    done = run("vip.sh", "escalation", "fd77::55/64", "v0", inside=bench.inside)
+    assert (done.returncode, done.stderr) == (0, "")
+    until("the announcement", lambda: former not in ip(*neighbours, "show", "fd77::55"))
+    assert ("router" in ip(*neighbours, "show", "fd77::55")) == bool(forwarding)
+    assert " src fd77::1 " in ip("-n", bench.inside, "route", "get", "fd77::54")
+
+
+def test_the_vip_script_removes_the_other_addresses_after_a_failure(bench: Bench) -> None:
+    """The first address cannot be removed, because it has another prefix length."""
+    second = f"{ADDRESS}/24", "v0"
+    added = run("vip.sh", "escalation", "fd77::55/96", "v0", *second, inside=bench.inside)
+    removed = run("vip.sh", "de_escalation", "fd77::55/64", "v0", *second, inside=bench.inside)
+    assert (added.returncode, removed.returncode) == (0, 1)
+    assert f" {ADDRESS}/" not in bench.addresses()
 
 
 def test_the_service_script_starts_one_and_stops_it(tmp_path: Path) -> None:
@@ -121,15 +149,26 @@ def test_the_chain_goes_forwards_up_and_backwards_down(tmp_path: Path) -> None:
     assert len(out.read_text().splitlines()) == 6
 
 
-@pytest.mark.parametrize("code", [200, 500])
-def test_the_webhook_script_posts_the_event(code: int) -> None:
-    """The same JSON as on stdin."""
+@pytest.mark.parametrize("code", [200, 204, 302, 308, 500])
+@pytest.mark.parametrize("program", ["curl", "wget"])
+@pytest.mark.parametrize("source", ["argument", "file"])
+def test_the_webhook_script_posts_the_event(
+    code: int, program: str, source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The same JSON as on stdin. Only 2xx is a success, and the URL is not passed on in argv."""
+    real = shutil.which(program)
+    assert real, f"{program} is not installed"
+    for tool in ("cat", "head", "sed", "tail"):
+        (tmp_path / tool).symlink_to(str(shutil.which(tool)))
+    (tmp_path / program).write_text(f'#!/bin/sh\necho "$@" > {tmp_path}/argv\nexec {real} "$@"\n')
+    (tmp_path / program).chmod(0o755)
     got: list[bytes] = []
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             got.append(self.rfile.read(int(self.headers["Content-Length"])))
-            self.send_response(code)
+            self.send_response(code if self.path == "/x?a=1&key=secret" else 404)
+            self.send_header("Location", "/moved")
             self.end_headers()
 
         def log_message(self, *_: object) -> None:
@@ -138,10 +177,16 @@ def test_the_webhook_script_posts_the_event(code: int) -> None:
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
         thread = threading.Thread(target=server.handle_request)
         thread.start()
-        done = run("notify.sh", "state_change", f"http://127.0.0.1:{server.server_port}/x")
+        url, file = f"http://127.0.0.1:{server.server_port}/x?a=1&key=secret", tmp_path / "url"
+        file.write_text(f"{url}\n")
+        with monkeypatch.context() as patch:
+            patch.setenv("PATH", str(tmp_path))
+            done = run("notify.sh", "state_change", str(file) if source == "file" else url)
         thread.join()
     assert got[0].strip() == b'{"event": "x"}'
-    assert (done.returncode == 0) == (code == 200)
+    assert (done.returncode == 0) == (code < 300)
+    assert (f"status: {code}" in done.stderr) == (code >= 300)
+    assert "secret" not in (tmp_path / "argv").read_text() + done.stderr
 
 
 class Cloud:
