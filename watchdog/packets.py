@@ -27,6 +27,7 @@ CLAIM_SIZE: Final = 22
 """Bytes: the hardware address of a machine (6) and the VIP that it claims (16, IPv4 as
 ::ffff:10.0.0.1)."""
 CLAIMS_MAX: Final = 11
+RECORDS_SIZE_MAX: Final = 1024
 _INC_SIZE: Final = 16
 
 
@@ -110,6 +111,18 @@ class Notify(NamedTuple):
     new_coordinator: str
     epoch: int
     reason: str
+
+
+class TickleConnections(NamedTuple):
+    """Send tickle ACKs for these connections (`tcp_sockets.decode`), if this node has the VIPs."""
+
+    records: bytes
+
+
+class AbortConnections(NamedTuple):
+    """Abort the local sockets of these connections, unless this node has the VIPs."""
+
+    records: bytes
 
 
 # --- guardian -> node process
@@ -281,7 +294,19 @@ class RequestEnded(NamedTuple):
 
 Command = Extend | Escalate | Deescalate
 """The packets with a number `n`."""
-ToGuardian = NodeUp | OpenRound | Command | ArmWill | ProbeVip | CheckReady | Notify | Reannounce
+ConnectionBatch = TickleConnections | AbortConnections
+"""Sent only if the plan has `reset_connections`: an older guardian does not know them."""
+ToGuardian = (
+    NodeUp
+    | OpenRound
+    | Command
+    | ArmWill
+    | ProbeVip
+    | CheckReady
+    | Notify
+    | Reannounce
+    | ConnectionBatch
+)
 ToNode = (
     Welcome
     | RoundOpened
@@ -312,6 +337,8 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (8, CheckReady, "q"),
     (9, Notify, "ttttqr"),
     (10, Reannounce, ""),
+    (11, TickleConnections, "b"),
+    (12, AbortConnections, "b"),
     (33, RestartWanted, "qt"),
     (65, Welcome, "q???"),
     (66, RoundOpened, "qq"),
@@ -340,11 +367,12 @@ _FORMATS: Final = {
     "t": f"{TEXT_SIZE}s",
     "r": f"{REASON_SIZE}s",
     "w": f"H{WILL_SIZE_MAX}s",
+    "b": f"H{RECORDS_SIZE_MAX}s",
     "a": "B" + f"{TEXT_SIZE - 16}sH" * WILL_ADDRESSES_MAX,
     "c": "B" + f"{CLAIM_SIZE}s" * CLAIMS_MAX,
 }
 """Letters: q number below 2**64, ? flag, s instant, i incarnation, t and r text, w will, a
-addresses, c claims."""
+addresses, c claims, b connection records."""
 
 
 _DIRECTION: Final = 0b1110_0000
@@ -440,8 +468,8 @@ def _flatten(letter: str, value: object) -> list[int | bytes]:
             return [*value]
         case "t" | "r", str():
             return [_cut(value, TEXT_SIZE if letter == "t" else REASON_SIZE)]
-        case "w", bytes():
-            assert len(value) <= WILL_SIZE_MAX, "a will too long"
+        case "w" | "b", bytes():
+            assert len(value) <= (WILL_SIZE_MAX if letter == "w" else RECORDS_SIZE_MAX), "too long"
             return [len(value), value]
         case "a", tuple():
             return _flatten_addresses(value)
@@ -476,8 +504,9 @@ def _restore(letter: str, values: Iterator[int | bytes]) -> object:
             return Instant(cast("int", next(values)), cast("int", next(values)))
         case "t" | "r":
             return _text(cast("bytes", next(values)))
-        case "w":
-            return _will(cast("int", next(values)), cast("bytes", next(values)))
+        case "w" | "b":
+            what = "will" if letter == "w" else "records"
+            return _sized(what, cast("int", next(values)), cast("bytes", next(values)))
         case "c":
             return _claims(cast("int", next(values)), values)
         case _:
@@ -497,9 +526,9 @@ def _text(field: bytes) -> str:
         raise PacketError("text that is not UTF-8") from None
 
 
-def _will(size: int, field: bytes) -> bytes:
-    if size > WILL_SIZE_MAX:
-        raise PacketError(f"will of {size} bytes")
+def _sized(what: str, size: int, field: bytes) -> bytes:
+    if size > len(field):
+        raise PacketError(f"{what} of {size} bytes")
     return field[:size]
 
 

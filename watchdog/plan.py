@@ -255,6 +255,8 @@ class NodePlan:
     """How many reloads have led to this plan."""
     file_members: tuple[MemberPlan, ...] = ()
     """The nodes in the file when it was read last. They need not be the members."""
+    reset_connections: bool = False
+    """Reset TCP connections after a move. No reload changes it: an older guardian cannot do it."""
 
     @property
     def peers(self) -> tuple[MemberPlan, ...]:
@@ -385,6 +387,7 @@ def _node(plan: Mapping[str, Any]) -> NodePlan:
         http=None if http is None else _http(http),
         lifecheck=_lifecheck(part["lifecheck"], plan["lifecheck"]),
         gate=plan["gate"],
+        reset_connections=plan.get("reset_connections", False),
         watchdog_device=watchdog["device"],
         watchdog_timeout_ms=watchdog["timeout_ms"],
         self_fence=plan["self_fence"],

@@ -81,6 +81,21 @@ def test_only_a_peer_that_says_so_may_be_asked_to_change_a_check() -> None:
     asyncio.run(story())
 
 
+def test_connections_are_offered_only_to_a_peer_that_knows_tickles() -> None:
+    """An earlier version would close the link."""
+
+    async def story() -> None:
+        pair = nodes("alpha", "beta")
+        alpha, beta = pair["alpha"], pair["beta"]
+        async with alpha.running(), beta.running():
+            await linked(alpha, beta)
+            assert alpha.peers.for_tickles() == []
+            beta.say("alpha", replace(hello(beta.core.inc), tickles=True))
+            await until(lambda: alpha.peers.for_tickles() == ["beta"])
+
+    asyncio.run(story())
+
+
 def test_many_nodes_keep_exactly_one_connection_for_each_pair() -> None:
     """Both sides dial at the same moment. No link may be reported as lost."""
 

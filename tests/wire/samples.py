@@ -31,6 +31,8 @@ from watchdog.core.messages import (
     StateReply,
     StateRequest,
     Tenure,
+    TickleReply,
+    TickleRequest,
     Transfer,
     Vote,
     Work,
@@ -129,6 +131,8 @@ FULL: Final[tuple[Message, ...]] = (
     KeyState(INC, OTHER_INC, NONCE, DIGEST, proofs=(DIGEST,), saved=True, fault="disk"),
     KeyOffer(after=INC, key=DIGEST),
     MembersRequest(rid=13, base=SEATS, seats=JOINT.seats, by="root"),
+    TickleRequest(rid=15, connections=bytes(range(36))),
+    TickleReply(rid=15),
 )
 """Sorted by the numbers of their kinds."""
 
@@ -146,6 +150,7 @@ GROWN: Final[dict[str, Message]] = {
     "Hello-rotates": replace(cast("Hello", FULL[0]), rotates=True),
     "Hello-note": replace(cast("Hello", FULL[0]), note="1 7f3a 2 alpha"),
     "Hello-sets-checks": replace(cast("Hello", FULL[0]), sets_checks=True),
+    "Hello-tickles": replace(cast("Hello", FULL[0]), tickles=True),
     "Hello-heir": replace(cast("Hello", FULL[0]), heir=True),
     "Hello-membership": replace(cast("Hello", FULL[0]), address="10.0.0.11 9000", membership=JOINT),
     "Grant-stored": replace(cast("Grant", FULL[5]), stored=DIGEST),

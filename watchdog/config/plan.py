@@ -30,7 +30,16 @@ from watchdog.plan import SCHEMA
 
 _GROUP_DIGEST_SIZE: Final = 8
 _LOCAL: Final = frozenset(
-    {"authkey_file", "data_dir", "run_dir", "listen", "log_format", "pki", "history_mib"}
+    {
+        "authkey_file",
+        "data_dir",
+        "run_dir",
+        "listen",
+        "log_format",
+        "pki",
+        "history_mib",
+        "reset_connections",
+    }
 )
 """Options of [cluster] that may differ between machines."""
 _FENCE: Final = ("fence", "fence_params", "fence_timeout")
@@ -69,6 +78,7 @@ def resolve(
         "hooks": _hooks(config),
         "timing_ms": timing_ms(config),
         "gate": cluster.gate,
+        "reset_connections": cluster.reset_connections == "auto",
         **_last_resorts(config, node),
         "lifecheck": lifecheck_part(config, node),
         "http": http_part(config),

@@ -118,6 +118,7 @@ class Cluster(BaseModel):
     scheduling: Literal["rt", "nice", "normal"] = "rt"
     gate: Literal["auto", "nft", "none"] = "auto"
     on_conflict: Literal["wait", "takeover"] = "wait"
+    reset_connections: Literal["auto", "off"] = "auto"
     watchdog_device: Device = ""
     watchdog_timeout: Seconds = 2_000
     self_fence: Literal["off", "watchdog", "sysrq"] = "off"

@@ -36,6 +36,8 @@ from watchdog.core.messages import (
     ResignRequest,
     StateReply,
     StateRequest,
+    TickleReply,
+    TickleRequest,
     Transfer,
     Vote,
     WorkRequest,
@@ -131,8 +133,8 @@ class FromPeers:
                 parts.formation.answered(peer, message, now)
             case WorkRequest():
                 self._from_operators.work_requested(peer, message, now)
-            case Hello() | KeyState() | KeyOffer():  # handled in `receive`, or by the shell
-                pass
+            case Hello() | KeyState() | KeyOffer() | TickleRequest() | TickleReply():
+                pass  # handled in `receive`, or by the shell
             case HistoryRequest() | HistoryReply() | CheckRequest() | CheckReply():  # for the shell
                 pass
             case _:

@@ -154,6 +154,7 @@ class HelloSender:
             left_out=ctx.roster.left_out,
             history=True,
             sets_checks=True,
+            tickles=True,
             rotates=True,
             note=announced.note[:SHORT_NOTE_SIZE],
             note_rest=rest_of(announced.note),

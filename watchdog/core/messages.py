@@ -102,6 +102,8 @@ class Hello:
     """The rest of a long `note`, as UTF-8."""
     sets_checks: bool = False
     """The node answers CHECK_REQUEST. Others would close the link."""
+    tickles: bool = False
+    """The node knows TICKLE_REQUEST and TICKLE_REPLY. Others would close the link."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -355,6 +357,21 @@ class CheckReply:
     """When the changes end; None: at a reset, a reload or a restart."""
 
 
+@dataclass(frozen=True, slots=True)
+class TickleRequest:
+    """TCP connections to the VIPs that were left on the sender. The election never sees it."""
+
+    rid: int
+    connections: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class TickleReply:
+    """The sender holds the VIPs and has tickled those connections. The election never sees it."""
+
+    rid: int
+
+
 Message = (
     Hello
     | PreVote
@@ -378,4 +395,6 @@ Message = (
     | KeyState
     | KeyOffer
     | MembersRequest
+    | TickleRequest
+    | TickleReply
 )

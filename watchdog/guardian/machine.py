@@ -17,6 +17,7 @@ from watchdog.guardian.history_process import HistoryProcess
 from watchdog.guardian.ledger import Saver
 from watchdog.guardian.log import Log
 from watchdog.guardian.loop import Loop
+from watchdog.guardian.network import tcp_reset
 from watchdog.guardian.network.changes import Changes
 from watchdog.guardian.network.gate import Gate, clear
 from watchdog.guardian.network.vip import Vips
@@ -45,8 +46,10 @@ from watchdog.guardian.supervisor import Supervisor
 from watchdog.guardian.will import WillSender
 from watchdog.instant import MS
 from watchdog.packets import (
+    AbortConnections,
     ArmWill,
     PacketError,
+    TickleConnections,
     ToNode,
     Welcome,
     pack,
@@ -115,6 +118,7 @@ class Machine:
         )
         self._node: NodeProcess | None = None
         self._begun_with: Prepared | None = None
+        self._deadline: Deadline | None = None
 
     @property
     def needs_subreaper(self) -> bool:
@@ -143,6 +147,7 @@ class Machine:
     def begin(self, prepared: Prepared, deadline: Deadline) -> None:
         """Everything is prepared: the deadline may begin, and start a node process."""
         self._begun_with = prepared
+        self._deadline = deadline
         plan, history = prepared.handles.plan, prepared.handles.history
         node = self._plan.node
         keeper = prepared.account
@@ -456,6 +461,11 @@ class Machine:
             self._server_work.peers = packet.addresses
         if isinstance(packet, ArmWill) and self._prepared.sentinel:
             self._prepared.sentinel.arm_will(packet)
+        assert self._deadline, "the machine was not begun"
+        if isinstance(packet, TickleConnections) and self._deadline.is_settled:
+            tcp_reset.tickle(self._plan.held_vips, packet.records)
+        if isinstance(packet, AbortConnections) and not self._deadline.is_on:
+            tcp_reset.abort(self._plan.held_vips, packet.records)
         self._feed(act.FromNode(packet))
 
     def _on_node_exited(self, code: int) -> None:

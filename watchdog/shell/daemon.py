@@ -41,6 +41,7 @@ from watchdog.plan_feed import Delivery, Feed
 from watchdog.recording import Start
 from watchdog.shell import control_socket, identity, key_view
 from watchdog.shell.check_desk import CheckDesk
+from watchdog.shell.connection_reset import ConnectionResetter
 from watchdog.shell.control import STOP_RID, Control
 from watchdog.shell.datagrams import Datagrams
 from watchdog.shell.distances import Distances
@@ -164,6 +165,15 @@ class Daemon:
             lambda: self._plan, self._lifecheck.change, routes.send, self._peers.for_checks, log
         )
         self._peers.on_checks = self._checks.received
+        self._resetter = ConnectionResetter(
+            plan=lambda: self._plan,
+            is_holder=self._is_holder,
+            peers=self._peers.for_tickles,
+            send=routes.send,
+            to_guardian=self._guard.send_if_idle,
+            log=log,
+        )
+        self._peers.on_tickles = self._resetter.received
         self._subscribers = Subscribers(self._glance, self._nodes, self._council)
         self._feed = inputs.feed
         self._reloads = ReloadDesk(self._feed, lambda: self._plan, self._core_status, log)
@@ -228,8 +238,11 @@ class Daemon:
             if self._feed is not None:
                 self._feed.listen(asyncio.get_running_loop(), partial(self._take_plan, control))
             async with asyncio.TaskGroup() as tasks:
-                parts = [
+                last_parts = [
                     tasks.create_task(self._peers.run(), name="peers"),
+                    tasks.create_task(self._resetter.run(), name="connection reset"),
+                ]
+                parts = [
                     tasks.create_task(self._datagrams.run(), name="datagrams"),
                     tasks.create_task(self._keys.run(), name="keys"),
                     tasks.create_task(self._checks.run(), name="checks"),
@@ -246,6 +259,10 @@ class Daemon:
                 ]
                 code = await self._work()
                 for part in parts:
+                    part.cancel()
+                if code == 0:
+                    await self._resetter.flush()
+                for part in last_parts:
                     part.cancel()
         path.unlink(missing_ok=True)  # noqa: ASYNC240 - one quick call, after the last task
         return code
@@ -307,6 +324,10 @@ class Daemon:
     def _glance(self) -> Glance:
         return self._election.node.glance()
 
+    def _is_holder(self) -> bool:
+        glance = self._glance()
+        return glance.is_on and glance.is_ready
+
     def _council(self) -> Council:
         return self._election.node.council()
 
@@ -336,6 +357,7 @@ class Daemon:
 
     def _after_step(self, event: Event, outcome: tuple[Effect, ...]) -> None:
         self._subscribers.look()
+        self._resetter.observe(event)
         if self._may_have_moved(event, outcome):
             self._look_for_a_move()
         if isinstance(event, UplinkChanged) and event.up:

@@ -80,6 +80,8 @@ class Link:
         self.error = NEVER_TRIED
         self.sets_checks = False
         """Its HELLO says that it answers CheckRequest."""
+        self.tickles = False
+        """Its HELLO says that it knows TickleRequest."""
         self.has_history = False
         """The process at the other end answers questions about its history."""
         self.delay_ns = 0

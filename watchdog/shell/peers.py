@@ -27,6 +27,8 @@ from watchdog.core.messages import (
     KeyOffer,
     KeyState,
     Message,
+    TickleReply,
+    TickleRequest,
 )
 from watchdog.instant import MS, SECOND
 from watchdog.plan import MemberPlan, Plan
@@ -93,6 +95,8 @@ class Peers:
         """Gets the messages of `check set --all`."""
         self.on_history: Callable[[str, HistoryRequest | HistoryReply], None] = lambda *_: None
         """Gets the messages about histories, which are not for the core."""
+        self.on_tickles: Callable[[str, TickleRequest | TickleReply], None] = lambda *_: None
+        """Gets the messages about connections that a move of the VIPs has left behind."""
         self.on_keys: OnKeys = lambda *_: None
         """Gets what a rotation of the key needs to know. None: a handshake is complete."""
         self._listener = Listener(
@@ -184,6 +188,10 @@ class Peers:
         """For each peer: why it cannot be asked to change a check; "" if it can."""
         return {link.name: _no_checks_of(link) for link in self.links()}
 
+    def for_tickles(self) -> list[str]:
+        """The connected peers whose version knows TickleRequest."""
+        return [link.name for link in self.links() if link.current and link.tickles]
+
     def links(self) -> list[Link]:
         """The links to the present members."""
         return list(self._links.values())
@@ -241,6 +249,9 @@ class Peers:
         if isinstance(message, CheckRequest | CheckReply):
             self.on_checks(link.name, message)
             return
+        if isinstance(message, TickleRequest | TickleReply):
+            self.on_tickles(link.name, message)
+            return
         if isinstance(message, KeyState | KeyOffer):
             self.on_keys(connection, message)
             return
@@ -248,6 +259,7 @@ class Peers:
             self.on_keys(connection, message)
             link.has_history = message.history
             link.sets_checks = message.sets_checks
+            link.tickles = message.tickles
         self._inbox.put_peer(MessageReceived(link.name, connection.inc, message))
 
     def ended(self, connection: Connection, end: End) -> None:

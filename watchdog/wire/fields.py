@@ -22,6 +22,7 @@ NAME_SIZE_MAX: Final = 63
 TEXT_SIZE_MAX: Final = 256
 ITEMS_MAX: Final = 16
 PIECE_SIZE_MAX: Final = 1024
+CONNECTION_SIZE: Final = 36
 TENURE_SIZE: Final = 3
 PAIR_SIZE: Final = 2
 WORK_SIZE: Final = len(Work._fields)
@@ -104,6 +105,14 @@ def read_piece(value: object) -> bytes:
     if type(value) is bytes and 0 < len(value) <= PIECE_SIZE_MAX:
         return value
     raise ValueError(f"1 to {PIECE_SIZE_MAX} bytes")
+
+
+def read_connections(value: object) -> bytes:
+    """A piece that consists of whole connection records."""
+    records = read_piece(value)
+    if len(records) % CONNECTION_SIZE:
+        raise ValueError(f"a multiple of {CONNECTION_SIZE} bytes")
+    return records
 
 
 def read_tenure(value: object) -> Tenure:
@@ -226,6 +235,7 @@ INC: Final = Kind("inc", read_inc)
 DIGEST: Final = Kind("digest", read_digest)
 MARK: Final = Kind("mark", read_mark)
 PIECE: Final = Kind("piece", read_piece)
+CONNECTIONS: Final = Kind("piece", read_connections)
 TENURE: Final = Kind("tenure", read_tenure)
 INSTANT: Final = Kind("instant", read_instant)
 WORK: Final = Kind("work", read_work)

@@ -14,6 +14,7 @@ from typing import Final
 from watchdog.core import messages
 from watchdog.core.messages import Message
 from watchdog.wire.fields import (
+    CONNECTIONS,
     DIGEST,
     FLAG,
     INC,
@@ -103,6 +104,7 @@ LAYOUTS: Final = (
         membership=added(maybe(MEMBERSHIP)),
         note_rest=added(many(PIECE)),
         sets_checks=added(FLAG),
+        tickles=added(FLAG),
     ),
     _layout(
         2,
@@ -206,4 +208,6 @@ LAYOUTS: Final = (
     ),
     _layout(21, messages.KeyOffer, after=MARK, key=DIGEST),
     _layout(22, messages.MembersRequest, rid=U64, base=SEATS, seats=SEATS, by=TEXT),
+    _layout(23, messages.TickleRequest, rid=U64, connections=CONNECTIONS),
+    _layout(24, messages.TickleReply, rid=U64),
 )

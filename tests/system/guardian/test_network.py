@@ -10,7 +10,32 @@ import pytest
 
 from tests.system.guardian.bench import VIP, VIP6, Bench, Node, in_namespace, ip, wait_for
 from watchdog.guardian.network import arp
-from watchdog.packets import Deescalate, ProbeFinished, ProbeVip
+from watchdog.packets import AbortConnections, Deescalate, Off, ProbeFinished, ProbeVip
+from watchdog.tcp_sockets import TcpEndpoints
+
+
+def test_a_connection_is_aborted_only_while_the_node_is_off(bench: Bench) -> None:
+    """A request may arrive after the VIP has come back."""
+    bench.start()
+    node = bench.node()
+    node.greet()
+    node.escalate(epoch=1)
+    with in_namespace(bench.inside):
+        listener = socket.create_server((VIP, 7000))
+    with in_namespace(bench.outside):
+        client = socket.create_connection((VIP, 7000), 20)
+    with listener, client, listener.accept()[0] as server:
+        address, port = client.getsockname()
+        record = TcpEndpoints(7000, port, socket.inet_aton(VIP), socket.inet_aton(address)).encode()
+        node.say(AbortConnections(record))
+        node.n += 1
+        node.say(Deescalate(node.n, "test"))
+        node.hear(Off)
+        assert server.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 0
+        node.say(AbortConnections(record))
+        server.settimeout(20)
+        with pytest.raises(ConnectionAbortedError):
+            server.recv(1)
 
 
 def test_the_vips_are_announced_when_they_come(bench: Bench) -> None:

@@ -9,6 +9,7 @@ from watchdog.packets import (
     CLAIMS_MAX,
     PACKET_SIZE_MAX,
     REASON_SIZE,
+    AbortConnections,
     ArmWill,
     CheckReady,
     Deescalate,
@@ -32,6 +33,7 @@ from watchdog.packets import (
     RestartWanted,
     RoundOpened,
     ServerFound,
+    TickleConnections,
     ToGuardian,
     ToNode,
     VipClaims,
@@ -58,6 +60,8 @@ TO_GUARDIAN: list[ToGuardian] = [
     ProbeVip(1, 60),
     CheckReady(2),
     Reannounce(),
+    TickleConnections(bytes(range(36))),
+    AbortConnections(bytes(1008)),
     Notify("STANDBY", "COORDINATOR", "", "alpha", 7, "election won"),
 ]
 TO_NODE: list[ToNode] = [

@@ -92,13 +92,14 @@ def _neighbour(mac: bytes, source: bytes, target: bytes, kind: int, body: bytes)
     multicast_mac = b"\x33\x33" + target[-4:]
     message = struct.pack(">BBH", kind, 0, 0) + body
     pseudo = source + target + struct.pack(">II", len(message), ICMPV6)
-    checksum = _checksum(pseudo + message)
+    checksum = checksum_of(pseudo + message)
     message = struct.pack(">BBH", kind, 0, checksum) + body
     header = _IPV6.pack(6 << 28, len(message), ICMPV6, 255, source, target)
     return _ETHERNET.pack(multicast_mac, mac, ETH_IPV6) + header + message
 
 
-def _checksum(data: bytes) -> int:
+def checksum_of(data: bytes) -> int:
+    """The Internet checksum (RFC 1071) of an even number of bytes."""
     words: tuple[int, ...] = struct.unpack(f">{len(data) // 2}H", data)
     total = sum(words)
     total = (total & 0xFFFF) + (total >> 16)

@@ -18,6 +18,7 @@ from watchdog.guardian.rules.policy import Policy
 from watchdog.instant import Instant
 from watchdog.packets import (
     CLAIMS_MAX,
+    AbortConnections,
     ArmWill,
     CheckReady,
     Command,
@@ -32,6 +33,7 @@ from watchdog.packets import (
     ProbeVip,
     ReadyChecked,
     Reannounce,
+    TickleConnections,
     ToGuardian,
     ToNode,
     VipClaims,
@@ -300,6 +302,8 @@ class Deadline:
                 self._on_check_ready(rid)
             case Extend() | Escalate() | Deescalate():
                 self._take_command(packet)
+            case TickleConnections() | AbortConnections():
+                pass  # they change nothing that this node holds; `machine` performs them
             case _:
                 assert_never(packet)
 

@@ -50,6 +50,7 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "rotates"): False,
         ("Hello", "note"): "",
         ("Hello", "sets_checks"): False,
+        ("Hello", "tickles"): False,
         ("CheckReply", "left_ms"): None,
         ("Hello", "heir"): False,
         ("Hello", "note_rest"): (),

@@ -35,6 +35,8 @@ BY_TCP_ONLY = {
     "KeyState",
     "KeyOffer",
     "MembersRequest",
+    "TickleRequest",
+    "TickleReply",
     "WorkRequest",
 }
 

@@ -1,0 +1,69 @@
+"""The privileged steps of resetting TCP connections after a move; see `shell/connection_reset`.
+
+The records come from an unprivileged process, so those that do not belong to a VIP are ignored.
+Errors are ignored too: a client that is not reached is no worse off than before.
+"""
+
+import contextlib
+import socket
+import struct
+from collections.abc import Iterator
+from typing import Final
+
+from watchdog import tcp_sockets
+from watchdog.guardian.network.arp import checksum_of
+from watchdog.guardian.network.vip import packed_of
+from watchdog.plan import Vip
+from watchdog.tcp_sockets import TcpEndpoints
+
+_HEADER: Final = struct.Struct(">HH8xHHH2x")
+"""TCP header with both sequence numbers 0: ports, length and flags, window, checksum."""
+_BARE_ACK: Final = 0x5010
+_WINDOW: Final = 1024
+
+
+def tickle(vips: tuple[Vip, ...], records: bytes) -> None:
+    """Send each client an ACK outside of its window. Only for the holder of the VIPs.
+
+    The client answers with its true sequence numbers (RFC 9293, 3.10.7.4). If this kernel does not
+    know the connection, it replies with a reset that the client accepts. If it does, the answer is
+    a harmless duplicate ACK. These packets pass the gate like all others of a VIP.
+    """
+    for vip, connections in _by_vip(vips, records):
+        family, kind = connections[0].family, socket.SOCK_RAW | socket.SOCK_NONBLOCK
+        # Not kept open: a raw socket gets a copy of each TCP segment that arrives.
+        with contextlib.suppress(OSError), socket.socket(family, kind, socket.IPPROTO_TCP) as raw:
+            scope = (0, socket.if_nametoindex(vip.interface)) if vip.family == 6 else ()
+            raw.bind((vip.address, 0, *scope))
+            for connection in connections:
+                client = socket.inet_ntop(family, connection.remote)
+                with contextlib.suppress(OSError):
+                    raw.sendto(_tickle_ack(connection), (client, 0, *scope))
+            if scope:
+                # An IPv6 client on this machine may keep its cached route to the former holder,
+                # so that its answer never arrives here.
+                tcp_sockets.abort_half_open_clients(connections, scope[1])
+
+
+def abort(vips: tuple[Vip, ...], records: bytes) -> None:
+    """Abort the local sockets of these connections. Only for a node without the VIPs."""
+    for vip, connections in _by_vip(vips, records):
+        with contextlib.suppress(OSError):
+            interface = socket.if_nametoindex(vip.interface)
+            for connection in connections:
+                tcp_sockets.abort(connection, interface)
+
+
+def _by_vip(vips: tuple[Vip, ...], records: bytes) -> Iterator[tuple[Vip, list[TcpEndpoints]]]:
+    connections = list(tcp_sockets.decode(records))
+    for vip in vips:
+        address = packed_of(vip)
+        if matching := [one for one in connections if one.local == address]:
+            yield vip, matching
+
+
+def _tickle_ack(connection: TcpEndpoints) -> bytes:
+    fields = connection.local_port, connection.remote_port, _BARE_ACK, _WINDOW
+    # The pseudo-header of IPv6 has another layout, but the same sum.
+    pseudo = connection.local + connection.remote + bytes((0, socket.IPPROTO_TCP, 0, _HEADER.size))
+    return _HEADER.pack(*fields, checksum_of(pseudo + _HEADER.pack(*fields, 0)))

@@ -1,0 +1,201 @@
+"""Reset the TCP connections that a move of the VIPs has left behind, so that no client hangs.
+
+Only the former holder knows these connections, and only the new one may send from a VIP. So a node
+lists its sockets after it has gone off and offers them to its peers, one batch at a time. The node
+that holds the VIPs, now or next, has its guardian send tickle ACKs and confirms the batch. Then the
+former holder aborts its own sockets. Neither the release nor the election waits for any of this.
+"""
+
+import asyncio
+import contextlib
+import ipaddress
+import os
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from itertools import islice
+from typing import Final
+
+from watchdog import packets, tcp_sockets
+from watchdog.core.events import Event
+from watchdog.core.messages import Message, TickleReply, TickleRequest
+from watchdog.log.writer import LogWriter
+from watchdog.plan import Plan
+
+BATCH: Final = 28
+"""Connections in a message. The guardian needs less than a millisecond for so many."""
+CONNECTIONS_MAX: Final = 200_000
+PASSES: Final = 3
+"""A tickle may be lost, or the client may have missed the first announcement."""
+REPEAT_S: Final = 1.0
+SCAN_DELAY_S: Final = 0.02
+"""The election that follows a release gets the CPU first."""
+PAUSE_S: Final = 0.001
+GUARDIAN_TRIES: Final = 100
+SHUTDOWN_S: Final = 1.0
+
+
+class ConnectionResetter:
+    """Plays both roles: former holder and new holder.
+
+    `peers` returns those that understand TickleRequest. `to_guardian` returns False if it is busy.
+    """
+
+    def __init__(
+        self,
+        *,
+        plan: Callable[[], Plan],
+        is_holder: Callable[[], bool],
+        peers: Callable[[], list[str]],
+        send: Callable[[str, Message], None],
+        to_guardian: Callable[[packets.ConnectionBatch], bool],
+        log: LogWriter,
+    ) -> None:
+        self._plan = plan
+        self._name = plan().node.name
+        self._is_enabled = plan().node.reset_connections
+        self._is_holder = is_holder
+        self._peers = peers
+        self._send = send
+        self._to_guardian = to_guardian
+        self._log = log
+        self._scan_wanted = asyncio.Event()
+        self._delivered = asyncio.Event()
+        """Each known connection has been tickled at least once."""
+        self._delivered.set()
+        self._rid = 0
+        self._confirmed = asyncio.Event()
+        self._holder: str | None = None
+        """The node that confirmed the previous batch."""
+        self._requests: dict[str, TickleRequest] = {}
+        """The latest one of each node, kept until this node holds the VIPs."""
+        self._may_serve = asyncio.Event()
+
+    async def run(self) -> None:
+        """Work until cancelled. Without a move, no timer runs."""
+        if self._is_enabled:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._serve_requests())
+                tasks.create_task(self._hand_over())
+
+    def observe(self, event: Event) -> None:
+        """Call this after the core has handled `event`."""
+        # Welcome: a daemon that was killed may have left connections.
+        if self._is_enabled and isinstance(event, (packets.Off, packets.Welcome)):
+            self._delivered.clear()
+            self._scan_wanted.set()
+        elif self._requests and self._is_holder():
+            self._may_serve.set()
+
+    def received(self, node: str, message: TickleRequest | TickleReply) -> None:
+        """Take a message of a peer, or of this node: the VIPs may come back here."""
+        if isinstance(message, TickleRequest):
+            self._requests[node] = message
+            self._may_serve.set()
+        elif message.rid == self._rid:
+            self._holder = node
+            self._confirmed.set()
+
+    async def flush(self) -> None:
+        """Before a clean exit, give the next holder a moment to take the connections."""
+        if self._peers():
+            await _wait(self._delivered, SHUTDOWN_S)
+
+    # --- as the former holder
+
+    async def _hand_over(self) -> None:
+        batches: list[tuple[bytes, int]] = []  # with the number of passes that each has had
+        while True:
+            if await _wait(self._scan_wanted, REPEAT_S if batches else None):
+                await asyncio.sleep(SCAN_DELAY_S)
+                self._scan_wanted.clear()
+                batches = [(records, 0) for records in await self._scan()] + batches
+            self._holder = None
+            for records, passes in batches:
+                await self._deliver(records)
+                if not passes and self._holder != self._name:
+                    await self._submit(packets.AbortConnections(records))
+            batches = [(records, passes + 1) for records, passes in batches if passes + 1 < PASSES]
+            if not self._scan_wanted.is_set():
+                self._delivered.set()
+
+    async def _scan(self) -> list[bytes]:
+        addresses = {ipaddress.ip_address(vip.address).packed for vip in self._plan().held_vips}
+        if not addresses:
+            return []
+        listed: Future[tuple[list[bytes], int]] = Future()
+        listed.set_running_or_notify_cancel()
+        try:
+            # Not `asyncio.to_thread`: the exit of this process would wait for that thread.
+            threading.Thread(target=_list_batches, args=(addresses, listed), daemon=True).start()
+            batches, count = await asyncio.wrap_future(listed)
+        except (OSError, RuntimeError) as error:  # RuntimeError: no thread can be started
+            self._log.info("connections_not_listed", why=str(error))
+            return []
+        if count:
+            self._log.info("connections_left", count=count)
+        return batches
+
+    async def _deliver(self, records: bytes) -> None:
+        """Offer a batch until a holder confirms it, however long a partition lasts."""
+        self._rid += 1
+        self._confirmed.clear()
+        request = TickleRequest(self._rid, records)
+        while True:
+            for node in (self._name, *self._peers()):
+                if self._holder in (None, node):
+                    self._send_to(node, request)
+            if await _wait(self._confirmed, REPEAT_S):
+                return
+            self._holder = None
+
+    # --- as the new holder
+
+    async def _serve_requests(self) -> None:
+        while True:
+            if not await _wait(self._may_serve, 2 * REPEAT_S if self._requests else None):
+                self._requests.clear()  # not repeated, so another node has served them
+            self._may_serve.clear()
+            while self._requests and self._is_holder():
+                node = next(iter(self._requests))
+                request = self._requests.pop(node)
+                is_sent = await self._submit(packets.TickleConnections(request.connections))
+                if is_sent and node in (self._name, *self._peers()):
+                    self._send_to(node, TickleReply(request.rid))
+                await asyncio.sleep(PAUSE_S)  # this process may have real-time priority
+
+    # --- in both roles
+
+    def _send_to(self, node: str, message: TickleRequest | TickleReply) -> None:
+        (self.received if node == self._name else self._send)(node, message)
+
+    async def _submit(self, packet: packets.ConnectionBatch) -> bool:
+        for _ in range(GUARDIAN_TRIES):
+            if self._to_guardian(packet):
+                return True
+            await asyncio.sleep(PAUSE_S)
+        return False
+
+
+def _list_batches(addresses: set[bytes], listed: Future[tuple[list[bytes], int]]) -> None:
+    """In a thread: resolve `listed` with the batches and the number of connections in them."""
+    batches, count = [], 0
+    try:
+        if os.sched_getscheduler(0) == os.SCHED_RR:
+            # Below the event loop, but still real-time: a starved thread could hold the GIL.
+            os.sched_setparam(0, os.sched_param(1))
+        connections = islice(tcp_sockets.open_connections(addresses), CONNECTIONS_MAX)
+        while batch := [connection.encode() for connection in islice(connections, BATCH)]:
+            batches.append(b"".join(batch))
+            count += len(batch)
+    except OSError as error:
+        listed.set_exception(error)
+    else:
+        listed.set_result((batches, count))
+
+
+async def _wait(event: asyncio.Event, timeout_s: float | None) -> bool:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await event.wait()
+    return event.is_set()
