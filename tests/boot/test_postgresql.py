@@ -3,6 +3,7 @@
 The unit may not write to the data directory, so this shows that everything else happens outside it.
 """
 
+import fcntl
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -117,3 +118,60 @@ def test_a_primary_ends_when_all_of_the_daemon_is_killed(machines: dict[str, Man
     beta.wait(
         "a new primary", lambda: ask(beta, "insert into rows select 1 returning n", VIP) == "1"
     )
+
+
+def wait_until_ready(machine):
+    """Wait until `status` exits with 0, and the standby follows."""
+    streaming = "select count(*) from pg_stat_replication where state = 'streaming'"
+    healthy = "sh", "-c", "quorumdog status >/dev/null && echo yes"
+    machine.wait("a standby", lambda: ask(machine, streaming, VIP) == "1", 90)
+    machine.wait("a healthy status", lambda: "yes" in machine.run(*healthy, check=False), 90)
+
+
+def test_a_shutdown_switches_over_before_the_server_stops(machines):
+    """All units are stopped in one transaction, as at a reboot."""
+    alpha, beta, _ = machines.values()
+    wait_until_ready(beta)
+    alpha.wait("adoption", lambda: "stop-order" in alpha.run("systemctl", "list-units", "--full"))
+    units = alpha.root / "run/systemd/system"
+    # The test machines omit the default dependencies of the daemon.
+    (units / f"{UNIT}.d/shutdown.conf").write_text(
+        "[Unit]\nConflicts=shutdown.target\nBefore=shutdown.target\n"
+    )
+    (units / "down.target").write_text(
+        "[Unit]\nDefaultDependencies=no\nRequires=shutdown.target\nAfter=shutdown.target\n"
+    )
+    alpha.run("systemctl", "daemon-reload")
+    alpha.run("systemctl", "start", "--job-mode=replace-irreversibly", "down.target")
+    beta.wait("a new primary", lambda: ask(beta, "select pg_is_in_recovery()") == "f", 60)
+    beta.wait("a planned promotion", lambda: "it has all that the last primary" in beta.log())
+    alpha.wait("standby.signal", (alpha.root / DATA[1:] / "standby.signal").exists)
+
+
+def test_a_server_is_not_started_while_dpkg_replaces_its_binaries(machines):
+    """The package's scripts stop the server first, and would not restart a running one."""
+    _, beta, _ = machines.values()
+    wait_until_ready(beta)
+    status = beta.root / "var/lib/dpkg/status"
+    installed, entry = status.read_text(), "Package: postgresql-15\nStatus: install ok "
+    with (beta.root / "var/lib/dpkg/lock").open("w") as lock:
+        fcntl.lockf(lock, fcntl.LOCK_EX)
+        status.write_text(installed.replace(f"{entry}installed", f"{entry}half-installed"))
+        beta.run("systemctl", "stop", SERVER)
+        beta.wait("a postponed start", lambda: "dpkg is upgrading" in beta.log())
+        assert postmaster(beta) == "0"
+        status.write_text(installed)
+    wait_until_ready(beta)
+
+
+def test_removing_quorumdog_leaves_a_server_that_runs_and_starts_at_boot(machines):
+    """The former primary follows the new one."""
+    alpha, beta, _ = machines.values()
+    wait_until_ready(beta)
+    start = alpha.root / "etc/postgresql/15/main/start.conf"
+    alpha.wait("adoption", lambda: "\nmanual" in start.read_text())
+    script = Path(__file__).parents[2] / "packaging/uninstall.sh"
+    assert "no longer managed" in alpha.run("sh", "-c", script.read_text())
+    assert "\nauto" in start.read_text()
+    beta.wait("a write", lambda: ask(beta, "create table rows as select 1; select 1", VIP) == "1")
+    alpha.wait("a standby", lambda: ask(alpha, "select count(*) from rows") == "1")

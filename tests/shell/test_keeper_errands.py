@@ -1,6 +1,7 @@
 """Work on the server that the guardian orders for the keeper."""
 
 import asyncio
+import os
 from pathlib import Path
 
 import pytest
@@ -39,3 +40,11 @@ def test_work_that_is_done_says_nothing(tmp_path: Path) -> None:
     asyncio.run(errands.run("start", "beta"))
     assert guard.asked == [ServerWanted(0, "start", "beta")]
     assert errands.progress == ""
+
+
+@pytest.mark.parametrize("make", [os.symlink, os.link, lambda _, report: os.mkfifo(report)])
+def test_only_a_regular_report_is_read(make, tmp_path):
+    """The node's user owns the directory, and must neither read our files nor block us."""
+    (tmp_path / "password").write_text("secret")
+    make(tmp_path / "password", tmp_path / "server.report")
+    assert Errands(None, str(tmp_path)).progress == ""

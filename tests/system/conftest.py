@@ -9,11 +9,13 @@ import tempfile
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
 from tests.support import REPOSITORY
 from tests.system.failures import FailureClassifier
+from tests.system.servers import Servers
 from tests.system.versions import VersionSelector
 
 FOLDER = Path(__file__).parent
@@ -97,3 +99,18 @@ def _everybodys_python() -> str:
 def _is_new_enough(python: str) -> bool:
     probe = [python, "-c", "import sys; sys.exit(sys.version_info < (3, 11))"]
     return Path(python).exists() and subprocess.run(probe, check=False).returncode == 0
+
+
+@pytest.fixture
+def make_servers():
+    """Make PostgreSQL servers on loopback, with extra settings and options of initdb."""
+    made = []
+    with TemporaryDirectory(prefix="quorumdog-test-") as folder:
+
+        def make(more="", *options):
+            made.append(Servers(Path(folder), more, options))
+            return made[0]
+
+        yield make
+        for servers in made:
+            servers.end()

@@ -4,8 +4,8 @@ import asyncio
 import contextlib
 import json
 from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
 from typing import Any, Final
-from unittest.mock import Mock
 
 from tests.system.servers import Servers, wait
 from watchdog.keeper import postmaster
@@ -30,7 +30,8 @@ class SteppedKeeper:
         self._data = servers.data(name)
         self.replication = Replication(name, {one: servers.address(one) for one in "ab"})
         self.state = self.replication.state
-        self.tending = Tending(str(self._data), USER, self.replication, KEEP_MIB, Mock(), Mock())
+        log = SimpleNamespace(warning=lambda *_, **__: None)
+        self.tending = Tending(str(self._data), USER, self.replication, KEEP_MIB, None, log)
         finder = RouteFinder(self.replication, hosts, [VIP])
         self.probe = LoginProbe(str(self._data), USER, self.replication, finder, rejoin)
 

@@ -17,6 +17,7 @@ from tests.system.programs import postgresql
 from tests.system.services import binary
 
 PATIENCE_S: Final = 60.0
+KILLED: Final = "killed"
 SETTINGS: Final = """
 listen_addresses = '{address}'
 port = {port}
@@ -106,8 +107,13 @@ class Servers:
         """Wait for an answer."""
         wait(f"{answer!r} to {question!r}", lambda: self.ask(name, question) == answer)
 
-    def work(self, work: str, name: str, source: str = "", rejoin: str = "copy") -> str:
-        """Order work on a server. Returns "" or the reason why it was not done."""
+    def work(
+        self, work: str, name: str, source: str = "", rejoin: str = "copy", prelude: str = ""
+    ) -> str:
+        """Order work on a server. Returns "" or the reason why it was not done.
+
+        `prelude`: Python code that runs first in that process, to shorten a timeout or to crash it.
+        """
         report = self._home(name) / "report"
         words = {
             "data": str(self.data(name)),
@@ -118,10 +124,17 @@ class Servers:
             "report": str(report),
         }
         argv = [sys.executable, "-I", "-m", "watchdog.keeper.outside", work]
+        if prelude:
+            argv[2:4] = (
+                "-c",
+                f"{prelude}\nimport watchdog.keeper.outside.__main__ as m\nexit(m.main())",
+            )
         argv += [word for key, value in words.items() for word in (f"--{key}", value)]
         done = subprocess.run(
             argv, capture_output=True, text=True, timeout=2 * PATIENCE_S, check=False, cwd="/"
         )
+        if done.returncode < 0:
+            return KILLED
         assert report.exists(), done.stderr
         said = report.read_text(encoding="utf-8")
         assert (done.returncode == 0) == (not said), done.stderr

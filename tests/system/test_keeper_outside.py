@@ -2,9 +2,7 @@
 
 import json
 import shutil
-from collections.abc import Callable, Iterator
-from pathlib import Path
-from tempfile import TemporaryDirectory
+from collections.abc import Callable
 
 import pytest
 
@@ -16,21 +14,6 @@ from watchdog.keeper.outside.standby import SIGNAL
 pytestmark = pytest.mark.root
 Make = Callable[..., Servers]
 ROWS = "select string_agg(n::text, ' ' order by n) from rows"
-
-
-@pytest.fixture
-def make() -> Iterator[Make]:
-    """Make servers that are stopped at the end."""
-    made: list[Servers] = []
-    with TemporaryDirectory(prefix="quorumdog-test-") as folder:
-
-        def begin(more: str = "", *options: str) -> Servers:
-            made.append(Servers(Path(folder), more, options))
-            return made[0]
-
-        yield begin
-        for servers in made:
-            servers.end()
 
 
 def diverged(servers: Servers) -> None:
@@ -46,9 +29,9 @@ def diverged(servers: Servers) -> None:
     servers.ask("b", "insert into rows values (3); checkpoint")
 
 
-def test_a_killed_primary_becomes_a_standby_again(make: Make) -> None:
+def test_a_killed_primary_becomes_a_standby_again(make_servers: Make) -> None:
     """As soon as it is down, no start can make it a primary."""
-    servers = make()
+    servers = make_servers()
     servers.copy()
     assert servers.work("adopt", "a") == ""
     assert not (servers.data("a") / SIGNAL).exists(), "it runs, and would be one after a crash"
@@ -63,9 +46,9 @@ def test_a_killed_primary_becomes_a_standby_again(make: Make) -> None:
 
 
 @pytest.mark.parametrize("how", ["rewind", "copy"])
-def test_a_diverged_primary_follows_the_new_one(how: str, make: Make) -> None:
+def test_a_diverged_primary_follows_the_new_one(how: str, make_servers: Make) -> None:
     """Its own settings stay, and the row that nobody else had is gone."""
-    servers = make("", *(["-k"] if how == "rewind" else []))
+    servers = make_servers("", *(["-k"] if how == "rewind" else []))
     diverged(servers)
     if how == "copy":
         assert "wal_log_hints" in servers.work("rejoin", "a", "b", rejoin="rewind")
@@ -76,9 +59,9 @@ def test_a_diverged_primary_follows_the_new_one(how: str, make: Make) -> None:
     assert not [end for end in (OLD, NEW) if data.with_name(data.name + end).exists()]
 
 
-def test_a_server_on_a_timeline_of_the_same_number_is_copied(make: Make) -> None:
+def test_a_server_on_a_timeline_of_the_same_number_is_copied(make_servers: Make) -> None:
     """Both were promoted, and `pg_rewind` takes them for equal."""
-    servers = make("", "-k")
+    servers = make_servers("", "-k")
     servers.ask("a", "create table rows (n int); insert into rows values (1)")
     servers.copy()
     servers.wait("b", ROWS, "1")
@@ -96,9 +79,9 @@ def test_a_server_on_a_timeline_of_the_same_number_is_copied(make: Make) -> None
     servers.wait("a", ROWS, "1 3")
 
 
-def test_half_rewound_data_is_started_again_only_after_a_new_copy(make: Make) -> None:
+def test_half_rewound_data_is_started_again_only_after_a_new_copy(make_servers: Make) -> None:
     """An operator may make that copy by hand."""
-    servers = make()
+    servers = make_servers()
     servers.copy()
     assert servers.work("adopt", "b") == ""
     state = servers.folder / "guardian.b"
@@ -113,9 +96,9 @@ def test_half_rewound_data_is_started_again_only_after_a_new_copy(make: Make) ->
     assert servers.work("start", "b", "a") == ""
 
 
-def test_a_second_primary_is_ended_before_it_is_rewound(make: Make) -> None:
+def test_a_second_primary_is_ended_before_it_is_rewound(make_servers: Make) -> None:
     """The system has started it at the boot."""
-    servers = make("", "-k")
+    servers = make_servers("", "-k")
     diverged(servers)
     servers.start("a")
     servers.ask("a", "insert into rows values (4)")
@@ -123,9 +106,9 @@ def test_a_second_primary_is_ended_before_it_is_rewound(make: Make) -> None:
     servers.wait("a", ROWS, "1 3")
 
 
-def test_another_database_cluster_is_never_replaced(make: Make) -> None:
+def test_another_database_cluster_is_never_replaced(make_servers: Make) -> None:
     """Its data may exist nowhere else."""
-    servers = make()
+    servers = make_servers()
     servers.copy()
     servers.stop("b")
     servers.data("b").rename(servers.data("b").with_name("away"))
@@ -135,9 +118,9 @@ def test_another_database_cluster_is_never_replaced(make: Make) -> None:
     assert not (servers.data("b") / SIGNAL).exists()
 
 
-def test_a_link_to_a_folder_of_root_makes_no_program_run_as_root(make: Make) -> None:
+def test_a_link_to_a_folder_of_root_makes_no_program_run_as_root(make_servers: Make) -> None:
     """The owner of the data may put it there, and choose the programs by its files."""
-    servers = make()
+    servers = make_servers()
     servers.stop("a")
     data = servers.data("a")
     data.rename(data.with_name("away"))
@@ -145,9 +128,9 @@ def test_a_link_to_a_folder_of_root_makes_no_program_run_as_root(make: Make) -> 
     assert "belongs to root" in servers.work("start", "a")
 
 
-def test_a_shut_down_server_knows_the_end_of_its_wal(make: Make) -> None:
+def test_a_shut_down_server_knows_the_end_of_its_wal(make_servers: Make) -> None:
     """A standby that was there until the end has exactly this position."""
-    servers = make()
+    servers = make_servers()
     servers.copy()
     servers.wait("a", "select count(*) from pg_stat_replication", "1")
     servers.stop("a")

@@ -5,10 +5,8 @@ import ctypes
 import shutil
 import socket
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 from random import Random
-from unittest.mock import Mock
 
 import pytest
 
@@ -33,20 +31,17 @@ SLOTS = "SELECT slot_name, active FROM pg_replication_slots ORDER BY 1"
 
 
 @pytest.fixture
-def pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ReplicatingPair]:
+def pair(make_servers, monkeypatch: pytest.MonkeyPatch) -> ReplicatingPair:
     """`b` streams from `a`. The user `repl` needs a password, and no host name resolves."""
     monkeypatch.setattr(host_lookup, "resolve", lambda host: [host] * topology.is_address(host))
-    monkeypatch.setattr(socket, "gethostbyaddr", Mock(side_effect=socket.herror))
-    servers = Servers(tmp_path, SETTINGS)
-    try:
-        servers.ask("a", f"CREATE USER repl REPLICATION PASSWORD {conninfo.literal(PASSWORD)}")
-        allow(servers, "a", "host all,replication repl 127.0.0.0/8 md5")
-        servers.copy()
-        found = ReplicatingPair(servers)
-        found.receiver("b")
-        yield found
-    finally:
-        servers.end()
+    monkeypatch.setattr(socket, "gethostbyaddr", lambda address: (address, [], [address]))
+    servers = make_servers(SETTINGS)
+    servers.ask("a", f"CREATE USER repl REPLICATION PASSWORD {conninfo.literal(PASSWORD)}")
+    allow(servers, "a", "host all,replication repl 127.0.0.0/8 md5")
+    servers.copy()
+    found = ReplicatingPair(servers)
+    found.receiver("b")
+    return found
 
 
 def allow(servers: Servers, name: str, line: str) -> None:

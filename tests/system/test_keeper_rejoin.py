@@ -1,0 +1,169 @@
+"""Starting and rejoining real servers: interrupted, stalled, and in unusual layouts."""
+
+import os
+import shutil
+import signal
+import subprocess
+
+import pytest
+
+from tests.system.servers import KILLED, wait
+from tests.system.test_keeper_outside import ROWS, diverged
+from watchdog.keeper import diverged_wal
+
+pytestmark = pytest.mark.root
+CRASH = """
+import os
+from watchdog.keeper.outside import clone, durable, node_files, rejoin, source, standby
+right = {0}
+def crash(*args, **options):
+    result = right(*args, **options)
+    if {1}:
+        os.kill(os.getpid(), 9)
+    return result
+{0} = crash
+"""
+"""Kills the program when a function has returned and a condition holds."""
+BEFORE_REWIND = (
+    ("durable.rename", "'diverged-wal' in str(args[1])"),
+    ("durable.copy", "'node-files' in str(args[1])"),
+    ("node_files.save", "True"),
+    ("rejoin.DataRebuild._recover", "True"),
+    ("standby.block_starts", "True"),
+)
+AFTER_REWIND = (
+    ("source.Source.transfer", "'--dry-run' not in args"),
+    ("node_files._put_back", "True"),
+    ("source.Source.transfer", "'pg_basebackup' in args"),
+    ("durable.rename", "str(args[1]).endswith('old/global')"),
+    ("durable.rename", "str(args[0]).endswith('new/base')"),
+    ("clone.install", "True"),
+)
+
+
+def put(file, text):
+    """Write a file as the owner of the data."""
+    file.parent.mkdir(exist_ok=True)
+    file.write_text(text)
+    for path in (file, file.parent):
+        shutil.chown(path, "postgres", "postgres")
+
+
+@pytest.mark.postgresql_short
+@pytest.mark.parametrize(("how", "steps"), [("rewind", BEFORE_REWIND), ("copy", AFTER_REWIND)])
+def test_an_interrupted_rejoin_keeps_the_nodes_files_and_its_diverged_wal(how, steps, make_servers):
+    """`pg_wal` is a link, and only root may write to the parent of the data directory."""
+    servers = make_servers("", "-k")
+    diverged(servers)
+    data = servers.data("a")
+    for name in "ab":
+        for file in ("server.key", "log/today.log", f"only-{name}.conf"):
+            put(servers.data(name) / file, name)
+    put(servers.folder / "certificates/a.crt", "a")
+    (data / "server.crt").symlink_to(servers.folder / "certificates/a.crt")
+    (data / "pg_wal").symlink_to((data / "pg_wal").rename(servers.folder / "wal"))
+    (servers.folder / "volume").mkdir(mode=0o755)
+    data.symlink_to(data.rename(servers.folder / "volume/pg"))
+    for step in steps:
+        assert servers.work("start", "a", "b", how, CRASH.format(*step)) == KILLED, step
+        if not (data / "standby.signal").exists():
+            with pytest.raises(AssertionError, match="could not start server"):
+                servers.start("a")
+    assert servers.work("start", "a", "b", how) == ""
+    servers.wait("a", ROWS, "1 3")
+    assert servers.ask("a", "show cluster_name") == "a"
+    for file in ("server.key", "server.crt", "log/today.log", "only-a.conf"):
+        assert (data / file).read_text() == "a"
+    assert (data / "server.crt").is_symlink()
+    assert (data / "pg_wal").is_symlink()
+    assert not (data / "only-b.conf").exists()
+    (kept,) = diverged_wal.saved(data)
+    assert str(kept) in diverged_wal.notice(data)
+    (command,) = (line for line in (kept / "README").read_text().splitlines() if "--rmgr" in line)
+    assert b"COMMIT" in subprocess.run(command.split(), capture_output=True, check=False).stdout
+
+
+def test_a_standby_whose_wal_was_recycled_is_cloned_and_a_healthy_one_is_left_alone(make_servers):
+    servers = make_servers("max_wal_size = 32MB")
+    servers.ask("a", "create table rows (n int); insert into rows values (1)")
+    servers.copy()
+    started = servers.ask("b", "select pg_postmaster_start_time()")
+    assert servers.work("start", "b", "a") == ""
+    assert servers.ask("b", "select pg_postmaster_start_time()") == started
+    servers.stop("b")
+    for _ in range(4):
+        servers.ask("a", "update rows set n = n + 1; select pg_switch_wal(); checkpoint")
+    servers.start("b")
+    wait("a diagnosis", lambda: "has removed" in servers.work("start", "b", "a", "rewind"))
+    wait("a clone", lambda: not servers.work("start", "b", "a") and servers.ask("b", ROWS) == "5")
+
+
+def test_a_running_standby_with_wal_beyond_the_fork_is_rewound(make_servers):
+    servers = make_servers("", "-k")
+    diverged(servers)
+    assert servers.work("start", "a") == ""
+    assert servers.ask("a", ROWS) == "1 2"
+    assert servers.work("start", "a", "b", "rewind") == ""
+    servers.wait("a", ROWS, "1 3")
+
+
+def test_the_last_primary_does_not_take_a_stray_timeline_from_the_archive(make_servers):
+    """`b` stands for a restore test that has archived its timeline."""
+    servers = make_servers()
+    diverged(servers)
+    archive = servers.data("b") / "pg_wal"
+    restore = f"restore_command = 'case %f in 00000002*) cp {archive}/%f %p;; *) false;; esac'"
+    put(servers.data("a") / "postgresql.auto.conf", restore)
+    assert servers.work("start", "a") == ""
+    assert servers.ask("a", "select pg_promote()") == "t"
+    assert servers.ask("a", ROWS) == "1 2"
+    assert "target_timeline" not in (servers.data("a") / "postgresql.auto.conf").read_text()
+
+
+def test_a_start_keeps_the_options_and_raises_limits_to_those_of_the_primary(make_servers):
+    servers = make_servers()
+    servers.copy()
+    servers.stop("b")
+    options = "-o", "-c work_mem=7MB", "-l", str(servers.data("b") / "log.txt")
+    servers.run("pg_ctl", "-D", str(servers.data("b")), "-w", *options, "start")
+    assert servers.work("adopt", "b") == ""
+    servers.ask("a", "alter system set max_connections = 33")
+    servers.stop("a")
+    servers.start("a")
+
+    def has_the_new_limit():
+        try:
+            return (
+                not servers.work("start", "b", "a")
+                and servers.ask("b", "show max_connections") == "33"
+            )
+        except AssertionError:  # version 13 exits when it replays the change
+            return False
+
+    wait("the primary's limit", has_the_new_limit)
+    assert servers.ask("b", "show work_mem") == "7MB"
+
+
+def test_a_base_backup_that_stalls_is_killed_and_changes_nothing(make_servers):
+    """It waits for a checkpoint that never comes."""
+    servers = make_servers()
+    diverged(servers)
+    sql = "select pid from pg_stat_activity where backend_type = 'checkpointer'"
+    checkpointer = int(servers.ask("b", sql))
+    os.kill(checkpointer, signal.SIGSTOP)
+    try:
+        short = "from watchdog.keeper.outside import commands; commands.STALL_S = 1"
+        assert "stalled" in servers.work("start", "a", "b", prelude=short)
+    finally:
+        os.kill(checkpointer, signal.SIGCONT)
+    assert servers.work("start", "a") == ""
+    assert servers.ask("a", ROWS) == "1 2"
+
+
+def test_a_data_directory_that_changes_its_owner_is_refused(make_servers):
+    """Otherwise the owner could choose as whom programs are run."""
+    servers = make_servers()
+    assert servers.work("adopt", "a") == ""
+    servers.stop("a")
+    shutil.chown(servers.data("a"), "nobody")
+    assert "has changed from uid" in servers.work("start", "a")
