@@ -13,5 +13,5 @@ command -v micromamba >/dev/null || {
 echo "Installing PostgreSQL $2 in $prefix"
 umask 022 # the servers run as another user
 rm -rf "$prefix"
-micromamba create --quiet --yes --prefix "$prefix" --override-channels -c conda-forge "postgresql=$2"
+micromamba create -q -y --prefix "$prefix" --override-channels -c conda-forge "postgresql=$2"
 touch "$prefix/.complete"
