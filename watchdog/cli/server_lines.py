@@ -40,7 +40,9 @@ def _loss(found: Mapping[str, Any]) -> str:
         return "an unknown number of commits"
     if not found["loss_bytes"]:
         return "no committed row"
-    return f"{_size(found['loss_bytes'])} of changes ({found['loss_s']:.1f} s)"
+    # PostgreSQL measures the time only when a standby answers, so a frozen one has none.
+    span = f" ({found['loss_s']:.1f} s)" if round(found["loss_s"], 1) else ""
+    return f"{_size(found['loss_bytes'])} of changes{span}"
 
 
 def _lag(row: Mapping[str, Any]) -> str:

@@ -34,7 +34,8 @@ SELECT json_build_object(
   'names', current_setting('synchronous_standby_names'),
   'cluster_name', current_setting('cluster_name'),
   'waits', {COMMITS_WAIT},
-  'conninfo', current_setting('primary_conninfo'),
+  'conninfo', CASE current_setting('is_superuser')
+     WHEN 'on' THEN current_setting('primary_conninfo') ELSE '' END,
   'apply_delay', CASE current_setting('recovery_min_apply_delay') WHEN '0' THEN '' ELSE
      (SELECT CASE WHEN sourcefile LIKE '%/postgresql.auto.conf' THEN current_setting(name)
                   ELSE '{INHERITED}' END

@@ -8,9 +8,13 @@ COMMITS_WAIT: Final = """(
   current_setting('synchronous_commit') IN ('on', 'remote_apply')
   AND NOT EXISTS (
     SELECT FROM pg_db_role_setting, unnest(setconfig) AS item
-    WHERE item ~* '^synchronous_commit=' AND item !~* '=(on|true|yes|1|remote_apply)$'))"""
+    WHERE item ~* '^synchronous_commit=' AND (
+      item !~* '=(on|true|yes|1|remote_apply)$'
+      OR (SELECT source FROM pg_settings WHERE name = 'synchronous_commit')
+         IN ('database', 'user', 'database user'))))"""
 """SQL: true unless a default of the server, a database or a role lets a commit return before a
 standby has flushed it. A session's own `SET synchronous_commit` is not visible to other sessions.
+It is also false if a default for this session's role or database hides the server's value.
 """
 NAMES_SIZE_MAX: Final = 1500
 """A longer setting is neither sent to the other keepers nor stored."""

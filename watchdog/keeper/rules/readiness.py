@@ -32,6 +32,7 @@ _NAMES: Final = (
     "recovery_min_apply_delay",
     "primary_conninfo",
     "cluster_name",
+    "synchronous_standby_names",
 )
 _WANTED: Final = f"lower(name) = ANY ('{{{','.join(_NAMES)}}}')"
 RUNNING_SETTINGS: Final = f"""
@@ -191,7 +192,8 @@ class ReadinessRules:
             yield NOT_SUPERUSER
         if settings.has_file_error:
             yield INVALID_CONFIGURATION
-        running = settings.running
+        # A timeline that was pinned for one start is unpinned by a restart when that is needed.
+        running = {k: v for k, v in settings.running.items() if k != "recovery_target_timeline"}
         if is_primary:  # it restarts before its recovery settings matter again
             running = {name: value for name, value in running.items() if name in control.LIMITS}
         for values in (running, settings.in_files):

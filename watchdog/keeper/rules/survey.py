@@ -7,7 +7,7 @@ waits until a member has flushed it; `synchronous_standby_names` alone does not 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.keeper.rules import conninfo, synchronous
+from watchdog.keeper.rules import synchronous, topology
 from watchdog.keeper.rules.durability import COMMITS_WAIT
 from watchdog.keeper.rules.synchronous import ANY_NAME
 
@@ -108,11 +108,14 @@ def _assign(
 def standby_name(settings: Mapping[str, str], node: str, *, is_standby: bool) -> str | None:
     """Return the server's `application_name` as a standby; None if it cannot be read."""
     try:
-        name = conninfo.read(settings["primary_conninfo"]).get("application_name")
+        name = (
+            topology.effective_name(settings)
+            if is_standby
+            else topology.application_name(settings, node)
+        )
     except (KeyError, ValueError):
         return None
-    default = (settings.get("cluster_name") or "walreceiver") if is_standby else node
-    return (name or default)[:NAME_SIZE_MAX]
+    return name[:NAME_SIZE_MAX]
 
 
 def hard_needed(memory: int, limits: Limits) -> int:

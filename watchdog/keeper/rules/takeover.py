@@ -14,7 +14,7 @@ from watchdog.keeper.rules.choice import Answer, Choice, Drawback, Last, Profile
 from watchdog.keeper.rules.council import NOT_TOLD, Council
 from watchdog.keeper.rules.handover import Handover, Preparation
 from watchdog.keeper.rules.line import Line, Memory, is_same, newest
-from watchdog.keeper.rules.note import Answered, Note, Place
+from watchdog.keeper.rules.note import NO_LINE, Answered, Note, Place
 from watchdog.keeper.rules.orders import (
     Detach,
     Fetch,
@@ -395,7 +395,10 @@ class Takeover:
             return Promote(epoch, "it has all that the last primary has written", 0, self._names())
         choice = self._choice() if epoch == self._stopped_epoch else None
         # Only a quorum of keepers is certain to know the last line.
-        heard = {self._node, *(other.node for other in self._council.others if other.note)}
+        heard = {
+            self._node,
+            *(other.node for other in self._council.others if other.note.startswith(NO_LINE)),
+        }
         if choice and choice.node == self._node and self._council.has_quorum(heard, self._node):
             # If its last promotion was never confirmed, the loss of that one takes effect now.
             lost = None if is_fork(self._server, self._memory) else choice.lost
