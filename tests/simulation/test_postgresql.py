@@ -1,5 +1,7 @@
 """The shipped keeper survives the directed scenarios, and the checkers find its planted bugs."""
 
+from dataclasses import replace
+
 import pytest
 
 from tests.simulation.__main__ import main
@@ -9,10 +11,10 @@ from tests.simulation.planted_postgresql import (
     POSTGRES_PLANTS,
     REPLAY_POSITION,
 )
-from tests.simulation.postgresql.mix import FIRST_SEED, draw_cluster
+from tests.simulation.postgresql.mix import FIRST_SEED, DatabaseConfig, draw_cluster
 from tests.simulation.postgresql.scenarios import SCENARIOS, run_scenario
+from tests.simulation.postgresql.world import PostgresWorld
 from tests.simulation.stage import Violation
-from tests.simulation.swarm import run_seed
 
 
 def _run_seeds(scenario: str, count: int) -> None:
@@ -33,18 +35,24 @@ def test_a_scenario_finds_the_planted_bug(plant: Plant) -> None:
 
 
 @pytest.mark.parametrize(
-    ("plant", "kind"),
-    [(REPLAY_POSITION, "overload"), (ABANDONED_PROMOTION, "promotion disturbed")],
+    ("plant", "kinds"),
+    [
+        (REPLAY_POSITION, ("overload",)),
+        (ABANDONED_PROMOTION, ("promotion disturbed", "switchover", "slow server")),
+    ],
     ids=["lost commits", "two primaries"],
 )
-def test_random_faults_find_the_planted_bug(plant: Plant, kind: str) -> None:
-    """To save time, only synchronous three-node seeds with the relevant fault are run."""
-    drawn = (draw_cluster(FIRST_SEED + number) for number in range(2000))
-    seeds = (
-        m.seed for m, db in drawn if kind in m.kinds and m.topology == "3" and db.confirmations
-    )
-    with plant.planted():
-        assert any(run_seed(seed).checker == POSTGRES_PLANTS[plant] for seed in seeds)
+def test_random_faults_find_the_planted_bug(plant: Plant, kinds) -> None:
+    """To save time, the seeds run three synchronous servers and only the relevant faults."""
+
+    def run_seeds():
+        for seed in range(FIRST_SEED, FIRST_SEED + 200):
+            mix, _ = draw_cluster(seed, profile="default", topology="3")
+            PostgresWorld(replace(mix, kinds=kinds), DatabaseConfig()).run()
+
+    with plant.planted(), pytest.raises(Violation) as caught:
+        run_seeds()
+    assert caught.value.checker == POSTGRES_PLANTS[plant]
 
 
 def test_a_run_by_hours_includes_postgresql(capsys: pytest.CaptureFixture[str]) -> None:

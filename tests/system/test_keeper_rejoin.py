@@ -167,3 +167,10 @@ def test_a_data_directory_that_changes_its_owner_is_refused(make_servers):
     servers.stop("a")
     shutil.chown(servers.data("a"), "nobody")
     assert "has changed from uid" in servers.work("start", "a")
+
+
+def test_a_recovery_target_from_an_earlier_restore_does_not_promote_the_server(make_servers):
+    servers = make_servers("recovery_target = immediate\nrecovery_target_action = promote")
+    servers.stop("a")
+    assert servers.work("start", "a") == ""
+    assert servers.ask("a", "show recovery_target_action") == "pause"

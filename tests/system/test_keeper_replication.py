@@ -333,3 +333,15 @@ def test_every_connection_string_that_libpq_accepts_is_read_alike() -> None:
         assert {key: value for key, value in found.items() if value} == expected, text
         accepted += 1
     assert accepted > 3000
+
+
+def test_a_delay_that_an_operator_changes_while_it_is_suspended_is_not_restored(pair) -> None:
+    keeper = pair.keepers["b"]
+
+    def set_delay(value):
+        asyncio.run(keeper.in_session(lambda at, _: keeper.replication.set_apply_delay(at, value)))
+        return pair.servers.ask("b", "SHOW recovery_min_apply_delay")
+
+    assert [set_delay(value) for value in ("0", "1h", "0")] == ["0", "1h", "0"]
+    keeper.configure(recovery_min_apply_delay="0")
+    assert set_delay("1h") == "0"

@@ -14,7 +14,7 @@ from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.replication import Replication
 from watchdog.keeper.rules import orders, synchronous
 from watchdog.keeper.rules.orders import Order, Stopped
-from watchdog.keeper.rules.server import INHERITED, Server
+from watchdog.keeper.rules.server import Server
 from watchdog.keeper.session import Session
 
 ORDER_S: Final = 10.0
@@ -131,8 +131,7 @@ class Hand:
             case orders.ResumeReplay():
                 await session.ask("SELECT pg_wal_replay_resume()")
             case orders.SetApplyDelay(value):
-                delay = None if value == INHERITED else value
-                await self._replication.configure(session, {"recovery_min_apply_delay": delay})
+                await self._replication.set_apply_delay(session, value)
             case orders.Promote(names=wanted):
                 await self._promote(session, server, wanted)
         return None

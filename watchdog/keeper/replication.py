@@ -15,8 +15,13 @@ from watchdog.keeper.cluster_state import ClusterState
 from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.rules import conninfo, local_state, routes, slots, topology
 from watchdog.keeper.rules.local_state import LocalState, MemberInfo
+from watchdog.keeper.rules.replay import NO_DELAY
+from watchdog.keeper.rules.server import INHERITED
 from watchdog.keeper.session import RefusedError, Session
 
+APPLY_DELAY: Final = "recovery_min_apply_delay"
+SUSPENDED: Final = "0us"
+"""Zero, in a spelling that an operator would not choose."""
 TERMINATE: Final = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE pid = {} AND pid <> pg_backend_pid() AND application_name LIKE 'quorumdog%'
@@ -93,6 +98,13 @@ class Replication:
         """Change settings durably and reload them. None removes an earlier change."""
         async with self.locked(session):
             await alter_system.apply(session, values)
+
+    async def set_apply_delay(self, session: Session, value: str) -> None:
+        """Suspend `recovery_min_apply_delay`, or restore it unless an operator has changed it."""
+        if value == NO_DELAY:
+            await self.configure(session, {APPLY_DELAY: SUSPENDED})
+        elif (await alter_system.stored_values(session)).get(APPLY_DELAY) == SUSPENDED:
+            await self.configure(session, {APPLY_DELAY: None if value == INHERITED else value})
 
     # --- for the background tasks
 

@@ -7,7 +7,7 @@ import asyncio
 import json
 import os
 import signal
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
@@ -153,10 +153,9 @@ class SimulatedReplication:
         """Only takes time."""
         await session.round_trip()
 
-    async def configure(self, session: SimulatedSession, values: Mapping[str, str]) -> None:
-        """Change the apply delay. All servers have the same `synchronous_standby_names`."""
-        delay_ns = int(values["recovery_min_apply_delay"]) * MS
-        await self._alter_system(session, "apply_delay_ns", delay_ns)
+    async def set_apply_delay(self, session: SimulatedSession, value: str) -> None:
+        """The value is in milliseconds."""
+        await self._alter_system(session, "apply_delay_ns", int(value) * MS)
 
     async def _alter_system(self, session: SimulatedSession, name: str, value: object) -> None:
         await session.round_trip()

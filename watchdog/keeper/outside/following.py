@@ -32,6 +32,7 @@ from watchdog.keeper.rules import timelines
 from watchdog.keeper.rules.control import IN_PRODUCTION
 
 TARGET: Final = "recovery_target_timeline"
+TARGET_ACTION: Final = "recovery_target_action"
 LATEST: Final = "latest"
 CONSISTENT_S: Final = 300.0
 """How long the old data waits for a clone to replay its WAL. After that a later run removes it."""
@@ -193,6 +194,8 @@ class StandbyStarter:
         target = LATEST if LocalWal(site).latest_timeline() == timeline else str(timeline)
         self._state.update(target=target)
         overrides = {} if site.setting(TARGET) == target else {TARGET: target}
+        if site.setting(TARGET_ACTION) == "promote":  # left over from a point-in-time recovery
+            overrides[TARGET_ACTION] = "pause"
         failure = None
         while True:
             raised = {

@@ -17,7 +17,15 @@ RECOVERY_TARGETS: Final = (
 )
 SETTINGS: Final = (*RECOVERY_TARGETS, "recovery_target_timeline", "hot_standby", "max_wal_senders")
 FALSE: Final = ("off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0")
-PROGRAMS: Final = ("postgres", "pg_ctl", "pg_controldata", "psql")
+PROGRAMS: Final = (
+    "postgres",
+    "pg_ctl",
+    "pg_controldata",
+    "psql",
+    "pg_isready",
+    "pg_receivewal",
+    "pg_waldump",
+)
 REJOIN_PROGRAMS: Final = {"copy": ("pg_rewind", "pg_basebackup"), "rewind": ("pg_rewind",)}
 
 
