@@ -24,7 +24,7 @@ PARENTS_ALLOWED = {
 
 
 def inheritance_faults(module: Module) -> Iterator[str]:
-    """Yield classes that inherit from one of our classes."""
+    """Yield classes that inherit from one of our classes. Exceptions may: `except` needs that."""
     if module.path in PARENTS_ALLOWED:
         return
     known = aliases(module)
@@ -34,7 +34,7 @@ def inheritance_faults(module: Module) -> Iterator[str]:
             continue
         for base in node.bases:
             name = full_name(base, known)
-            if name.partition(".")[0] in {*PRODUCT, *own}:
+            if name.partition(".")[0] in {*PRODUCT, *own} and not name.endswith("Error"):
                 yield f"{module.path}:{node.lineno}: {node.name} inherits from {name}"
         if any(keyword.arg == "metaclass" for keyword in node.keywords):
             yield f"{module.path}:{node.lineno}: {node.name} has a metaclass"

@@ -107,6 +107,7 @@ WRONG_BY_KIND = {
     "unit": ["5", '""', '"postgresql"', '"a.mount"', '"a b.service"', '"../x.service"', "[]"],
     "agent": ["5", '""', '"nginx"', '"ocf:nginx"', '"lsb:../x"', '"systemd:-x"', '["/x"]'],
     "parameters": ["5", '"a=1"', "{ a = [1] }", '{ "a b" = 1 }', '{ a = "\\u0000" }'],
+    "table": ["5", '"db1"', "[]", "{ a = 1 }", '{ a = "db 1" }', '{ a = "db1,db2" }'],
     "boolean": ["1", '"true"', "[]"],
     "array of names": ["5", '"data"', "[5]", '["Upper"]'],
     "array of levels": [
