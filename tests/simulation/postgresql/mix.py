@@ -32,7 +32,7 @@ GENERAL_KINDS: Final = (
     "pause",
     "keeper gone",
 )
-"""Without the documented limits: lost state files, and a machine whose sentinel is stopped too."""
+"""Without lost state files, and without a machine whose sentinel is stopped too."""
 SWITCHOVERS: Final = ("switchover", "resign", "switchover in trouble")
 
 

@@ -16,6 +16,7 @@ from tests.simulation.stage import Violation
 from watchdog.core.events import Command
 from watchdog.core.planned_work import DRAIN
 from watchdog.instant import SECOND
+from watchdog.keeper.rules.line import Memory
 
 FAILOVER_NS: Final = 20 * SECOND
 EXPECTATION: Final = "the scenario's expectation"
@@ -174,3 +175,19 @@ def asynchronous_failover(world, alpha, beta):
     world.advance(SECOND // 10)
     alpha.machine.lose_power()
     _expect_primary(world, beta)
+
+
+@scenario()
+def reinstalled_node_has_forgotten_a_failover(world, alpha, *standbys):
+    """The old primary returns with a reinstalled node, and neither knows of the failover."""
+    alpha.machine.lose_power()
+    world.expect_commits(FAILOVER_NS)
+    primary = world.holder.postgres
+    (reinstalled,) = {*standbys} - {primary}
+    world.advance(2 * SECOND)
+    primary.machine.lose_power()
+    reinstalled.machine.lose_power()
+    reinstalled.machine.keeper.memory = Memory()
+    alpha.machine.power_on()
+    reinstalled.machine.power_on()
+    world.advance(60 * SECOND)

@@ -243,6 +243,8 @@ class Judge:
             if note and note.is_confirmed and known and known.system == note.line.system:
                 # It replaces a stored claim that never reached a quorum, whatever its timeline.
                 return newest(claim, known)
+            if note and not known and not (note.is_manual or note.has_primary(note.line)):
+                return None  # a stale record must not count twice (`Takeover._may_have_led`)
         if claim is None or claim.node != council.coordinator or objection(claim, known):
             return known
         return newest(claim, known)

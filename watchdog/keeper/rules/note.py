@@ -62,6 +62,11 @@ class Note(NamedTuple):
     lacks_standbys: bool = False
     """As in `Server`."""
 
+    def has_primary(self, line: Line) -> bool:
+        """True if the sender's server runs as a primary on the timeline of `line`."""
+        answer = None if self.answered is None else self.answered.answer
+        return answer is not None and answer.timeline == line.timeline and not answer.position
+
 
 def write(note: Note) -> str:
     """Return the text."""

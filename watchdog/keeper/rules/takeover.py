@@ -394,16 +394,27 @@ class Takeover:
         if self._inherits:
             return Promote(epoch, "it has all that the last primary has written", 0, self._names())
         choice = self._choice() if epoch == self._stopped_epoch else None
-        # Only a quorum of keepers is certain to know the last line.
-        heard = {
-            self._node,
-            *(other.node for other in self._council.others if other.note.startswith(NO_LINE)),
-        }
-        if choice and choice.node == self._node and self._council.has_quorum(heard, self._node):
+        if choice and choice.node == self._node and self._hears_quorum:
             # If its last promotion was never confirmed, the loss of that one takes effect now.
             lost = None if is_fork(self._server, self._memory) else choice.lost
             return Promote(epoch, choice.why, lost, self._names())
         return None
+
+    @property
+    def _hears_quorum(self) -> bool:
+        """True if a quorum of keepers runs. Fewer are not certain to know the last line."""
+        running = (other.node for other in self._council.others if other.note.startswith(NO_LINE))
+        return self._council.has_quorum({self._node, *running}, self._node)
+
+    def _may_have_led(self) -> list[str]:
+        """The members that may have been promoted without any reachable keeper remembering it.
+
+        A keeper whose file is new or was lost cannot vouch for the last line.
+        """
+        informed = {*self._notes, *([self._node] if self._memory.line else [])}
+        if self._council.has_quorum(informed, self._node) or not self._hears_quorum:
+            return []
+        return [name for name in self._members if name not in informed]
 
     def _names(self) -> str | None:
         """The last primary's `synchronous_standby_names`, as our server needs it."""
@@ -446,8 +457,7 @@ class Takeover:
     def _has_primary(self, line: Line) -> bool:
         """True if the last primary is reachable and still takes writes."""
         note = self._notes.get(line.node)
-        answer = None if note is None or note.answered is None else note.answered.answer
-        return answer is not None and answer.timeline == line.timeline and not answer.position
+        return note is not None and note.has_primary(line)
 
     @property
     def is_led(self) -> bool:
@@ -468,6 +478,9 @@ class Takeover:
             return Choice(self._node, "an operator has accepted the loss", self._lacks() or None)
         if self._stopped is None or line is None:
             return None
+        if unknown := self._may_have_led():
+            why = "too few nodes have a record of the last primary"
+            return Choice(None, f"waits for {', '.join(unknown)}: {why}")
         answers: list[Answer] = []
         for name in self._members:
             note = self._notes.get(name)

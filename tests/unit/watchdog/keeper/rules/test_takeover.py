@@ -9,7 +9,7 @@ from tests.unit.watchdog.keeper.rules.stories import tell
 from watchdog.keeper.rules import judge, takeover
 from watchdog.keeper.rules.choice import Answer, Choice, Last
 from watchdog.keeper.rules.handover import Handover
-from watchdog.keeper.rules.line import Line
+from watchdog.keeper.rules.line import Line, Memory
 from watchdog.keeper.rules.orders import Order, Promote
 from watchdog.keeper.rules.server import Role
 from watchdog.keeper.rules.synchronous import Synchronous
@@ -290,6 +290,34 @@ def test_a_standby_that_lacks_more_than_is_allowed_waits_for_the_primary_or_an_o
     assert keeper.take_over(is_accepted=True) == (True, text)
     assert cluster.settle() == "c"
     assert "promote" not in cluster.nodes["b"].orders
+
+
+def forgotten_failover() -> Cluster:
+    """The old primary a is back, the new one is down, and the witness has been reinstalled."""
+    cluster = Cluster("ab")
+    cluster.settle()
+    cluster.lose("a")
+    assert cluster.settle() == "b"
+    cluster.lose("b")
+    cluster.nodes["w"].memory = Memory()
+    cluster.nodes["w"].start()
+    cluster.change("a", role=Role.STANDBY)
+    cluster.bring_back("a")
+    assert cluster.settle() is None
+    assert "waits for b: too few nodes have a record of the last primary" in cluster.why("a")
+    return cluster
+
+
+def test_a_reinstalled_witness_does_not_vouch_for_an_old_primary() -> None:
+    cluster = forgotten_failover()
+    cluster.bring_back("b")
+    assert cluster.settle() == "b"
+
+
+def test_an_operator_can_take_over_with_a_reinstalled_witness() -> None:
+    cluster = forgotten_failover()
+    assert cluster.nodes["a"].judge.take_over(is_accepted=True)[0]
+    assert cluster.settle() == "a"
 
 
 def test_a_primary_whose_standbys_are_far_behind_leads_again_after_a_crash() -> None:
