@@ -69,13 +69,14 @@ def frozen(it: Injection) -> Iterator[None]:
 @contextmanager
 def backend_killed(it: Injection) -> Iterator[None]:
     """SIGKILL of one backend: the postmaster ends all others, and recovers."""
-    titles = {pid: Path(f"/proc/{pid}/cmdline").read_bytes() for pid in processes(it)}
-    backends = [
-        pid for pid, title in titles.items() if title.startswith(b"postgres: ") and b"(" in title
-    ]
-    if not backends:
+    for pid in processes(it):
+        with suppress(FileNotFoundError, ProcessLookupError):  # short sessions come and go
+            title = Path(f"/proc/{pid}/cmdline").read_bytes()
+            if title.startswith(b"postgres: ") and b"(" in title:
+                os.kill(pid, signal.SIGKILL)
+                break
+    else:
         raise NotInjectedError("no client is connected")
-    os.kill(backends[0], signal.SIGKILL)
     yield
 
 
