@@ -17,7 +17,7 @@ PORT = 5432
 
 def primary_row(**changes):
     """A primary's answer to a poll."""
-    return _poll_row({"flushed": "0/30", "wal_file": "00000011", "standbys": 0} | changes)
+    return _poll_row({"flushed": "0/30", "wal_file": "00000011", "senders": []} | changes)
 
 
 def standby_row(**changes):
@@ -28,6 +28,7 @@ def standby_row(**changes):
 
 def _poll_row(specific):
     common = {"system": 7, "names": "", "waits": True, "conninfo": "", "apply_delay": ""}
+    common["awaits_replay"] = False
     return row_of(json.dumps(common), json.dumps(specific)) + READY
 
 

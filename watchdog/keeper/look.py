@@ -13,8 +13,8 @@ from watchdog.keeper import files, postmaster, wal
 from watchdog.keeper.informant import Informant
 from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.protocol import ProtocolError
-from watchdog.keeper.rules import control, synchronous, topology
-from watchdog.keeper.rules.durability import COMMITS_WAIT, CommitPolicy
+from watchdog.keeper.rules import control, topology
+from watchdog.keeper.rules.durability import AWAITS_REPLAY, COMMITS_WAIT, CommitPolicy
 from watchdog.keeper.rules.server import INHERITED, Replay, Role, Server, position_of
 from watchdog.keeper.session import RefusedError, Session
 
@@ -34,6 +34,7 @@ SELECT json_build_object(
   'names', current_setting('synchronous_standby_names'),
   'cluster_name', current_setting('cluster_name'),
   'waits', {COMMITS_WAIT},
+  'awaits_replay', {AWAITS_REPLAY},
   'conninfo', CASE current_setting('is_superuser')
      WHEN 'on' THEN current_setting('primary_conninfo') ELSE '' END,
   'apply_delay', CASE current_setting('recovery_min_apply_delay') WHEN '0' THEN '' ELSE
@@ -56,10 +57,12 @@ CASE WHEN pg_is_in_recovery() THEN json_build_object(
 ELSE json_build_object(
   'flushed', pg_current_wal_flush_lsn(),
   'wal_file', pg_walfile_name(pg_current_wal_lsn()),
-  'standbys', (SELECT count(*) FROM pg_stat_get_wal_senders()
-               WHERE sync_priority > 0 AND state = 'streaming')) END
+  'senders', ARRAY(SELECT application_name FROM pg_stat_replication
+                   WHERE sync_priority > 0 AND state = 'streaming'
+                   GROUP BY application_name, client_addr ORDER BY 1)) END
 """  # noqa: S608 only constants are inserted
 """`received` is null until replay has first run out of local WAL, so it is read before `replayed`.
+A standby that has reconnected may still have its old WAL sender, so those are grouped.
 """
 SIGNAL: Final = "standby.signal"
 """Every standby has this file."""
@@ -175,13 +178,13 @@ def _server(facts: dict[str, Any], data: Path) -> Server:
         Role.PRIMARY,
         system=facts["system"] % (1 << 64),  # SQL shows it as a signed number
         apply_delay=facts["apply_delay"],
-        policy=CommitPolicy(facts["names"], facts["waits"], name),
+        policy=CommitPolicy(facts["names"], facts["waits"], name, facts["awaits_replay"]),
     )
     if "flushed" in facts:
         return server._replace(
             timeline=int(facts["wal_file"][:8], 16),
             position=position_of(facts["flushed"]),
-            lacks_standbys=facts["standbys"] < synchronous.read(facts["names"]).need,
+            senders=tuple(facts["senders"]),
         )
     replayed = position_of(facts["replayed"])
     position = max(replayed, position_of(facts["received"] or "0/0"))

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
 from tests.simulation.postgresql.event_loop import local_machine
+from tests.simulation.postgresql.mix import WAITING_LEVELS
 from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import SEGMENT
 from watchdog.instant import MS
@@ -71,6 +72,8 @@ class SimulatedSession:
                 return ("t" if instance.in_recovery else "f",)
             case shutdown.WRITERS:
                 return "0", "0"
+            case shutdown.DECODERS:
+                return (None,)
             case "SHOW synchronous_standby_names":
                 return (server.machine.database.standby_names,)
             case "CHECKPOINT":
@@ -108,7 +111,8 @@ def _settings(server: PostgresServer) -> dict[str, object]:
     return {
         "system": SYSTEM,
         "names": database.standby_names,
-        "waits": database.synchronous_commit == "on",
+        "waits": database.synchronous_commit in WAITING_LEVELS,
+        "awaits_replay": database.synchronous_commit == "remote_apply",
         "conninfo": f"application_name={server.name}",
         "apply_delay": str(server.apply_delay_ns // MS or ""),
     }
@@ -119,7 +123,7 @@ def _primary_facts(server: PostgresServer) -> dict[str, object]:
     return {
         "flushed": text_of(position),
         "wal_file": f"{timeline.number:08X}{position // SEGMENT:016X}",
-        "standbys": len(server.wal_senders()),
+        "senders": sorted(server.wal_senders()),
     }
 
 

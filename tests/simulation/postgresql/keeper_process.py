@@ -10,7 +10,7 @@ from tests.simulation.postgresql.interfaces import SimulatedReplication, simulat
 from watchdog.core import events
 from watchdog.core.events import KEEPER
 from watchdog.core.report import Council
-from watchdog.instant import MS
+from watchdog.instant import MS, SECOND
 from watchdog.keeper import run
 from watchdog.keeper.hand import Hand
 from watchdog.keeper.informant import Informant
@@ -21,6 +21,8 @@ from watchdog.keeper.rules.takeover import Takeover
 
 DELAY_NS: Final = MS // 2
 """Latency of the control socket."""
+SLOW_START_S: Final = 5.0
+"""On a slow machine the node process votes this long before its keeper reports."""
 DRAIN_MS: Final = 10_000
 DATA: Final = "/nonexistent/simulated"
 USER: Final = "postgres"
@@ -72,7 +74,8 @@ class KeeperProcess:
     async def _main(self) -> None:
         """The wiring of `watchdog.keeper.__main__`, without the background tasks."""
         machine = self._machine
-        await asyncio.sleep(machine.rng.uniform(0.05, 0.3))
+        slowness_s = min(machine.postgres.slowness_ns / SECOND, SLOW_START_S)
+        await asyncio.sleep(machine.rng.uniform(0.05, 0.3) + slowness_s)
         looker = hand = takeover = None
         if machine.has_server:
             informant = Informant(machine.guardian, may_be_promoting=self.memory.promoted_in > 0)

@@ -33,6 +33,7 @@ GENERAL_KINDS: Final = (
     "keeper gone",
 )
 """Without lost state files, and without a machine whose sentinel is stopped too."""
+WAITING_LEVELS: Final = ("on", "remote_apply")
 SWITCHOVERS: Final = ("switchover", "resign", "switchover in trouble")
 
 
@@ -56,7 +57,7 @@ class DatabaseConfig:
     @property
     def confirmations(self) -> int:
         """How many standbys a commit waits for."""
-        return self.standby_count if self.synchronous_commit == "on" else 0
+        return self.standby_count if self.synchronous_commit in WAITING_LEVELS else 0
 
     @property
     def durability(self) -> str:
@@ -84,7 +85,7 @@ def draw_cluster(
     servers = int(mix.topology.rstrip("wt"))
     return mix, DatabaseConfig(
         standby_count=rng.choice((0, 1, 1, servers // 2)),
-        synchronous_commit="local" if rng.random() < 0.1 else "on",
+        synchronous_commit=rng.choices(("local", "on", "remote_apply"), (1, 8, 1))[0],
         delayed_node=rng.choice(NAMES[1:servers]) if rng.random() < 0.25 else "",
         apply_delay_ns=rng.choice((10 * SECOND, HOUR_NS)),
         lag_max=rng.choice((None, 1 << 20, 64 << 20)),

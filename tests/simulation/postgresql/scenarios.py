@@ -15,7 +15,7 @@ from tests.simulation.postgresql.world import PostgresWorld
 from tests.simulation.stage import Violation
 from watchdog.core.events import Command
 from watchdog.core.planned_work import DRAIN
-from watchdog.instant import SECOND
+from watchdog.instant import MS, SECOND
 from watchdog.keeper.rules.line import Memory
 
 FAILOVER_NS: Final = 20 * SECOND
@@ -191,3 +191,94 @@ def reinstalled_node_has_forgotten_a_failover(world, alpha, *standbys):
     alpha.machine.power_on()
     reinstalled.machine.power_on()
     world.advance(60 * SECOND)
+
+
+@scenario()
+def successor_returns_after_another_failover(world, alpha, beta, gamma):
+    """It remembers the switchover, and is elected before any other keeper can contradict it."""
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    for _ in range(FAILOVER_NS // MS * 10):
+        if beta.machine.node.node.council().inherited:
+            break
+        world.advance(MS // 10)
+    world.network.isolate(beta.machine.index)
+    world.advance(SECOND)
+    world.expect_commits(FAILOVER_NS)
+    world.advance(5 * SECOND)
+    standby = gamma if alpha.accepts_writes else alpha
+    alpha.machine.lose_power()
+    gamma.machine.lose_power()
+    world.network.restore(beta.machine.index)
+    standby.slowness_ns = 5 * SECOND
+    standby.machine.power_on()
+    world.advance(60 * SECOND)
+
+
+@scenario()
+def node_turns_unhealthy_during_its_promotion(world, alpha, *standbys):
+    """The other standby has all of the old primary's WAL, so it need not wait for that node."""
+    for server in standbys:
+        server.slowness_ns = SECOND
+    alpha.has_clients = False
+    world.advance(SECOND)
+    alpha.machine.lose_power()
+
+    def promoting():
+        return [server for server in standbys if server.instance.promotion_requested_ns]
+
+    world.wait_until(EXPECTATION, promoting, FAILOVER_NS)
+    (first,) = promoting()
+    first.machine.keeper.loop.is_frozen = True
+    world.wait_until(EXPECTATION, lambda: first.accepts_writes, FAILOVER_NS)
+    first.machine.lifecheck.set_health(healthy=False)
+    world.later(3 * SECOND, first.machine.keeper.thaw)
+    world.expect_commits(3 * FAILOVER_NS)
+
+
+@scenario()
+def abandoned_promotion_returns_during_a_failover(world, alpha, beta, _):
+    """Beta never followed the last primary, so it has confirmed none of its commits."""
+    beta.slowness_ns = SECOND // 4
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    _await_promotion_request(world, beta)
+    world.network.isolate(beta.machine.index)
+    world.advance(SECOND)
+    world.expect_commits(FAILOVER_NS)
+    world.advance(5 * SECOND)
+    world.holder.lose_power()
+    world.network.restore(beta.machine.index)
+    world.expect_commits(3 * FAILOVER_NS)
+
+
+@scenario(standby_count=0)
+def drained_standby_cannot_hand_over_its_wal(world, alpha, beta, gamma):
+    """With asynchronous replication, gamma's small lag must not prevent the failover."""
+    alpha.machine.plan_work(DRAIN, beta.name, 40_000)
+    world.advance(2 * SECOND)
+    gamma.is_cut_off = True
+    world.advance(SECOND // 5)
+    alpha.machine.lose_power()
+    _expect_primary(world, gamma)
+
+
+@scenario(standby_count=0, delayed_node="gamma")
+def outage_leaves_a_delay_in_effect(world, alpha, beta, gamma):
+    """Only the last primary may lead, so nothing is gained if gamma replays its backlog."""
+    world.advance(5 * SECOND)
+    for server in (alpha, beta, gamma):
+        server.machine.lose_power()
+    beta.machine.power_on()
+    gamma.machine.power_on()
+    world.advance(30 * SECOND)
+    if gamma.instance.wait_event != "RecoveryApplyDelay":
+        raise Violation(EXPECTATION, f"the delay was overridden: {gamma.describe()}")
+
+
+@scenario(synchronous_commit="remote_apply", delayed_node="gamma")
+def commits_await_the_replay_of_a_delayed_standby(world, alpha, beta, _):
+    """Its delay stays suspended for as long as it is the only standby."""
+    alpha.machine.lose_power()
+    _expect_primary(world, beta)
+    for _ in range(10):
+        world.advance(SECOND)
+        world.expect_commits(SECOND)

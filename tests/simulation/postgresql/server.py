@@ -40,6 +40,8 @@ class WalReceiver:
     sender: "Instance | None" = None
     confirmed: int = 0
     """The flush position that has reached the sender."""
+    applied: int = 0
+    """The replay position that has reached the sender."""
 
 
 @dataclass(eq=False)
@@ -303,7 +305,9 @@ class PostgresServer:
             self._acknowledge(run)
 
     def _acknowledge(self, run: Instance) -> None:
-        confirmed = sorted((one.confirmed for one in run.standbys.values()), reverse=True)
+        awaits_replay = self.machine.database.synchronous_commit == "remote_apply"
+        reports = (one.applied if awaits_replay else one.confirmed for one in run.standbys.values())
+        confirmed = sorted(reports, reverse=True)
         if len(confirmed) < self._need or not self.accepts_writes:
             return
         limit = confirmed[self._need - 1] if self._need else self.data.flushed[run.target]
@@ -439,6 +443,7 @@ class PostgresServer:
         current, end = source.flush_position
         end = current.switch_points.get(timeline, end)
         receiver.confirmed = min(receiver.confirmed, end)
+        receiver.applied = min(receiver.confirmed, run.replayed)
         source._acknowledge(receiver.sender)
         if end > data.written.get(timeline, timeline.begin):
             data.written[timeline] = end

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from watchdog.keeper.rules import synchronous
 from watchdog.keeper.rules.durability import CommitPolicy
 from watchdog.keeper.rules.line import Line
-from watchdog.keeper.rules.synchronous import ANY_NAME, Synchronous
+from watchdog.keeper.rules.synchronous import Synchronous
 
 TORN_RECORD_MAX: Final = 16 << 20
 """A crashed primary discards an incomplete last record that its standbys may have received. If it
@@ -26,10 +26,20 @@ class Drawback(Flag):
     BACKLOG = 1
     """It has much WAL left to replay."""
     PAUSED = 2
-    DELAYED = 4
+    FAILED = 4
+    """Its promotion has failed recently, for example on a full disk."""
+    DELAYED = 8
     """`recovery_min_apply_delay` is set. A promotion would discard the delay."""
-    INELIGIBLE = 8
+    INELIGIBLE = 16
     """Its node cannot lead, for example because it is drained."""
+
+
+WORTH_A_TRANSFER: Final = {
+    Drawback.INELIGIBLE: "cannot lead",
+    Drawback.DELAYED: "is a delayed standby",
+    Drawback.FAILED: "could not be promoted",
+}
+"""Rather than promote such a standby, another one fetches its WAL."""
 
 
 class Profile(NamedTuple):
@@ -41,6 +51,8 @@ class Profile(NamedTuple):
     """The epoch of a promotion that no quorum has confirmed; 0 if there is none."""
     has_fetched: bool = False
     """It has tried to fetch the WAL that it lacks from another standby."""
+    promoted_at: int = 0
+    """The end of its WAL before the promotion; 0 if it is unknown."""
 
 
 class Answer(NamedTuple):
@@ -77,6 +89,11 @@ class Last(NamedTuple):
             return self.synchronous.need > 0
         return all(policy.is_synchronous for policy in self.policies)
 
+    @property
+    def standby_lists(self) -> set[Synchronous]:
+        """Every value that its `synchronous_standby_names` may have had."""
+        return {self.synchronous, *(synchronous.read(policy.names) for policy in self.policies)}
+
 
 class Choice(NamedTuple):
     """The result of `choose`."""
@@ -105,23 +122,25 @@ def choose(
     own = next((answer for answer in on_line if answer.node == line.node), None)
     if own and (not own.position or own.position + TORN_RECORD_MAX >= max(end, last.position)):
         return _with_last_primary(own, on_line)
-    promoted = [a for a in ours if a.is_fork and _profile(a).promoted_in >= line.epoch]
-    if promoted:
-        # It was chosen after the last primary, and no other node has led since.
-        latest = max(promoted, key=lambda answer: _profile(answer).promoted_in)
+    promoted = [a for a in ours if a.is_fork and _profile(a).promoted_in]
+    latest = max(promoted, key=lambda answer: _profile(answer).promoted_in, default=None)
+    if latest and _must_lead(latest, line, end):
         return Choice(latest.node, "its promotion was interrupted")
     if not on_line:
         return Choice(None, f"waits for {line.node}: no other server has timeline {line.timeline}")
-    # A standby whose WAL ends on an older timeline has acknowledged nothing on this one.
+    # A standby whose WAL ends on an older timeline has acknowledged nothing on this one. One that
+    # was promoted in vain either never followed this primary, or has no more of its WAL than `end`.
     behind = [a for a in ours if a.timeline < line.timeline and a.profile and not a.is_fork]
-    if missing := _missing([*on_line, *behind], last, members):
+    if missing := _missing([*on_line, *behind, *promoted], last, members):
         names = ", ".join(missing)
         return Choice(None, f"waits for {names} or {line.node}: they may have confirmed commits")
     if not last.is_synchronous and not any(answer.was_there for answer in on_line):
         return Choice(
             None, f"waits for {line.node}: after an outage of all nodes rows may be missing"
         )
-    lag = max(0, last.position - end)
+    on_line = _without_unreachable_wal(on_line, last)
+    reached, end = max(last.position, end), max(answer.position for answer in on_line)
+    lag = reached - end
     if lag_max is not None and lag > lag_max:
         best = next(answer.node for answer in on_line if answer.position == end)
         what = (
@@ -131,6 +150,21 @@ def choose(
         return Choice(None, f"waits for {line.node}: {what}")
     is_known = lag > 0 or (bool(last.policies) and last.is_synchronous)
     return _best_of(on_line, lag if is_known else None)
+
+
+def _must_lead(promoted: Answer, line: Line, end: int) -> bool:
+    """True if it was chosen after the last primary, and no other standby can stand in for it."""
+    profile = _profile(promoted)
+    is_replaceable = promoted.node != line.node and 0 < profile.promoted_at <= end
+    is_passed_over = is_replaceable and Drawback.INELIGIBLE in profile.drawbacks
+    return profile.promoted_in >= line.epoch and not is_passed_over
+
+
+def _without_unreachable_wal(on_line: list[Answer], last: Last) -> list[Answer]:
+    """With asynchronous replication, give up WAL that cannot be fetched from an ineligible node."""
+    eligible = [a for a in on_line if Drawback.INELIGIBLE not in _profile(a).drawbacks]
+    has_tried = any(_profile(answer).has_fetched for answer in eligible)
+    return eligible if has_tried and not any(one.need for one in last.standby_lists) else on_line
 
 
 def _with_last_primary(own: Answer, on_line: Sequence[Answer]) -> Choice:
@@ -151,24 +185,31 @@ def _best_of(on_line: Sequence[Answer], lost: int | None) -> Choice:
     best = min(on_line, key=lambda answer: (-answer.position, _rank(answer)))
     other = min(on_line, key=lambda answer: (_rank(answer), -answer.position))
     avoidable = _profile(best).drawbacks & ~_profile(other).drawbacks
-    is_worth_trying = Drawback.DELAYED in avoidable and not _profile(other).has_fetched
-    if Drawback.INELIGIBLE in avoidable or is_worth_trying:
-        state = "cannot lead" if Drawback.INELIGIBLE in avoidable else "is a delayed standby"
-        why = f"waits until {other.node} has the WAL of {best.node}, which {state}"
-        return Choice(None, why, transfer=(best, other.node))
+    if _profile(other).has_fetched:
+        avoidable &= Drawback.INELIGIBLE  # else the commits matter more than the drawback
+    for drawback, state in WORTH_A_TRANSFER.items():
+        if drawback in avoidable:
+            why = f"waits until {other.node} has the WAL of {best.node}, which {state}"
+            return Choice(None, why, transfer=(best, other.node))
     return Choice(best.node, why, lost)
 
 
 def _missing(answers: Sequence[Answer], last: Last, members: Collection[str]) -> list[str]:
     """Return the absent standbys that may hold the only copy of an acknowledged commit."""
     nodes = [answer.node for answer in answers]
-    named = [(answer.node, _profile(answer).application_name) for answer in answers]
-    named += [(last.line.node, policy.application_name) for policy in last.policies]
-    aliases = {name.lower() for node, name in named if name.lower() != node.lower()}
+    aliases = {(answer.node, _profile(answer).application_name) for answer in answers}
+    if not last.policies:  # the names of absent members are unknown, and need not be unique
+        aliases |= {(other, name) for node, name in aliases if name != node for other in members}
+    for policy in last.policies:
+        aliases |= {*policy.aliases, (last.line.node, policy.application_name)}
+
+    def resolve(name: str) -> list[str]:
+        found = [n for n, alias in aliases if alias.lower() == name.lower() and n in members]
+        return found if found and name.lower() not in members else [name, *found]
+
     missing: set[str] = set()
-    for need, names in {last.synchronous, *(synchronous.read(p.names) for p in last.policies)}:
-        # Application names need not be unique, so any member may share one of these.
-        resolved = tuple(ANY_NAME if name.lower() in aliases else name for name in names)
+    for need, names in last.standby_lists:
+        resolved = tuple(node for name in names for node in resolve(name))
         missing.update(Synchronous(need, resolved).missing(nodes, last.line.node, members))
     return sorted(missing)
 

@@ -51,6 +51,8 @@ class Handover:
         """`_since_ms`: when the present step began."""
         self._asked = 0
         """The position that a standby must have before the server is shut down."""
+        self._is_asked_stale = False
+        """That position was polled before the switchover began, up to a second earlier."""
         self._ended_in = 0
         """The epoch in which this keeper has shut the server down, or has begun to; 0 if it runs
         again."""
@@ -68,6 +70,8 @@ class Handover:
     ) -> None:
         """The present facts. `server`: the last look."""
         before, self._council = self._council, council
+        if self._is_asked_stale and server is not self._server:
+            self._asked, self._is_asked_stale = max(self._asked, server.position), False
         self._server, self._line, self._notes, self._now_ms = server, line, notes, now_ms
         if council.epoch != before.epoch:
             self._ended_in, self._result = 0, Preparation()
@@ -75,7 +79,7 @@ class Handover:
             self._ended_in = 0
         if council.preparation != before.preparation:
             self._since_ms, self._asked = now_ms, server.position
-            self._result = Preparation()
+            self._is_asked_stale, self._result = True, Preparation()
         if council.preparation and self._leads and not self._is_acting:
             self._result = self._judge()
 
@@ -216,7 +220,8 @@ class Handover:
             return None
         if council.must and self._is_last():
             return None if self._result.done else Leave(council.epoch)
-        if self._following() or (council.must and (self._is_late or not self._may_answer)):
+        is_checked = bool(self._following()) and not self._is_asked_stale
+        if is_checked or (council.must and (self._is_late or not self._may_answer)):
             return ShutDown(council.epoch, self._drain_ms)
         return None
 

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.keeper.rules import note as notes
+from watchdog.keeper.rules.choice import Drawback
 from watchdog.keeper.rules.council import NOT_TOLD, Council
 from watchdog.keeper.rules.durability import CommitPolicy, policy_of
 from watchdog.keeper.rules.handover import Preparation
@@ -82,6 +83,7 @@ class Judge:
 
     def looked(self, server: Server, now_ms: int) -> None:
         """The server was looked at."""
+        server = server.after(self._now)
         self._now, self._now_ms = server, now_ms
         self._was_paused = False
         is_silent = server.role is Role.STARTING
@@ -117,9 +119,14 @@ class Judge:
     def to_save(self) -> Memory | None:
         """What must be stored now; None if it is on the disk already."""
         line, fork = self._line(), self._fork()
-        delay = (self._takeover or self._memory).suspended_delay
         wanted = Memory(
-            line, fork, self._member_in(line), self._promoted_in(fork), self._policy(line), delay
+            line,
+            fork,
+            member_in=self._member_in(line),
+            promoted_in=self._promoted_in(fork),
+            policy=self._policy(line),
+            suspended_delay=(self._takeover or self._memory).suspended_delay,
+            promoted_at=self._promoted_at(fork),
         )
         self._saving = wanted
         return wanted if wanted != self._memory else None
@@ -220,7 +227,7 @@ class Judge:
             profile=takeover.profile if takeover else None,
             policy=self._memory.policy,
             is_confirmed=self._is_confirmed,
-            lacks_standbys=self._server.lacks_standbys,
+            lacks_standbys=self._lacks_standbys,
         )
 
     @property
@@ -273,16 +280,44 @@ class Judge:
             return self._council.epoch
         return self._memory.promoted_in if fork else 0
 
+    def _promoted_at(self, fork: int) -> int:
+        """`fork`: the one that will be remembered."""
+        server, stored = self._server, self._memory.promoted_at
+        is_unpromoted = server.role is Role.STANDBY and server.timeline < fork
+        end = server.position if is_unpromoted and server.is_end_known else 0
+        return max(stored, end) if self._promoted_in(fork) else 0
+
     def _policy(self, line: Line | None) -> CommitPolicy | None:
         """`line`: the one that will be remembered."""
         if line is None:
             return None
         if is_same(line, self._own_line()):
-            return policy_of(self._server.policy)
+            server = self._server
+            return policy_of(server.policy.with_members(self._standby_names(), server.senders))
         note = self._notes.get(line.node)
         if note is not None and note.line == line:
             return note.policy
         return self._memory.policy if is_same(line, self._memory.line) else None
+
+    def _standby_names(self) -> dict[str, str]:
+        """The `application_name` of each other member, remembered while its node is away."""
+        members = self._notes.keys() if self._takeover is None else self._takeover.members
+        names = dict(self._memory.policy.aliases if self._memory.policy else ())
+        for node, note in self._notes.items():
+            if note.profile is not None:
+                names[node] = note.profile.application_name
+        return {node: names.get(node) or node for node in members if node != self._node}
+
+    @property
+    def _lacks_standbys(self) -> bool:
+        server = self._server
+        held_back = [
+            note.profile.application_name or node
+            for node, note in self._notes.items()
+            if note.profile and note.profile.drawbacks & (Drawback.DELAYED | Drawback.PAUSED)
+        ]
+        is_primary = server.role is Role.PRIMARY
+        return is_primary and server.policy.lacks_standbys(server.senders, held_back)
 
     def _member_in(self, line: Line | None) -> int:
         """`line`: the one that will be remembered."""

@@ -38,6 +38,8 @@ class Memory(NamedTuple):
     """The settings that the primary of `line` reported last."""
     suspended_delay: str = ""
     """The `Server.apply_delay` that must be restored; "" if none is suspended."""
+    promoted_at: int = 0
+    """The end of the server's WAL before that promotion; 0 if it is unknown."""
 
 
 def words(line: Line | None) -> str:

@@ -60,7 +60,7 @@ class Note(NamedTuple):
     is_confirmed: bool = False
     """The sender is the coordinator, and a quorum has stored its line."""
     lacks_standbys: bool = False
-    """As in `Server`."""
+    """The sender's commits wait, because too few synchronous standbys confirm them."""
 
     def has_primary(self, line: Line) -> bool:
         """True if the sender's server runs as a primary on the timeline of `line`."""
@@ -106,8 +106,9 @@ def _object(text: str | None) -> dict[str, Any]:
 
 def _profile(value: object) -> Profile | None:
     match value:
-        case [int(bits), str(name), int(promoted_in), bool(has_fetched), *_]:
-            return Profile(Drawback(bits & (~Drawback.NONE).value), name, promoted_in, has_fetched)
+        case [int(bits), str(name), int(promoted_in), bool(has_fetched), int(promoted_at), *_]:
+            drawbacks = Drawback(bits & (~Drawback.NONE).value)
+            return Profile(drawbacks, name, promoted_in, has_fetched, promoted_at)
     return None
 
 

@@ -164,9 +164,9 @@ def words(order: Order) -> str:
         case SetApplyDelay(value):
             return f"set recovery_min_apply_delay to {value}"
         case Register():
-            return "register the promotion"
+            return "tell the guardian about the promotion"
         case AwaitLease():
-            return "bind the promotion to the lease"
+            return "wait until the guardian allows the promotion"
         case Stop():
             return "stop the server after an abandoned promotion"
         case Promote():

@@ -12,9 +12,14 @@ time. So a server that was asked to promote counts as a primary until it has bee
 If the call fails or the tenure ends first, the keeper stops the server itself.
 """
 
+from typing import Final
+
 from watchdog.keeper.rules.line import Memory
 from watchdog.keeper.rules.orders import AwaitLease, Order, Promote, Register, Stop
 from watchdog.keeper.rules.server import Role, Server
+
+FAILURE_MS: Final = 60_000
+"""How long other standbys are preferred after a failed promotion."""
 
 
 class Promotion:
@@ -28,12 +33,14 @@ class Promotion:
         """The promotion in progress. Later answers of other standbys no longer change it."""
         self._steps_done: set[type] = set()
         self._failed_in = 0
+        self._now_ms = 0
+        self._failed_ms: int | None = None
         self.requested_in = 0
         """The epoch of a request that is neither confirmed nor ended by a stop; 0 if none."""
         self.registered_in = 0
         """The last epoch in which the node process may escalate before there is a primary."""
 
-    def inform(self, server: Server, memory: Memory, epoch: int) -> None:
+    def inform(self, server: Server, memory: Memory, epoch: int, now_ms: int) -> None:
         """Take the current facts. `server` is the latest poll."""
         if not self._is_informed:  # the previous keeper may have sent the request
             self._is_informed, self.requested_in = True, memory.promoted_in
@@ -42,7 +49,7 @@ class Promotion:
             self.requested_in = 0
         if server.role is Role.ABSENT or is_confirmed or epoch != self._epoch:
             self._chosen, self._steps_done = None, set()
-        self._epoch = epoch
+        self._epoch, self._now_ms = epoch, now_ms
 
     @property
     def chosen(self) -> Promote | None:
@@ -53,6 +60,11 @@ class Promotion:
     def has_failed(self) -> bool:
         """True if the request failed in this epoch, so that the node must resign."""
         return 0 < self._epoch == self._failed_in
+
+    @property
+    def has_failed_recently(self) -> bool:
+        """True for a limited time, so that standbys that have all failed take turns."""
+        return self._failed_ms is not None and self._now_ms - self._failed_ms < FAILURE_MS
 
     @property
     def is_abandoned(self) -> bool:
@@ -76,8 +88,9 @@ class Promotion:
         match order:
             case Stop() if is_done:
                 self.requested_in = 0
-            case Promote(epoch) if not is_done and self.requested_in:
-                self._failed_in = epoch
+            case Promote(epoch) if not is_done:
+                self._failed_ms = self._now_ms
+                self._failed_in = epoch if self.requested_in else self._failed_in
             case Register(epoch) | AwaitLease(epoch) | Promote(epoch) if is_done:
                 if self._chosen is not None and epoch == self._epoch:
                     self._steps_done.add(type(order))

@@ -65,13 +65,22 @@ class Server(NamedTuple):
     apply_delay: str = ""
     """`recovery_min_apply_delay` or INHERITED; "" if there is no delay."""
     policy: CommitPolicy = CommitPolicy()
-    lacks_standbys: bool = False
-    """It is a primary whose commits wait because too few synchronous standbys are connected."""
+    senders: tuple[str, ...] = ()
+    """The `application_name` of each client of a primary that can confirm commits now."""
 
     @property
     def has_caught_up(self) -> bool:
         """True if so little WAL is left to replay that a promotion would be quick."""
         return self.is_end_known and (self.backlog <= BACKLOG_SMALL or self.replay is Replay.IDLE)
+
+    def after(self, earlier: "Server") -> "Server":
+        """Return this poll, corrected by the one before.
+
+        A standby whose last record is incomplete reads it again and again, and is rarely seen idle.
+        """
+        is_unchanged = (self.position, self.backlog) == (earlier.position, earlier.backlog)
+        is_rereading = self.replay is Replay.RUNNING and earlier.replay is Replay.IDLE
+        return self._replace(replay=Replay.IDLE) if is_unchanged and is_rereading else self
 
     @property
     def is_known(self) -> bool:

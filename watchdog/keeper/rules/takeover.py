@@ -12,6 +12,7 @@ from typing import Final
 from watchdog.keeper.rules import synchronous
 from watchdog.keeper.rules.choice import Answer, Choice, Drawback, Last, Profile, choose
 from watchdog.keeper.rules.council import NOT_TOLD, Council
+from watchdog.keeper.rules.durability import CommitPolicy
 from watchdog.keeper.rules.handover import Handover, Preparation
 from watchdog.keeper.rules.line import Line, Memory, is_same, newest
 from watchdog.keeper.rules.note import NO_LINE, Answered, Note, Place
@@ -58,7 +59,7 @@ class Takeover:
         self.handover = Handover(node, members, drain_ms)
         self._revival = Revival()
         self._node = node
-        self._members = members
+        self.members = members
         self._server = Server(Role.STARTING)
         self._memory = Memory()
         self._council = Council()
@@ -96,7 +97,7 @@ class Takeover:
         self._epoch, self._coordinator, self._notes = council.epoch, council.coordinator, notes
         self._now_ms, self._reached = now_ms, reached
         self.handover.inform(seen, memory.line, council, notes, now_ms)
-        self.promotion.inform(seen, memory, council.epoch)
+        self.promotion.inform(seen, memory, council.epoch, now_ms)
         self._compare(memory.line)
         self._last_asked = max(self._last_asked, self._asked())
         line = memory.line
@@ -223,16 +224,29 @@ class Takeover:
             if choice is None or choice.node is not None:
                 return Urgency.REQUIRED if choice and choice.node == self._node else Urgency.WANTED
             is_receiver = choice.transfer is not None and choice.transfer[1] == self._node
-            return Urgency.REQUIRED if is_receiver or not server.is_end_known else Urgency.WANTED
+            is_awaited = not server.is_end_known and self._may_settle_choice()
+            return Urgency.REQUIRED if is_receiver or is_awaited else Urgency.WANTED
         since_ms = self._lacking_ms
-        if since_ms is not None and not server.is_streaming and self._may_acknowledge():
+        holds_up_commits = not server.is_streaming or self._policy.awaits_replay
+        if since_ms is not None and holds_up_commits and self._may_acknowledge():
             return Urgency.REQUIRED if self._now_ms - since_ms >= LACKING_MS else Urgency.WANTED
         is_changing = self.place is not None or server.timeline < line.timeline
         return Urgency.WANTED if is_changing else Urgency.NONE
 
+    @property
+    def _policy(self) -> CommitPolicy:
+        return self._memory.policy or self._server.policy
+
+    def _may_settle_choice(self) -> bool:
+        """False if the choice would wait for another node whatever WAL this standby has."""
+        if synchronous.read(self._policy.names).need:
+            return self._may_acknowledge()
+        answers = (note.answered.answer for note in self._notes.values() if note.answered)
+        return self._seen_leading == self._line() or any(a and a.was_there for a in answers)
+
     def _may_acknowledge(self) -> bool:
         """True if `synchronous_standby_names` of the primary includes this standby."""
-        names = synchronous.read((self._memory.policy or self._server.policy).names).names
+        names = synchronous.read(self._policy.names).names
         ours = {synchronous.ANY_NAME, self._node, self._server.policy.application_name.lower()}
         return any(name.lower() in ours for name in names)
 
@@ -305,7 +319,8 @@ class Takeover:
         line = self._line()  # another node may have led since
         is_for_us = line is not None and 0 < line.epoch == self._council.inherited < self._epoch
         is_intact = self.promotion.chosen is not None or not self._is_fork
-        return is_for_us and is_intact and line is not None and line.node != self._node
+        is_other = line is not None and line.node != self._node
+        return is_for_us and is_intact and is_other and not self._may_have_led()
 
     # --- the choice
 
@@ -316,12 +331,14 @@ class Takeover:
         facts = {
             Drawback.BACKLOG: not server.has_caught_up,
             Drawback.PAUSED: server.replay is Replay.PAUSED,
+            Drawback.FAILED: self.promotion.has_failed_recently,
             Drawback.DELAYED: bool(server.apply_delay or self._memory.suspended_delay),
             Drawback.INELIGIBLE: not self._council.eligible or bool(server.why),
         }
         drawbacks = Drawback(sum(drawback.value for drawback, is_so in facts.items() if is_so))
         name = server.policy.application_name
-        return Profile(drawbacks, name, self._memory.promoted_in, self._has_fetched)
+        memory = self._memory
+        return Profile(drawbacks, name, memory.promoted_in, self._has_fetched, memory.promoted_at)
 
     @property
     def is_detached(self) -> bool:
@@ -391,10 +408,12 @@ class Takeover:
             return promotion.chosen
         if self.handover.is_resumed:
             return Promote(epoch, "the switchover failed", 0)
+        if not self._hears_quorum:
+            return None
         if self._inherits:
             return Promote(epoch, "it has all that the last primary has written", 0, self._names())
         choice = self._choice() if epoch == self._stopped_epoch else None
-        if choice and choice.node == self._node and self._hears_quorum:
+        if choice and choice.node == self._node:
             # If its last promotion was never confirmed, the loss of that one takes effect now.
             lost = None if is_fork(self._server, self._memory) else choice.lost
             return Promote(epoch, choice.why, lost, self._names())
@@ -414,7 +433,7 @@ class Takeover:
         informed = {*self._notes, *([self._node] if self._memory.line else [])}
         if self._council.has_quorum(informed, self._node) or not self._hears_quorum:
             return []
-        return [name for name in self._members if name not in informed]
+        return [name for name in self.members if name not in informed]
 
     def _names(self) -> str | None:
         """The last primary's `synchronous_standby_names`, as our server needs it."""
@@ -482,7 +501,7 @@ class Takeover:
             why = "too few nodes have a record of the last primary"
             return Choice(None, f"waits for {', '.join(unknown)}: {why}")
         answers: list[Answer] = []
-        for name in self._members:
+        for name in self.members:
             note = self._notes.get(name)
             answered = self.answered if name == self._node else note and note.answered
             if note is None and name != self._node:
@@ -496,4 +515,4 @@ class Takeover:
         records: list[Memory | Note] = [self._memory, *self._notes.values()]
         policies = {one.policy for one in records if one.policy and is_same(line, one.line)}
         last = Last(line, self._stopped[1].synchronous, self._reached, policies)
-        return choose(answers, last, self._members, self._lag_max)
+        return choose(answers, last, self.members, self._lag_max)

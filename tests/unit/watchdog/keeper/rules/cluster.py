@@ -55,6 +55,8 @@ class Node:
     is_up: bool = True
     is_drained: bool = False
     is_stalled: bool = False
+    has_standbys: bool = True
+    """As a primary, it sees all other members connected."""
     is_broken: bool = False
     """No order to start its server succeeds."""
     is_manual: bool = False
@@ -84,6 +86,8 @@ class Node:
         if self.synchronous.need and not seen.policy.names:
             names = f"ANY {self.synchronous.need} ({', '.join(self.synchronous.names)})"
             seen = seen._replace(policy=seen.policy._replace(names=names))
+        if seen.role is Role.PRIMARY and self.has_standbys and not seen.senders:
+            seen = seen._replace(senders=tuple(sorted({*self.members} - {self.name})))
         if seen.role is Role.ABSENT:
             why = "it does not run"
             seen = seen._replace(why=why) if seen.is_shut_down else Server(Role.ABSENT, why)

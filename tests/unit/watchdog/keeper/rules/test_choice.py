@@ -4,6 +4,7 @@ import pytest
 
 from tests.unit.watchdog.keeper.rules.world import NAMES, Chooser, play
 from watchdog.keeper.rules.choice import Answer, Choice, Last, choose
+from watchdog.keeper.rules.durability import CommitPolicy
 from watchdog.keeper.rules.line import Line
 from watchdog.keeper.rules.synchronous import Synchronous
 
@@ -60,6 +61,22 @@ def test_every_standby_that_may_have_a_confirmed_row_is_awaited() -> None:
     assert choose([answer("b", 10), answer("c", 9)], last, NAMES).node == "b"
     both = last._replace(synchronous=Synchronous(2, ("b", "c")))
     assert choose([answer("b", 10)], both, NAMES).node == "b", "every commit waited for it"
+
+
+def test_an_absent_standby_is_awaited_by_its_application_name() -> None:
+    """A copied `primary_conninfo` has given c the name of the primary, and d is not listed."""
+    names = {"b": "two", "c": "one", "d": "reports"}
+    policy = CommitPolicy("ANY 1 (one, two)", application_name="one").with_members(names, [])
+    last, members = Last(A_WROTE, policies=[policy]), ["a", *names]
+    assert choose([answer("b", 10)], last, members).why.startswith("waits for c or a")
+    assert choose([answer("b", 10), answer("c", 9)], last, members)[::2] == ("b", 0)
+
+
+@pytest.mark.parametrize(("senders", "lost"), [("bc", 0), ("bx", None), ("bcc", None)])
+def test_the_loss_is_unknown_if_a_non_member_could_confirm_commits(senders, lost) -> None:
+    policy = CommitPolicy("*").with_members({"b": "b", "c": "c"}, list(senders))
+    found = choose([answer("b", 10), answer("c", 9)], Last(A_WROTE, policies=[policy]), [*"abc"])
+    assert (found.node, found.lost) == ("b", lost)
 
 
 def test_asynchronous_replication_says_what_it_may_lose() -> None:

@@ -127,3 +127,23 @@ def test_a_last_primary_that_was_restored_from_a_backup_is_not_preferred():
         cluster.change(name, position=1 << 30)
     cluster.change("a", role=cluster.nodes["b"].server.role)
     assert cluster.settle() == "b"
+
+
+@pytest.mark.parametrize("position", [100, 120])
+def test_another_standby_is_tried_when_a_promotion_keeps_failing(position):
+    """The disk of b is full, so its server exits. If it is ahead, c fetches its WAL."""
+    cluster = settled()
+    obey = cluster.obey
+
+    def exit_instead(node, order):
+        if node.name != "b" or not isinstance(order, Promote):
+            return obey(node, order)
+        node.judge.begun(order)
+        cluster.crash("b")
+        return node.judge.failed(order, "the server has closed the connection")
+
+    cluster.obey = exit_instead
+    cluster.change("b", position=position)
+    cluster.lose("a")
+    assert cluster.settle() == "c"
+    assert cluster.nodes["c"].server.position == position

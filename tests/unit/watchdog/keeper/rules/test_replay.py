@@ -77,7 +77,7 @@ def test_a_delayed_standby_catches_up_when_commits_wait_for_it():
     cluster.lose("a")
     assert cluster.settle() == "b"
     assert cluster.nodes["c"].is_stalled
-    cluster.change("b", lacks_standbys=True)
+    cluster.nodes["b"].has_standbys = False
     cluster.settle()
     assert not cluster.nodes["c"].is_stalled
     assert cluster.nodes["c"].server.apply_delay == "1h"
@@ -120,3 +120,24 @@ def test_a_switchover_checks_its_target_before_the_primary_stops(state, why):
     assert cluster.settle() == "a"
     assert why in cluster.failures[0]
     assert cluster.nodes["a"].orders == []
+
+
+def test_a_large_incomplete_record_is_not_a_backlog():
+    """The startup process reads it again and again, and is idle only for a moment."""
+    cluster = settled()
+    for name in "bc":
+        cluster.change(name, position=40 << 20, backlog=30 << 20)
+        cluster.change(name, replay=Replay.RUNNING)
+    cluster.lose("a")
+    assert cluster.settle() == "b"
+
+
+def test_a_switchover_does_not_rely_on_the_polls_from_before_it():
+    """Replay was paused and the primary has written since."""
+    cluster = settled()
+    primary, target = cluster.nodes["a"], cluster.nodes["b"]
+    primary.server = primary.server._replace(position=110)
+    target.server = target.server._replace(position=110, backlog=10, replay=Replay.PAUSED)
+    cluster.switch_over("b")
+    assert cluster.settle() == "a"
+    assert (len(cluster.failures), primary.orders) == (1, [])
