@@ -33,6 +33,7 @@ def test_long_transactions_are_waited_for_and_short_ones_not(
         monkeypatch.setattr(os, "kill", kill)
         old, young = row_of("2", "5000") + READY, row_of("2", "1") + READY
         server.answers = {"pg_stat_activity": [old] * 30 + [young], "CHECKPOINT": [READY]}
+        server.answers["pg_replication_slots"] = [row_of(None) + READY]
         said: list[str] = []
         found = await shut_down(tmp_path, "postgres", 10, said.append, lambda: True)
         assert found.end == 0x28 + 120

@@ -69,7 +69,7 @@ class Servers:
 
     def run(self, program: str, *words: str) -> str:
         """Run one of PostgreSQL's programs as the owner of the data."""
-        user = "--reuid=postgres", "--regid=postgres", "--init-groups"
+        user = "--reuid=postgres", "--regid=postgres", "--init-groups", "--reset-env"
         done = subprocess.run(
             [binary("setpriv"), *user, postgresql(program), *words],
             stdin=subprocess.DEVNULL,

@@ -17,8 +17,10 @@ from tests.system.operating import quorumdog
 from tests.system.servers import Servers, wait
 from tests.system.test_keeper import site
 from watchdog.cli.status import exit_code
-from watchdog.keeper import postmaster, sampler
+from watchdog.keeper import files, postmaster, sampler
 from watchdog.keeper.cluster_state import ClusterState
+from watchdog.keeper.outside.owner import owner_of
+from watchdog.keeper.rules.requirements import rejoin_problems
 from watchdog.keeper.rules.survey import Limits
 from watchdog.keeper.survey import Survey
 from watchdog.log.writer import LogWriter
@@ -120,6 +122,10 @@ def frozen(pid: int) -> Iterator[None]:
         ("max_wal_senders = 1", "b too_few_wal_senders"),
         ("no_such_setting = 1", "b configuration_invalid"),
         ("work_mem = = 1", "b configuration_invalid"),
+        ("work_mem = lots", "b configuration_invalid"),
+        ("huge_pages = maybe", "a configuration_invalid"),
+        ("shared_preload_libraries = 'auto_explain, absent'", "a configuration_invalid"),
+        ("ssl = on", "b configuration_invalid"),
         ("synchronous_standby_names = 'b'", "a synchronous_blocks_commits"),
     ],
 )
@@ -127,6 +133,37 @@ def test_a_harmful_setting_is_a_problem(pair: SurveyedPair, line: str, problem: 
     """Even if it takes effect only at the next start."""
     with pair.configured(problem[0], line):
         pair.expect(problem)
+
+
+@pytest.mark.postgresql_short
+def test_a_change_that_only_needs_a_restart_is_not_a_problem(pair: SurveyedPair) -> None:
+    """PostgreSQL reports a new value and a removed one as errors until then."""
+    libraries = """shared_preload_libraries = '"auto_explain", $libdir/pg_stat_statements'"""
+    with pair.configured("b", f"{libraries}\ndefault_text_search_config = elsewhere"):
+        pair.expect()
+    with pair.configured("b", "max_files_per_process = 900", "restart"):
+        pair.servers.ask("b", "alter system reset max_files_per_process")
+        pair.expect()
+
+
+def test_an_error_in_pg_hba_conf_is_a_problem(pair: SurveyedPair) -> None:
+    """The running server ignores it, and the next one does not start."""
+    file = pair.servers.data("b") / "pg_hba.conf"
+    before = file.read_text()
+    file.write_text(f"{before}host all all nonsense\n")
+    pair.expect("b configuration_invalid")
+    assert "pg_hba.conf has an error (line" in pair.facts["b"]["problems"][0]["cause"]
+    file.write_text(before)
+
+
+def test_a_file_of_root_in_the_data_directory_prevents_a_rejoin(pair: SurveyedPair) -> None:
+    stray = pair.servers.data("b") / "postgresql.conf.bak"
+    stray.touch(mode=0o600)
+    with owner_of(stray.parent).rights():
+        unreadable = files.unreadable_entries(stray.parent)
+    stray.unlink()
+    (problem,) = rejoin_problems("copy", unreadable, can_rewind=True, has_tablespaces=False)
+    assert stray.name in problem.cause
 
 
 def test_a_standby_without_hot_standby_is_recognized(pair: SurveyedPair) -> None:

@@ -9,7 +9,8 @@ import pytest
 
 from tests.system.servers import KILLED, wait
 from tests.system.test_keeper_outside import ROWS, diverged
-from watchdog.keeper import diverged_wal
+from tests.system.versions import major_version
+from watchdog.keeper import diverged_wal, files, postmaster
 
 pytestmark = pytest.mark.root
 CRASH = """
@@ -78,7 +79,7 @@ def test_an_interrupted_rejoin_keeps_the_nodes_files_and_its_diverged_wal(how, s
     assert (data / "pg_wal").is_symlink()
     assert not (data / "only-b.conf").exists()
     (kept,) = diverged_wal.saved(data)
-    assert str(kept) in diverged_wal.notice(data)
+    assert str(kept) in "".join(diverged_wal.notices(data))
     (command,) = (line for line in (kept / "README").read_text().splitlines() if "--rmgr" in line)
     assert b"COMMIT" in subprocess.run(command.split(), capture_output=True, check=False).stdout
 
@@ -174,3 +175,82 @@ def test_a_recovery_target_from_an_earlier_restore_does_not_promote_the_server(m
     servers.stop("a")
     assert servers.work("start", "a") == ""
     assert servers.ask("a", "show recovery_target_action") == "pause"
+
+
+@pytest.mark.postgresql_short
+@pytest.mark.parametrize("is_repaired", [True, False])
+def test_wal_that_the_old_primary_had_not_archived_is_archived_or_kept(is_repaired, make_servers):
+    """The new primary has streamed it, and so takes it for archived. Diverged WAL stays out."""
+    servers = make_servers("archive_mode = on\narchive_command = 'cp %p ../archive/%f'", "-k")
+    switch = "insert into rows values (1); select pg_walfile_name(pg_switch_wal())"
+    servers.ask("a", "create table rows (n int)")
+    servers.copy()
+    shared = {servers.ask("a", switch) for _ in range(2)}
+    servers.ask("a", "insert into rows values (1)")
+    servers.wait("b", ROWS, "1 1 1")
+    servers.stop("b")
+    lost = servers.ask("a", switch)
+    servers.stop("a", "immediate")
+    servers.start("b")
+    servers.ask("b", "select pg_promote(); checkpoint")
+    data = servers.data("a")
+    if is_repaired:
+        put(data.parent / "archive/README", "")
+    assert servers.work("start", "a", "b", "rewind") == ""
+    place = data.parent / "archive" if is_repaired else diverged_wal.unarchived(data)
+    found = {file.name for file in place.iterdir()}
+    assert shared <= found
+    assert lost not in found
+    assert ("has a gap" in "".join(diverged_wal.notices(data))) != is_repaired
+
+
+def test_a_rewind_waits_for_the_directory_of_a_new_tablespace(make_servers):
+    """Otherwise `pg_rewind` fails halfway, and tablespaces cannot be re-cloned."""
+    servers = make_servers("", "-k")
+    diverged(servers)
+    space = servers.folder / "space"
+    put(space / "placeholder", "")
+    servers.ask("b", f"create tablespace new location '{space}'")
+    link = next((servers.data("b") / "pg_tblspc").iterdir())
+    space.rename(servers.folder / "only-on-b")
+    assert f"tablespace in {link.readlink()}" in servers.work("start", "a", "b")
+    assert servers.work("start", "a") == ""
+    assert servers.ask("a", ROWS) == "1 2"
+
+
+def test_a_rewound_server_is_not_cloned_while_it_recovers(make_servers):
+    """Its copy of the last segment ends before the position that it must reach."""
+    servers = make_servers("", "-k")
+    diverged(servers)
+    data = servers.data("a")
+    is_rewound = CRASH.format("rejoin.DataRebuild._try_rewind", "True")
+    assert servers.work("start", "a", "b", "rewind", is_rewound) == KILLED
+    for segment in data.glob("pg_wal/00000002????????????????"):
+        with segment.open("r+b") as file:
+            file.seek(files.control_of(data).min_recovery % (16 << 20) - 16)
+            file.write(b"\xff" * 16)
+    servers.run("pg_ctl", "-D", str(data), "-W", "-s", "-l", str(data.parent / "log"), "start")
+    wait("the postmaster", lambda: postmaster.find(data) is not None)
+    assert servers.work("start", "a", "b", "rewind") == ""
+    wait("consistency", lambda: "ready" in (data / "postmaster.pid").read_text())
+    servers.wait("a", ROWS, "1 3")
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_only_the_label_of_an_interrupted_exclusive_backup_is_removed(is_restored, make_servers):
+    """A restored backup needs its label. Since version 15 the file stands in for such a backup."""
+    servers = make_servers()
+    label = servers.data("a") / "backup_label"
+    if major_version() < 15:
+        servers.ask("a", "select pg_start_backup('snapshot', true)")
+    else:
+        put(label, "BACKUP METHOD: pg_start_backup")
+    assert servers.work("adopt", "a") == ""
+    servers.stop("a", "immediate")
+    if is_restored:
+        put(label, label.read_text())
+    assert servers.work("adopt", "a") == ""
+    assert label.exists() == is_restored
+    if not is_restored:
+        assert servers.work("start", "a") == ""
+        assert servers.ask("a", "select pg_is_in_recovery()") == "t"

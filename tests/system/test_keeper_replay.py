@@ -149,3 +149,26 @@ def test_the_primary_comes_back_if_its_successor_fails_after_the_shutdown():
         wait_for(cluster, databases, "alpha", timeline, "00000002")
         wait_for_insert(cluster, databases, 1)
         wait_for_standbys(cluster, databases, "alpha")
+
+
+def test_an_archive_that_hangs_delays_a_failover_but_does_not_prevent_it():
+    """One standby must be promoted and the other must follow it, both without the archive."""
+    with site("auto", ANY_ONE) as (cluster, databases):
+        flag = cluster.cluster.folder / "archive-hangs"
+        restore = f"while [ -e {flag} ]; do sleep 1; done; exit 1"
+        for name in ("beta", "gamma"):
+            databases.query(
+                databases.address(name), f"alter system set restore_command = '{restore}'"
+            )
+            databases.fleet.kill(name)
+            wait_for(cluster, databases, name, "show restore_command", restore)
+        wait_for_insert(cluster, databases, 1)
+        wait_for_standbys(cluster, databases, "alpha")
+        flag.touch()
+        lose(cluster, databases, "alpha")
+        cluster.cluster.interrupt.wait("a primary", lambda: databases.primaries() - {"alpha"}, 120)
+        wait_for_insert(cluster, databases, 2)
+        flag.unlink()
+        configured = "select setting from pg_file_settings where name = 'restore_command'"
+        for name in ("beta", "gamma"):
+            wait_for(cluster, databases, name, configured, restore)

@@ -3,6 +3,7 @@
 import asyncio
 import ctypes
 import shutil
+import signal
 import socket
 import subprocess
 from pathlib import Path
@@ -10,11 +11,14 @@ from random import Random
 
 import pytest
 
+from tests.system.programs import postgresql
 from tests.system.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
 from tests.system.safety import expect_safe
 from tests.system.servers import Servers
-from watchdog.keeper import alter_system, host_lookup, slot_maintainer, upstream
-from watchdog.keeper.rules import conninfo, slots, topology
+from watchdog.keeper import alter_system, host_lookup, shutdown, slot_maintainer, upstream
+from watchdog.keeper.archive_probe import ArchiveProbe
+from watchdog.keeper.rules import archive, conninfo, slots, topology
+from watchdog.keeper.rules.server import position_of
 
 pytestmark = pytest.mark.root
 SETTINGS = """
@@ -229,6 +233,45 @@ def test_member_slots_move_with_the_primary_and_foreign_ones_stay(pair) -> None:
     pair.switch_over()
     assert pair.servers.ask("a", SLOTS) == "barman|f\nmine|t"
     pair.until_answer("b", SLOTS, "")
+
+
+def test_a_slot_name_that_a_base_backup_has_copied_from_the_primary_is_replaced(pair) -> None:
+    use_slot(pair)
+    pair.set("b", primary_slot_name="quorumdog_a")
+    pair.until_answer("a", "SELECT slot_name FROM pg_replication_slots WHERE active", "quorumdog_b")
+
+
+@pytest.mark.postgresql_short
+def test_a_slow_archive_is_a_problem_until_it_responds(pair, monkeypatch) -> None:
+    monkeypatch.setattr(archive, "SLOW_S", 1.0)
+    slow, keeper = pair.servers.folder / "slow", pair.keepers["a"]
+    pair.restart("a", restore_command=f"test -e '{slow}' && sleep 1.1; cp /absent/%f %p")
+    probe = ArchiveProbe(str(pair.servers.data("a")), "postgres", keeper.replication)
+    slow.touch()
+    for expected in ([], ["archive_unresponsive"]):
+        asyncio.run(probe.probe(keeper.server))
+        assert keeper.codes == expected
+    slow.unlink()
+    pair.until(
+        "a quick answer", lambda: asyncio.run(probe.probe(keeper.server)) or not keeper.codes
+    )
+
+
+def test_a_stalled_logical_client_does_not_hold_up_a_shutdown(pair) -> None:
+    servers = pair.servers
+    servers.ask("a", "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
+    place = f"host={servers.address('a')} port={servers.port} user=postgres dbname=postgres"
+    argv = [postgresql("pg_recvlogical"), "-S", "cdc", "--start", "-f", "-", "-d", place]
+    with subprocess.Popen(argv, stdout=subprocess.DEVNULL) as client:
+        try:
+            servers.wait("a", SLOTS, "cdc|t")
+            client.send_signal(signal.SIGSTOP)
+            servers.ask("a", "CREATE TABLE unconfirmed AS SELECT 1")
+            stop = shutdown.shut_down(servers.data("a"), "postgres", 0, len, lambda: True)
+            end = asyncio.run(asyncio.wait_for(stop, 20)).end
+        finally:
+            client.kill()
+    assert position_of(servers.ask("b", "SELECT pg_last_wal_receive_lsn()")) >= end
 
 
 def test_only_the_slot_of_an_absent_member_is_released(pair, monkeypatch) -> None:

@@ -13,7 +13,7 @@ from typing import Any, Final
 from watchdog.config.errors import Problem
 from watchdog.config.schema import ANY_LOSS, Config
 from watchdog.keeper import binaries
-from watchdog.keeper.files import control_of
+from watchdog.keeper.files import control_of, has_tablespaces
 from watchdog.keeper.rules import requirements, settings
 
 VERSION_SIZE: Final = 16
@@ -147,7 +147,8 @@ def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Pr
         return
     with contextlib.suppress(OSError, ValueError):
         can_rewind = control_of(data).can_rewind
-        why_no_copy = _why_no_copy(data) if rejoin == "copy" else 'rejoin = "rewind"'
+        why_no_copy = "it has tablespaces" if has_tablespaces(data) else ""
+        why_no_copy = why_no_copy if rejoin == "copy" else 'rejoin = "rewind"'
         if not can_rewind:
             yield Problem(
                 ("postgresql", "rejoin"),
@@ -172,8 +173,3 @@ def _starts_itself(file: FilePath, data: FilePath) -> bool:
     except (OSError, ValueError):
         return False
     return place == str(data) and "auto" in (line.strip() for line in lines)
-
-
-def _why_no_copy(data: FilePath) -> str:
-    """As `watchdog.keeper.outside.clone` decides. Raises OSError."""
-    return "it has tablespaces" if any((data / "pg_tblspc").iterdir()) else ""

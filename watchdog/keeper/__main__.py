@@ -16,6 +16,7 @@ from typing import Final
 from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read
 from watchdog.history.outlet import Outlet
 from watchdog.instant import MS
+from watchdog.keeper.archive_probe import ArchiveProbe
 from watchdog.keeper.cluster_state import ClusterState
 from watchdog.keeper.diverged_wal import DivergedWalLog
 from watchdog.keeper.errands import Errands
@@ -98,7 +99,7 @@ async def _run(
     servers = Servers(node.members)
     state = ClusterState()
     hand = takeover = None
-    background: list[Tending | LoginProbe] = []
+    background: list[Tending | LoginProbe | ArchiveProbe] = []
     if node.postgresql.takes_over:
         saved_wal = DivergedWalLog(Path(data), log)
         errands = Errands(guard, node.run_dir, servers.for_guardian, saved_wal.update)
@@ -108,6 +109,7 @@ async def _run(
         background = [
             Tending(data, user, replication, node.postgresql.wal_keep_mib, errands, log),
             LoginProbe(data, user, replication, finder, node.postgresql.rejoin),
+            ArchiveProbe(data, user, replication),
         ]
         hand = Hand(data, user, replication, informant, errands)
         lag_mib = node.postgresql.lag_max_mib

@@ -5,7 +5,7 @@ The keeper cannot write to the data directory under systemd, so the server write
 
 import asyncio
 import base64
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from watchdog.keeper.rules import conninfo, settings, topology
@@ -70,6 +70,15 @@ async def restore_log_level(session: Session) -> None:
     if saved is not None:
         await session.ask(PRIVATE)
         await _edit(session, {LOG_LEVEL: saved or None, SAVED_LOG_LEVEL: None})
+        await _reload(session, {})
+
+
+async def rewrite(session: Session, edit: Callable[[str], str]) -> None:
+    """Replace the text of `postgresql.auto.conf`, and reload it if that has changed it."""
+    await session.ask(PRIVATE)
+    before = await _auto_conf(session)
+    if edit(before) != before:
+        await _write_file(session, AUTO_CONF, edit(before))
         await _reload(session, {})
 
 

@@ -2,12 +2,13 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, TypeVar
 
 POLL_S: Final = 0.02
+Result = TypeVar("Result")
 
 
-async def while_wanted(work: Awaitable[object], is_wanted: Callable[[], bool]) -> None:
+async def while_wanted(work: Awaitable[Result], is_wanted: Callable[[], bool]) -> Result:
     """Await `work`, or cancel it and raise InterruptedError once `is_wanted` is false.
 
     What the server was already asked to do may still complete.
@@ -25,7 +26,7 @@ async def while_wanted(work: Awaitable[object], is_wanted: Callable[[], bool]) -
     limit, timer = asyncio.timeout(None), loop.call_soon(check)
     try:
         async with limit:
-            await work
+            return await work
     except TimeoutError:
         if limit.expired():
             raise InterruptedError("the switchover or failover was cancelled") from None

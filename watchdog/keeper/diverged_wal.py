@@ -1,5 +1,7 @@
 """Where a rejoin keeps the WAL that it discards, and how the operator learns of it."""
 
+import os
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -29,15 +31,23 @@ def saved(data: Path) -> list[Path]:
     return [note.parent for note in notes]
 
 
-def notice(data: Path) -> str:
-    """The text for `status`; empty if no WAL is kept."""
-    found = saved(data)
-    if not found:
-        return ""
-    return (
-        f"WAL that the primary never received is kept in {found[-1]}; "
-        "inspect it with pg_waldump, then delete the directory"
-    )
+def unarchived(data: Path) -> Path:
+    """It has the files that a former primary could not archive."""
+    return workspace(data) / "unarchived-wal"
+
+
+def notices(data: Path) -> Iterator[str]:
+    """The texts for `status`."""
+    if found := saved(data):
+        yield (
+            f"WAL that the primary never received is kept in {found[-1]}; "
+            "inspect it with pg_waldump, then delete the directory"
+        )
+    if os.path.isdir(unarchived(data)):  # noqa: PTH112 Path.is_dir raises without permission
+        yield (
+            f"the WAL archive has a gap: this server could not archive the files in "
+            f"{unarchived(data)}; archive them or take a new base backup, then delete the directory"
+        )
 
 
 class DivergedWalLog:

@@ -1,7 +1,8 @@
-"""Reads the control file of a data directory with `pg_controldata`."""
+"""Inspects a data directory: its control file, with `pg_controldata`, and its layout."""
 
 import os
 import pwd
+import shutil
 import subprocess
 from functools import lru_cache
 from pathlib import Path
@@ -11,9 +12,36 @@ from watchdog.keeper import binaries
 from watchdog.keeper.rules import control
 from watchdog.keeper.rules.control import Control
 
+BACKUP_LABEL: Final = "backup_label"
 CONTROL_SIZE: Final = 8192
 CONTROLDATA_S: Final = 10.0
 ATTEMPTS: Final = 3
+
+
+def backup_label_id(data: Path) -> str:
+    """Identify `backup_label`, so that no restored copy passes for it; empty if there is none."""
+    try:
+        status = (data / BACKUP_LABEL).stat()
+    except FileNotFoundError:
+        return ""
+    return f"{status.st_ino}:{status.st_ctime_ns}"
+
+
+def free_space(data: Path) -> int:
+    """The bytes left for the data or for the WAL, whichever is less. Raises OSError."""
+    return min(shutil.disk_usage(place).free for place in (data, data / "pg_wal"))
+
+
+def has_tablespaces(data: Path) -> bool:
+    """True if part of the data is elsewhere, so that quorumdog cannot re-clone it."""
+    return any(data.glob("pg_tblspc/*"))
+
+
+def unreadable_entries(data: Path) -> list[str]:
+    """Files and directories at the top level that this user cannot read. Raises OSError."""
+    entries = (entry for entry in data.iterdir() if not entry.is_symlink())
+    denied = (entry for entry in entries if not os.access(entry, os.R_OK, effective_ids=True))
+    return [entry.name for entry in denied if entry.exists()]
 
 
 def control_of(data: Path) -> Control:

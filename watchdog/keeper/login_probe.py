@@ -11,14 +11,14 @@ from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from watchdog.keeper import postmaster, upstream
+from watchdog.keeper import files, postmaster, upstream
 from watchdog.keeper.cluster_state import Problem
 from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.protocol import ProtocolError
 from watchdog.keeper.remote_login import MAY_REWIND, RemoteLogin
 from watchdog.keeper.replication import Replication
 from watchdog.keeper.route_finder import CONNECT_S, RouteFinder, VerifiedRoute
-from watchdog.keeper.rules import routes, synchronous, topology
+from watchdog.keeper.rules import conninfo, routes, synchronous, topology
 from watchdog.keeper.rules.local_state import LocalState, MemberInfo
 from watchdog.keeper.rules.topology import ServerRoute
 from watchdog.keeper.session import RefusedError, Session
@@ -201,7 +201,7 @@ class LoginProbe:
         state.set_advice(SOURCE, advice)
 
     def _can_clone(self) -> bool:
-        return self._rejoin == "copy" and not any(self._data.glob("pg_tblspc/*"))
+        return self._rejoin == "copy" and not files.has_tablespaces(self._data)
 
 
 async def _try_rewind(
@@ -228,5 +228,6 @@ def _remedy(node: str, error: str) -> str:
     if "certificate" in error:
         return f"check the certificates, or {option} to the name in that of {node}"
     if "password" in error or "FATAL" in error:
-        return f"correct user and password in primary_conninfo or the password file, or {option}"
+        places = f"{conninfo.PASSFILE} in the data directory if that exists, else ~/.pgpass"
+        return f"correct the user in primary_conninfo and the password in {places}, or {option}"
     return f"check listen_addresses and the firewall on {node}, or {option}"

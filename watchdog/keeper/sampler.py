@@ -10,7 +10,7 @@ import json
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.keeper import postmaster
+from watchdog.keeper import postmaster, start_check
 from watchdog.keeper.cluster_state import Problem
 from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.protocol import ProtocolError
@@ -56,7 +56,7 @@ class ServerSampler:
                     found = await self._query()
                     self._login_due_ms = now_ms + LOGIN_EVERY_MS
         except RefusedError as refused:
-            self.failure = readiness.login_refused(str(refused))
+            self.failure = readiness.login_refused(refused.code, str(refused))
             if refused.code.startswith(SHUTDOWN_OR_STARTUP):
                 self.failure = readiness.NOT_ACCEPTING
         except (OSError, ProtocolError, ValueError):
@@ -96,15 +96,13 @@ class ServerSampler:
         with contextlib.ExitStack() as undo:
             undo.callback(session.close)
             running, superuser = await session.ask(readiness.RUNNING_SETTINGS)
-            in_files = has_error = None
-            if superuser == "on":
-                in_files, has_error = await session.ask(readiness.FILE_SETTINGS)
-            self.settings = ServerSettings(
-                json.loads(running or "{}"),
-                json.loads(in_files or "{}"),
-                is_superuser=superuser == "on",
-                has_file_error=has_error == "t",
-            )
+            found = ServerSettings(json.loads(running or "{}"), is_superuser=superuser == "on")
+            if found.is_superuser:
+                (text,) = await session.ask(readiness.FILE_SETTINGS)
+                in_files = json.loads(text or "{}")
+                problems = await start_check.problems(session, self._data, found.running, in_files)
+                found = found._replace(in_files=in_files, start_problems=problems)
+            self.settings = found
             undo.pop_all()
         self.close()
         self._session = session

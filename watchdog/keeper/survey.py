@@ -45,6 +45,7 @@ class Survey:
         lag_max = None if plan.lag_max_mib is None else plan.lag_max_mib << 20
         self._rules = ReadinessRules(node, members, state, lag_max)
         self._grace = GraceFilter()
+        self._since = survey.SynchronousSince()
         self._inspect_due_ms = 0
         self._installation: list[Problem] = []
         self._can_rewind = True
@@ -62,7 +63,7 @@ class Survey:
             awaits_delay = sample["replay_delayed"] and not sample["streaming"]
             self._state.publish(readiness.DELAY_KEY, awaits_delay or None)
             others = {node: at for node, at in self._members.items() if node != self._node}
-            facts = survey.facts(sample, others, self._rules.standby_names())
+            facts = survey.facts(sample, others, self._rules.standby_names(), self._since)
             facts["failover"] = "auto" if self._plan.takes_over else "off"
         if not self._plan.takes_over:
             advice = [f"{problem.cause}; {problem.remedy}" for problem in self._installation]
@@ -78,7 +79,16 @@ class Survey:
             with contextlib.suppress(OSError, ValueError):
                 installed = binaries.installed(self._data)
                 found += requirements.program_problems(installed, self._plan.rejoin)
-                self._can_rewind = files.control_of(self._data).can_rewind
+                control = files.control_of(self._data)
+                self._can_rewind = control.can_rewind
+                free = files.free_space(self._data)
+                found += requirements.space_problems(free, control.segment_size)
+                found += requirements.rejoin_problems(
+                    self._plan.rejoin,
+                    files.unreadable_entries(self._data),
+                    can_rewind=self._can_rewind,
+                    has_tablespaces=files.has_tablespaces(self._data),
+                )
         self._installation = found
 
     def _publish_settings(self, *, is_standby: bool) -> None:
@@ -113,8 +123,7 @@ class Survey:
 
     def _advice(self, facts: Mapping[str, Any]) -> list[str]:
         found = self._state.advice
-        if notice := diverged_wal.notice(self._data):
-            found.append(notice)
+        found += diverged_wal.notices(self._data)
         if facts:
             found += self._rules.advice(self._sampler.settings)
             found += survey.advice(

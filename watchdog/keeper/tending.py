@@ -10,7 +10,7 @@ import contextlib
 from pathlib import Path
 from typing import Final
 
-from watchdog.keeper import alter_system, postmaster
+from watchdog.keeper import alter_system, files, postmaster
 from watchdog.keeper.cluster_state import Problem
 from watchdog.keeper.errands import Errands
 from watchdog.keeper.postmaster import Postmaster
@@ -69,17 +69,18 @@ class Tending:
         self._failures[task] = str(error)
 
     async def _adopt(self) -> None:
-        adopted: int | None = None
-        """The last server that was adopted; 0: it was down."""
+        adopted: tuple[int, str] | None = None
+        """The last postmaster that was adopted, or 0, and the label of its exclusive backup."""
         while True:
             pause_s = LOOK_S
             try:
                 found = postmaster.find(self._data)
                 pid = 0 if found is None else found.pid
+                present = pid, files.backup_label_id(self._data) if pid else ""
                 # During a pause an operator may restart the server, which must come back as it was.
-                if pid != adopted and (pid or not self._state.is_paused):
+                if present != adopted and (pid or not self._state.is_paused):
                     await self._errands.run("adopt")
-                    adopted = pid
+                    adopted = present
                 self._failures.pop("adopt", None)
             except ERRORS as error:
                 pause_s = AGAIN_S

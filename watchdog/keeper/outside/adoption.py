@@ -11,8 +11,8 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 from typing import Final
 
-from watchdog.keeper import binaries, postmaster
-from watchdog.keeper.outside import durable, installation, rejoin, standby, units
+from watchdog.keeper import binaries, files, postmaster
+from watchdog.keeper.outside import durable, installation, rejoin, standby, starting, units
 from watchdog.keeper.outside.commands import run
 from watchdog.keeper.outside.installation import DEBIAN, Installation
 from watchdog.keeper.outside.owner import FailedError, Owner, as_root, owner_of
@@ -38,8 +38,19 @@ def opened(data: Path, state: StateFile) -> Iterator[Installation]:
     os.chdir("/")
     with owner.rights():
         rejoin.finish_interrupted(data, state)
+        _cancel_exclusive_backup(data, state)
         with chdir(data):  # paths in primary_conninfo and restore_command may be relative
             yield installation.find(data, owner, state.last_start())
+
+
+def _cancel_exclusive_backup(data: Path, state: StateFile) -> None:
+    """Do what a clean shutdown of version 13 or 14 does with the label of a running backup.
+
+    With that label a standby waits for the end of the backup, and never accepts a connection.
+    """
+    label = state.changes.backup_label
+    if label and label == files.backup_label_id(data) and postmaster.find(data) is None:
+        durable.rename(data / files.BACKUP_LABEL, data / f"{files.BACKUP_LABEL}.old")
 
 
 def pinned_owner(data: Path, state: StateFile) -> Owner:
@@ -70,7 +81,9 @@ def adopt(site: Installation, state: StateFile, node: str) -> None:
         if state.changes.unit and units.SYSTEMD.exists():
             units.forget_failure(state.changes.unit)
         return
-    state.update(data=str(site.data), node=node)
+    label = files.backup_label_id(site.data)
+    is_own_label = label and starting.is_up(site)  # a restored label is gone by then
+    state.update(data=str(site.data), node=node, backup_label=label if is_own_label else "")
     standby.override(site, {})
     command = binaries.last_start(site.data, site.owner.uid)
     state.remember_start(LastStart(command, _environment_of(found.pid)))

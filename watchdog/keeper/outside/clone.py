@@ -13,6 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from watchdog.keeper import files
 from watchdog.keeper.outside import durable, node_files, standby
 from watchdog.keeper.outside.installation import Installation
 from watchdog.keeper.outside.owner import FailedError
@@ -31,9 +32,9 @@ MIB: Final = 1 << 20
 _progress: Final = re.compile(r"\d+/(\d+) kB \((\d+)%\)")
 
 
-def require_possible(site: Installation) -> None:
+def require_possible(site: Installation, source: Source) -> None:
     """Raises FailedError if a clone cannot replace the data."""
-    if any((site.data / "pg_tblspc").glob("*")):
+    if files.has_tablespaces(site.data) or source.tablespaces():
         raise FailedError("it has tablespaces, which must be copied by hand")
     for name in _entries(site.data) - node_files.names(site):
         if (site.data / name).is_symlink() or (site.data / name).is_mount():

@@ -71,7 +71,7 @@ def _is_same_wal(wal: LocalWal, source: Source, shared: TimelineSpan) -> bool | 
 
 
 def _same_number(timeline: int, position: int) -> RebuildCause:
-    text = f"pg_rewind cannot see that both servers have begun timeline {timeline}"
+    text = f"both servers have begun timeline {timeline} independently, which pg_rewind cannot undo"
     return RebuildCause(text, position)
 
 

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import stat
 from contextlib import suppress
 from pathlib import Path
 
@@ -76,6 +77,7 @@ def copy(source: Path, target: Path, *, may_link: bool = False) -> None:
     if not target.exists():
         shutil.copyfile(source, target)
     shutil.copystat(source, target)
-    if source.stat().st_uid != os.geteuid():  # PostgreSQL accepts a key of 0640 only from root
-        target.chmod(source.stat().st_mode & 0o700)
+    status = source.stat()
+    if status.st_uid != os.geteuid() and not status.st_mode & stat.S_IROTH:
+        target.chmod(status.st_mode & 0o700)  # PostgreSQL accepts a key of 0640 only from root
     sync(target)

@@ -48,13 +48,12 @@ def save(site: Installation, wal: LocalWal, position: int) -> None:
     older = [path for path in diverged_wal.saved(site.data) if path != target]
     for path in older[::-1][SETS_MAX - 1 :]:
         durable.remove(path)
-    used = sum(file.stat().st_size for file in target.iterdir())
-    kept = min(total, min(SIZE_MAX, (shutil.disk_usage(target).free + used) // 2) // wal.size)
+    kept = min(total, capacity(target, wal.size))
     if not kept:
         raise FailedError(f"no space to keep the diverged WAL; free some in {target.parent}")
     segments = [wal.directory / wal.name_of(number) for number in numbers[:kept]]
     for file in (*segments, *wal.directory.glob("*.history")):
-        _update(file, target / file.name)
+        update_copy(file, target / file.name)
     text = TEXT.format(
         timeline=wal.timeline,
         lsn=text_of(position),
@@ -68,7 +67,14 @@ def save(site: Installation, wal: LocalWal, position: int) -> None:
     durable.write(target / diverged_wal.README, text)
 
 
-def _update(file: Path, copy: Path) -> None:
+def capacity(directory: Path, segment_size: int) -> int:
+    """How many segments it may hold in all."""
+    used = sum(file.stat().st_size for file in directory.iterdir())
+    return min(SIZE_MAX, (shutil.disk_usage(directory).free + used) // 2) // segment_size
+
+
+def update_copy(file: Path, copy: Path) -> None:
+    """Copy a file atomically, unless an earlier attempt has done so."""
     if not copy.exists() or copy.stat().st_mtime_ns != file.stat().st_mtime_ns:
         unfinished = copy.with_name("unfinished")
         durable.remove(unfinished)

@@ -11,7 +11,9 @@ from contextlib import suppress
 from typing import Any, Final
 
 from watchdog.keeper import files, postmaster
+from watchdog.keeper.files import BACKUP_LABEL
 from watchdog.keeper.outside import (
+    archiving,
     connection,
     diagnosis,
     durable,
@@ -23,12 +25,12 @@ from watchdog.keeper.outside import (
 )
 from watchdog.keeper.outside.diagnosis import RebuildCause
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.local_wal import BACKUP_LABEL, LocalWal
+from watchdog.keeper.outside.local_wal import LocalWal
 from watchdog.keeper.outside.owner import FailedError
 from watchdog.keeper.outside.rejoin import DataRebuild, Tell
 from watchdog.keeper.outside.source import ForeignClusterError, Source
 from watchdog.keeper.outside.state import StateFile
-from watchdog.keeper.rules import timelines
+from watchdog.keeper.rules import archive, timelines
 from watchdog.keeper.rules.control import IN_PRODUCTION
 
 TARGET: Final = "recovery_target_timeline"
@@ -63,6 +65,7 @@ class StandbyStarter:
         self._primary = primary
         self._allowed = allowed
         self._tell = tell
+        self._is_archive_down = False
 
     def start(self) -> None:
         """Start a server that is down, or repair a running standby that cannot stream."""
@@ -140,15 +143,19 @@ class StandbyStarter:
         if not self._primary or status.get("streams"):
             return
         source = self._source()
+        # Until a rewound server is consistent, its last segment ends before `minRecoveryPoint`.
         cause = (
-            diagnosis.hidden_fork(wal, source, was_promoted=False)
+            (diagnosis.hidden_fork(wal, source, was_promoted=False) if status else None)
             or diagnosis.divergence(wal, source)
             or diagnosis.missing_wal(wal, source, status.get("position"))
         )
         if cause is not None:
             self._require_standby()
             self._follow(source, cause)
-        elif not _can_reach(wal, source, running.get(TARGET) or self._state.changes.target):
+            return
+        self._is_archive_down = not wal.has_responsive_archive(archive.HUNG_S)
+        target = running.get(TARGET) or self._state.changes.target
+        if self._is_archive_down or not _can_reach(wal, source, target):
             self._stop_standby()
             self._start_stopped()
         elif not status and (server := postmaster.find(site.data)):
@@ -166,6 +173,10 @@ class StandbyStarter:
 
     def _follow(self, source: Source, cause: RebuildCause | None) -> None:
         site = self._site
+        if not self._state.changes.half_done:
+            archiving.archive_backlog(
+                site, source, cause.diverged_at if cause else None, self._tell
+            )
         if cause is not None:
             diagnosis.require_matching_archive(LocalWal(site), source)
             DataRebuild(site, source, self._state, self._allowed, self._tell).run(cause)
@@ -184,6 +195,13 @@ class StandbyStarter:
         present = connection.read_settings(self._site)
         standby.change(self._site, connection.standby_settings(present, self._primary, self._node))
 
+    def _bypass_unresponsive_archive(self) -> None:
+        """Without a primary the server may have to be promoted, which needs a quicker archive."""
+        standby.set_archive_suspended(self._site, is_suspended=False)
+        limit_s = archive.HUNG_S if self._primary else archive.SLOW_S
+        if self._is_archive_down or not LocalWal(self._site).has_responsive_archive(limit_s):
+            standby.set_archive_suspended(self._site, is_suspended=True)
+
     def _launch(self, timeline: int) -> None:
         """Start towards `timeline`, and again whenever replay stops at a raised limit."""
         site = self._site
@@ -191,6 +209,7 @@ class StandbyStarter:
         standby.mark(site.data)
         standby.override(site, {})
         self._point()
+        self._bypass_unresponsive_archive()
         target = LATEST if LocalWal(site).latest_timeline() == timeline else str(timeline)
         self._state.update(target=target)
         overrides = {} if site.setting(TARGET) == target else {TARGET: target}

@@ -7,16 +7,15 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from watchdog.keeper import files
+from watchdog.keeper.files import BACKUP_LABEL
 from watchdog.keeper.outside import durable
 from watchdog.keeper.outside.commands import ExitStatusError
 from watchdog.keeper.outside.installation import Installation
 from watchdog.keeper.outside.owner import FailedError
-from watchdog.keeper.rules import timelines
+from watchdog.keeper.rules import archive, timelines
 from watchdog.keeper.rules.server import position_of, text_of
 from watchdog.keeper.rules.timelines import Lineage, history_name
 
-BACKUP_LABEL: Final = "backup_label"
-HISTORY_S: Final = 10.0
 SEGMENT_S: Final = 120.0
 NOT_FOUND: Final = range(1, 126)
 """The exit statuses of a `restore_command` that PostgreSQL takes for a missing file."""
@@ -92,16 +91,22 @@ class LocalWal:
         """Empty without an archive."""
         return self._site.setting("restore_command")
 
-    def archived(self, name: str) -> bytes | None:
+    def has_responsive_archive(self, limit_s: float) -> bool:
+        """False if `restore_command` takes longer than that, or fails in a way that ends replay."""
+        try:
+            self.archived(archive.ABSENT_FILE, limit_s)
+        except FailedError:
+            return False
+        return True
+
+    def archived(self, name: str, history_s: float = archive.HUNG_S) -> bytes | None:
         """Fetch a file; None if the archive lacks it. Raises FailedError if that is unknown."""
         if not self.restore_command:
             return None
         with TemporaryDirectory(prefix="quorumdog-") as scratch:
             file = Path(scratch) / name
-            # %r lets the command delete older files, so it names the very first segment.
-            values = {"f": name, "p": str(file), "r": "0" * 24, "%": "%"}
-            command = re.sub(r"%([fpr%])", lambda found: values[found[1]], self.restore_command)
-            limit_s = SEGMENT_S if _segment.fullmatch(name) else HISTORY_S
+            command = archive.expand_command(self.restore_command, {"f": name, "p": str(file)})
+            limit_s = SEGMENT_S if _segment.fullmatch(name) else history_s
             try:
                 self._site.run("/bin/sh", "-c", command, limit_s=limit_s)
             except FailedError as error:

@@ -4,11 +4,13 @@ Each step leaves enough on the disk for `finish_interrupted`, which runs before 
 no moment can the server be started as a primary, or on half-written data.
 """
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from watchdog.keeper import files, postmaster
+from watchdog.keeper.files import BACKUP_LABEL
 from watchdog.keeper.outside import (
     clone,
     commands,
@@ -20,7 +22,7 @@ from watchdog.keeper.outside import (
 )
 from watchdog.keeper.outside.diagnosis import RebuildCause
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.local_wal import BACKUP_LABEL, LocalWal
+from watchdog.keeper.outside.local_wal import LocalWal
 from watchdog.keeper.outside.owner import FailedError
 from watchdog.keeper.outside.source import Source
 from watchdog.keeper.outside.state import StateFile
@@ -96,6 +98,7 @@ class DataRebuild:
         site = self._site
         if self._allowed == "off":
             raise FailedError(f'{cause.text}, and rejoin = "off"; {BY_HAND}')
+        self._require_tablespace_directories()
         obstacle = self._rewind_obstacle(cause)
         if obstacle:
             self._require_clone(obstacle)
@@ -115,11 +118,20 @@ class DataRebuild:
             raise FailedError(f"{error} (and no pg_rewind: {obstacle})") from None
         finish_interrupted(site.data, self._state)
 
+    def _require_tablespace_directories(self) -> None:
+        """`pg_rewind` would notice a missing one only after it has changed the data."""
+        for directory in self._source.tablespaces():
+            if not directory.is_dir() or not os.access(directory, os.W_OK, effective_ids=True):
+                owner = self._site.owner.name
+                raise FailedError(
+                    f"the primary has a tablespace in {directory}; create it for {owner}"
+                )
+
     def _require_clone(self, obstacle: str) -> None:
         if self._allowed == "rewind":
             raise FailedError(f'{obstacle}; set rejoin = "copy", or {BY_HAND}')
         try:
-            clone.require_possible(self._site)
+            clone.require_possible(self._site, self._source)
         except FailedError as error:
             raise FailedError(f"{error} (and no pg_rewind: {obstacle})") from None
 

@@ -10,7 +10,7 @@ from watchdog.keeper import files, postmaster
 from watchdog.keeper.outside import durable
 from watchdog.keeper.outside.installation import CHANGED, Installation
 from watchdog.keeper.outside.owner import FailedError
-from watchdog.keeper.rules import settings
+from watchdog.keeper.rules import archive, settings
 from watchdog.keeper.rules.control import IN_PRODUCTION, SHUT_DOWN
 
 SIGNAL: Final = "standby.signal"
@@ -75,3 +75,11 @@ def override(site: Installation, values: Mapping[str, str]) -> None:
     if values or kept != lines:
         added = [f"{name} = '{value}'{ONE_START}" for name, value in values.items()]
         durable.write(file, "".join(kept + added))
+
+
+def set_archive_suspended(site: Installation, *, is_suspended: bool) -> None:
+    """Suspend `restore_command`, or undo that. Raises OSError."""
+    file = site.data / CHANGED
+    before = durable.read(file)
+    if is_suspended or archive.SUSPENDED in before:
+        durable.write(file, archive.with_suspension(before, is_suspended=is_suspended))

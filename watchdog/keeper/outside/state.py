@@ -37,6 +37,8 @@ class Changes(NamedTuple):
     node: str = ""
     target: str = ""
     """The `recovery_target_timeline` of the last start."""
+    backup_label: str = ""
+    """Identifies the `backup_label` that the running primary has written, if any."""
 
 
 class LastStart(NamedTuple):

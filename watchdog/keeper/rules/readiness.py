@@ -23,6 +23,7 @@ RECONNECT_MS: Final = 7000
 """Longer than the default `wal_retrieve_retry_interval`."""
 STALL_MS: Final = 35_000
 """Longer than the default `max_standby_streaming_delay`."""
+NO_SUCH_DATABASE: Final = "3D000"
 UNAVAILABLE: Final = "unavailable"
 """One condition for down, starting and not streaming, between which a crash loop alternates."""
 
@@ -40,8 +41,7 @@ SELECT json_object_agg(name, setting), current_setting('is_superuser')
 FROM pg_settings WHERE {_WANTED}
 """  # noqa: S608 constants only
 FILE_SETTINGS: Final = f"""
-SELECT json_object_agg(lower(name), setting ORDER BY seqno) FILTER (WHERE {_WANTED}),
-       bool_or(name IS NULL OR error LIKE 'unrecognized%')
+SELECT json_object_agg(lower(name), setting ORDER BY seqno) FILTER (WHERE {_WANTED})
 FROM pg_file_settings
 """  # noqa: S608 constants only
 
@@ -58,17 +58,12 @@ NOT_ACCEPTING: Final = Problem(
 UNRESPONSIVE: Final = Problem(
     "server_unresponsive",
     "the server does not respond",
-    "check its processes, its socket and its storage, or restart it",
+    "check its processes, its socket and its storage, and for locks on system catalogs",
 )
 NOT_SUPERUSER: Final = Problem(
     "missing_privileges",
     "the role named after the data directory's owner is not a superuser, which a failover requires",
     "run ALTER ROLE ... SUPERUSER on the primary",
-)
-INVALID_CONFIGURATION: Final = Problem(
-    "configuration_invalid",
-    "a configuration file has an error, so the server can neither reload it nor restart",
-    "fix what `SELECT * FROM pg_file_settings WHERE error IS NOT NULL` shows",
 )
 NOT_STREAMING: Final = Problem(
     "not_streaming",
@@ -79,6 +74,11 @@ SECOND_PRIMARY: Final = Problem(
     "not_a_standby",
     "the server runs as a primary although another node leads",
     "save any data that only it has, then stop it so that it rejoins",
+)
+ONLY_DELAYED: Final = Problem(
+    NOT_STREAMING.code,
+    "the delayed standby has not reconnected yet, and no other standby is streaming",
+    "wait for its recovery_min_apply_delay, or set that to 0",
 )
 REPLAY_PAUSED: Final = Problem(
     "replay_paused",
@@ -105,17 +105,18 @@ class ServerSettings(NamedTuple):
     in_files: Mapping[str, str] = {}
     """What the next start would use."""
     is_superuser: bool = True
-    has_file_error: bool = False
+    start_problems: tuple[Problem, ...] = ()
 
 
-def login_refused(reason: str) -> Problem:
+def login_refused(sqlstate: str, reason: str) -> Problem:
     """`reason`: the server's message."""
-    return Problem(
-        "login_refused",
-        f"the server refuses the keeper: {reason}",
+    remedy = (
         "let the data directory's owner connect to the database postgres without a password "
-        "(`local all postgres peer` in pg_hba.conf), and keep a connection slot free",
+        "(`local all postgres peer` in pg_hba.conf), and keep a connection slot free"
     )
+    if sqlstate == NO_SUCH_DATABASE:
+        remedy = "run CREATE DATABASE postgres on the primary"
+    return Problem("login_refused", f"the server refuses the keeper: {reason}", remedy)
 
 
 def limits_of(settings: Mapping[str, str]) -> list[int | None]:
@@ -190,8 +191,7 @@ class ReadinessRules:
     def _configuration(self, settings: ServerSettings, *, is_primary: bool) -> Iterator[Problem]:
         if not settings.is_superuser:
             yield NOT_SUPERUSER
-        if settings.has_file_error:
-            yield INVALID_CONFIGURATION
+        yield from settings.start_problems
         # A timeline that was pinned for one start is unpinned by a restart when that is needed.
         running = {k: v for k, v in settings.running.items() if k != "recovery_target_timeline"}
         if is_primary:  # it restarts before its recovery settings matter again
@@ -221,10 +221,13 @@ class ReadinessRules:
         names = self.standby_names()
         for node in self._members.keys() & self._state.peers.keys():
             row = connected.get(node)
-            reports_itself = any(map(self._state.peers[node].get, ("problems", DELAY_KEY)))
-            if row is None:
+            published = self._state.peers[node]
+            if row is None and published.get(DELAY_KEY):
+                if not connected:
+                    yield Finding(node, ONLY_DELAYED, RECONNECT_MS + BRIEF_MS)
+            elif row is None:
                 may_be_unrecognized = node not in names and facts["other_receivers"]
-                if not reports_itself and not may_be_unrecognized:
+                if not published.get("problems") and not may_be_unrecognized:
                     yield Finding(node, NOT_STREAMING, RECONNECT_MS + BRIEF_MS)
             elif self._lag_max is not None and row["behind_bytes"] > self._lag_max:
                 yield Finding(node, LAGGING, BRIEF_MS)
@@ -232,7 +235,7 @@ class ReadinessRules:
                 yield Finding(node, NOT_STREAMING, STALL_MS, row["flush_lsn"])
 
     def _synchronous(self, facts: Mapping[str, Any]) -> Iterator[Problem]:
-        """Judge the setting alone: a standby that is away is reported by itself, or is drained."""
+        """A standby that is away does not count here: it is reported by itself, or is drained."""
         need, written = synchronous.read(facts["synchronous"])
         if not need:
             return
@@ -254,6 +257,12 @@ class ReadinessRules:
                 "confirm a commit alone, so a failover would wait for an operator"
             )
             yield Problem("synchronous_blocks_failover", cause, remedy)
+        elif len(facts["outsiders"]) >= need:
+            cause = (
+                f"non-members ({', '.join(facts['outsiders'])}) match synchronous_standby_names "
+                "and can confirm a commit alone, so a failover can lose acknowledged commits"
+            )
+            yield Problem("synchronous_bypassed", cause, f"{remedy}, or rename these clients")
         elif len(eligible) <= need and facts["synchronous_commit"] not in ("local", "off"):
             cause = (
                 f"synchronous_standby_names requires {need} and matches {len(eligible)} of the "

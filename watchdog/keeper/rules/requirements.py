@@ -15,7 +15,18 @@ RECOVERY_TARGETS: Final = (
     "recovery_target_time",
     "recovery_target_xid",
 )
-SETTINGS: Final = (*RECOVERY_TARGETS, "recovery_target_timeline", "hot_standby", "max_wal_senders")
+TLS_KEY: Final = "ssl_key_file"
+TLS_FILES: Final = ("ssl_cert_file", TLS_KEY, "ssl_ca_file", "ssl_crl_file")
+SETTINGS: Final = (
+    *RECOVERY_TARGETS,
+    *TLS_FILES,
+    "ssl",
+    "shared_preload_libraries",
+    "dynamic_library_path",
+    "recovery_target_timeline",
+    "hot_standby",
+    "max_wal_senders",
+)
 FALSE: Final = ("off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0")
 PROGRAMS: Final = (
     "postgres",
@@ -75,6 +86,59 @@ def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator
             "too_few_wal_senders",
             f"max_wal_senders = {senders} is too low to serve every standby and a rejoin",
             f"set it to at least {server_count} and restart the servers, standbys first",
+        )
+
+
+def space_problems(free: int, segment_size: int) -> Iterator[Problem]:
+    """`free`: bytes on the fullest volume. A promotion creates a new WAL segment."""
+    if free < 2 * segment_size:
+        yield Problem(
+            "disk_full",
+            "the volume of the data directory or of pg_wal has no space for a new timeline",
+            "free some space; look for inactive replication slots and a failing archive_command",
+        )
+
+
+def tls_files(settings: Mapping[str, str]) -> dict[str, str]:
+    """The files without which the server does not start, by setting."""
+    if settings.get("ssl", "off").lower() in FALSE:
+        return {}
+    return {name: settings[name] for name in TLS_FILES if settings.get(name)}
+
+
+def preloaded_libraries(settings: Mapping[str, str], libdir: str) -> dict[str, list[str]]:
+    """Each of `shared_preload_libraries`, with the paths at which the server looks for it."""
+    directories = settings.get("dynamic_library_path", "$libdir").split(":")
+    names = (name.strip(' \t"') for name in settings.get("shared_preload_libraries", "").split(","))
+    return {
+        name: [
+            path.replace("$libdir", libdir) + suffix
+            for path in ([name] if "/" in name else [f"{one}/{name}" for one in directories])
+            for suffix in (".so", "")
+        ]
+        for name in names
+        if name
+    }
+
+
+def rejoin_problems(
+    rejoin: str, unreadable: Collection[str], *, can_rewind: bool, has_tablespaces: bool
+) -> Iterator[Problem]:
+    """`unreadable`: entries of the data directory that its owner cannot read."""
+    if rejoin == "off":
+        return
+    if unreadable:
+        yield Problem(
+            "rejoin_impossible",
+            f"pg_rewind and pg_basebackup cannot read {min(unreadable)} in the data directory",
+            "move it elsewhere, or give it to the owner of the directory",
+        )
+    if not can_rewind and (rejoin == "rewind" or has_tablespaces):
+        why = "it has tablespaces" if has_tablespaces else 'rejoin = "rewind"'
+        yield Problem(
+            "rejoin_impossible",
+            f"pg_rewind needs checksums or wal_log_hints, and the server is not re-cloned ({why})",
+            "set wal_log_hints = on and restart each server",
         )
 
 

@@ -38,6 +38,7 @@ class Revival:
         self._stuck_ms: int | None = None
         """Since when it has failed to stream, or when that was last examined."""
         self._patience_ms = STUCK_MS
+        self._replayed = 0
 
     def order(
         self, server: Server, memory: Memory, council: Council, now_ms: int, *, is_led: bool
@@ -73,10 +74,13 @@ class Revival:
         return Start("") if is_alone and server.role is Role.ABSENT else None
 
     def _is_stuck(self, server: Server, now_ms: int, *, is_led: bool) -> bool:
-        """True if the server has been waiting for WAL, or starting, for too long."""
-        is_waiting = server.role is Role.STANDBY and server.replay is Replay.IDLE
+        """True if the server has been waiting for WAL or its archive, or starting, for too long."""
+        replayed, self._replayed = self._replayed, server.position - server.backlog
+        is_waiting = server.role is Role.STANDBY and server.replay in (Replay.IDLE, Replay.RUNNING)
         if not is_led or server.is_streaming:
             self._stuck_ms, self._patience_ms = None, STUCK_MS
+        elif server.replay is Replay.RUNNING and replayed != self._replayed:
+            self._stuck_ms = None
         elif is_waiting or server.role is Role.STARTING:
             self._stuck_ms = now_ms if self._stuck_ms is None else self._stuck_ms
             return now_ms - self._stuck_ms >= self._patience_ms

@@ -57,6 +57,10 @@ def learning(
     retired &= {*existing}
     local = local.storing(stored._replace(slots=used, retired_slots=tuple(sorted(retired))))
     default = default_name(local.node)
+    if local.slot in (default_name(node) for node in members if node != local.node):
+        # A base backup has brought it from that node.
+        local = local.storing(local.stored._replace(suspended_slot=default))
+        local = local.after({"primary_slot_name": ""})
     if local.is_standby or local.slot not in ("", default, *used.values()):
         return local
     local = local.storing(local.stored._replace(suspended_slot=""))

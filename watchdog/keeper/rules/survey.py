@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from watchdog.keeper.rules import synchronous, topology
 from watchdog.keeper.rules.durability import COMMITS_WAIT
+from watchdog.keeper.rules.server import position_of
 from watchdog.keeper.rules.synchronous import ANY_NAME
 
 QUESTION: Final = f"""
@@ -17,6 +18,7 @@ SELECT json_build_object(
   'synchronous', current_setting('synchronous_standby_names'),
   'synchronous_commit', current_setting('synchronous_commit'),
   'commits_wait', {COMMITS_WAIT},
+  'flush_lsn', CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn() END,
   'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
   'behind_bytes', (SELECT greatest(0, latest_end_lsn - flushed_lsn)
                    FROM pg_stat_wal_receiver WHERE status = 'streaming'),
@@ -61,8 +63,30 @@ class Limits(NamedTuple):
     """When everything must be off."""
 
 
+class SynchronousSince:
+    """The WAL position from which commits have waited for a standby. Earlier ones may be lost."""
+
+    def __init__(self) -> None:
+        self.position: int | None = None
+
+    def update(self, found: Mapping[str, Any]) -> None:
+        """Take the result of `facts`."""
+        if not (found["flush_lsn"] and _is_synchronous(found)):
+            self.position = None
+        elif self.position is None:
+            self.position = position_of(found["flush_lsn"])
+
+
+def _is_synchronous(found: Mapping[str, Any]) -> bool:
+    need = synchronous.read(found["synchronous"]).need
+    return bool(found["commits_wait"]) and need > len(found["outsiders"])
+
+
 def facts(
-    sample: Mapping[str, Any], members: Mapping[str, str], names: Mapping[str, str]
+    sample: Mapping[str, Any],
+    members: Mapping[str, str],
+    names: Mapping[str, str],
+    since: SynchronousSince | None = None,
 ) -> dict[str, Any]:
     """Return the result of QUESTION with the members' standbys, and what a failover would lose.
 
@@ -70,17 +94,26 @@ def facts(
     where it is known. A loss of None is unknown.
     """
     standbys, others = _assign(sample["standbys"], members, names)
-    found = {**sample, "standbys": standbys, "other_receivers": len(others)}
+    # A standby that has reconnected may still have its old WAL sender.
+    clients = {_client(row) for row in others if row["sync"] != "async"}
+    outsiders = sorted(name for name, _ in clients - {*map(_client, standbys)})
+    found = {**sample, "standbys": standbys, "other_receivers": len(others), "outsiders": outsiders}
     found["loss_bytes"] = found["loss_s"] = None
+    if since is not None:
+        since.update(found)
     if standbys:
         best = min(standbys, key=lambda row: (row["behind_bytes"], row["behind_s"]))
-        outsiders = sum(row["sync"] != "async" for row in others)
-        if sample["commits_wait"] and synchronous.read(sample["synchronous"]).need > outsiders:
+        is_covered = position_of(best["flush_lsn"]) >= ((since and since.position) or 0)
+        if _is_synchronous(found) and is_covered:
             found["loss_bytes"] = found["loss_s"] = 0
         elif sample["commits_wait"] or best["behind_bytes"]:
             # Otherwise a commit may have returned that not even the primary has flushed.
             found["loss_bytes"], found["loss_s"] = best["behind_bytes"], best["behind_s"]
     return found
+
+
+def _client(row: Mapping[str, Any]) -> tuple[str, str | None]:
+    return row["application_name"], row["address"]
 
 
 def _assign(

@@ -24,6 +24,7 @@ def sample(*senders: dict[str, Any], **changes: Any) -> dict[str, Any]:
         "synchronous": "",
         "synchronous_commit": "on",
         "commits_wait": True,
+        "flush_lsn": "0/3000000",
         "streaming": True,
         "behind_bytes": None,
         "replay_paused": False,

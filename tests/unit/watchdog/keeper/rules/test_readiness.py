@@ -9,6 +9,7 @@ from watchdog.keeper.cluster_state import ClusterState, Problem
 from watchdog.keeper.rules import readiness, survey
 from watchdog.keeper.rules.grace import GraceFilter
 from watchdog.keeper.rules.readiness import ReadinessRules, ServerSettings
+from watchdog.keeper.rules.requirements import rejoin_problems
 
 STANDBY = sample(role="standby")
 
@@ -182,3 +183,29 @@ def test_the_application_name_of_an_absent_member_is_not_a_stranger(was_seen: bo
         assert keeper.after(60, sample(sender("b"), sender("own"), synchronous=names)) == []
     del keeper.peers["c"]
     assert keeper.after(60, sample(sender("b"), synchronous=names)) == []
+
+
+@pytest.mark.parametrize(("names", "outsider"), [("*", "debezium"), ("ANY 1 (a, b, c)", "a")])
+def test_a_non_member_that_can_confirm_commits_is_a_problem(names: str, outsider: str) -> None:
+    """The old WAL sender of a standby that has reconnected is not one."""
+    senders = [sender(name, sync="quorum") for name in "bcc"]
+    assert Observer("a").after(60, sample(*senders, synchronous=names)) == []
+    senders.append(sender(outsider, sync="quorum", address="192.0.2.9"))
+    assert Observer("a").after(60, sample(*senders, synchronous=names)) == [
+        "a synchronous_bypassed"
+    ]
+
+
+def test_a_delayed_standby_that_does_not_stream_is_a_problem_if_it_is_the_only_one() -> None:
+    primary = Observer("a", "ab")
+    primary.peers["b"]["awaits_delay"] = True
+    assert primary.after(60, sample()) == ["b not_streaming"]
+
+
+@pytest.mark.parametrize(
+    ("rejoin", "has_tablespaces", "count"),
+    [("copy", False, 0), ("copy", True, 1), ("rewind", False, 1), ("off", True, 0)],
+)
+def test_a_server_needs_either_a_rewind_or_a_clone(rejoin, has_tablespaces, count) -> None:
+    found = rejoin_problems(rejoin, [], can_rewind=False, has_tablespaces=has_tablespaces)
+    assert len(list(found)) == count

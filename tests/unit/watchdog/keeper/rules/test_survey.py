@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.keeper.rules.samples import sample, sender
-from watchdog.keeper.rules.survey import GIB, Limits, advice, facts, hard_needed
+from watchdog.keeper.rules.survey import GIB, Limits, SynchronousSince, advice, facts, hard_needed
 
 MEMBERS = {"alpha": "10.0.0.1", "beta": "10.0.0.2", "gamma": "10.0.0.3"}
 LIMITS = Limits(soft=900, slack=100, hard=1200)
@@ -77,3 +77,13 @@ def test_a_commit_that_a_non_member_confirmed_can_be_lost() -> None:
     """`*` also matches pg_receivewal."""
     senders = sender("beta", 5000, sync="quorum"), sender("pg_receivewal", sync="quorum")
     assert facts(sample(*senders, synchronous="ANY 1 (*)"), MEMBERS, {})["loss_bytes"] == 5000
+
+
+def test_commits_from_before_synchronous_replication_count_until_a_standby_has_them() -> None:
+    since, members = SynchronousSince(), {"b": "10.0.0.2"}
+
+    def loss(standby_lsn: str, primary_lsn: str) -> int:
+        seen = sample(sender("b", 5, flush_lsn=standby_lsn), synchronous="b", flush_lsn=primary_lsn)
+        return facts(seen, members, {}, since)["loss_bytes"]
+
+    assert (loss("0/10", "0/15"), loss("0/15", "0/1A")) == (5, 0)
