@@ -6,7 +6,7 @@ from tests.simulation.planted import Function, Plant
 from tests.simulation.postgresql import checkers
 from tests.simulation.postgresql.world import COMMITS_RESUME
 from watchdog.keeper import look
-from watchdog.keeper.rules import takeover
+from watchdog.keeper.rules import selection, takeover
 from watchdog.keeper.rules.replay import ReplayControl
 
 
@@ -63,7 +63,7 @@ POSTGRES_PLANTS: Final = {
     ): checkers.ONE_WRITER,
     Plant(
         "an unknown loss is reported as 0",
-        takeover,
+        selection,
         "choose",
         _unknown_is_zero,
         "asynchronous_failover",

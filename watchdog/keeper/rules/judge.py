@@ -20,6 +20,7 @@ from watchdog.keeper.rules.progress import Progress
 from watchdog.keeper.rules.revival import is_fork, is_outdated, is_rival
 from watchdog.keeper.rules.server import Role, Server
 from watchdog.keeper.rules.takeover import Takeover
+from watchdog.keeper.rules.view import KeeperView
 
 START_MS: Final = 30_000
 """How long a server that took writes may take to recover, or may give no answer."""
@@ -112,7 +113,8 @@ class Judge:
         self._progress.inform(self._server, self._memory.line, self._notes.values(), self._now_ms)
         if self._takeover is not None:
             facts = self._memory, self._council, self._notes, self._now_ms
-            self._takeover.inform(self._server, self._now, *facts, self._progress.reached)
+            view = KeeperView(self._node, self._server, *facts, self._progress.reached)
+            self._takeover.inform(view, self._now)
 
     # --- what follows
 
@@ -198,7 +200,7 @@ class Judge:
     def wait_no_longer(self, epoch: int) -> None:
         """Choose a primary among the servers that have answered in this epoch."""
         if self._takeover is not None:
-            self._takeover.wait_no_longer(epoch)
+            self._takeover.selection.wait_no_longer(epoch)
 
     def decide(self, published: Mapping[str, object] | None = None) -> Statement:
         """The report for the node process. It may give the consent for the present epoch."""
@@ -215,16 +217,17 @@ class Judge:
 
     def _note(self, line: Line, published: Mapping[str, object] | None) -> Note:
         takeover = self._takeover
+        selection = takeover.selection if takeover else None
         return Note(
             line,
-            answered=takeover.answered if takeover else None,
+            answered=selection.answered if selection else None,
             place=takeover.place if takeover else None,
             reached=self._progress.said(
-                self._server, is_asked=bool(takeover and takeover.is_detached)
+                self._server, is_asked=bool(selection and selection.detached_in)
             ),
             is_manual=self._has_server and takeover is None,
             published=published,
-            profile=takeover.profile if takeover else None,
+            profile=selection.profile if selection else None,
             policy=self._memory.policy,
             is_confirmed=self._is_confirmed,
             lacks_standbys=self._lacks_standbys,
@@ -251,7 +254,7 @@ class Judge:
                 # It replaces a stored claim that never reached a quorum, whatever its timeline.
                 return newest(claim, known)
             if note and not known and not (note.is_manual or note.has_primary(note.line)):
-                return None  # a stale record must not count twice (`Takeover._may_have_led`)
+                return None  # a stale record must not count twice (`Selection._may_have_led`)
         if claim is None or claim.node != council.coordinator or objection(claim, known):
             return known
         return newest(claim, known)

@@ -65,7 +65,7 @@ def promotion_after(policy, position=100, lag_max=None):
     """Lose a primary whose standbys have not copied its settings. Return the promotion, if any."""
     cluster, found = Cluster(), []
     for name in "bc":
-        cluster.nodes[name].judge._takeover._lag_max = lag_max
+        cluster.nodes[name].judge._takeover.selection.lag_max = lag_max
     cluster.settle()
     cluster.change("a", policy=policy, position=position)
     cluster.settle()
@@ -95,7 +95,7 @@ def test_the_lag_limit_also_applies_with_synchronous_names(waits):
 def test_standbys_that_were_cut_off_learn_their_lag_from_the_witness():
     """They have seen the primary leading, but long ago."""
     cluster = Cluster("ab")
-    cluster.nodes["b"].judge._takeover._lag_max = 64 << 20
+    cluster.nodes["b"].judge._takeover.selection.lag_max = 64 << 20
     cluster.settle()
     cluster.lose("b")
     cluster.change("a", position=1 << 30)

@@ -6,11 +6,12 @@ import pytest
 
 from tests.unit.watchdog.keeper.rules.cluster import Cluster, Node
 from tests.unit.watchdog.keeper.rules.stories import tell
-from watchdog.keeper.rules import judge, takeover
+from watchdog.keeper.rules import judge, selection
 from watchdog.keeper.rules.choice import Answer, Choice, Last
 from watchdog.keeper.rules.handover import Handover
 from watchdog.keeper.rules.line import Line, Memory
 from watchdog.keeper.rules.orders import Order, Promote
+from watchdog.keeper.rules.selection import Selection
 from watchdog.keeper.rules.server import Role
 from watchdog.keeper.rules.synchronous import Synchronous
 from watchdog.keeper.rules.takeover import Takeover
@@ -170,10 +171,10 @@ def test_no_promise_is_broken_in_random_stories(synchronous: Synchronous) -> Non
 def without_asking(patch: pytest.MonkeyPatch) -> None:
     """The winner of an election promotes its own standby."""
 
-    def choice(self: Takeover) -> Choice | None:
-        return Choice(self._node, "planted") if self._stopped else None
+    def choice(self: Selection) -> Choice | None:
+        return Choice(self._view.node, "planted") if self._stopped else None
 
-    patch.setattr(Takeover, "_choice", choice)
+    patch.setattr(Selection, "choice", property(choice))
 
 
 def old_primary_is_fit(patch: pytest.MonkeyPatch) -> None:
@@ -188,7 +189,7 @@ def timeline_is_ignored(patch: pytest.MonkeyPatch) -> None:
         level = [answer._replace(timeline=last.line.timeline) for answer in answers]
         return Choice(max(level, key=lambda answer: answer.position).node, "planted")
 
-    patch.setattr(takeover, "choose", longest)
+    patch.setattr(selection, "choose", longest)
 
 
 def successor_without_proof(patch: pytest.MonkeyPatch) -> None:
@@ -196,7 +197,7 @@ def successor_without_proof(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Handover, "_following", lambda self: sorted(self._notes.keys() & set("abc")))
 
     def compare(self: Takeover, line: Line | None) -> None:
-        self._complete = line if self._server.role is Role.STANDBY else None
+        self._complete = line if self._view.server.role is Role.STANDBY else None
 
     patch.setattr(Takeover, "_compare", compare)
 
@@ -204,11 +205,11 @@ def successor_without_proof(patch: pytest.MonkeyPatch) -> None:
 def always_inherits(patch: pytest.MonkeyPatch) -> None:
     """An elected standby takes every primary for one that was shut down for it."""
 
-    def inherits(self: Takeover) -> bool:
-        line = self._memory.line
-        return line is not None and line.node != self._node and line.epoch < self._epoch
+    def inherits(self: Selection) -> bool:
+        view, line = self._view, self._view.memory.line
+        return line is not None and line.node != view.node and line.epoch < view.council.epoch
 
-    patch.setattr(Takeover, "_inherits", property(inherits))
+    patch.setattr(Selection, "is_successor", property(inherits))
 
 
 @pytest.mark.parametrize(
@@ -255,7 +256,7 @@ def behind(lag_max: int | None = None) -> Cluster:
     cluster = Cluster()
     for node in cluster.nodes.values():
         if node.judge._takeover is not None:
-            node.judge._takeover._lag_max = lag_max
+            node.judge._takeover.selection.lag_max = lag_max
     cluster.settle()
     cluster.change("a", position=500)
     cluster.settle()
