@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.nemesis.stage import Stage
+from tests.system.deadlines import expect_in_time
 from watchdog.cli.demo.processes import children, runs
 
 UNIFIED: Final = "/sys/fs/cgroup/unified"
@@ -127,8 +128,12 @@ def frozen(stage: Stage, name: str) -> Iterator[None]:
         yield
     finally:
         (group / "cgroup.freeze").write_text("0", encoding="ascii")
-        for pid in map(int, (group / "cgroup.procs").read_text(encoding="ascii").split()):
-            _enter(came_from.get(pid, root), pid)
+        deadline = time.monotonic() + FROZEN_S
+        while "populated 1" in (group / "cgroup.events").read_text(encoding="ascii"):
+            expect_in_time(time.monotonic() < deadline, f"{group} does not become empty")
+            # The thawed processes may fork while they are being moved.
+            for pid in map(int, (group / "cgroup.procs").read_text(encoding="ascii").split()):
+                _enter(came_from.get(pid, root), pid)
         group.rmdir()
 
 
