@@ -173,5 +173,28 @@ def test_removing_quorumdog_leaves_a_server_that_runs_and_starts_at_boot(machine
     script = Path(__file__).parents[2] / "packaging/uninstall.sh"
     assert "no longer managed" in alpha.run("sh", "-c", script.read_text())
     assert "\nauto" in start.read_text()
+    assert not list(alpha.root.glob("etc/systemd/system/*/quorumdog-boot.conf"))
     beta.wait("a write", lambda: ask(beta, "create table rows as select 1; select 1", VIP) == "1")
     alpha.wait("a standby", lambda: ask(alpha, "select count(*) from rows") == "1")
+
+
+def test_a_unit_that_requires_the_server_does_not_boot_an_old_primary(machines):
+    """`start.conf` and a disabled unit do not prevent that."""
+    alpha, beta, _ = machines.values()
+    wait_until_ready(beta)
+    guard = alpha.root / f"etc/systemd/system/{SERVER}.d/quorumdog-boot.conf"
+    alpha.wait("adoption", guard.exists)
+    alpha.run("systemctl", "stop", UNIT)
+    # What a loss of power leaves behind.
+    (alpha.root / DATA[1:] / "standby.signal").unlink()
+    alpha.run("sh", "-c", "rm /run/quorumdog-adopted-*")
+    alpha.run(
+        "systemd-run",
+        "--wait",
+        f"--property=Requires={SERVER}",
+        f"--property=After={SERVER}",
+        "true",
+    )
+    assert postmaster(alpha) == "0"
+    alpha.run("systemctl", "start", UNIT)
+    wait_until_ready(beta)

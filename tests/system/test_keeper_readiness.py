@@ -141,6 +141,8 @@ def test_a_change_that_only_needs_a_restart_is_not_a_problem(pair: SurveyedPair)
     libraries = """shared_preload_libraries = '"auto_explain", $libdir/pg_stat_statements'"""
     with pair.configured("b", f"{libraries}\ndefault_text_search_config = elsewhere"):
         pair.expect()
+    with pair.configured("b", f"{libraries}\npg_stat_statements.obsolete = 1", "restart"):
+        pair.expect()
     with pair.configured("b", "max_files_per_process = 900", "restart"):
         pair.servers.ask("b", "alter system reset max_files_per_process")
         pair.expect()
@@ -150,6 +152,8 @@ def test_an_error_in_pg_hba_conf_is_a_problem(pair: SurveyedPair) -> None:
     """The running server ignores it, and the next one does not start."""
     file = pair.servers.data("b") / "pg_hba.conf"
     before = file.read_text()
+    file.write_text(f"{before}hostssl all all 192.0.2.0/24 reject\n")  # only a warning
+    pair.expect()
     file.write_text(f"{before}host all all nonsense\n")
     pair.expect("b configuration_invalid")
     assert "pg_hba.conf has an error (line" in pair.facts["b"]["problems"][0]["cause"]

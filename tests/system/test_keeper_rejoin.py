@@ -213,7 +213,7 @@ def test_a_rewind_waits_for_the_directory_of_a_new_tablespace(make_servers):
     servers.ask("b", f"create tablespace new location '{space}'")
     link = next((servers.data("b") / "pg_tblspc").iterdir())
     space.rename(servers.folder / "only-on-b")
-    assert f"tablespace in {link.readlink()}" in servers.work("start", "a", "b")
+    assert f"new tablespace in {link.readlink()}" in servers.work("start", "a", "b")
     assert servers.work("start", "a") == ""
     assert servers.ask("a", ROWS) == "1 2"
 
@@ -254,3 +254,31 @@ def test_only_the_label_of_an_interrupted_exclusive_backup_is_removed(is_restore
     if not is_restored:
         assert servers.work("start", "a") == ""
         assert servers.ask("a", "select pg_is_in_recovery()") == "t"
+
+
+def test_a_former_primary_that_started_alone_archives_its_wal_once_it_streams(make_servers):
+    servers = make_servers("archive_mode = on\narchive_command = 'cp %p ../archive/%f'")
+    servers.copy()
+    segment = servers.ask("a", "create table rows (); select pg_walfile_name(pg_switch_wal())")
+    servers.stop("a")
+    servers.ask("b", "select pg_promote()")
+    archive = servers.data("a").parent / "archive"
+    put(archive / "README", "")
+    assert servers.work("start", "a") == servers.work("adopt", "a") == ""
+    assert not (archive / segment).exists(), "it may have diverged"
+    place = f"host={servers.address('b')} port={servers.port}"
+    servers.ask("a", f"alter system set primary_conninfo = '{place}'")
+    servers.ask("a", "select pg_reload_conf()")
+    wait("the segment", lambda: not servers.work("adopt", "a") and (archive / segment).exists())
+
+
+def test_a_suspended_archive_is_restored_when_the_server_is_released(make_servers):
+    """A status above 125 would stop the server."""
+    servers = make_servers("restore_command = 'exit 255'")
+    assert servers.work("adopt", "a") == ""
+    servers.stop("a")
+    assert servers.work("start", "a") == ""
+    assert "suspended" in servers.ask("a", "show restore_command")
+    assert servers.ask("a", "select pg_promote()") == "t"
+    assert servers.work("release", "a") == ""
+    assert "suspended" not in (servers.data("a") / "postgresql.auto.conf").read_text()

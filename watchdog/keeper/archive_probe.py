@@ -78,9 +78,10 @@ async def _time(session: Session, command: str | None) -> float:
     if not command:
         return 0.0
     call = shlex.quote(archive.expand_command(command, {"f": archive.ABSENT_FILE, "p": TARGET}))
+    # A status above 125 stops the server, so it counts as a hang. A failing COPY would log `call`.
     program = (
         f"(PATH=$PATH:/usr/bin:/bin; timeout -s KILL {archive.HUNG_S:g} sh -c {call}; "
-        f"rm -f {TARGET}) >/dev/null 2>&1"
+        f"[ $? -le 125 ] || sleep {archive.HUNG_S:g}; rm -f {TARGET}) >/dev/null 2>&1"
     )
     loop = asyncio.get_running_loop()
     start = loop.time()

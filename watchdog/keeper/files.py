@@ -32,6 +32,11 @@ def free_space(data: Path) -> int:
     return min(shutil.disk_usage(place).free for place in (data, data / "pg_wal"))
 
 
+def unarchived_wal(data: Path) -> set[str]:
+    """The files in pg_wal that wait for the archiver."""
+    return {marker.stem for marker in data.glob("pg_wal/archive_status/*.ready")}
+
+
 def has_tablespaces(data: Path) -> bool:
     """True if part of the data is elsewhere, so that quorumdog cannot re-clone it."""
     return any(data.glob("pg_tblspc/*"))

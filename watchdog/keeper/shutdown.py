@@ -24,11 +24,11 @@ FROM pg_stat_activity
 WHERE backend_xid IS NOT NULL AND backend_type = 'client backend' AND pid <> pg_backend_pid()
 """
 """How many transactions have written, and the age of the oldest one in ms."""
-DECODERS: Final = """
+LOGICAL_SENDERS: Final = """
 SELECT string_agg(pid::text, ' ')
 FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid WHERE slot_type = 'logical'
 """
-DECODERS_S: Final = 1.0
+LOGICAL_S: Final = 1.0
 """How long logical replication may hold up the shutdown checkpoint, which waits for its clients."""
 SHORT_S: Final = 0.1
 """A busy server always has open transactions. After this time only long ones are waited for."""
@@ -58,10 +58,10 @@ async def shut_down(
     files.control_of(data)  # one that cannot be read is refused before anything is stopped
     running = postmaster.find(data)
     if running is not None:
-        decoders: list[int] = []
+        senders: list[int] = []
         if not running.is_stopping:
-            decoders = await while_wanted(_prepare(running, user, drain_s, tell), is_wanted)
-        await _stop(running, data, decoders, tell)
+            senders = await while_wanted(_prepare(running, user, drain_s, tell), is_wanted)
+        await _stop(running, data, senders, tell)
     found = files.control_of(data)
     if found.state != SHUT_DOWN:
         raise OSError("the server has ended without its shutdown checkpoint")
@@ -79,7 +79,7 @@ async def _prepare(
         tell("waits for open write transactions")
         if await _drain(session, drain_s) > LATE_CHECKPOINT_S:
             await session.ask("CHECKPOINT")
-        (pids,) = await session.ask(DECODERS)
+        (pids,) = await session.ask(LOGICAL_SENDERS)
         return [int(pid) for pid in (pids or "").split()]
     finally:
         session.close()
@@ -99,7 +99,7 @@ async def _drain(session: Session, limit_s: float) -> float:
 
 
 async def _stop(
-    server: Postmaster, data: Path, decoders: list[int], tell: Callable[[str], None]
+    server: Postmaster, data: Path, senders: list[int], tell: Callable[[str], None]
 ) -> None:
     """Stop it `fast`, and wait for its end. Raises TimeoutError."""
     with suppress(ProcessLookupError):
@@ -109,9 +109,9 @@ async def _stop(
     while postmaster.find(data) is not None:
         passed = loop.time() - begun
         tell(f"shuts down for {passed:.0f} s")
-        while decoders and passed > DECODERS_S:
+        while senders and passed > LOGICAL_S:
             with suppress(ProcessLookupError, PermissionError):
-                os.kill(decoders.pop(), signal.SIGTERM)
+                os.kill(senders.pop(), signal.SIGTERM)
         if not written and files.control_of(data).state == SHUT_DOWN:
             written = loop.time()
         if written and loop.time() - written > LINGER_S:

@@ -19,16 +19,17 @@ SELECT (SELECT concat_ws(': ', name, error) FROM pg_file_settings f
         WHERE error NOT LIKE '%without restarting%'
           AND lower(coalesce(name, '')) NOT IN (
             'default_tablespace', 'default_table_access_method', 'default_text_search_config')
-          AND NOT EXISTS (SELECT FROM pg_settings s
-                          WHERE pending_restart AND lower(s.name) = lower(f.name))
+          AND NOT coalesce((SELECT pending_restart FROM pg_settings s
+                            WHERE lower(s.name) = lower(f.name)), name LIKE '%.%', false)
         LIMIT 1),
        (SELECT format('line %s: %s', line_number, error) FROM pg_hba_file_rules
-        WHERE error IS NOT NULL LIMIT 1),
+        WHERE error NOT LIKE '%cannot match%' LIMIT 1),
        (SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR')
 """
 """A valid value that needs a restart has the same error as an invalid one. An earlier read of
 pg_file_settings in the session has set `pending_restart` for it. The three excluded settings name
-objects that need not exist in this database."""
+objects that need not exist in this database. An unknown setting of an extension and a rule that
+cannot match are only warnings."""
 IS_READABLE: Final = "SELECT pg_read_binary_file({}, 0, 0, true) IS NOT NULL"
 
 

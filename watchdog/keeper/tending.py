@@ -71,12 +71,18 @@ class Tending:
     async def _adopt(self) -> None:
         adopted: tuple[int, str] | None = None
         """The last postmaster that was adopted, or 0, and the label of its exclusive backup."""
+        streamed = 0
+        """The last postmaster that was seen streaming."""
         while True:
             pause_s = LOOK_S
             try:
                 found = postmaster.find(self._data)
                 pid = 0 if found is None else found.pid
                 present = pid, files.backup_label_id(self._data) if pid else ""
+                if pid != streamed and self._replication.info.is_streaming:
+                    streamed = pid
+                    if files.unarchived_wal(self._data):
+                        adopted = None  # the adoption of a streaming standby archives it
                 # During a pause an operator may restart the server, which must come back as it was.
                 if present != adopted and (pid or not self._state.is_paused):
                     await self._errands.run("adopt")

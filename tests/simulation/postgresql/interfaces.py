@@ -72,7 +72,7 @@ class SimulatedSession:
                 return ("t" if instance.in_recovery else "f",)
             case shutdown.WRITERS:
                 return "0", "0"
-            case shutdown.DECODERS:
+            case shutdown.LOGICAL_SENDERS:
                 return (None,)
             case "SHOW synchronous_standby_names":
                 return (server.machine.database.standby_names,)

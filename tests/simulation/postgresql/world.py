@@ -91,9 +91,13 @@ class PostgresWorld(World):
 
     def expect_full_recovery(self) -> None:
         """Once the operator lets all standbys replay, all must follow."""
+        database = self.database
+        awaits_replay = database.synchronous_commit == "remote_apply"
+        stays_suspended = awaits_replay and database.standby_count > len(self.servers) - 2
         for server in self.servers:
-            if server.name == self.database.delayed_node:
-                self.wait_until(DELAY_RESTORED, lambda server=server: server.apply_delay_ns)
+            if server.name == database.delayed_node:
+                if not stays_suspended:
+                    self.wait_until(DELAY_RESTORED, lambda server=server: server.apply_delay_ns)
                 server.apply_delay_ns = 0
             if server.instance is not None:
                 server.instance.is_paused, server.instance.query_until_ns = False, 0

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.keeper import postmaster
-from watchdog.keeper.outside import adoption, rejoin, standby, starting
+from watchdog.keeper.outside import adoption, archiving, rejoin, standby, starting
 from watchdog.keeper.outside.following import StandbyStarter
 from watchdog.keeper.outside.installation import Installation
 from watchdog.keeper.outside.owner import FailedError, as_root
@@ -52,6 +52,7 @@ class Work:
             match options.work:
                 case "adopt":
                     adoption.adopt(site, state, options.node)
+                    archiving.while_streaming(site, self.tell)
                 case "start":
                     starter.start()
                 case "rejoin":

@@ -89,6 +89,7 @@ def adopt(site: Installation, state: StateFile, node: str) -> None:
     state.remember_start(LastStart(command, _environment_of(found.pid)))
     if units.SYSTEMD.exists():
         _take_unit(state, found.pid)
+        _guard_boot(site, state)
     file = DEBIAN / site.version / site.cluster / START
     if site.cluster and _auto.search(durable.read(file)):
         state.update(start_conf=str(file))
@@ -124,21 +125,34 @@ def _take_unit(state: StateFile, pid: int) -> None:
         run("systemctl", "disable", unit)
 
 
+def _guard_boot(site: Installation, state: StateFile) -> None:
+    """Disabling does not cover a unit that another one requires, or that was not used this time."""
+    unit = state.changes.guarded or state.changes.unit or units.configured_for(site)
+    if unit:
+        state.update(guarded=unit)
+        units.guard(unit, site.data)
+
+
 def give_back(state: StateFile) -> None:
     """Undo it: the next boot starts the server again. Raises FailedError, OSError."""
     changes = state.changes
-    if changes.start_conf:
+    uid = changes.owner.partition(":")[0]
+    if uid or changes.start_conf:
         with as_root():
-            uid = changes.owner.partition(":")[0]
             owner = Owner(int(uid)) if uid else owner_of(Path(changes.data))
         with owner.rights():
-            _replace(Path(changes.start_conf), _manual, "auto")
+            if changes.start_conf:
+                _replace(Path(changes.start_conf), _manual, "auto")
+            if changes.data:
+                standby.set_archive_suspended(Path(changes.data), is_suspended=False)
     if changes.disabled:
         run("systemctl", "enable", changes.disabled)
+    if changes.guarded:
+        units.unguard(changes.guarded)
     if changes.unit:
         units.allow_restarts(changes.unit)
     if changes.half_done:  # a later adoption must still know
-        state.update(start_conf="", disabled="")
+        state.update(start_conf="", disabled="", guarded="")
     else:
         state.remove()
 

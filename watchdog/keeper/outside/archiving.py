@@ -4,12 +4,13 @@ No other server does: a standby marks what it has streamed as archived, and runs
 The gap would end every point-in-time recovery from an earlier base backup.
 """
 
+import stat
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Final
 
-from watchdog.keeper import diverged_wal
+from watchdog.keeper import diverged_wal, files
 from watchdog.keeper.outside import durable, evidence
 from watchdog.keeper.outside.installation import Installation
 from watchdog.keeper.outside.local_wal import LocalWal
@@ -18,32 +19,46 @@ from watchdog.keeper.outside.source import Source
 from watchdog.keeper.rules import timelines
 from watchdog.keeper.rules.archive import expand_command
 
-LIMIT_S: Final = 20.0
-"""For all files together: commits may be waiting for this standby."""
+BUDGET_S: Final = 20.0
+"""No further file is begun after this time: commits may be waiting for this standby."""
+FILE_S: Final = 60.0
+"""A command that is killed may leave a partial file in the archive, so this is for a hung one."""
+IS_STREAMING: Final = "SELECT true FROM pg_stat_wal_receiver WHERE status = 'streaming'"
+
+Tell = Callable[[str], None]
 
 
-def archive_backlog(
-    site: Installation, source: Source, diverged_at: int | None, tell: Callable[[str], None]
-) -> None:
-    """Run `archive_command` on each file, and copy those for which that fails. Raises OSError."""
-    status = site.data / "pg_wal/archive_status"
-    ready = {marker.stem for marker in status.glob("*.ready")}
-    if not ready or site.setting("archive_mode") == "off":
-        return
-    wal, kept = LocalWal(site), diverged_wal.unarchived(site.data)
-    shared = ready & _shared_files(wal, source, diverged_at)
-    pending = sorted(name for name in shared if not (kept / name).exists())
-    command, end = site.setting("archive_command"), time.monotonic() + LIMIT_S
+def before_start(site: Installation, source: Source, diverged_at: int | None, tell: Tell) -> None:
+    """Archive the files that the server shares with the primary. Raises FailedError, OSError."""
+    ready = files.unarchived_wal(site.data)
+    if ready and site.setting("archive_mode") != "off":
+        _archive(site, ready & _shared_files(LocalWal(site), source, diverged_at), tell)
+
+
+def while_streaming(site: Installation, tell: Tell) -> None:
+    """The same for a server that started before there was a primary. It has not diverged."""
+    ready = files.unarchived_wal(site.data)
+    if ready and site.setting("archive_mode") == "on" and site.query(IS_STREAMING):
+        _archive(site, ready, tell)
+
+
+def _archive(site: Installation, names: Collection[str], tell: Tell) -> None:
+    """Run `archive_command` on each file, and copy those for which that fails."""
+    status, kept = site.data / "pg_wal/archive_status", diverged_wal.unarchived(site.data)
+    pending = sorted(name for name in names if not (kept / name).exists())
+    command, end = site.setting("archive_command"), time.monotonic() + BUDGET_S
+    umask = "027" if site.data.stat().st_mode & stat.S_IRGRP else "077"  # as the server's
     with suppress(FailedError):
-        while pending and command and (left_s := end - time.monotonic()) > 0:
+        while pending and command and time.monotonic() < end:
             tell(f"archives {len(pending)} WAL files")
             name = pending[0]
-            values = {"f": name, "p": f"pg_wal/{name}"}
-            site.run("/bin/sh", "-c", expand_command(command, values), limit_s=left_s)
+            call = expand_command(command, {"f": name, "p": f"pg_wal/{name}"})
+            site.run("/bin/sh", "-c", f"umask {umask}; {call}", limit_s=FILE_S)
             durable.rename(status / f"{name}.ready", status / f"{name}.done")
             del pending[0]
     if pending:
-        _keep(site, wal, pending)
+        with suppress(FailedError, OSError):  # the standby matters more than the copy
+            _keep(site, pending)
 
 
 def _shared_files(wal: LocalWal, source: Source, diverged_at: int | None) -> set[str]:
@@ -58,8 +73,9 @@ def _shared_files(wal: LocalWal, source: Source, diverged_at: int | None) -> set
     return names
 
 
-def _keep(site: Installation, wal: LocalWal, names: Sequence[str]) -> None:
-    """The oldest files come first. Without any space the rejoin goes on: it loses no commit."""
+def _keep(site: Installation, names: Sequence[str]) -> None:
+    """Copy as many as fit, oldest first."""
+    wal = LocalWal(site)
     site.make_workspace()
     target = diverged_wal.unarchived(site.data)
     durable.make_directory(target)

@@ -24,13 +24,14 @@ def read(file: Path) -> str:
         return ""
 
 
-def write(file: Path, text: str) -> None:
-    """Replace a file atomically, and keep its mode."""
+def write(file: Path, text: str, mode: int = 0) -> None:
+    """Replace a file atomically. Without `mode` it keeps its own."""
     new = file.with_name(f"{file.name}.quorumdog-tmp")
     new.unlink(missing_ok=True)
     with new.open("x", encoding="utf-8", errors="surrogateescape") as output:
         output.write(text)
-    new.chmod(file.stat().st_mode & 0o777 if file.exists() else file.parent.stat().st_mode & 0o640)
+    kept = file.stat().st_mode & 0o777 if file.exists() else file.parent.stat().st_mode & 0o640
+    new.chmod(mode or kept)
     sync(new)
     rename(new, file)
 
@@ -42,11 +43,12 @@ def rename(old: Path, new: Path) -> None:
         sync(parent)
 
 
-def make_directory(path: Path) -> None:
+def make_directory(path: Path, mode: int = 0o700) -> None:
     """Create a directory and its parents."""
     if not path.is_dir():
         make_directory(path.parent)
         path.mkdir(mode=0o700)
+        path.chmod(mode)
         sync(path.parent)
 
 

@@ -43,7 +43,7 @@ SELECT json_build_object(
     'streams', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
     'position', greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0',
     'settings', json_object_agg(name, setting))
-FROM pg_settings WHERE name LIKE 'max%' OR name = '{TARGET}'
+FROM pg_settings WHERE name LIKE 'max%' OR name IN ('{TARGET}', 'restore_command')
 """  # noqa: S608 only a constant is inserted
 
 
@@ -144,18 +144,19 @@ class StandbyStarter:
             return
         source = self._source()
         # Until a rewound server is consistent, its last segment ends before `minRecoveryPoint`.
-        cause = (
-            (diagnosis.hidden_fork(wal, source, was_promoted=False) if status else None)
-            or diagnosis.divergence(wal, source)
-            or diagnosis.missing_wal(wal, source, status.get("position"))
-        )
+        cause = diagnosis.hidden_fork(wal, source, was_promoted=False) if status else None
+        cause = cause or diagnosis.divergence(wal, source)
+        # The missing WAL may be in the archive. A restart finds out whether that responds again.
+        is_suspended = archive.SUSPENDED in (wal.restore_command, running.get("restore_command"))
+        if not is_suspended:
+            cause = cause or diagnosis.missing_wal(wal, source, status.get("position"))
         if cause is not None:
             self._require_standby()
             self._follow(source, cause)
             return
         self._is_archive_down = not wal.has_responsive_archive(archive.HUNG_S)
         target = running.get(TARGET) or self._state.changes.target
-        if self._is_archive_down or not _can_reach(wal, source, target):
+        if is_suspended or self._is_archive_down or not _can_reach(wal, source, target):
             self._stop_standby()
             self._start_stopped()
         elif not status and (server := postmaster.find(site.data)):
@@ -174,10 +175,9 @@ class StandbyStarter:
     def _follow(self, source: Source, cause: RebuildCause | None) -> None:
         site = self._site
         if not self._state.changes.half_done:
-            archiving.archive_backlog(
-                site, source, cause.diverged_at if cause else None, self._tell
-            )
+            archiving.before_start(site, source, cause.diverged_at if cause else None, self._tell)
         if cause is not None:
+            standby.set_archive_suspended(site.data, is_suspended=False)
             diagnosis.require_matching_archive(LocalWal(site), source)
             DataRebuild(site, source, self._state, self._allowed, self._tell).run(cause)
         wal = LocalWal(site)
@@ -197,10 +197,10 @@ class StandbyStarter:
 
     def _bypass_unresponsive_archive(self) -> None:
         """Without a primary the server may have to be promoted, which needs a quicker archive."""
-        standby.set_archive_suspended(self._site, is_suspended=False)
+        standby.set_archive_suspended(self._site.data, is_suspended=False)
         limit_s = archive.HUNG_S if self._primary else archive.SLOW_S
         if self._is_archive_down or not LocalWal(self._site).has_responsive_archive(limit_s):
-            standby.set_archive_suspended(self._site, is_suspended=True)
+            standby.set_archive_suspended(self._site.data, is_suspended=True)
 
     def _launch(self, timeline: int) -> None:
         """Start towards `timeline`, and again whenever replay stops at a raised limit."""

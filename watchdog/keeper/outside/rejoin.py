@@ -120,11 +120,12 @@ class DataRebuild:
 
     def _require_tablespace_directories(self) -> None:
         """`pg_rewind` would notice a missing one only after it has changed the data."""
-        for directory in self._source.tablespaces():
-            if not directory.is_dir() or not os.access(directory, os.W_OK, effective_ids=True):
-                owner = self._site.owner.name
+        for oid, directory in self._source.tablespaces().items():
+            is_new = not os.path.lexists(self._site.data / "pg_tblspc" / oid)
+            if is_new and not os.access(directory, os.W_OK, effective_ids=True):
                 raise FailedError(
-                    f"the primary has a tablespace in {directory}; create it for {owner}"
+                    f"the primary has a new tablespace in {directory}; create that directory, "
+                    f"owned by {self._site.owner.name}"
                 )
 
     def _require_clone(self, obstacle: str) -> None:

@@ -24,7 +24,7 @@ SILENT_S: Final = 5.0
 """When a transfer has been idle for this long, the primary must still accept connections."""
 PING_S: Final = 10
 CHECKPOINT_TIMELINE: Final = "SELECT timeline_id FROM pg_control_checkpoint()"
-TABLESPACES: Final = "SELECT pg_tablespace_location(oid) FROM pg_tablespace"
+TABLESPACES: Final = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace"
 
 
 class ForeignClusterError(FailedError):
@@ -101,13 +101,14 @@ class Source:
                 "on pg_ls_dir, pg_stat_file and pg_read_binary_file (docs/postgresql.md)"
             )
 
-    def tablespaces(self) -> list[Path]:
-        """Their directories; none if the user may only replicate."""
+    def tablespaces(self) -> dict[str, Path]:
+        """Their directories by OID; none if the user may only replicate."""
         try:
             lines = self._psql(self.login.database, TABLESPACES).splitlines()
         except ExitStatusError:
-            return []
-        return [Path(line) for line in lines if line.startswith("/")]
+            return {}
+        rows = (line.partition("|") for line in lines)
+        return {oid: Path(place) for oid, _, place in rows if place.startswith("/")}
 
     def wait_for_checkpoint(self) -> None:
         """Until the first checkpoint after a promotion, `pg_rewind` may find the old timeline."""

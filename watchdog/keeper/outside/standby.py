@@ -1,5 +1,7 @@
 """Prepares the files of a server that is down, so that no start makes it a primary."""
 
+import os
+import signal
 import stat
 import time
 from collections.abc import Mapping
@@ -77,9 +79,11 @@ def override(site: Installation, values: Mapping[str, str]) -> None:
         durable.write(file, "".join(kept + added))
 
 
-def set_archive_suspended(site: Installation, *, is_suspended: bool) -> None:
+def set_archive_suspended(data: Path, *, is_suspended: bool) -> None:
     """Suspend `restore_command`, or undo that. Raises OSError."""
-    file = site.data / CHANGED
+    file = data / CHANGED
     before = durable.read(file)
     if is_suspended or archive.SUSPENDED in before:
         durable.write(file, archive.with_suspension(before, is_suspended=is_suspended))
+        if server := postmaster.find(data):
+            os.kill(server.pid, signal.SIGHUP)

@@ -86,7 +86,7 @@ def _unit_for(site: Installation, remembered: str) -> str:
     if remembered:
         return remembered
     if site.cluster and not _has_manual_options(site):
-        return f"postgresql@{site.version}-{site.cluster}.service"
+        return units.configured_for(site)
     return units.own_unit(site)
 
 

@@ -30,6 +30,8 @@ class Changes(NamedTuple):
     """Debian's file in which `auto` was changed to `manual`."""
     disabled: str = ""
     """The unit that would have started it at the boot."""
+    guarded: str = ""
+    """The unit that starts it after a boot only as a standby."""
     half_done: str = ""
     """Not empty while the data is rewound. Such data must never be started."""
     owner: str = ""

@@ -1,5 +1,6 @@
 """The systemd unit of the server. All functions raise FailedError."""
 
+import os
 import re
 import time
 import zlib
@@ -8,11 +9,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from watchdog.keeper.outside import durable, standby
 from watchdog.keeper.outside.commands import KILL_S, POLL_S, run
 from watchdog.keeper.outside.installation import Installation
 from watchdog.keeper.outside.owner import FailedError, as_root
 
 SYSTEMD: Final = Path("/run/systemd/system")
+PERSISTENT: Final = Path("/etc/systemd/system")
 OWN_UNIT: Final = "quorumdog-postgresql"
 DAEMONS: Final = ("quorumdog.service", "quorumdog@*.service")
 STATE: Final = ("MainPID", "Restart", "UnitFileState", "ActiveState", "Job")
@@ -69,6 +72,47 @@ def allow_restarts(unit: str) -> None:
 
 def _drop_in(unit: str) -> Path:
     return SYSTEMD / f"{unit}.d/quorumdog.conf"
+
+
+def configured_for(site: Installation) -> str:
+    """The unit that would start a server that was started by hand; empty if none is found."""
+    if site.cluster:
+        return f"postgresql@{site.version}-{site.cluster}.service"
+    listed = run(
+        "systemctl", "list-units", "--all", "--plain", "--no-legend", "--full", "postgres*"
+    )
+    mentions_data = re.compile(rf"{re.escape(str(site.data))}/?(\s|$)")
+    for unit in re.findall(r"^\S+\.service", listed, re.MULTILINE):
+        if mentions_data.search(run("systemctl", "show", "--property=Environment,ExecStart", unit)):
+            return str(unit)
+    return ""
+
+
+def guard(unit: str, data: Path) -> None:
+    """After the next boot, let the unit start the server only as a standby, until it is adopted."""
+    file, adopted = _guard_files(unit)
+    signal = str(data / standby.SIGNAL).replace("%", "%%")
+    text = f"[Unit]\nConditionPathExists=|{signal}\nConditionPathExists=|{adopted}\n"
+    with as_root():
+        adopted.touch()
+        if durable.read(file) != text and os.access(PERSISTENT, os.W_OK):
+            durable.make_directory(file.parent, mode=0o755)
+            durable.write(file, text, mode=0o644)
+            run("systemctl", "daemon-reload")
+
+
+def unguard(unit: str) -> None:
+    """Undo `guard`."""
+    file, _ = _guard_files(unit)
+    with as_root():
+        if file.exists():
+            file.unlink()
+            run("systemctl", "daemon-reload")
+
+
+def _guard_files(unit: str) -> tuple[Path, Path]:
+    adopted = Path(f"/run/quorumdog-adopted-{zlib.crc32(unit.encode()):08x}")
+    return PERSISTENT / f"{unit}.d/quorumdog-boot.conf", adopted
 
 
 def stop_after_quorumdog(unit: str) -> None:

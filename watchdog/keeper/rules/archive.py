@@ -20,8 +20,9 @@ SUSPENDED: Final = "exit 1 # suspended by quorumdog until the archive responds"
 _LINE: Final = f"restore_command = '{SUSPENDED}'"
 UNRESPONSIVE: Final = Problem(
     "archive_unresponsive",
-    f"restore_command takes more than {SLOW_S:g} s, which can delay a failover by a minute",
-    "check the WAL archive, or give the command a timeout",
+    f"restore_command takes more than {SLOW_S:g} s or exits with a status above 125, which can "
+    "delay a failover by a minute",
+    "check the command and the WAL archive, or give the command a timeout",
 )
 
 

@@ -47,6 +47,7 @@ class Profile(NamedTuple):
 
     drawbacks: Drawback = Drawback.NONE
     application_name: str = ""
+    """Empty while the server is down."""
     promoted_in: int = 0
     """The epoch of a promotion that no quorum has confirmed; 0 if there is none."""
     has_fetched: bool = False
@@ -128,10 +129,11 @@ def choose(
         return Choice(latest.node, "its promotion was interrupted")
     if not on_line:
         return Choice(None, f"waits for {line.node}: no other server has timeline {line.timeline}")
-    # A standby whose WAL ends on an older timeline has acknowledged nothing on this one. One that
-    # was promoted in vain either never followed this primary, or has no more of its WAL than `end`.
+    # A standby whose WAL ends on an older timeline has acknowledged nothing on this one. One whose
+    # promotion was abandoned has acknowledged nothing since.
+    abandoned = [answer for answer in promoted if _profile(answer).promoted_at <= end]
     behind = [a for a in ours if a.timeline < line.timeline and a.profile and not a.is_fork]
-    if missing := _missing([*on_line, *behind, *promoted], last, members):
+    if missing := _missing([*on_line, *behind, *abandoned], last, members):
         names = ", ".join(missing)
         return Choice(None, f"waits for {names} or {line.node}: they may have confirmed commits")
     if not last.is_synchronous and not any(answer.was_there for answer in on_line):

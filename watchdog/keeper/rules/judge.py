@@ -84,7 +84,7 @@ class Judge:
 
     def looked(self, server: Server, now_ms: int) -> None:
         """The server was looked at."""
-        server = server.after(self._now)
+        server = server.with_idle_carried_over(self._now)
         self._now, self._now_ms = server, now_ms
         self._was_paused = False
         is_silent = server.role is Role.STARTING
@@ -254,7 +254,7 @@ class Judge:
                 # It replaces a stored claim that never reached a quorum, whatever its timeline.
                 return newest(claim, known)
             if note and not known and not (note.is_manual or note.has_primary(note.line)):
-                return None  # a stale record must not count twice (`Selection._may_have_led`)
+                return None  # a copy of a stale line would count toward the quorum in `selection`
         if claim is None or claim.node != council.coordinator or objection(claim, known):
             return known
         return newest(claim, known)
@@ -307,7 +307,7 @@ class Judge:
         members = self._notes.keys() if self._takeover is None else self._takeover.members
         names = dict(self._memory.policy.aliases if self._memory.policy else ())
         for node, note in self._notes.items():
-            if note.profile is not None:
+            if note.profile and note.profile.application_name:
                 names[node] = note.profile.application_name
         return {node: names.get(node) or node for node in members if node != self._node}
 

@@ -94,7 +94,7 @@ def space_problems(free: int, segment_size: int) -> Iterator[Problem]:
     if free < 2 * segment_size:
         yield Problem(
             "disk_full",
-            "the volume of the data directory or of pg_wal has no space for a new timeline",
+            "less than two WAL segments are free on its disk, so a promotion would fail",
             "free some space; look for inactive replication slots and a failing archive_command",
         )
 

@@ -83,7 +83,7 @@ class Selection:
         """True if the last primary was shut down for this node, which leads now."""
         view = self._view
         line, council = view.last_line, view.council  # another node may have led since
-        if line is None or line.node == view.node or self._may_have_led():
+        if line is None or line.node == view.node or self._members_without_record():
             return False
         is_intact = self._promotion.chosen is not None or not view.is_fork
         return is_intact and 0 < line.epoch == council.inherited < council.epoch
@@ -125,7 +125,7 @@ class Selection:
     @property
     def profile(self) -> Profile:
         """What the other keepers must know in order to rank the local server."""
-        _, server, memory, council, *_ = self._view
+        node, server, memory, council, *_ = self._view
         facts = {
             Drawback.BACKLOG: not server.has_caught_up,
             Drawback.PAUSED: server.replay is Replay.PAUSED,
@@ -134,7 +134,7 @@ class Selection:
             Drawback.INELIGIBLE: not council.eligible or bool(server.why),
         }
         drawbacks = Drawback(sum(drawback.value for drawback, is_so in facts.items() if is_so))
-        name = server.policy.application_name
+        name = (server.policy.application_name or node) if server.is_known else ""
         return Profile(drawbacks, name, memory.promoted_in, self._has_fetched, memory.promoted_at)
 
     @property
@@ -187,8 +187,8 @@ class Selection:
             return Choice(view.node, "an operator has accepted the loss", self.lag or None)
         if self._stopped is None or line is None:
             return None
-        if unknown := self._may_have_led():
-            why = "too few nodes have a record of the last primary"
+        if unknown := self._members_without_record():
+            why = "too few nodes remember the last primary"
             return Choice(None, f"waits for {', '.join(unknown)}: {why}")
         answers = self._answers()
         if answers is None:
@@ -214,7 +214,7 @@ class Selection:
                 answers.append(answered.answer)
         return answers
 
-    def _may_have_led(self) -> list[str]:
+    def _members_without_record(self) -> list[str]:
         """The members that may have been promoted without any reachable keeper remembering it.
 
         A keeper whose file is new or was lost cannot vouch for the last line.

@@ -73,7 +73,7 @@ class Server(NamedTuple):
         """True if so little WAL is left to replay that a promotion would be quick."""
         return self.is_end_known and (self.backlog <= BACKLOG_SMALL or self.replay is Replay.IDLE)
 
-    def after(self, earlier: "Server") -> "Server":
+    def with_idle_carried_over(self, earlier: "Server") -> "Server":
         """Return this poll, corrected by the one before.
 
         A standby whose last record is incomplete reads it again and again, and is rarely seen idle.

@@ -147,3 +147,18 @@ def test_another_standby_is_tried_when_a_promotion_keeps_failing(position):
     cluster.lose("a")
     assert cluster.settle() == "c"
     assert cluster.nodes["c"].server.position == position
+
+
+def test_the_application_name_of_a_server_is_remembered_while_it_is_down():
+    """Only c has confirmed the last commits, under the name that all standbys share."""
+    cluster = Cluster()
+    for name in "abc":
+        cluster.change(name, policy=CommitPolicy("ANY 1 (standby)", application_name="standby"))
+    cluster.change("a", senders=("standby", "standby"))
+    assert cluster.settle() == "a"
+    cluster.nodes["c"].is_broken = True
+    cluster.crash("c")
+    cluster.settle()
+    cluster.lose("a")
+    assert cluster.settle() is None
+    assert "waits for c or a" in cluster.why("b")

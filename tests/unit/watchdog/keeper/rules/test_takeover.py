@@ -305,7 +305,7 @@ def forgotten_failover() -> Cluster:
     cluster.change("a", role=Role.STANDBY)
     cluster.bring_back("a")
     assert cluster.settle() is None
-    assert "waits for b: too few nodes have a record of the last primary" in cluster.why("a")
+    assert "waits for b: too few nodes remember the last primary" in cluster.why("a")
     return cluster
 
 
