@@ -14,6 +14,7 @@ import pytest
 
 from tests.support import REPOSITORY
 from tests.system.cluster import VIPS, SystemCluster, run_cluster
+from tests.system.deadlines import expect_in_time
 
 pytestmark = pytest.mark.root
 CLEAR = [sys.executable, "-I", str(REPOSITORY / "packaging" / "clear_vips.py")]
@@ -62,7 +63,8 @@ def test_the_guardian_pings_as_long_as_its_loop_turns() -> None:
         assert said(listening, "WATCHDOG=1"), cluster.log("alpha")
         before = time.monotonic()
         assert all(said(listening, "WATCHDOG=1") for _ in range(5))
-        assert time.monotonic() - before > 4 * 0.3 - 0.1, "more often than half the time"
+        # A test that is held up finds several pings at once.
+        expect_in_time(time.monotonic() - before > 4 * 0.3 - 0.1, "more often than half the time")
         node.signal(signal.SIGSTOP)
         assert falls_silent(listening)
         node.signal(signal.SIGCONT)

@@ -305,6 +305,10 @@ class Bench:
         """True if a text is in the guardian's log."""
         return text in self.log.read_text()
 
+    def wait_logged(self, text: str) -> None:
+        """Wait for a text in the guardian's log, which may follow the effect that a test saw."""
+        wait_for(f"{text!r} in the log", lambda: self.logged(text))
+
     def will_listener(self) -> socket.socket:
         """A socket outside that receives wills."""
         with in_namespace(self.outside):

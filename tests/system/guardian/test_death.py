@@ -146,7 +146,7 @@ def test_a_stopped_guardian_is_off_by_hard(bench: Bench, *, whole: bool) -> None
         os.kill(pid, signal.SIGCONT)
     assert node.hear(Off).n == node.n
     assert not bench.has_vip()
-    assert bench.logged("event=sentinel_acted")
+    bench.wait_logged("event=sentinel_acted")
     node.escalate(epoch=2, no=2)
     time.sleep(QUIET_S)
     assert bench.has_all_vips(), "a new tenure is nothing that the sentinel may end"

@@ -79,7 +79,7 @@ def test_lifecheck_has_the_guard_socket_and_no_key(bench: Bench, relayed: Relaye
     helper = relayed.next()
     assert (helper.key_size, helper.uid) == (0, node.uid)
     # The pid that the guardian has is that of the program, because all steps before it were execs.
-    assert bench.logged(f"helper=lifecheck pid={helper.pid}")
+    bench.wait_logged(f"helper=lifecheck pid={helper.pid}")
 
 
 def test_a_helper_stays_when_the_node_restarts_and_moves_nothing_when_it_dies(
@@ -189,7 +189,7 @@ def test_a_lifecheck_that_breaks_the_protocol_is_killed_and_started_again(
     helper.wait_gone()
     node.keep_on(epoch=1, seconds=0.4)
     assert relayed.next().pid != helper.pid
-    assert bench.logged(words)
+    bench.wait_logged(words)
     assert bench.has_all_vips()
 
 
@@ -205,7 +205,7 @@ def test_a_lifecheck_that_hangs_up_and_goes_on_is_ended_after_a_moment(bench: Be
             node.keep_on(epoch=1, seconds=0.1)
     assert len(pids_of(bench.folder / "lifecheck.pids")) == 3
     assert bench.log.read_text().count("event=helper_killed") == 1
-    assert bench.logged("closed its end of the socketpair and went on")
+    bench.wait_logged("closed its end of the socketpair and went on")
 
 
 def test_a_flood_of_wishes_is_ended(bench: Bench, relayed: Relayed) -> None:
@@ -222,7 +222,7 @@ def test_a_flood_of_wishes_is_ended(bench: Bench, relayed: Relayed) -> None:
         pass
     node.keep_on(epoch=1, seconds=0.4)
     assert relayed.next().pid != helper.pid
-    assert bench.logged("more than 100 packets in a second")
+    bench.wait_logged("more than 100 packets in a second")
     assert bench.log.read_text().count("restart_refused") == 1
     assert bench.has_all_vips()
 

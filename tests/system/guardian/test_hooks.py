@@ -71,7 +71,7 @@ def test_hooks_get_the_documented_data_and_run_in_order(bench: Bench) -> None:
     assert "QUORUMDOG_VIPS=10.77.0.100/24 fd77::100/64" in environment
     assert "HOME=" not in environment
     assert Path(f"{out}.args").read_text() == "an argument\n" * 2
-    assert bench.logged("text=said")
+    bench.wait_logged("text=said")
     assert Path(f"{out}.fds").read_text().split() == ["0", "1", "2", "3"], "3 is the listing's own"
     assert Path(f"{out}.umask").read_text().split() == ["0077", "/"]
 
@@ -126,7 +126,7 @@ def test_a_hook_that_may_not_run_fails_the_escalation_by_name(
     ended = node.hear(HookEnded)
     assert not ended.ok
     assert words in ended.detail
-    assert bench.logged("hook_unusable")
+    bench.wait_logged("hook_unusable")
 
 
 def test_hooks_run_as_their_user(bench: Bench) -> None:
@@ -150,7 +150,7 @@ def test_a_hook_that_fails_is_reported_with_its_code(bench: Bench) -> None:
     node.escalate(epoch=1)
     ended = node.hear(HookEnded)
     assert (ended.ok, ended.detail) == (False, "exit code 3")
-    assert bench.logged("no such table")
+    bench.wait_logged("no such table")
 
 
 def test_a_hanging_escalation_hook_is_killed_at_its_bound(bench: Bench) -> None:
@@ -179,8 +179,8 @@ def test_a_hanging_de_escalation_hook_never_leads_to_a_will(bench: Bench) -> Non
     bench.wait_off()
     bench.node().greet()
     assert not alive(pid)
-    assert bench.logged("de_escalation_failed")
-    assert bench.logged("will_withheld")
+    bench.wait_logged("de_escalation_failed")
+    bench.wait_logged("will_withheld")
     listener.setblocking(False)
     with pytest.raises(BlockingIOError):
         listener.recv(100)
@@ -226,7 +226,7 @@ def test_a_hook_that_prints_100_mb_is_cut_and_done(bench: Bench) -> None:
         if ended:
             break
     assert ended[0].ok
-    assert bench.logged("only the first 64 KiB or 500 lines are kept")
+    bench.wait_logged("only the first 64 KiB or 500 lines are kept")
     assert bench.log.stat().st_size < 300_000
 
 

@@ -137,7 +137,7 @@ def test_a_device_that_is_none_is_refused_at_the_start(bench: Bench, tmp_path: P
     bench.start(watchdog={"device": str(tmp_path / "none"), "timeout_ms": 2000})
     assert bench.process
     assert bench.process.wait(10) == 2
-    assert bench.logged("is not there")
+    bench.wait_logged("is not there")
 
 
 @pytest.fixture
@@ -182,7 +182,7 @@ def test_a_node_that_cannot_go_off_resets_itself(
     wait_for("asked", trigger.read_bytes, HARD_MS / 1000 + LATE_S)
     expect_in_time(elapsed_hi(now(), s) < (HARD_MS + LATE_S * 1000) * 1_000_000)
     assert trigger.read_bytes() == b"b"
-    assert bench.logged("event=self_fence")
+    bench.wait_logged("event=self_fence")
 
 
 def test_nothing_resets_a_node_whose_owner_does_not_want_it(
@@ -210,4 +210,4 @@ def test_a_reset_that_cannot_be_asked_for_is_refused_at_the_start(bench: Bench) 
     bench.start(self_fence="sysrq")
     assert bench.process
     assert bench.process.wait(10) == 2
-    assert bench.logged("CONFIG_MAGIC_SYSRQ")
+    bench.wait_logged("CONFIG_MAGIC_SYSRQ")

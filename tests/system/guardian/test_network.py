@@ -77,7 +77,7 @@ def test_a_new_hardware_address_is_announced_at_once(bench: Bench) -> None:
         assert claim == arp.VipClaim(bytes.fromhex("0200000000aa"), socket.inet_aton(VIP))
     finally:
         ears.close()
-    assert bench.logged("event=interface_changed")
+    bench.wait_logged("event=interface_changed")
 
 
 def test_a_probe_finds_another_holder_and_only_then(bench: Bench) -> None:
@@ -131,7 +131,7 @@ def test_an_interface_that_goes_away_takes_the_node_off(bench: Bench) -> None:
         if not node.extend(epoch=1):
             break
         time.sleep(0.05)
-    assert bench.logged("vip_failed")
+    bench.wait_logged("vip_failed")
 
 
 def switch_over(bench: Bench, node: Node) -> None:

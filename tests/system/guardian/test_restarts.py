@@ -218,7 +218,7 @@ def test_off_is_confirmed_only_when_a_racing_action_is_gone(
 def test_none_starts_while_the_daemon_stops(bench: Bench, relayed: Relayed) -> None:
     """It would be killed soon. An unusable file is logged at the start already."""
     start(bench, check("db", ["/nonexistent/again"]), check("ok", ["/bin/true"]))
-    assert bench.logged("event=hook_unusable")
+    bench.wait_logged("event=hook_unusable")
     helper = relayed.next()
     os.kill(helper.pid, signal.SIGSTOP)
     helper.ask("ok")

@@ -27,7 +27,7 @@ def test_a_second_guardian_with_the_same_vip_is_refused(bench: Bench) -> None:
             break
         node.keep_on(epoch=1, seconds=0.05)
     assert bench.process.poll() == 1
-    assert bench.logged(f"another quorumdog on this machine has the VIP {VIP}")
+    bench.wait_logged(f"another quorumdog on this machine has the VIP {VIP}")
     assert bench.has_all_vips()
     bench.process = first
 
@@ -54,7 +54,7 @@ def test_a_second_guardian_on_the_same_directory_is_refused(
         node.keep_on(epoch=1, seconds=0.05)
     assert bench.process.poll() == 1
     bench.process = first
-    assert bench.logged(told.format(first.pid))
+    bench.wait_logged(told.format(first.pid))
     assert node.extend(epoch=1)
     assert bench.has_all_vips()
 
@@ -122,7 +122,7 @@ def test_a_missing_interface_is_named(bench: Bench) -> None:
     bench.start(vips=[vip])
     node = bench.node()
     node.greet()
-    assert bench.logged("no such interface")
+    bench.wait_logged("no such interface")
     s = node.open_round()
     node.n += 1
     node.say(bench.escalate_packet(node, s))
@@ -206,4 +206,4 @@ def test_an_unreadable_key_is_refused(bench: Bench) -> None:
     bench.start(authkey_file="/nonexistent/authkey")
     assert bench.process
     assert bench.process.wait(10) == 2
-    assert bench.logged("quorumdog key gen")
+    bench.wait_logged("quorumdog key gen")

@@ -125,6 +125,7 @@ class Helper:
         self._second_began: Instant | None = None
         self._packets = 0
         self._fault = ""
+        self._is_fault_unlogged = False
         self._group = HookGroup(f"quorumdog-{name}-{tag}", lambda _: True, is_used=True)
         self.has_cgroup = bool(self._group.path)
         self.changed: Callable[[], None] = lambda: None
@@ -142,7 +143,7 @@ class Helper:
                 case Order.TERMINATE:
                     self._signal(signal.SIGTERM)
                 case Order.KILL:
-                    self._log.warning("helper_killed", helper=self.name, why=self._fault)
+                    self._log_fault()
                     self._signal(signal.SIGKILL)
                     self.clean()
                 case _:
@@ -240,7 +241,13 @@ class Helper:
                 resource.prlimit(pid, limit, (0, 0))
         return pid
 
+    def _log_fault(self) -> None:
+        self._is_fault_unlogged = False
+        self._log.warning("helper_killed", helper=self.name, why=self._fault)
+
     def _on_exited(self, code: int) -> None:
+        if self._is_fault_unlogged:  # it saw its socket closed, and exited before the signal
+            self._log_fault()
         self.pid = 0
         self._close_link()
         self.clean()  # its probes may have started processes
@@ -307,7 +314,7 @@ class Helper:
 
     def kill_for(self, why: str, grace_ns: int = 0) -> None:
         """Kill it in `grace_ns`. It is started again after the usual delay."""
-        self._fault = why
+        self._fault, self._is_fault_unlogged = why, bool(self.pid) and not grace_ns
         self._close_link()
         self.life.condemn(clock.now(), grace_ns)
         self.changed()
