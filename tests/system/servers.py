@@ -15,6 +15,8 @@ from typing import Final
 from tests.system.deadlines import expect_in_time
 from tests.system.programs import postgresql
 from tests.system.services import binary
+from tests.system.versions import major_version
+from watchdog.keeper import postmaster
 
 PATIENCE_S: Final = 60.0
 KILLED: Final = "killed"
@@ -45,6 +47,8 @@ class Servers:
         for name in ("a", "b"):
             self._home(name).mkdir()
             shutil.chown(self._home(name), "postgres", "postgres")
+        if major_version() >= 18 and "-k" not in options:
+            options += ("--no-data-checksums",)  # as by default in earlier versions
         words = "-D", str(self.data("a")), "-A", "trust", "--no-sync", *options
         self.run("initdb", *words)
         self.configure("a")
@@ -143,7 +147,7 @@ class Servers:
     def end(self) -> None:
         """Stop all of them."""
         for name in ("a", "b"):
-            if (self.data(name) / "postmaster.pid").exists():
+            if self.data(name).exists() and postmaster.find(self.data(name)):
                 self.stop(name, "immediate")
 
 

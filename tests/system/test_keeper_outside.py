@@ -112,6 +112,7 @@ def test_another_database_cluster_is_never_replaced(make_servers: Make) -> None:
     """Its data may exist nowhere else."""
     servers = make_servers()
     servers.copy()
+    assert servers.work("adopt", "b") == ""
     servers.stop("b")
     servers.data("b").rename(servers.data("b").with_name("away"))
     servers.run("initdb", "-D", str(servers.data("b")), "-A", "trust", "--no-sync")

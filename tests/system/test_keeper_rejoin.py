@@ -246,7 +246,8 @@ def test_only_the_label_of_an_interrupted_exclusive_backup_is_removed(is_restore
     else:
         put(label, "BACKUP METHOD: pg_start_backup")
     assert servers.work("adopt", "a") == ""
-    servers.stop("a", "immediate")
+    os.kill(postmaster.find(label.parent).pid, signal.SIGKILL)  # any shutdown would rename it
+    wait("its exit", lambda: postmaster.find(label.parent) is None)
     if is_restored:
         put(label, label.read_text())
     assert servers.work("adopt", "a") == ""
@@ -281,4 +282,4 @@ def test_a_suspended_archive_is_restored_when_the_server_is_released(make_server
     assert "suspended" in servers.ask("a", "show restore_command")
     assert servers.ask("a", "select pg_promote()") == "t"
     assert servers.work("release", "a") == ""
-    assert "suspended" not in (servers.data("a") / "postgresql.auto.conf").read_text()
+    assert "restore_command" not in (servers.data("a") / "postgresql.auto.conf").read_text()

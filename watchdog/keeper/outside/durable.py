@@ -24,12 +24,14 @@ def read(file: Path) -> str:
         return ""
 
 
-def write(file: Path, text: str, mode: int = 0) -> None:
+def write(file: Path, content: str | bytes, mode: int = 0) -> None:
     """Replace a file atomically. Without `mode` it keeps its own."""
     new = file.with_name(f"{file.name}.quorumdog-tmp")
     new.unlink(missing_ok=True)
-    with new.open("x", encoding="utf-8", errors="surrogateescape") as output:
-        output.write(text)
+    with new.open("xb") as output:
+        output.write(
+            content.encode(errors="surrogateescape") if isinstance(content, str) else content
+        )
     kept = file.stat().st_mode & 0o777 if file.exists() else file.parent.stat().st_mode & 0o640
     new.chmod(mode or kept)
     sync(new)

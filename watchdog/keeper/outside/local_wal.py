@@ -1,6 +1,8 @@
 """The WAL of this node: in `pg_wal`, and in the archive that its `restore_command` reads."""
 
 import re
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from functools import cached_property
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -17,6 +19,8 @@ from watchdog.keeper.rules.server import position_of, text_of
 from watchdog.keeper.rules.timelines import Lineage, history_name
 
 SEGMENT_S: Final = 120.0
+OPEN_MAX: Final = 512
+"""Well below the usual limit of open files."""
 NOT_FOUND: Final = range(1, 126)
 """The exit statuses of a `restore_command` that PostgreSQL takes for a missing file."""
 _segment: Final = re.compile(r"[0-9A-F]{24}")
@@ -73,6 +77,26 @@ class LocalWal:
         while self.has_record_from(number * self.size):
             number += 1
         return number
+
+    @contextmanager
+    def preserving(self, fork: int) -> Iterator[None]:
+        """Put back the segments before `fork` that `pg_rewind` deletes although replay needs them.
+
+        Version 13, and the others before November 2024, delete all that the source lacks.
+        """
+        end = fork // self.size
+        names = {number: self.name_of(number) for number in range(max(0, end - OPEN_MAX), end)}
+        with ExitStack() as stack:
+            opened = {
+                number: stack.enter_context((self.directory / name).open("rb"))
+                for number, name in names.items()
+                if name in self.segments
+            }
+            yield
+            start = self.replay_start() // self.size
+            for number, file in opened.items():
+                if number >= start and not (self.directory / names[number]).exists():
+                    durable.write(self.directory / names[number], file.read())
 
     def latest_timeline(self) -> int | None:
         """What `recovery_target_timeline = 'latest'` would choose; None if the archive fails."""

@@ -107,7 +107,7 @@ class DataRebuild:
         if cause.diverged_at is not None:
             self._tell("saves the diverged WAL")
             evidence.save(site, LocalWal(site), cause.diverged_at)
-        obstacle = obstacle or self._try_rewind()
+        obstacle = obstacle or self._try_rewind(cause.diverged_at or 0)
         if not obstacle:
             return
         self._require_clone(obstacle)
@@ -149,17 +149,17 @@ class DataRebuild:
             return str(error)
         return ""
 
-    def _try_rewind(self) -> str:
+    def _try_rewind(self, fork: int) -> str:
         """Return why it failed; empty on success."""
         try:
-            self._rewind()
+            self._rewind(fork)
         except (FailedError, OSError) as error:
             return str(error)
         finally:
             finish_interrupted(self._site.data, self._state)
         return ""
 
-    def _rewind(self) -> None:
+    def _rewind(self, fork: int) -> None:
         site, source, wal = self._site, self._source, LocalWal(self._site)
         replayed_timeline, _ = timelines.replayed(wal.control)
         if (site.data / BACKUP_LABEL).exists() or replayed_timeline != wal.timeline:
@@ -179,7 +179,8 @@ class DataRebuild:
         source.transfer("pg_rewind", *words, "--dry-run")
         self._tell("rewinds the data")
         self._state.update(half_done=HALF_DONE)
-        source.transfer("pg_rewind", *words)
+        with LocalWal(site).preserving(fork):
+            source.transfer("pg_rewind", *words)
         self._state.update(half_done="")
         if not (site.data / BACKUP_LABEL).exists():
             raise FailedError("pg_rewind found nothing to rewind")
