@@ -122,7 +122,10 @@ def choose(
     end = max((answer.position for answer in on_line), default=0)
     own = next((answer for answer in on_line if answer.node == line.node), None)
     if own and (not own.position or own.position + TORN_RECORD_MAX >= max(end, last.position)):
-        return _with_last_primary(own, on_line)
+        # An unconfirmed primary in between may have accepted asynchronous commits.
+        unpromoted = {a.node for a in ours if not (a.is_fork or _profile(a).promoted_in)}
+        is_lossless = last.is_synchronous or unpromoted >= {*members}
+        return _with_last_primary(own, on_line, 0 if is_lossless else None)
     promoted = [a for a in ours if a.is_fork and _profile(a).promoted_in]
     latest = max(promoted, key=lambda answer: _profile(answer).promoted_in, default=None)
     if latest and _must_lead(latest, line, end):
@@ -169,12 +172,12 @@ def _without_unreachable_wal(on_line: list[Answer], last: Last) -> list[Answer]:
     return eligible if has_tried and not any(one.need for one in last.standby_lists) else on_line
 
 
-def _with_last_primary(own: Answer, on_line: Sequence[Answer]) -> Choice:
+def _with_last_primary(own: Answer, on_line: Sequence[Answer], lost: int | None) -> Choice:
     """The last primary has every commit that it acknowledged, so no other node is awaited."""
-    itself = Choice(own.node, "it was the last primary", 0)
+    itself = Choice(own.node, "it was the last primary", lost)
     if not own.position or not all(answer.profile for answer in on_line):
         return itself
-    best = _best_of([own, *on_line], 0)
+    best = _best_of([own, *on_line], lost)
     return itself if best.node == own.node else best
 
 

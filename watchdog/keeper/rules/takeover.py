@@ -291,7 +291,10 @@ class Takeover:
         if not view.hears_quorum:
             return None
         if selection.is_successor:
-            return Promote(epoch, "it has all that the last primary has written", 0, self._names())
+            # In an epoch in between, another standby may have accepted asynchronous commits.
+            is_lossless = epoch == view.council.inherited + 1 or view.policy.is_synchronous
+            why = "it has all that the last primary has written"
+            return Promote(epoch, why, 0 if is_lossless else None, self._names())
         choice = selection.choice if epoch == selection.detached_in else None
         if choice is None or choice.node != view.node:
             return None

@@ -41,6 +41,16 @@ def test_the_last_primary_leads_again_after_an_outage_of_all_nodes() -> None:
     assert found == Choice("a", "it was the last primary", 0)
 
 
+@pytest.mark.parametrize(
+    ("other", "lost"),
+    [([answer("c", 10)], 0), ([], None), ([answer("c", 11, 3, is_fork=True)], None)],
+)
+def test_the_last_primary_may_lack_the_commits_of_an_unconfirmed_successor(other, lost) -> None:
+    """With asynchronous replication, clients that connect directly need no VIP to commit."""
+    found = choose([answer("a", 10), answer("b", 10), *other], Last(A_WROTE), [*"abc"])
+    assert (found.node, found.lost) == ("a", lost)
+
+
 def test_nobody_is_promoted_if_only_old_servers_answer() -> None:
     """The reason names the node that is awaited."""
     found = choose([answer("b", 99, 1), answer("c", 98, 1)], Last(A_WROTE), NAMES)
