@@ -18,9 +18,7 @@ from tests.nemesis.engine import (
 from tests.nemesis.faults import BY_NAME, FAULTS
 from tests.nemesis.plan import PlanError
 from tests.nemesis.stage import Shape
-from tests.system.safety import (
-    SafetyViolation,
-)
+from tests.system.safety import SafetyViolation
 
 GOOD = Result(
     "silent-cut@leader",

@@ -17,9 +17,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import IO, Final
 
-from tests.system.safety import (
-    UNSAFE,
-)
+from tests.system.safety import UNSAFE
 from tests.system.stolen import STOOD_STILL_MS, Sampler
 
 FOLDER: Final = Path(__file__).parent
@@ -35,6 +33,8 @@ FIRST: Final = (
     "test_demo.py",
     "test_install.py",
     "test_keeper.py",
+    "test_keeper_readiness.py",
+    "test_keeper_replay.py",
     "test_lifecheck_process.py",
     "test_scripts.py",
     "test_service.py",

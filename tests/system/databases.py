@@ -13,10 +13,7 @@ from typing import Final
 from tests.system.cluster import SystemCluster
 from tests.system.deadlines import expect_in_time
 from tests.system.programs import postgresql
-from tests.system.safety import (
-    expect_rows,
-    expect_safe,
-)
+from tests.system.safety import expect_rows, expect_safe
 from tests.system.services import PATIENCE_S, Fleet, binary, home
 from watchdog.cli.demo.lab import SUBNET, VIP
 

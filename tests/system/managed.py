@@ -15,10 +15,7 @@ from ipc.client import RefusedError, UnreachableError, call
 from tests.system.cluster import SystemCluster, run_cluster
 from tests.system.operating import configure, members_only, quorumdog
 from tests.system.programs import put_script
-from tests.system.safety import (
-    expect_safe,
-    guarded,
-)
+from tests.system.safety import expect_safe, guarded
 from tests.system.services import home
 from watchdog import clock
 from watchdog.cli.demo.interrupt import TooLateError

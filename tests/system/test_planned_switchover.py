@@ -6,9 +6,7 @@ The standbys are asynchronous, so only the order of the steps protects the last 
 import pytest
 
 from tests.system.operating import quorumdog
-from tests.system.safety import (
-    expect_rows,
-)
+from tests.system.safety import expect_rows
 from tests.system.test_keeper import insert, rows, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
 
