@@ -87,6 +87,7 @@ def test_a_server_changes_its_role_under_its_own_unit(machines: dict[str, Manage
     start = alpha.root / "etc/postgresql/15/main/start.conf"
     alpha.wait("adoption", lambda: "\nmanual" in start.read_text(encoding="utf-8"))
     assert postmaster(alpha) == before
+    assert "server_not_tended" not in alpha.log()  # pg_basebackup has stored /root/.pgpass
 
     alpha.run("kill", "-KILL", before)
     beta.wait("a new primary", lambda: insert(2))
@@ -188,13 +189,10 @@ def test_a_unit_that_requires_the_server_does_not_boot_an_old_primary(machines):
     # What a loss of power leaves behind.
     (alpha.root / DATA[1:] / "standby.signal").unlink()
     alpha.run("sh", "-c", "rm /run/quorumdog-adopted-*")
-    alpha.run(
-        "systemd-run",
-        "--wait",
-        f"--property=Requires={SERVER}",
-        f"--property=After={SERVER}",
-        "true",
-    )
+    target = f"[Unit]\nRequires={SERVER}\nAfter={SERVER}\n"
+    (alpha.root / "run/systemd/system/application.target").write_text(target)
+    alpha.run("systemctl", "daemon-reload")
+    alpha.run("systemctl", "start", "application.target")
     assert postmaster(alpha) == "0"
     alpha.run("systemctl", "start", UNIT)
     wait_until_ready(beta)
