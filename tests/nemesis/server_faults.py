@@ -57,7 +57,8 @@ def frozen(it: Injection) -> Iterator[None]:
     """SIGSTOP of all processes: connections are accepted, and get no answer."""
     pids = processes(it)
     for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
+        with suppress(ProcessLookupError):  # short sessions come and go
+            os.kill(pid, signal.SIGSTOP)
     try:
         yield
     finally:
