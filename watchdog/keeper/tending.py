@@ -159,7 +159,9 @@ class Tending:
         options = {
             key: value
             for key, value in next(standbys, self._replication.info).options.items()
-            if key not in SHARED_FILES or value == "system" or os.access(self._data / value, os.F_OK)
+            if key not in SHARED_FILES
+            or value == "system"
+            or os.access(self._data / value, os.F_OK)
         }
         if not options and "user" not in present and (row := await session.ask(USER)):
             options = {"user": row[0] or ""}
