@@ -181,7 +181,11 @@ def test_a_recovery_target_from_an_earlier_restore_does_not_promote_the_server(m
 @pytest.mark.parametrize("is_repaired", [True, False])
 def test_wal_that_the_old_primary_had_not_archived_is_archived_or_kept(is_repaired, make_servers):
     """The new primary has streamed it, and so takes it for archived. Diverged WAL stays out."""
-    servers = make_servers("archive_mode = on\narchive_command = 'cp %p ../archive/%f'", "-k")
+    commands = """
+    archive_command = 'test ! -f ../archive/%f && cp %p ../archive/%f'
+    restore_command = 'cp ../archive/%f %p'
+    """
+    servers = make_servers(f"archive_mode = on{commands}", "-k")
     switch = "insert into rows values (1); select pg_walfile_name(pg_switch_wal())"
     servers.ask("a", "create table rows (n int)")
     servers.copy()
@@ -196,7 +200,10 @@ def test_wal_that_the_old_primary_had_not_archived_is_archived_or_kept(is_repair
     data = servers.data("a")
     if is_repaired:
         put(data.parent / "archive/README", "")
+        shutil.copy(data / "pg_wal" / min(shared), data.parent / "archive")  # just before the crash
+        (data.parent / "archive" / min(shared)).chmod(0o644)
     assert servers.work("start", "a", "b", "rewind") == ""
+    assert not files.unarchived_wal(data), "the new primary archives its own files"
     place = data.parent / "archive" if is_repaired else diverged_wal.unarchived(data)
     found = {file.name for file in place.iterdir()}
     assert shared <= found

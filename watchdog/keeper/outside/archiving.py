@@ -8,10 +8,12 @@ import stat
 import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from watchdog.keeper import diverged_wal, files
 from watchdog.keeper.outside import durable, evidence
+from watchdog.keeper.outside.commands import ExitStatusError
 from watchdog.keeper.outside.installation import Installation
 from watchdog.keeper.outside.local_wal import LocalWal
 from watchdog.keeper.outside.owner import FailedError
@@ -42,6 +44,12 @@ def while_streaming(site: Installation, tell: Tell) -> None:
         _archive(site, ready, tell)
 
 
+def forget_inherited(data: Path) -> None:
+    """Remove the markers that `pg_rewind` has copied: the primary archives those files itself."""
+    for name in files.unarchived_wal(data):
+        (data / f"pg_wal/archive_status/{name}.ready").unlink()
+
+
 def _archive(site: Installation, names: Collection[str], tell: Tell) -> None:
     """Run `archive_command` on each file, and copy those for which that fails."""
     status, kept = site.data / "pg_wal/archive_status", diverged_wal.unarchived(site.data)
@@ -53,7 +61,12 @@ def _archive(site: Installation, names: Collection[str], tell: Tell) -> None:
             tell(f"archives {len(pending)} WAL files")
             name = pending[0]
             call = expand_command(command, {"f": name, "p": f"pg_wal/{name}"})
-            site.run("/bin/sh", "-c", f"umask {umask}; {call}", limit_s=FILE_S)
+            try:
+                site.run("/bin/sh", "-c", f"umask {umask}; {call}", limit_s=FILE_S)
+            except ExitStatusError:
+                # A good command refuses to overwrite a file that was archived just before a crash.
+                if LocalWal(site).archived(name) != (site.data / "pg_wal" / name).read_bytes():
+                    raise
             durable.rename(status / f"{name}.ready", status / f"{name}.done")
             del pending[0]
     if pending:

@@ -146,17 +146,19 @@ class StandbyStarter:
         # Until a rewound server is consistent, its last segment ends before `minRecoveryPoint`.
         cause = diagnosis.hidden_fork(wal, source, was_promoted=False) if status else None
         cause = cause or diagnosis.divergence(wal, source)
-        # The missing WAL may be in the archive. A restart finds out whether that responds again.
-        is_suspended = archive.SUSPENDED in (wal.restore_command, running.get("restore_command"))
-        if not is_suspended:
-            cause = cause or diagnosis.missing_wal(wal, source, status.get("position"))
+        missing = None if cause else diagnosis.missing_wal(wal, source, status.get("position"))
+        if wal.restore_command == archive.SUSPENDED:  # a restart tries the archive again
+            needs_archive = missing is not None
+        else:  # version 13 does not reload the command
+            needs_archive = running.get("restore_command") == archive.SUSPENDED
+            cause = cause or missing
         if cause is not None:
             self._require_standby()
             self._follow(source, cause)
             return
         self._is_archive_down = not wal.has_responsive_archive(archive.HUNG_S)
         target = running.get(TARGET) or self._state.changes.target
-        if is_suspended or self._is_archive_down or not _can_reach(wal, source, target):
+        if needs_archive or self._is_archive_down or not _can_reach(wal, source, target):
             self._stop_standby()
             self._start_stopped()
         elif not status and (server := postmaster.find(site.data)):

@@ -12,6 +12,7 @@ from typing import Final
 from watchdog.keeper import files, postmaster
 from watchdog.keeper.files import BACKUP_LABEL
 from watchdog.keeper.outside import (
+    archiving,
     clone,
     commands,
     durable,
@@ -181,6 +182,7 @@ class DataRebuild:
         self._state.update(half_done=HALF_DONE)
         with LocalWal(site).preserving(fork):
             source.transfer("pg_rewind", *words)
+        archiving.forget_inherited(site.data)
         self._state.update(half_done="")
         if not (site.data / BACKUP_LABEL).exists():
             raise FailedError("pg_rewind found nothing to rewind")
