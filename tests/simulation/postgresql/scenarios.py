@@ -84,6 +84,7 @@ def promotion_outlasts_its_timeout(world, alpha, beta, _):
     alpha.machine.command(Command.SWITCHOVER, beta.name)
     _await_promotion_request(world, beta)
     world.advance(SECOND)
+    beta.is_cut_off = True  # or a rejoin would stop it
     beta.machine.lifecheck.set_health(healthy=False)
     world.advance(52 * SECOND)
 
