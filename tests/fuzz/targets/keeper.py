@@ -27,8 +27,8 @@ EXTENSION: Final = {
         "next_limits": [200, 8, 10, 0, 64],
         "standby_name": "own",
     },
-    "profile": [1, "own", 7, False],
-    "policy": ["ANY 1 (a, own)", True, "a"],
+    "profile": [1, "own", 7, False, 0x3000148],
+    "policy": ["ANY 1 (a, own)", True, "a", False, [["b", "own"]]],
     "confirmed": True,
 }
 
