@@ -1,0 +1,264 @@
+"""Feeds the stored files and status replies of a release to the checked-out code.
+
+`capture` runs these functions on the release itself and stores the results. `test_stored` runs them
+on today's code and compares. When a reader moves, adapt the call here, never the stored result.
+"""
+
+import dataclasses
+import enum
+import json
+import lzma
+import re
+import socket
+import threading
+import zlib
+from collections.abc import Mapping
+from contextlib import contextmanager, suppress
+from functools import cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from click.testing import CliRunner
+
+from ipc.framing import FrameReader, pack_reply
+from ipc.requests import parse_verb
+from ipc.words import OK
+from tests.compatibility.surface import MINIMAL_CONFIG
+from tests.house.sources import none
+from watchdog import slots
+from watchdog.cli import main
+from watchdog.config.membership import read_addresses
+from watchdog.guardian import stored_vips
+from watchdog.guardian.ledger import LedgerFile
+from watchdog.guardian.programs import predecessor
+from watchdog.history import entry
+from watchdog.keeper.memory import MemoryFile
+from watchdog.keeper.outside.state import StateFile
+from watchdog.plan import parse_plan
+from watchdog.runner.rules import note
+from watchdog.web import metrics
+from watchdog.web.status import parse
+from watchdog.wire import keyring
+from watchdog.wire.record import unpack_record
+from watchdog.wire.work import unpack_work
+
+RELEASES = Path(__file__).parent / "releases"
+VERSIONS = sorted(path.name for path in RELEASES.glob("*"))
+NODE = "alpha"
+REQUESTS = [
+    {"verb": "status"},
+    {"verb": "ping"},
+    {"verb": "history", "node": "beta", "before": 7, "until_ms": 9, "moves": True},
+    {"verb": "form"},
+    {"verb": "leave_out", "nodes": ["gamma"]},
+    {"verb": "key_rotate"},
+    {"verb": "key_retire", "force": True},
+    {"verb": "key_saved", "fingerprint": "ab12"},
+    {"verb": "reload", "dry_run": True, "node": "beta", "file": "/etc/q.conf"},
+    {"verb": "change_members", "add": {"d": "10.0.0.4"}, "witness": True, "tie_breaker": "a"},
+    {"verb": "change_members", "remove": ["b"], "replace": {"c": "10.0.0.5"}, "dry_run": True},
+    {"verb": "switchover", "to": "beta", "reason": "test", "dry_run": True},
+    {"verb": "plan_switchover", "to": "beta", "in_ms": 5000, "reason": "test", "by": "root"},
+    {"verb": "plan_switchover", "cancel": True},
+    {"verb": "drain", "node": "beta", "for_ms": 5000, "reason": "test", "by": "root"},
+    {"verb": "drain", "node": "beta", "off": True},
+    {"verb": "pause", "forever": True},
+    {"verb": "resume", "by": "root"},
+    {"verb": "inform", "node": "beta", "verdict": "dead", "message": "test"},
+    {"verb": "answer", "rid": 3, "ok": True, "body": {"a": 1}},
+    {"verb": "service", "action": "stop", "name": "app", "by": "root", "reason": "test"},
+    {"verb": "check_set", "name": "port", "settings": {"every": "1s"}},
+    {"verb": "check_set_all", "name": "port", "settings": {"every": "1s"}},
+    {"verb": "check_reset", "name": "port"},
+    {"verb": "check_reset_all", "name": "port"},
+    {"verb": "takeover", "accept_loss": True},
+    {
+        "verb": "report",
+        "own": {
+            "verdict": "dead",
+            "reason": "a",
+            "epoch": 2,
+            "veto": "b",
+            "handicap": 3,
+            "elsewhere": "c",
+            "note": "d",
+            "consent": 4,
+            "preparation": {"needed": 1, "heir": 1, "done": 5, "successor": "e", "failure": "f"},
+        },
+        "peers": {"beta": {"verdict": "alive", "reason": "g"}},
+        "valid_ms": 6,
+    },
+]
+
+
+@cache
+def expected(version):
+    """The results that a release produced when it was captured."""
+    return json.loads(lzma.decompress((RELEASES / version / "expected.json.xz").read_bytes()))
+
+
+@contextmanager
+def unpacked(fixtures):
+    """A data directory with the files of one captured cluster."""
+    with TemporaryDirectory() as name:
+        for file in fixtures.glob("*.xz"):
+            copy = Path(name, file.stem)
+            copy.touch(mode=0o600)
+            copy.write_bytes(lzma.decompress(file.read_bytes()))
+        yield Path(name)
+
+
+def _cluster_id(file):
+    return bytes.fromhex(json.loads(file.with_name("plan.json").read_bytes())["cluster_id"])
+
+
+def _payload(file):
+    loaded = slots.choose(file.read_bytes(), _cluster_id(file), NODE)
+    assert loaded.fault is None, loaded
+    return loaded.payload
+
+
+def _key_ring(file):
+    key = keyring.key_of(file.with_name("authkey").read_bytes(), _cluster_id(file))
+    return keyring.unpack_ring(file.read_bytes(), key, _cluster_id(file))
+
+
+def _postgresql_record(file):
+    with file.open("r+b") as opened:
+        store, before = MemoryFile(opened.fileno(), _cluster_id(file), NODE), _payload(file)
+        record, error = store.load()
+        store.save(record)  # several fields have equal values, so compare them by key too
+    none(lost(json.loads(before), json.loads(_payload(file)), file.name))
+    return record, error
+
+
+def _server_changes(file):
+    with file.open("r+b") as opened:
+        return StateFile(str(file), opened.fileno()).changes
+
+
+def _guardian_note(file):
+    Path(predecessor.file_of(str(file.parent), str(file.parent))).write_bytes(file.read_bytes())
+    return predecessor.read(str(file.parent), str(file.parent))
+
+
+def _vips(file):
+    """The list is valid only until the machine restarts, so it gets the current boot ID."""
+    boot_id = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+    text = file.read_text()
+    file.write_text(text.replace(json.loads(text)["boot"], boot_id))
+    return stored_vips.read(str(file.parent))
+
+
+READERS = {
+    "addresses.json": lambda file: read_addresses(str(file.parent), _cluster_id(file).hex()),
+    "guardian.keeper": _postgresql_record,
+    "guardian.ledger": lambda file: LedgerFile(str(file.parent), _cluster_id(file), NODE).load(),
+    "guardian.note": _guardian_note,
+    "guardian.server": _server_changes,
+    "guardian.services": lambda file: note.read(zlib.decompress(_payload(file)).decode()),
+    "guardian.vips": _vips,
+    "history": lambda file: entry.read(file.read_bytes()),
+    "keys": _key_ring,
+    "plan.json": lambda file: parse_plan(file.read_bytes()),
+    "planned-work": lambda file: unpack_work(_payload(file), 0),
+    "state": lambda file: unpack_record(_payload(file)),
+}
+
+
+def values_in(file):
+    """The values that the reader of a file returns. Attribute names are internal, and left out."""
+    return sorted({repr(value) for value in _leaves(READERS[file.name](file)) if value})
+
+
+def _leaves(value):
+    if dataclasses.is_dataclass(value):
+        value = [getattr(value, field.name) for field in dataclasses.fields(value)]
+    elif isinstance(value, Mapping):
+        value = list(value.values())
+    if isinstance(value, list | tuple | set | frozenset):
+        for item in value:
+            yield from _leaves(item)
+    else:
+        yield value.value if isinstance(value, enum.Enum) else value
+
+
+def parsed_request(request):
+    """What the `ipc` package makes of a request."""
+    verb = parse_verb(request)
+    return json.loads(json.dumps({type(verb).__name__: dataclasses.asdict(verb)}))
+
+
+@contextmanager
+def _fake_daemon(reply):
+    """A control socket that answers every request with `reply`."""
+
+    def serve():
+        with suppress(OSError):  # the listener was shut down
+            while True:
+                with listener.accept()[0] as connection:
+                    reader = FrameReader()
+                    while data := connection.recv(4096):
+                        if reader.feed(data):
+                            connection.sendall(pack_reply(OK, reply))
+
+    with TemporaryDirectory() as directory, socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(f"{directory}/socket")
+        listener.listen()
+        thread = threading.Thread(target=serve, daemon=True)
+        thread.start()
+        try:
+            yield listener.getsockname()
+        finally:
+            listener.shutdown(socket.SHUT_RDWR)
+            thread.join()
+
+
+def _invoke(*words):
+    return CliRunner().invoke(main, words, catch_exceptions=False)
+
+
+def rendered(status):
+    """What the commands and the metrics page make of a status reply."""
+    found = {}
+    with _fake_daemon(status) as path:
+        for command in ("status", "service") if status.get("services") else ("status",):
+            text = _invoke(command, "--socket", path)
+            document = json.loads(_invoke(command, "--json", "--socket", path).stdout)
+            none(lost(status if command == "status" else status["services"], document))
+            names = re.findall(r'"(?:name|state|verdict)": "([^"]+)"', json.dumps(status))
+            words = set(names) & set(text.stdout.split())
+            found[command] = {"exit code": text.exit_code, "prints": dict.fromkeys(sorted(words))}
+    page = metrics.page(parse(status), 0.0, metrics.Counts({}, 0, {}, 0, 0)).decode()
+    samples = (line.rsplit(" ", 1) for line in page.splitlines() if not line.startswith("#"))
+    found["metrics"] = {name: value for name, value in samples if "build_info" not in name}
+    return found
+
+
+def explained(directory):
+    """The JSON output of the commands that read the history when no daemon runs."""
+    config = directory / "quorumdog.conf"
+    config.write_text(MINIMAL_CONFIG.format(directory=directory))
+    options = ("--json", "--config", str(config), "--node", NODE)
+    since = ("--since", "2020-01-01 00:00")
+    events, moves = (
+        [json.loads(line) for line in _invoke(*words, *since, *options).stdout.splitlines()]
+        for words in (["history"], ["history", "--moves"])
+    )
+    why = json.loads(_invoke("why", *options).stdout)
+    return {"why": why, "history": events[-10:], "history --moves": moves}
+
+
+def lost(old, new, path=""):
+    """Describe each part of the JSON value `old` that `new` lacks. Sentences may be reworded."""
+    if isinstance(old, dict) and isinstance(new, dict):
+        for key, value in old.items():
+            if key in new:
+                yield from lost(value, new[key], f"{path}.{key}")
+            else:
+                yield f"{path}.{key} is missing"
+    elif isinstance(old, list) and isinstance(new, list) and len(old) == len(new):
+        for index, (value, other) in enumerate(zip(old, new, strict=True)):
+            yield from lost(value, other, f"{path}[{index}]")
+    elif old != new and not (isinstance(old, str) and isinstance(new, str) and " " in old):
+        yield f"{path} was {old!r} and is {new!r}"

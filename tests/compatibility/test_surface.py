@@ -1,0 +1,54 @@
+"""Every public name of every release still exists (docs/compatibility.md)."""
+
+import importlib.util
+import re
+
+import pytest
+
+from tests.compatibility import stored, surface
+from tests.house.sources import none
+
+STARTED_BY_0_1_0 = ("watchdog.shell", "watchdog.web", "watchdog.guardian.privileged", "lifecheck")
+pytestmark = [pytest.mark.parametrize("version", stored.VERSIONS), pytest.mark.xdist_group("house")]
+
+
+def released(version, kind):
+    lines = (stored.RELEASES / version / "names.txt").read_text(encoding="utf-8").splitlines()
+    names = [line.removeprefix(f"{kind}: ") for line in lines if line.startswith(f"{kind}: ")]
+    assert names
+    return names
+
+
+@pytest.mark.parametrize("kind", surface.KINDS)
+def test_no_public_name_is_lost(version, kind):
+    current = set(surface.KINDS[kind]())
+    none(
+        f"lost since {version}, {kind}: {name}"
+        for name in released(version, kind)
+        if name not in current and not (kind == "log" and surface.may_be_logged_indirectly(name))
+    )
+
+
+def test_a_running_guardian_finds_its_children_after_a_package_upgrade(version):
+    def is_runnable(module):
+        try:
+            spec = importlib.util.find_spec(module)
+            if spec and spec.submodule_search_locations is not None:
+                spec = importlib.util.find_spec(f"{module}.__main__")
+        except ModuleNotFoundError:
+            return False
+        return spec and '__name__ == "__main__"' in spec.loader.get_source(spec.name)
+
+    modules = {*released(version, "entry_points"), *STARTED_BY_0_1_0}
+    none(f"`python -m {module}` does not run" for module in modules if not is_runnable(module))
+
+
+def test_the_source_still_mentions_every_json_field(version):
+    """A quick approximation. tests/system/test_json_fields.py asks real daemons."""
+    expected = stored.expected(version)
+    paths = {path for cluster in expected["clusters"].values() for path in cluster["types"]}
+    none(
+        f"lost since {version}, JSON field of {path}"
+        for path in sorted(paths)
+        if (key := re.search(r"\.(\w+)$", path)) and key[1] not in surface.possible_keys()
+    )
