@@ -21,7 +21,7 @@ from typing import Any, Final
 from bench import machine
 from lifecheck.processes import procfs
 from lifecheck.processes.accelerators import NAMES
-from lifecheck.processes.matching import Matcher, Rule
+from lifecheck.processes.matching import Matcher, ProcessRule
 from tests.shell.process_lab import (
     Watching,
     nursery,
@@ -197,7 +197,7 @@ async def big(names: Sequence[str]) -> dict[str, Any]:
             mark = title("big")
             with script(BIG, mark) as process:
                 read_line(process)
-                rule = Rule(prefixes=(script_prefix(mark),))
+                rule = ProcessRule(prefixes=(script_prefix(mark),))
                 async with watching(rule, names=names) as watched:
                     await watched.until_alive(1)
                     stamps = stamped(watched)

@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import Final
 
 from tests.system.cluster import NAMES, VIPS, SystemCluster
-from watchdog.cli.demo.cluster import Cluster, Layout
+from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import Journal
 from watchdog.cli.demo.lab import Lab
-from watchdog.cli.demo.namespaces import Observing, laboratory
-from watchdog.cli.demo.outside import Spec
+from watchdog.cli.demo.namespaces import ObserverProcess, laboratory
+from watchdog.cli.demo.outside import ObserverSpec
 from watchdog.cli.privileges import best_scheduling
 
 NODES: Final = NAMES[:3]
@@ -59,10 +59,10 @@ def running(profile: str, ask_every_ms: int, plan: Plan = USUAL) -> Iterator[Sys
             lab.keeps_cgroups = True  # as where it is installed: hooks are held in them
             layout = _layout(profile, plan, folder, lab)
             made = SystemCluster(
-                Cluster(folder, layout, lab, interrupt), lab, Journal(folder / "observations")
+                DemoCluster(folder, layout, lab, interrupt), lab, Journal(folder / "observations")
             )
             plan.prepare(folder)
-            observing = Observing(_spec(made, ask_every_ms))
+            observing = ObserverProcess(_spec(made, ask_every_ms))
             try:
                 if plan.has_service:
                     made.services.start_all()
@@ -78,8 +78,8 @@ def running(profile: str, ask_every_ms: int, plan: Plan = USUAL) -> Iterator[Sys
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _layout(profile: str, plan: Plan, folder: Path, lab: Lab) -> Layout:
-    return Layout(
+def _layout(profile: str, plan: Plan, folder: Path, lab: Lab) -> ClusterLayout:
+    return ClusterLayout(
         {name: place.address for name, place in lab.places.items()},
         VIPS,
         scheduling=best_scheduling(),
@@ -90,9 +90,11 @@ def _layout(profile: str, plan: Plan, folder: Path, lab: Lab) -> Layout:
     )
 
 
-def _spec(made: SystemCluster, ask_every_ms: int) -> Spec:
+def _spec(made: SystemCluster, ask_every_ms: int) -> ObserverSpec:
     places = made.lab.places.values()
     vips = tuple(vip.partition("/")[0] for vip in VIPS)
     made.journal.write("start", mode="bench", vips=list(vips), nodes=list(made.names))
     nodes = {place.nsid: (place.name, place.namespace) for place in places}
-    return Spec(str(made.journal.path), made.lab.network, nodes, vips, ask_every_ms, serves=False)
+    return ObserverSpec(
+        str(made.journal.path), made.lab.network, nodes, vips, ask_every_ms, serves=False
+    )

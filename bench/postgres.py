@@ -13,7 +13,7 @@ from typing import Final
 from bench.asking import PORT, USER
 from bench.idle import memory
 from watchdog.cli.demo.lab import LabError, run
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.processes import RunningNode
 
 FOLDER: Final = Path("/usr/lib/postgresql")
 AS_USER: Final = ("setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups", "--")
@@ -110,12 +110,12 @@ class Postmasters:
     def __init__(self, commands: Mapping[str, Sequence[str]], folder: Path) -> None:
         self._commands = commands
         self._folder = folder
-        self._running: dict[str, Running] = {}
+        self._running: dict[str, RunningNode] = {}
 
     def start(self, name: str) -> None:
         """Start (again) the one of a node, which must have ended."""
         log = self._folder / name / "postgres.log"
-        self._running[name] = Running(self._commands[name], log, {})
+        self._running[name] = RunningNode(self._commands[name], log, {})
 
     def has_ended(self, name: str) -> bool:
         """Whether it was buried."""

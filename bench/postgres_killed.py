@@ -13,7 +13,7 @@ from bench.asking import Asker, Found, Wanted
 from bench.lab import NODES, QUIET_MS, Plan, running
 from tests.system.cluster import SystemCluster
 from watchdog.cli.demo.lab import VIP
-from watchdog.cli.demo.timeline import Change
+from watchdog.cli.demo.timeline import HolderChange
 
 ASK_EVERY_MS: Final = 2.0
 WITHIN_S: Final = 30.0
@@ -98,7 +98,7 @@ def _revive(cluster: SystemCluster, servers: postgres.Postmasters, asker: Asker,
     asker.wait(cluster.lab.places[name].address)
 
 
-def kill(old: str, found: Found, changes: Sequence[Change]) -> dict[str, Any]:
+def kill(old: str, found: Found, changes: Sequence[HolderChange]) -> dict[str, Any]:
     """One kill: when the VIP had come to the next node, and when its first answer came."""
     up_ns = (
         change.t

@@ -19,10 +19,10 @@ from bench.peers import pacemaker
 from bench.peers.judge import judge
 from bench.peers.stage import NODES, Stage, stage
 from ipc.client import call
-from watchdog.cli.demo.cluster import Cluster, Layout
+from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.lab import VIP, LabError
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.processes import RunningNode
 from watchdog.cli.privileges import best_scheduling
 from watchdog.guardian.libc import PR_SET_CHILD_SUBREAPER
 
@@ -45,8 +45,8 @@ class Ours:
     def __init__(self, where: Stage) -> None:
         self._stage = where
         addresses = {name: place.address for name, place in where.lab.places.items()}
-        layout = Layout(addresses, (f"{VIP}/24",), best_scheduling(), tables=SERVICE)
-        self._cluster = Cluster(where.folder, layout, where.lab, where.interrupt)
+        layout = ClusterLayout(addresses, (f"{VIP}/24",), best_scheduling(), tables=SERVICE)
+        self._cluster = DemoCluster(where.folder, layout, where.lab, where.interrupt)
 
     def start_all(self) -> None:
         """Start the nodes, without root's profile, as those of Pacemaker."""
@@ -57,7 +57,7 @@ class Ours:
             serve.write_text(f"#!/bin/sh\nexec {' '.join(self._stage.service_command(node))}\n")
             serve.chmod(0o755)
             run = cluster.command(node, "run", "--config", str(cluster.config(node)))
-            cluster.running[node] = Running([*private, *run], cluster.log(node), {})
+            cluster.running[node] = RunningNode([*private, *run], cluster.log(node), {})
 
     def is_ready(self) -> bool:
         """True if every node says that all is well."""

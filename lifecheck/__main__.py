@@ -15,12 +15,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from lifecheck.guard_link import GuardianGoneError
-from lifecheck.parts import Inherited
+from lifecheck.parts import InheritedSockets
 from lifecheck.probes import PingSockets
 from lifecheck.processes.accelerators import Accelerators
-from lifecheck.runner import Runner
+from lifecheck.runner import CheckRunner
 from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read, refuse
-from watchdog.history.outlet import Outlet
+from watchdog.history.outlet import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan import PLAN_SIZE_MAX, Plan, parse_plan
 from watchdog.plan_feed import feed_of
@@ -33,7 +33,7 @@ NEEDED: Final = ("plan-fd", "guard-fd")
 OPTIONAL: Final = ("icmp-fd", "icmp6-fd", "connector-fd", "perf-fds", "history-fd", "reload-fd")
 
 
-class RefusedError(Exception):
+class LifecheckPlanError(Exception):
     """The plan belongs to another version, or is invalid; another start would not help."""
 
 
@@ -52,7 +52,7 @@ def main(arguments: Sequence[str]) -> int:
         sys.stderr.write(f"lifecheck: the plan does not fit: {error!r}\n")
         return EXIT_REFUSED
     history = _socket(options["history-fd"])
-    also = None if history is None else Outlet(history, "lifecheck").put
+    also = None if history is None else HistorySink(history, "lifecheck").put
     log = LogWriter(plan.node.name, "lifecheck", as_json=plan.node.log_json, also=also)
     try:
         return serve(plan, options, log)
@@ -65,7 +65,7 @@ def serve(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> int:
     try:
         asyncio.run(_run(plan, options, log))
         return 0
-    except* RefusedError as refused:
+    except* LifecheckPlanError as refused:
         event, why, code = "cannot_start", str(refused.exceptions[0]), EXIT_REFUSED
     except* GuardianGoneError as gone:
         event, why, code = "guardian_gone", str(gone.exceptions[0]), EXIT_FAULT
@@ -79,7 +79,7 @@ def serve(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> int:
 async def _run(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> None:
     icmp, icmp6 = (_socket(options[name]) for name in ("icmp-fd", "icmp6-fd"))
     connector = options["connector-fd"]
-    inherited = Inherited(
+    inherited = InheritedSockets(
         socket.socket(fileno=options["guard-fd"][0]),
         PingSockets(icmp=icmp, icmp6=icmp6),
         Accelerators(
@@ -89,9 +89,9 @@ async def _run(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> Non
         ),
     )
     try:
-        runner = Runner(plan, inherited, log)
+        runner = CheckRunner(plan, inherited, log)
     except (ValueError, KeyError) as error:
-        raise RefusedError(f"the plan does not fit: {error!r}") from error
+        raise LifecheckPlanError(f"the plan does not fit: {error!r}") from error
     log.info("lifecheck_started", checks=len(plan.node.lifecheck.checks))
     # All objects so far stay until the end, so the garbage collector can skip them.
     gc.collect()

@@ -9,15 +9,15 @@ changed. It stays the same until the next change, so it answers "why did the VIP
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from lifecheck.detector import Detector, Patience, Verdict
-from lifecheck.restarts import Restarts
+from lifecheck.detector import CheckVerdict, Detector, Thresholds
+from lifecheck.restarts import CheckRestarts
 from lifecheck.settings import FOR, SettingError, apply, read, shortened
 from watchdog.plan import CheckPlan, ProbePlan
 
 REASON_MAX: Final = 200
 
 
-class Impact(NamedTuple):
+class CheckImpact(NamedTuple):
     """What the state of one check means for the node."""
 
     is_dead: bool = False
@@ -29,9 +29,9 @@ class Impact(NamedTuple):
     epoch: int = 0
 
 
-def patience_of(plan: ProbePlan) -> Patience:
+def patience_of(plan: ProbePlan) -> Thresholds:
     """Return the part of the plan that a detector needs."""
-    return Patience(plan.fails, plan.rises, plan.window_ms, plan.start_delay_ms)
+    return Thresholds(plan.fails, plan.rises, plan.window_ms, plan.start_delay_ms)
 
 
 def question_of(plan: ProbePlan) -> tuple[str, Mapping[str, object]]:
@@ -39,7 +39,7 @@ def question_of(plan: ProbePlan) -> tuple[str, Mapping[str, object]]:
     return plan.kind, plan.options
 
 
-class ByHand:
+class CheckOverrides:
     """The changes that `check set` has made to a check."""
 
     def __init__(self) -> None:
@@ -62,7 +62,7 @@ class ByHand:
         return None if self.until_ms is None else max(0, self.until_ms - now_ms)
 
 
-class Check:
+class CheckState:
     """The state of one configured check."""
 
     def __init__(self, plan: CheckPlan, now_ms: int) -> None:
@@ -70,13 +70,13 @@ class Check:
         self.probes = list(plan.probes)
         """The probes as configured, with the changes of `check set`."""
         self.detectors = [Detector(patience_of(probe), now_ms) for probe in plan.probes]
-        self.restarts = Restarts(plan.on_fail.restarts, plan.on_fail.within_ms)
-        self.by_hand = ByHand()
+        self.restarts = CheckRestarts(plan.on_fail.restarts, plan.on_fail.within_ms)
+        self.by_hand = CheckOverrides()
         self.epoch = 0
         self.fail_count = 0
         self.since_ms = now_ms
         self.reason = ""
-        self.verdict = Verdict.UNKNOWN
+        self.verdict = CheckVerdict.UNKNOWN
         self.verdict = self._judge()
 
     @property
@@ -112,7 +112,7 @@ class Check:
     def restart_is_due(self, now_ms: int) -> bool:
         """True if the service must be restarted now. This call may use up the limit of restarts."""
         wants = self.plan.on_fail.kind == "restart" and not self.by_hand.is_muted
-        is_down = self.is_counting and self.verdict is Verdict.DOWN
+        is_down = self.is_counting and self.verdict is CheckVerdict.DOWN
         return wants and is_down and self.restarts.is_due(now_ms)
 
     def restart_ended(self, now_ms: int, ticket: int, *, ok: bool, detail: str) -> bool:
@@ -147,7 +147,7 @@ class Check:
 
     def restore(self) -> None:
         """Undo all changes of `check set`; counters stay."""
-        self.by_hand = ByHand()
+        self.by_hand = CheckOverrides()
         self.change(list(self.plan.probes))
 
     def change(self, probes: list[ProbePlan]) -> None:
@@ -173,10 +173,10 @@ class Check:
             left.pop(detector, None)
             detector.patience = patience_of(probe)
             self.detectors.append(detector)
-        if any(detector.verdict is Verdict.DOWN for detector in left):
+        if any(detector.verdict is CheckVerdict.DOWN for detector in left):
             for detector in new:
                 detector.stay_down(self.reason)
-        self.plan, self.probes, self.by_hand = plan, list(plan.probes), ByHand()
+        self.plan, self.probes, self.by_hand = plan, list(plan.probes), CheckOverrides()
         self.restarts.change(plan.on_fail.restarts, plan.on_fail.within_ms)
         self.epoch = 0 if plan.when == "always" else epoch
         if self.is_armed != was_armed:
@@ -194,30 +194,30 @@ class Check:
         for detector in self.detectors:
             detector.reset()
 
-    def impact(self) -> Impact:
+    def impact(self) -> CheckImpact:
         """Return what the check means for the node now."""
         kind = self.plan.on_fail.kind
         if not self.is_armed or self.by_hand.is_muted:
-            return Impact()
+            return CheckImpact()
         decides = kind in {"release", "restart"}
-        if self.verdict is not Verdict.DOWN:
-            is_here = kind == "elsewhere" and self.verdict is Verdict.UP
-            is_unknown = decides and self.verdict is Verdict.UNKNOWN
-            return Impact(is_unknown=is_unknown, elsewhere="" if is_here else None)
+        if self.verdict is not CheckVerdict.DOWN:
+            is_here = kind == "elsewhere" and self.verdict is CheckVerdict.UP
+            is_unknown = decides and self.verdict is CheckVerdict.UNKNOWN
+            return CheckImpact(is_unknown=is_unknown, elsewhere="" if is_here else None)
         match kind:
             case "elsewhere":
-                return Impact(elsewhere=self.text())
+                return CheckImpact(elsewhere=self.text())
             case "release":
-                return Impact(is_dead=True, epoch=self.epoch)
+                return CheckImpact(is_dead=True, epoch=self.epoch)
             case "restart":
                 is_dead = self.restarts.has_given_up
-                return Impact(is_dead=is_dead, is_unknown=not is_dead, epoch=self.epoch)
+                return CheckImpact(is_dead=is_dead, is_unknown=not is_dead, epoch=self.epoch)
             case "veto":
-                return Impact(is_veto=True)
+                return CheckImpact(is_veto=True)
             case "priority":
-                return Impact(handicap=self.plan.on_fail.by)
+                return CheckImpact(handicap=self.plan.on_fail.by)
             case "report":
-                return Impact()
+                return CheckImpact()
 
     def pending(self, now_ms: int) -> str:
         """Return what does not count yet, for example `failing, 4 of 100: no process ...`."""
@@ -236,9 +236,9 @@ class Check:
 
     def seen(self) -> str:
         """Return the latest outcome that agrees with the verdict, for `status`."""
-        if self.verdict is Verdict.UP:
-            return self._seen(Verdict.UP)
-        failing = (d for d in self.detectors if d.verdict is Verdict.DOWN and d.is_settled)
+        if self.verdict is CheckVerdict.UP:
+            return self._seen(CheckVerdict.UP)
+        failing = (d for d in self.detectors if d.verdict is CheckVerdict.DOWN and d.is_settled)
         reason = next((detector.detail for detector in failing), self.reason)
         return f"{reason}{self._restart_text()}"[:REASON_MAX]
 
@@ -247,7 +247,7 @@ class Check:
         return f"{self.plan.name}: {self.reason}{self._restart_text()}"[:REASON_MAX]
 
     def _restart_text(self) -> str:
-        if self.plan.on_fail.kind != "restart" or self.verdict is not Verdict.DOWN:
+        if self.plan.on_fail.kind != "restart" or self.verdict is not CheckVerdict.DOWN:
             return ""
         restarts = self.restarts
         if restarts.ticket is not None:
@@ -263,9 +263,9 @@ class Check:
             return False
         self.verdict, self.since_ms = verdict, now_ms
         self.reason = self._seen(verdict)
-        if verdict is Verdict.DOWN:
+        if verdict is CheckVerdict.DOWN:
             self.fail_count += 1
-        if verdict is Verdict.UP:
+        if verdict is CheckVerdict.UP:
             self.restarts.service_is_up()
         return True
 
@@ -274,23 +274,23 @@ class Check:
             detector.start_over(now_ms)
         self._settle(now_ms)
 
-    def _judge(self) -> Verdict:
+    def _judge(self) -> CheckVerdict:
         if not self.is_armed:
-            return Verdict.DISARMED
+            return CheckVerdict.DISARMED
         found = {detector.verdict for detector in self.detectors}
-        for verdict in (Verdict.DOWN, Verdict.UNKNOWN):
+        for verdict in (CheckVerdict.DOWN, CheckVerdict.UNKNOWN):
             if verdict in found:
                 return verdict
-        return Verdict.UP
+        return CheckVerdict.UP
 
-    def _seen(self, verdict: Verdict) -> str:
-        wanted = verdict if verdict is not Verdict.DISARMED else None
+    def _seen(self, verdict: CheckVerdict) -> str:
+        wanted = verdict if verdict is not CheckVerdict.DISARMED else None
         return next((d.detail for d in self.detectors if d.verdict is wanted), "")
 
 
 def continued(
-    checks: Sequence[Check], plans: Sequence[CheckPlan], now_ms: int, epoch: int
-) -> list[Check]:
+    checks: Sequence[CheckState], plans: Sequence[CheckPlan], now_ms: int, epoch: int
+) -> list[CheckState]:
     """Return the checks for the plans of a reload. One that was only renamed goes on, too."""
     names = {plan.name for plan in plans}
     by_name = {check.plan.name: check for check in checks}
@@ -299,7 +299,7 @@ def continued(
     for plan in plans:
         asks = list(map(question_of, plan.probes))
         alike = (old for old in dropped if list(map(question_of, old.probes)) == asks)
-        check = by_name.get(plan.name) or next(alike, None) or Check(plan, now_ms)
+        check = by_name.get(plan.name) or next(alike, None) or CheckState(plan, now_ms)
         if check in dropped:
             dropped.remove(check)
         check.take_plan(now_ms, plan, epoch)

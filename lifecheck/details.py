@@ -9,7 +9,7 @@ from typing import Final
 
 from ipc.framing import FramingError, pack_request
 from ipc.words import NATIVE
-from lifecheck.check import Check
+from lifecheck.check import CheckState
 from lifecheck.detector import Detector
 
 SHORT: Final = 60
@@ -18,7 +18,7 @@ ROOM_BYTES: Final = 1024
 
 
 def details(
-    checks: Sequence[Check],
+    checks: Sequence[CheckState],
     accelerators: Sequence[str],
     now_ms: int,
 ) -> dict[str, object]:
@@ -38,7 +38,7 @@ def details(
     return {"checks": [], "accelerators": [], "cut": len(rows)}
 
 
-def row(check: Check, now_ms: int) -> dict[str, object]:
+def row(check: CheckState, now_ms: int) -> dict[str, object]:
     """Return the row of one check."""
     pairs = zip(check.probes, check.detectors, strict=True)
     looked = [_looked_ms(probe.kind, found, now_ms) for probe, found in pairs]
@@ -82,7 +82,7 @@ def _probe(kind: str, found: Detector, looked_ms: int | None, now_ms: int) -> di
     }
 
 
-def _on_fail(check: Check) -> str:
+def _on_fail(check: CheckState) -> str:
     on_fail = check.plan.on_fail
     if check.by_hand.is_muted:
         return "report"

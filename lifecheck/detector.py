@@ -16,7 +16,7 @@ DETAIL_MAX: Final = 200
 """Maximum length of the text of an outcome, in characters."""
 
 
-class Verdict(Enum):
+class CheckVerdict(Enum):
     """State of a probe or of a check."""
 
     UP = "up"
@@ -26,7 +26,7 @@ class Verdict(Enum):
     """Only for checks: the check does not count on this node now."""
 
 
-class Patience(NamedTuple):
+class Thresholds(NamedTuple):
     """How many outcomes it takes to change the verdict."""
 
     fails: int
@@ -40,9 +40,9 @@ class Patience(NamedTuple):
 class Detector:
     """The verdict of one probe, and the outcomes that led to it."""
 
-    def __init__(self, patience: Patience, now_ms: int) -> None:
+    def __init__(self, patience: Thresholds, now_ms: int) -> None:
         self.patience = patience
-        self.verdict = Verdict.UNKNOWN
+        self.verdict = CheckVerdict.UNKNOWN
         self.detail = ""
         """Text of the latest outcome."""
         self.last_ms: int | None = None
@@ -57,7 +57,7 @@ class Detector:
 
     def start_over(self, now_ms: int) -> None:
         """Go back to UNKNOWN, as after a start; `runs` and `failures` stay."""
-        self.verdict = Verdict.UNKNOWN
+        self.verdict = CheckVerdict.UNKNOWN
         self.last_ms = None
         self._counts_from_ms = now_ms + self.patience.start_delay_ms
         self._forget()
@@ -74,7 +74,7 @@ class Detector:
         self._counts_from_ms = 0
         self._is_next_final = True
 
-    def change(self, patience: Patience) -> None:
+    def change(self, patience: Thresholds) -> None:
         """Use other limits for the next outcomes."""
         self.patience = patience
         self._failed_at_ms.clear()
@@ -82,7 +82,7 @@ class Detector:
 
     def stay_down(self, detail: str) -> None:
         """Begin as DOWN, in place of a probe that was DOWN. The first outcome sets the verdict."""
-        self.verdict, self.detail, self._is_next_final = Verdict.DOWN, detail, True
+        self.verdict, self.detail, self._is_next_final = CheckVerdict.DOWN, detail, True
 
     def record(self, now_ms: int, *, ok: bool, detail: str) -> bool:
         """Record one outcome. True if the verdict changed."""
@@ -122,20 +122,20 @@ class Detector:
         """Return a note about recent failures within the window, while the probe is UP."""
         since_ms = now_ms - self.patience.window_ms
         count = sum(at_ms >= since_ms for at_ms in self._failed_at_ms)
-        if not count or not self.patience.window_ms or self.verdict is not Verdict.UP:
+        if not count or not self.patience.window_ms or self.verdict is not CheckVerdict.UP:
             return ""
         return f"works, but failed {count} of {self.patience.fails} times lately"
 
     def has_failed(self, fails: int) -> bool:
         """True if the probe is not DOWN although it has failed `fails` times."""
-        return self.verdict is not Verdict.DOWN and len(self._failed_at_ms) >= fails
+        return self.verdict is not CheckVerdict.DOWN and len(self._failed_at_ms) >= fails
 
     @property
     def is_settled(self) -> bool:
         """True if the verdict agrees with the latest outcome."""
         if self.last_ms is None:
             return False
-        return self.verdict is (Verdict.UP if self._was_ok else Verdict.DOWN)
+        return self.verdict is (CheckVerdict.UP if self._was_ok else CheckVerdict.DOWN)
 
     def pause_ms(self, every_ms: int) -> int:
         """Return the time from the start of this run to the start of the next one."""
@@ -146,9 +146,9 @@ class Detector:
         self._passed += 1
         if not self.patience.window_ms:
             self._failed_at_ms.clear()
-        is_first = self.verdict is Verdict.UNKNOWN
+        is_first = self.verdict is CheckVerdict.UNKNOWN
         if is_first or self._is_next_final or self._passed >= self.patience.rises:
-            self._decide(Verdict.UP)
+            self._decide(CheckVerdict.UP)
 
     def _fails(self, now_ms: int) -> None:
         self._passed = 0
@@ -158,13 +158,13 @@ class Detector:
         if self.patience.window_ms:
             self._drop_before(now_ms - self.patience.window_ms)
         if self._is_next_final or len(self._failed_at_ms) >= self.patience.fails:
-            self._decide(Verdict.DOWN)
+            self._decide(CheckVerdict.DOWN)
 
     def _drop_before(self, limit_ms: int) -> None:
         while self._failed_at_ms and self._failed_at_ms[0] < limit_ms:
             self._failed_at_ms.popleft()
 
-    def _decide(self, verdict: Verdict) -> None:
+    def _decide(self, verdict: CheckVerdict) -> None:
         if verdict is not self.verdict:
             self._forget()
         elif len(self._failed_at_ms) > self.patience.fails:

@@ -29,7 +29,7 @@ class GuardianGoneError(Exception):
     """The guardian has closed its end of the socketpair, or has sent an invalid packet."""
 
 
-class GuardLink:
+class RestartClient:
     """Requests restart actions, and calls `ended` with each result."""
 
     def __init__(self, connection: socket.socket, ended: Ended) -> None:

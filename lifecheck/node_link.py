@@ -26,7 +26,7 @@ BACK_OFF_MAX_S: Final = 2.0
 KEY_SIZE_MAX: Final = 4096
 
 
-class Listener(Protocol):
+class NodeLinkListener(Protocol):
     """Receives the events of a link. All methods are called from the loop and must not block."""
 
     def registered(self) -> None:
@@ -47,7 +47,7 @@ class NodeLink(asyncio.Protocol):
         path: str,
         key_file: str | None,
         repeat_s: float,
-        listener: Listener,
+        listener: NodeLinkListener,
         log: LogWriter,
         name: str = NAME,
     ) -> None:

@@ -10,14 +10,14 @@ from typing import Protocol
 
 from lifecheck.probes import PingSockets, Probe, make
 from lifecheck.processes.accelerators import Accelerators
-from lifecheck.processes.matching import Rule
+from lifecheck.processes.matching import ProcessRule
 from lifecheck.processes.watch import ProcessWatch
 from lifecheck.watched import ProcessCounts
 from watchdog.log.writer import LogWriter
 from watchdog.plan import ProbePlan
 
 
-class Watch(Protocol):
+class ProcessWatcher(Protocol):
     """Watches the processes of several rules; calls back with the index of a rule that changed."""
 
     def seen(self, rule_index: int) -> ProcessCounts | None:
@@ -36,11 +36,13 @@ class Watch(Protocol):
         """Watch until cancelled."""
 
 
-MakeWatch = Callable[[Sequence[Rule], Callable[[int], None], Accelerators, LogWriter], Watch]
+MakeWatch = Callable[
+    [Sequence[ProcessRule], Callable[[int], None], Accelerators, LogWriter], ProcessWatcher
+]
 
 
 @dataclass(frozen=True, slots=True)
-class Makers:
+class ProbeFactories:
     """Functions that create the parts which access the machine."""
 
     probe: Callable[[ProbePlan, PingSockets], Probe] = make
@@ -48,7 +50,7 @@ class Makers:
 
 
 @dataclass(frozen=True, slots=True)
-class Inherited:
+class InheritedSockets:
     """Sockets and descriptors that the guardian has opened for lifecheck."""
 
     guard: socket.socket

@@ -7,14 +7,14 @@ only after that time, so that a supervisor can start them again.
 from typing import NamedTuple
 
 
-class Judgement(NamedTuple):
+class ProcessCountOutcome(NamedTuple):
     """`ok` is the outcome; None: no outcome yet, look again at `due_ms`."""
 
     ok: bool | None
     due_ms: int | None
 
 
-class Presence:
+class ProcessCountRule:
     """Remembers since when too few processes are running."""
 
     def __init__(self, min_count: int, absent_for_ms: int) -> None:
@@ -22,12 +22,16 @@ class Presence:
         self._absent_for_ms = absent_for_ms
         self._absent_since_ms: int | None = None
 
-    def judge(self, now_ms: int, alive: int, exiting: int) -> Judgement:
+    def judge(self, now_ms: int, alive: int, exiting: int) -> ProcessCountOutcome:
         """Judge a count of `alive` processes, of which `exiting` have begun to exit."""
         if alive - exiting >= self._min_count:
             self._absent_since_ms = None
-            return Judgement(ok=True, due_ms=None)
+            return ProcessCountOutcome(ok=True, due_ms=None)
         if self._absent_since_ms is None:
             self._absent_since_ms = now_ms
         due_ms = self._absent_since_ms + self._absent_for_ms
-        return Judgement(ok=False, due_ms=None) if now_ms >= due_ms else Judgement(None, due_ms)
+        return (
+            ProcessCountOutcome(ok=False, due_ms=None)
+            if now_ms >= due_ms
+            else ProcessCountOutcome(None, due_ms)
+        )

@@ -8,7 +8,7 @@ does not end it: after `limit` useless restarts the service must not move back.
 from collections import deque
 
 
-class Restarts:
+class CheckRestarts:
     """The restarts of one check."""
 
     def __init__(self, limit: int, within_ms: int) -> None:

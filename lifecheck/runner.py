@@ -10,24 +10,24 @@ import signal
 from functools import partial
 from typing import Final, Protocol
 
-from lifecheck.check import Check, continued
+from lifecheck.check import CheckState, continued
 from lifecheck.details import details
-from lifecheck.detector import Detector, Verdict
-from lifecheck.guard_link import GuardLink
+from lifecheck.detector import CheckVerdict, Detector
+from lifecheck.guard_link import RestartClient
 from lifecheck.node_link import NodeLink
-from lifecheck.parts import Inherited, Makers, Watch
-from lifecheck.probes import Outcome
+from lifecheck.parts import InheritedSockets, ProbeFactories, ProcessWatcher
+from lifecheck.probes import ProbeOutcome
 from lifecheck.processes.accelerators import Accelerators
-from lifecheck.processes.matching import Rule
-from lifecheck.schedule import Schedule
+from lifecheck.processes.matching import ProcessRule
+from lifecheck.schedule import ProbeSchedule
 from lifecheck.settings import SettingError
-from lifecheck.statement import NodeHealth, node_health, report_body, valid_ms
-from lifecheck.watched import ProcessCounts, Watched
+from lifecheck.statement import HealthSummary, node_health, report_body, valid_ms
+from lifecheck.watched import ProcessCounts, ProcessProber
 from watchdog import clock
 from watchdog.log.writer import LogWriter
 from watchdog.packets import RestartEnded
 from watchdog.plan import LifecheckPlan, Plan
-from watchdog.plan_feed import Delivery, Feed
+from watchdog.plan_feed import PlanFeed, PlanUpdate
 
 REPEATS: Final = 3
 """Reports that are sent within their validity, so that one may be lost or late."""
@@ -44,38 +44,42 @@ class Prober(Protocol):
         """Produce no outcomes until woken."""
 
 
-class Runner:
+class CheckRunner:
     """Runs the checks of one node."""
 
     def __init__(
-        self, plan: Plan, inherited: Inherited, log: LogWriter, makers: Makers | None = None
+        self,
+        plan: Plan,
+        inherited: InheritedSockets,
+        log: LogWriter,
+        makers: ProbeFactories | None = None,
     ) -> None:
-        self._makers = makers or Makers()
+        self._makers = makers or ProbeFactories()
         now_ms = clock.now_ms()
         self._log = log
         lifecheck = plan.node.lifecheck
-        self._checks = [Check(check, now_ms) for check in lifecheck.checks]
-        self._schedules: dict[tuple[str, int], Schedule] = {}
-        self._watched: dict[tuple[str, int], Watched] = {}
+        self._checks = [CheckState(check, now_ms) for check in lifecheck.checks]
+        self._schedules: dict[tuple[str, int], ProbeSchedule] = {}
+        self._watched: dict[tuple[str, int], ProcessProber] = {}
         self._valid_ms = _valid_ms(lifecheck)
         repeat_s = self._valid_ms / 1000 / REPEATS
         ipc = plan.node.ipc
         self._node_link = NodeLink(ipc.path, ipc.authkey_file, repeat_s, self, log)
-        self._guard_link = GuardLink(inherited.guard, self._restart_ended)
-        self._reported: NodeHealth | None = None
+        self._guard_link = RestartClient(inherited.guard, self._restart_ended)
+        self._reported: HealthSummary | None = None
         self._ends: dict[str, asyncio.TimerHandle] = {}
         """By name of the check: the timer that ends its `check set ... for=`."""
         self._rules: list[tuple[str, int]] = []
         self._epoch = 0
         self._ping_sockets = inherited.ping_sockets
-        self._tasks: dict[Watch | Schedule, asyncio.Task[None]] = {}
-        self._watch: Watch | None = None
+        self._tasks: dict[ProcessWatcher | ProbeSchedule, asyncio.Task[None]] = {}
+        self._watch: ProcessWatcher | None = None
         self._watching: object = None
         """What the watch was made for."""
         self._make_probers({})
         self._make_watch(inherited.accelerators)
 
-    async def run(self, feed: Feed | None = None) -> None:
+    async def run(self, feed: PlanFeed | None = None) -> None:
         """Run the checks until SIGTERM. Raises the error of a task that crashed."""
         loop = asyncio.get_running_loop()
         stopped = loop.create_future()
@@ -86,7 +90,7 @@ class Runner:
         except* StopError:
             self._log.info("stopped")
 
-    async def _run_all(self, stopped: asyncio.Future[None], feed: Feed | None) -> None:
+    async def _run_all(self, stopped: asyncio.Future[None], feed: PlanFeed | None) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(_stopped(stopped))
             group.create_task(self._node_link.run())
@@ -122,7 +126,7 @@ class Runner:
     def _seen(self, rule_index: int) -> ProcessCounts | None:
         return None if self._watch is None else self._watch.seen(rule_index)
 
-    def _take_outcome(self, check: Check, index: int, outcome: Outcome) -> int:
+    def _take_outcome(self, check: CheckState, index: int, outcome: ProbeOutcome) -> int:
         now_ms = clock.now_ms()
         is_change = check.record(now_ms, index, ok=outcome.ok, detail=outcome.detail)
         needs_restart = check.restart_is_due(now_ms)
@@ -139,14 +143,14 @@ class Runner:
             self._reported = health
             self._node_link.send(report_body(health, self._valid_ms))
 
-    def _log_verdict(self, check: Check) -> None:
+    def _log_verdict(self, check: CheckState) -> None:
         name, reason = check.plan.name, check.reason
         match check.verdict:
-            case Verdict.UP:
+            case CheckVerdict.UP:
                 self._log.info("check_up", check=name, reason=reason)
-            case Verdict.DOWN if check.plan.on_fail.kind == "elsewhere":
+            case CheckVerdict.DOWN if check.plan.on_fail.kind == "elsewhere":
                 self._log.info("check_elsewhere", check=name, reason=reason)
-            case Verdict.DOWN:
+            case CheckVerdict.DOWN:
                 count = check.fail_count
                 self._log.warning("check_down", check=name, reason=reason, fail_count=count)
             case _:
@@ -154,7 +158,7 @@ class Runner:
 
     # --- restart actions
 
-    def _restart(self, check: Check, now_ms: int) -> None:
+    def _restart(self, check: CheckState, now_ms: int) -> None:
         ticket = self._guard_link.restart(check.plan.name, check.plan.on_fail.timeout_ms)
         check.restarts.started(now_ms, ticket)
         self._hold(check)
@@ -200,14 +204,14 @@ class Runner:
             f"lifecheck does not know the verb {verb!r}, or a field of it is missing"
         )
 
-    def _find(self, name: str) -> Check:
+    def _find(self, name: str) -> CheckState:
         for check in self._checks:
             if check.plan.name == name:
                 return check
         known = ", ".join(check.plan.name for check in self._checks) or "none"
         raise SettingError(f"no check is called {name!r} on this node; there are: {known}")
 
-    def _set(self, check: Check, settings: dict[str, str]) -> dict[str, object]:
+    def _set(self, check: CheckState, settings: dict[str, str]) -> dict[str, object]:
         now_ms = clock.now_ms()
         check.set(now_ms, settings)
         self._plan_end(check, now_ms)
@@ -219,7 +223,7 @@ class Runner:
         left_s = None if left_ms is None else left_ms / 1000
         return {"changed": str(check.by_hand), "changed_left_s": left_s}
 
-    def _plan_end(self, check: Check, now_ms: int) -> None:
+    def _plan_end(self, check: CheckState, now_ms: int) -> None:
         """Set the timer that ends the changes of `check set`, if they are to end."""
         if (timer := self._ends.pop(check.plan.name, None)) is not None:
             timer.cancel()
@@ -228,14 +232,14 @@ class Runner:
             later = asyncio.get_running_loop().call_later
             self._ends[check.plan.name] = later(left_ms / 1000, self._restore, check)
 
-    def _restore(self, check: Check) -> None:
+    def _restore(self, check: CheckState) -> None:
         settings = str(check.by_hand)
         check.restore()
         self._set_pace(check)
         self._log.info("check_restored", check=check.plan.name, settings=settings)
         self._report()
 
-    def _reset(self, check: Check) -> dict[str, object]:
+    def _reset(self, check: CheckState) -> dict[str, object]:
         check.reset()
         self._plan_end(check, clock.now_ms())
         self._set_pace(check)
@@ -243,7 +247,7 @@ class Runner:
         self._report()
         return {}
 
-    def _set_pace(self, check: Check) -> None:
+    def _set_pace(self, check: CheckState) -> None:
         for index, probe in enumerate(check.probes):
             key = (check.plan.name, index)
             if key in self._schedules:
@@ -269,11 +273,11 @@ class Runner:
                 self._hold(check)
         self._report()
 
-    def _hold(self, check: Check) -> None:
+    def _hold(self, check: CheckState) -> None:
         for prober in self._probers_of(check):
             prober.hold()
 
-    def _wake(self, check: Check) -> None:
+    def _wake(self, check: CheckState) -> None:
         for index in range(len(check.probes)):
             key = (check.plan.name, index)
             if key in self._schedules:
@@ -283,13 +287,13 @@ class Runner:
                 # found yet. The watch looks again and then calls back.
                 self._watch.look_again(self._rules.index(key))
 
-    def _probers_of(self, check: Check) -> list[Prober]:
+    def _probers_of(self, check: CheckState) -> list[Prober]:
         keys = [(check.plan.name, index) for index in range(len(check.probes))]
         return [self._schedules.get(key) or self._watched[key] for key in keys]
 
     # --- reloads
 
-    def _take_plan(self, group: asyncio.TaskGroup, delivery: Delivery) -> None:
+    def _take_plan(self, group: asyncio.TaskGroup, delivery: PlanUpdate) -> None:
         """Go on with a new plan. Probes that ask the same as before are not interrupted."""
         node, opened = delivery.plan.node, delivery.opened
         self._log.use_json(is_json=node.log_json)
@@ -334,20 +338,22 @@ class Runner:
         for prober in running.values():
             prober.hold()
 
-    def _add_watched(self, check: Check, index: int, old: Prober | None) -> None:
+    def _add_watched(self, check: CheckState, index: int, old: Prober | None) -> None:
         take = partial(self._take_outcome, check, index)
         counts = partial(self._seen, len(self._rules))
-        watched = old if isinstance(old, Watched) else Watched(check, index, counts, take)
+        watched = (
+            old if isinstance(old, ProcessProber) else ProcessProber(check, index, counts, take)
+        )
         watched.counts, watched.take = counts, take
         self._rules.append((check.plan.name, index))
         self._watched[check.plan.name, index] = watched
 
-    def _add_schedule(self, check: Check, index: int, schedule: Prober | None) -> None:
+    def _add_schedule(self, check: CheckState, index: int, schedule: Prober | None) -> None:
         probe, take = check.probes[index], partial(self._take_outcome, check, index)
-        if not isinstance(schedule, Schedule):
+        if not isinstance(schedule, ProbeSchedule):
             name = f"{check.plan.name}/{probe.kind}"
             made = self._makers.probe(probe, self._ping_sockets)
-            schedule = Schedule(name, made, probe.timeout_ms, take, self._log)
+            schedule = ProbeSchedule(name, made, probe.timeout_ms, take, self._log)
         schedule.take = take
         self._schedules[check.plan.name, index] = schedule
 
@@ -365,7 +371,7 @@ class Runner:
                 self._watched[self._rules[rule_index]].look()
 
         self._watching = wanted
-        rules = [Rule.of(probe.options, probe.every_ms) for probe in probes]
+        rules = [ProcessRule.of(probe.options, probe.every_ms) for probe in probes]
         self._watch = self._makers.watch(rules, changed, accelerators, self._log) if rules else None
 
     def _start_parts(self, group: asyncio.TaskGroup) -> None:

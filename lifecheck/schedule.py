@@ -9,17 +9,17 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from lifecheck.probes import Outcome, Probe
+from lifecheck.probes import Probe, ProbeOutcome
 from watchdog.log.writer import LogWriter
 
 LET_GO_S: Final = 0.25
 """Time in which a cancelled run must close its sockets and kill its processes."""
 
-TakeOutcome = Callable[[Outcome], int]
+TakeOutcome = Callable[[ProbeOutcome], int]
 """Receives an outcome; returns the milliseconds from the start of that run to the next start."""
 
 
-class Schedule:
+class ProbeSchedule:
     """One probe and its runs."""
 
     def __init__(
@@ -36,7 +36,7 @@ class Schedule:
         self._is_dropped = False
         """True if the outcome of the current run must be ignored."""
         self._wake = asyncio.Event()
-        self._run: asyncio.Task[Outcome] | None = None
+        self._run: asyncio.Task[ProbeOutcome] | None = None
 
     def hold(self) -> None:
         """Stop running the probe; a current run is cancelled and its outcome ignored."""
@@ -74,23 +74,23 @@ class Schedule:
             what = f"timed out after {self.timeout_ms} ms: {self._probe.doing}"
             run.cancel()
             await asyncio.wait((run,), timeout=LET_GO_S)
-            outcome = Outcome(ok=False, detail=what)
+            outcome = ProbeOutcome(ok=False, detail=what)
             if not run.done():
                 await self._outlast(run, what)
         elif run.cancelled():
-            outcome = Outcome(ok=False, detail="the run was cancelled")
+            outcome = ProbeOutcome(ok=False, detail="the run was cancelled")
         else:
             outcome = run.result()
         self._run = None
         return None if self._is_dropped else self.take(outcome)
 
-    async def _outlast(self, run: asyncio.Task[Outcome], what: str) -> None:
+    async def _outlast(self, run: asyncio.Task[ProbeOutcome], what: str) -> None:
         self.abandoned += 1
         self._log.error("probe_stuck", probe=self._name, why=what)
         while not run.done():
             pause_ms = 1000
             if not self._is_dropped:
-                pause_ms = self.take(Outcome(ok=False, detail=f"does not let go; {what}"))
+                pause_ms = self.take(ProbeOutcome(ok=False, detail=f"does not let go; {what}"))
             await asyncio.wait((run,), timeout=pause_ms / 1000)
         self._log.info("probe_freed", probe=self._name)
 

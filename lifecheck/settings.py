@@ -35,7 +35,7 @@ class SettingError(ValueError):
     """An invalid setting; the text says which one, why, and what would be valid."""
 
 
-class Change(NamedTuple):
+class SettingsChange(NamedTuple):
     """The result of a set of settings."""
 
     probes: list[ProbePlan]
@@ -46,7 +46,7 @@ class Change(NamedTuple):
     """Time after which all changes end; None: not given."""
 
 
-def read(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> Change:
+def read(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> SettingsChange:
     """Return the result of all settings. Raises SettingError."""
     rest = dict(settings)
     on_fail, length = rest.pop(ON_FAIL, None), rest.pop(FOR, None)
@@ -58,7 +58,7 @@ def read(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> Change:
     for_ms = None if length is None else _duration_ms(FOR, length, FOR_MIN_MS)
     is_muted = on_fail is not None
     changed = apply(probes, rest) if rest or (not is_muted and for_ms is None) else list(probes)
-    return Change(changed, is_muted, for_ms)
+    return SettingsChange(changed, is_muted, for_ms)
 
 
 def apply(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> list[ProbePlan]:

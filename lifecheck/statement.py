@@ -7,13 +7,13 @@ goes before one that counts only under an epoch, because it also holds on other 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from lifecheck.check import REASON_MAX, Check, Impact
+from lifecheck.check import REASON_MAX, CheckImpact, CheckState
 
 VALID_MIN_MS: Final = 75
 VALID_MAX_MS: Final = 5_000
 
 
-class NodeHealth(NamedTuple):
+class HealthSummary(NamedTuple):
     """The content of a report about this node."""
 
     verdict: str
@@ -25,7 +25,7 @@ class NodeHealth(NamedTuple):
     """Why the VIP does not belong on this node; "" if it does, None if that is unknown."""
 
 
-def node_health(checks: Sequence[Check]) -> NodeHealth:
+def node_health(checks: Sequence[CheckState]) -> HealthSummary:
     """Combine the checks; the runner sends a report whenever the result changes."""
     impacts = [(check, check.impact()) for check in checks]
     dead = sorted(
@@ -41,10 +41,10 @@ def node_health(checks: Sequence[Check]) -> NodeHealth:
         epoch = dead[0][1].epoch
     elif unknown:
         verdict, reason = "unknown", f"not decided: {unknown[0].plan.name}"
-    return NodeHealth(verdict, reason, epoch, _texts(vetoes), handicap, _elsewhere(impacts))
+    return HealthSummary(verdict, reason, epoch, _texts(vetoes), handicap, _elsewhere(impacts))
 
 
-def _elsewhere(impacts: Sequence[tuple[Check, Impact]]) -> str | None:
+def _elsewhere(impacts: Sequence[tuple[CheckState, CheckImpact]]) -> str | None:
     """A reason if one check is DOWN; "" if all deciding checks are UP; otherwise None."""
     deciding = [pair for pair in impacts if pair[0].plan.on_fail.kind == "elsewhere"]
     if absent := [check for check, impact in deciding if impact.elsewhere]:
@@ -53,7 +53,7 @@ def _elsewhere(impacts: Sequence[tuple[Check, Impact]]) -> str | None:
     return "" if is_known else None
 
 
-def _texts(checks: Sequence[Check]) -> str:
+def _texts(checks: Sequence[CheckState]) -> str:
     if not checks:
         return ""
     more = ", ".join(check.plan.name for check in checks[1:])
@@ -73,7 +73,7 @@ def valid_ms(on_loss_ms: int) -> int:
     return max(VALID_MIN_MS, min(VALID_MAX_MS, on_loss_ms // 2))
 
 
-def report_body(health: NodeHealth, valid_ms: int) -> dict[str, object]:
+def report_body(health: HealthSummary, valid_ms: int) -> dict[str, object]:
     """Return the native request that carries the report."""
     said = health._asdict()
     if health.elsewhere is None:

@@ -9,9 +9,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
-from lifecheck.check import Check
-from lifecheck.presence import Presence
-from lifecheck.probes import Outcome
+from lifecheck.check import CheckState
+from lifecheck.presence import ProcessCountRule
+from lifecheck.probes import ProbeOutcome
 from watchdog import clock
 
 
@@ -31,22 +31,22 @@ class ProcessCounts(Protocol):
         """What was found, in one line."""
 
 
-class Watched:
+class ProcessProber:
     """One process probe of one check."""
 
     def __init__(
         self,
-        check: Check,
+        check: CheckState,
         index: int,
         counts: Callable[[], ProcessCounts | None],
-        take: Callable[[Outcome], int],
+        take: Callable[[ProbeOutcome], int],
     ) -> None:
         options = check.plan.probes[index].options
         self._check = check
         self._detector = check.detectors[index]
         self.counts = counts
         self.take = take
-        self._presence = Presence(options["min_count"], options["absent_for_ms"])
+        self._presence = ProcessCountRule(options["min_count"], options["absent_for_ms"])
         self._timer: asyncio.TimerHandle | None = None
 
     def look(self) -> None:
@@ -62,7 +62,7 @@ class Watched:
         counts_exiting = self._check.plan.on_fail.kind != "restart"
         judgement = self._presence.judge(now_ms, seen.alive, seen.exiting if counts_exiting else 0)
         if judgement.ok is not None:
-            pause_ms = self.take(Outcome(judgement.ok, seen.detail))
+            pause_ms = self.take(ProbeOutcome(judgement.ok, seen.detail))
             # The outcome may have led to a restart; then this probe is held and needs no timer.
             if not self._detector.is_settled and self._check.is_counting:
                 self._look_again(pause_ms)

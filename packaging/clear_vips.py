@@ -230,13 +230,13 @@ def end_database(folder: str) -> str:
     try:
         # Imported here, because removing a VIP must work without these modules.
         from watchdog.guardian.ledger import SERVER, read_server  # noqa: PLC0415
-        from watchdog.guardian.programs.database import Ender  # noqa: PLC0415
+        from watchdog.guardian.programs.database import ProcessKiller  # noqa: PLC0415
         from watchdog.guardian.programs.service_groups import ServiceGroups  # noqa: PLC0415
     except ImportError as error:
         return str(error)
     file = Path(folder) / SERVER
     stored = read_server(str(file)) if file.exists() else ""
-    ender = ServiceGroups.of(stored) or Ender.of(stored)
+    ender = ServiceGroups.of(stored) or ProcessKiller.of(stored)
     if ender is None:
         return ""
     left = ender.end()

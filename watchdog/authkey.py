@@ -43,7 +43,7 @@ FETCH: Final = "run `quorumdog key save` on a working node, and copy the key fil
 """Advice for a node that lacks the key in use."""
 
 
-class Reading(NamedTuple):
+class ParsedKey(NamedTuple):
     """The key in a file, or the fault that makes the file unusable.
 
     `notice` is one of GUESSABLE, MARKED and ENDED, or empty. The key works in spite of a notice.
@@ -54,15 +54,15 @@ class Reading(NamedTuple):
     notice: str = ""
 
 
-def read(content: bytes) -> Reading:
+def read(content: bytes) -> ParsedKey:
     """Find the key in the contents of a file. Fault and notice continue "the authkey FILE ..."."""
     if not SIZE_MIN <= len(content) <= SIZE_MAX:
         size = f"{len(content)} bytes" if len(content) <= SIZE_MAX else f"over {SIZE_MAX} bytes"
-        return Reading(b"", f"has {size}; it needs {SIZE_MIN} to {SIZE_MAX}")
+        return ParsedKey(b"", f"has {size}; it needs {SIZE_MIN} to {SIZE_MAX}")
     if not _WORD_BYTES.issuperset(content) and len(set(content)) >= VARIETY_MIN:
-        return Reading(content, notice=_notice(content))
+        return ParsedKey(content, notice=_notice(content))
     if not _WORD_BYTES.issuperset(content):
-        return Reading(b"", "is text or a pattern, not random bytes")
+        return ParsedKey(b"", "is text or a pattern, not random bytes")
     return _from_text(content.decode())
 
 
@@ -77,26 +77,28 @@ def fingerprint(key: bytes) -> str:
     return f"{digest[:4]}-{digest[4:]}"
 
 
-def _from_text(text: str) -> Reading:
+def _from_text(text: str) -> ParsedKey:
     """Decode a text in hex, or in base64 of either alphabet."""
     words = text.split()
     joined = "".join(words)
     if _HEX.issuperset(joined):
         if len(joined) < HEX_MIN or len(joined) % 2:
             needs = f"it needs {HEX_MIN} or more, and an even number"
-            return Reading(b"", f"has {len(joined)} hex digits; {needs}")
+            return ParsedKey(b"", f"has {len(joined)} hex digits; {needs}")
         return _checked(bytes.fromhex(joined), is_text=joined.isdigit())
     if len(words[0]) >= HEX_MIN and _HEX.issuperset(words[0]):  # as sha256sum prints it
-        return Reading(b"", "has more in it than hex digits; remove all that follows them")
+        return ParsedKey(b"", "has more in it than hex digits; remove all that follows them")
     is_wrapped = len({len(word) for word in words[:-1]}) <= 1 and len(words) == _lines(text)
     digits = joined.rstrip("=").replace("-", "+").replace("_", "/")
     if not is_wrapped or not digits.replace("+", "").replace("/", "").isalnum():
         if _has_key_inside(text):
-            return Reading(b"", "has more in it than the key: leave out quotes, names and comments")
+            return ParsedKey(
+                b"", "has more in it than the key: leave out quotes, names and comments"
+            )
         return _checked(b"", is_text=True)
     is_text = _same_case(digits) > SAME_CASE_MAX
     if len(digits) < BASE64_MIN and not is_text:
-        return Reading(b"", f"is a text of {len(digits)} characters; base64 needs {BASE64_MIN}")
+        return ParsedKey(b"", f"is a text of {len(digits)} characters; base64 needs {BASE64_MIN}")
     digits = digits[: len(digits) - (len(digits) % 4 == 1)]  # one digit is too short for a byte
     key = base64.b64decode(digits + "=" * (-len(digits) % 4))
     return _checked(key, is_text=is_text)
@@ -112,10 +114,10 @@ def _has_key_inside(text: str) -> bool:
     return any(_from_text(word).key for word in _find_long_words(text))
 
 
-def _checked(key: bytes, *, is_text: bool) -> Reading:
+def _checked(key: bytes, *, is_text: bool) -> ParsedKey:
     if is_text or len(set(key)) < SPELLED_VARIETY_MIN:
-        return Reading(b"", "is text or a pattern, not random bytes in hex or base64")
-    return Reading(key)
+        return ParsedKey(b"", "is text or a pattern, not random bytes in hex or base64")
+    return ParsedKey(key)
 
 
 def _lines(text: str) -> int:

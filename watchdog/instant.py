@@ -1,4 +1,4 @@
-"""Instant: one reading of two clocks, because a lease needs more than any single clock offers.
+"""One reading of two clocks, because a lease needs more than any single clock offers.
 
 CLOCK_BOOTTIME goes on during a suspend, but time daemons may slew it (chrony by about 10 %).
 CLOCK_MONOTONIC_RAW is never slewed, but stops during a suspend. The *holder* of a lease uses the

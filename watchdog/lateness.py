@@ -1,4 +1,4 @@
-"""Lateness: how late this process woke up recently, to explain why a lease was lost.
+"""How late this process woke up recently, to explain why a lease was lost.
 
 It decides nothing. If the machine gave the process no processor time, neither the node nor the
 network is at fault, and the log must say so. Pure; node process and guardian have one each.
@@ -12,7 +12,7 @@ MEMORY_NS: Final = 2 * SECOND
 """Late wake-ups within 2 s of each other are added up; older ones are forgotten."""
 
 
-class Lateness:
+class LagAccumulator:
     """The recent late wake-ups, added up."""
 
     def __init__(self) -> None:

@@ -43,7 +43,7 @@ LINK: Final = struct.Struct("=BxHiII")
 ATTRIBUTE: Final = struct.Struct("=HH")
 
 
-class Message(NamedTuple):
+class NetlinkMessage(NamedTuple):
     """One message: its type, flags, sequence number, and the bytes after the header."""
 
     kind: int
@@ -63,14 +63,14 @@ def attribute(kind: int, value: bytes) -> bytes:
     return ATTRIBUTE.pack(ATTRIBUTE.size + len(value), kind) + value + padding
 
 
-def messages(data: bytes) -> Iterator[Message]:
+def messages(data: bytes) -> Iterator[NetlinkMessage]:
     """Split what one `recv` returned. Raises OSError for a message of an impossible size."""
     at = 0
     while at + HEADER.size <= len(data):
         size, kind, flags, seq, _ = HEADER.unpack_from(data, at)
         if size < HEADER.size or at + size > len(data):
             raise OSError(errno.EBADMSG, "netlink: a message of impossible size")
-        yield Message(kind, flags, seq, data[at + HEADER.size : at + size])
+        yield NetlinkMessage(kind, flags, seq, data[at + HEADER.size : at + size])
         at += (size + 3) & ~3
 
 

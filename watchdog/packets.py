@@ -78,7 +78,7 @@ class Deescalate(NamedTuple):
     why: str
 
 
-class ArmWill(NamedTuple):
+class ArmExitRelease(NamedTuple):
     """The sealed will of this incarnation, and the (address, port) of every peer."""
 
     datagram: bytes
@@ -300,7 +300,7 @@ ToGuardian = (
     NodeUp
     | OpenRound
     | Command
-    | ArmWill
+    | ArmExitRelease
     | ProbeVip
     | CheckReady
     | Notify
@@ -332,7 +332,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (3, Extend, "qqqqs"),
     (4, Escalate, "qqqqs"),
     (5, Deescalate, "qr"),
-    (6, ArmWill, "wa"),
+    (6, ArmExitRelease, "wa"),
     (7, ProbeVip, "qq"),
     (8, CheckReady, "q"),
     (9, Notify, "ttttqr"),

@@ -169,7 +169,7 @@ class LifecheckPlan:
 NO_LIFECHECK: Final = LifecheckPlan(False, "none", "ignore", 10_000)
 
 
-class Vip(NamedTuple):
+class VipPlan(NamedTuple):
     """One virtual IP address; `family` is 4 or 6."""
 
     name: str
@@ -287,7 +287,7 @@ class GroupPlan:
     """VIPs that are held together, with their hooks and the rules of their election."""
 
     number: int
-    vips: tuple[Vip, ...]
+    vips: tuple[VipPlan, ...]
     hooks: HookPlan
     timing: Timing
     failback: bool
@@ -309,7 +309,7 @@ class Plan:
         return group
 
     @property
-    def held_vips(self) -> tuple[Vip, ...]:
+    def held_vips(self) -> tuple[VipPlan, ...]:
         """The VIPs that this node may hold: none on a witness."""
         return () if self.node.is_witness else self.group.vips
 
@@ -322,7 +322,7 @@ def parse_plan(document: str | bytes) -> Plan:
     group = GroupPlan(
         number=0,
         vips=tuple(
-            Vip(row["name"], row["address"], row["prefix"], row["family"], row["interface"])
+            VipPlan(row["name"], row["address"], row["prefix"], row["family"], row["interface"])
             for row in plan["vips"]
         ),
         hooks=_hooks(plan["hooks"]),

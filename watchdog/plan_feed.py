@@ -27,7 +27,7 @@ RELOAD: Final = 2
 DRY_RUN: Final = 3
 
 
-class Delivery(NamedTuple):
+class PlanUpdate(NamedTuple):
     """A new plan, with what the child could not open or read itself."""
 
     plan: Plan
@@ -58,7 +58,7 @@ def send(feed: socket.socket, message: Mapping[str, object], fds: Sequence[int] 
     return True
 
 
-class Feed:
+class PlanFeed:
     """The end of a child. `number`: that of the plan with which the child has started."""
 
     def __init__(self, descriptor: int, number: int) -> None:
@@ -68,7 +68,7 @@ class Feed:
         self._number = number
         self.on_outcome: Callable[[dict[str, Any]], None] = lambda _: None
 
-    def listen(self, loop: Readers, take: Callable[[Delivery], None]) -> None:
+    def listen(self, loop: Readers, take: Callable[[PlanUpdate], None]) -> None:
         """Call `take` with each new plan, and confirm it to the guardian afterwards."""
         loop.add_reader(self._socket.fileno(), lambda: self._receive(loop, take))
         self.tell(TAKEN, self._number)
@@ -82,7 +82,7 @@ class Feed:
         """Close this end."""
         self._socket.close()
 
-    def _receive(self, loop: Readers, take: Callable[[Delivery], None]) -> None:
+    def _receive(self, loop: Readers, take: Callable[[PlanUpdate], None]) -> None:
         try:
             data, fds, _, _ = socket.recv_fds(self._socket, MESSAGE_SIZE_MAX, DESCRIPTORS_MAX)
         except BlockingIOError:
@@ -103,10 +103,10 @@ class Feed:
         opened: dict[str, list[int]] = {}
         for name, fd in zip(message.get("opened", ()), fds[1:], strict=True):
             opened.setdefault(name, []).append(fd)
-        take(Delivery(plan, opened, message.get("ipc_key")))
+        take(PlanUpdate(plan, opened, message.get("ipc_key")))
         self.tell(TAKEN, plan.node.number)
 
 
-def feed_of(descriptor: int | None, plan: Plan) -> Feed | None:
+def feed_of(descriptor: int | None, plan: Plan) -> PlanFeed | None:
     """The feed of `--reload-fd`. A guardian from before an upgrade passes none."""
-    return None if descriptor is None else Feed(descriptor, plan.node.number)
+    return None if descriptor is None else PlanFeed(descriptor, plan.node.number)

@@ -29,7 +29,7 @@ _is_shell: Final = re.compile(r"(a|ba|da|k|mk|z)?sh").fullmatch
 _reads_scripts: Final = re.compile(r"(a|ba|da|k|mk|z)?sh|(python|perl|ruby)[\d.]*").fullmatch
 
 
-class Flaw(NamedTuple):
+class ExecutableProblem(NamedTuple):
     """A fault of a file. `what` continues "the hook FILE"; `is_fatal`: it cannot be started."""
 
     what: str
@@ -37,7 +37,7 @@ class Flaw(NamedTuple):
     is_fatal: bool = True
 
 
-def flaw(path: str, *, through_shell: bool, size: int = HEAD_SIZE) -> Flaw | None:
+def flaw(path: str, *, through_shell: bool, size: int = HEAD_SIZE) -> ExecutableProblem | None:
     """The fault of an executable file; None if it has none, or cannot be read.
 
     `through_shell`: it is started by a line of sh, which can run a text without `#!`.
@@ -45,7 +45,7 @@ def flaw(path: str, *, through_shell: bool, size: int = HEAD_SIZE) -> Flaw | Non
     try:
         if os.statvfs(path).f_flag & os.ST_NOEXEC:
             hint = "move it to another one, or mount that one without noexec"
-            return Flaw("is on a file system that runs no programs (noexec)", hint)
+            return ExecutableProblem("is on a file system that runs no programs (noexec)", hint)
         with open(path, "rb") as file:
             head = file.read(size)
     except OSError:
@@ -59,7 +59,7 @@ def flaw(path: str, *, through_shell: bool, size: int = HEAD_SIZE) -> Flaw | Non
         return found._replace(is_fatal=b"\0" in head)
     if found or through_shell:
         return found or _of_lines(head, path)
-    return Flaw("has no #! line at its beginning", "write #!/bin/sh as the first line")
+    return ExecutableProblem("has no #! line at its beginning", "write #!/bin/sh as the first line")
 
 
 def is_script(path: str) -> bool:
@@ -102,22 +102,22 @@ def mark(argv: tuple[str, ...]) -> bytes:
     return digest.digest()[:MARK_SIZE] if own else b""
 
 
-def _of_beginning(head: bytes, path: str) -> Flaw | None:
+def _of_beginning(head: bytes, path: str) -> ExecutableProblem | None:
     """The fault of a text that does not begin with `#!`, but was perhaps meant to."""
     if b"\0" in head:
-        return Flaw("is no program, or a text in UTF-16", "save it as UTF-8")
+        return ExecutableProblem("is no program, or a text in UTF-16", "save it as UTF-8")
     if not head.strip():
-        return Flaw("is empty, so it does nothing", "write what it should do")
+        return ExecutableProblem("is empty, so it does nothing", "write what it should do")
     if head.startswith(UTF8_MARK):
         what = "begins with a byte-order mark, which hides its #! line"
-        return Flaw(what, rf"sed -i '1s/^\xEF\xBB\xBF//' {shlex.quote(path)}")
+        return ExecutableProblem(what, rf"sed -i '1s/^\xEF\xBB\xBF//' {shlex.quote(path)}")
     if re.match(rb"\s+#!", head):
         what = "has something before its #! line, which must be the first"
-        return Flaw(what, "remove what stands before #!")
+        return ExecutableProblem(what, "remove what stands before #!")
     return None
 
 
-def _of_interpreter(head: bytes, path: str) -> Flaw | None:
+def _of_interpreter(head: bytes, path: str) -> ExecutableProblem | None:
     """The fault of the first line: its program is missing or cannot be run."""
     line = os.fsdecode(head.partition(b"\n")[0])
     name, _, rest = line[2:].strip(" \t").partition(" ")
@@ -125,39 +125,39 @@ def _of_interpreter(head: bytes, path: str) -> Flaw | None:
     is_forgiven = os.path.exists(program) if not rest else "perl" in name  # perl -w reads past it
     if line.endswith("\r") and not is_forgiven:
         what = "has Windows line ends, so its interpreter is not found"
-        return Flaw(what, _without_returns(path))
+        return ExecutableProblem(what, _without_returns(path))
     if not name:
         return None  # the kernel does not accept it as a script, but sh runs it
     if name[0] != "/" and not os.path.exists(program):
-        return Flaw(
+        return ExecutableProblem(
             f"has a #! line without the whole path of {name}", f"write #!/usr/bin/env {name}"
         )
     if not os.path.isfile(program) or not os.access(program, os.X_OK):
-        return Flaw(f"needs {program}, which is not there", _install(program))
+        return ExecutableProblem(f"needs {program}, which is not there", _install(program))
     if os.path.basename(program) == "env":
         if (
             rest.strip() and rest.strip()[0] != "-" and " " in rest.strip()
         ):  # the kernel splits once
             what = f"has several words after env, which looks for a program called `{rest.strip()}`"
-            return Flaw(what, f"write #!{name} -S {rest.strip()}")
+            return ExecutableProblem(what, f"write #!{name} -S {rest.strip()}")
         wanted = next((w for w in rest.split() if w[0] != "-" and "=" not in w), "")
         if wanted and not _is_found(wanted):
-            return Flaw(f"needs {wanted}, which is not in {PATH}", _install(wanted))
+            return ExecutableProblem(f"needs {wanted}, which is not in {PATH}", _install(wanted))
     return None
 
 
-def _of_lines(head: bytes, path: str) -> Flaw | None:
+def _of_lines(head: bytes, path: str) -> ExecutableProblem | None:
     """Windows line ends, which a shell reads as part of the last word; or `[[` of bash in sh."""
     first = head.partition(b"\n")[0] if head.startswith(b"#!") else b"#!sh"
     names = [os.path.basename(word) for word in os.fsdecode(first[2:]).split()]
     shell = next(filter(_is_shell, names), "")
     if shell and b"\r\n" in head:
         what = f"has Windows line ends, which {shell} takes as a part of the words"
-        return Flaw(what, _without_returns(path), is_fatal=False)
+        return ExecutableProblem(what, _without_returns(path), is_fatal=False)
     found = _of_bash(head) if shell == "sh" else None
     if found and os.path.basename(os.path.realpath("/bin/sh")) == "dash":  # Debian's and Ubuntu's
         what = f"has [[ in line {head.count(NEWLINE, 0, found.end()) + 1}, which sh does not know"
-        return Flaw(what, "write #!/bin/bash as the first line", is_fatal=False)
+        return ExecutableProblem(what, "write #!/bin/bash as the first line", is_fatal=False)
     return None
 
 

@@ -23,6 +23,20 @@ from watchdog.instant import Instant
 
 SCHEMA: Final = 1
 _TYPE: Final = "_"
+_RECORDED_AS: Final = {
+    "ArmExitRelease": "ArmWill",
+    "CommandReply": "Reply",
+    "LogEvent": "Note",
+    "MaintenanceEntry": "Work",
+    "MaintenanceLoaded": "WorkLoaded",
+    "MemberEntry": "Seat",
+    "MemberRole": "Standing",
+    "RecordedStart": "Start",
+    "RecordedStep": "Step",
+    "SaveMaintenance": "KeepWork",
+    "SealExitRelease": "SealWill",
+}
+"""The format keeps the name under which a type was first released."""
 
 
 class RecordingError(ValueError):
@@ -30,7 +44,7 @@ class RecordingError(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Start:
+class RecordedStart:
     """The constructor arguments of a Node; `seed` is what its random.Random began with."""
 
     settings: Settings
@@ -49,7 +63,7 @@ class Start:
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class RecordedStep:
     """One call of Node.step and what it returned."""
 
     now: Instant
@@ -57,7 +71,7 @@ class Step:
     effects: tuple[Effect, ...]
 
 
-class Replayed(NamedTuple):
+class ReplayedStep(NamedTuple):
     """One step of a replay."""
 
     now: Instant
@@ -77,22 +91,22 @@ class Recording:
             raise RecordingError(f"{path} is not a recording of `quorumdog run --record`")
         self.version: str = header.get("version", "0.1.0")
         """The version of quorumdog that made it."""
-        self.start: Start = _decoded(header["start"])
+        self.start: RecordedStart = _decoded(header["start"])
         self.is_complete = True
         """False after the last step if the disk was too slow for the whole recording."""
 
-    def replay(self) -> Iterator[Replayed]:
+    def replay(self) -> Iterator[ReplayedStep]:
         """Run the steps through a new node. Raises RecordingError for a step that is unknown."""
         node = self.start.node()
         for line in self._lines:
             if "step" not in line:
                 self.is_complete = False
                 return
-            step: Step = _decoded(line["step"])
-            yield Replayed(step.now, step.event, node.step(step.now, step.event), step.effects)
+            step: RecordedStep = _decoded(line["step"])
+            yield ReplayedStep(step.now, step.event, node.step(step.now, step.event), step.effects)
 
 
-def first_line(start: Start) -> str:
+def first_line(start: RecordedStart) -> str:
     """The line that begins a recording."""
     return line({"schema": SCHEMA, "version": __version__, "start": start})
 
@@ -103,20 +117,25 @@ def line(value: dict[str, object]) -> str:
     return json.dumps(plain, separators=(",", ":")) + "\n"
 
 
+def recorded_name(kind: type) -> str:
+    """Return the name of a type in recordings."""
+    return _RECORDED_AS.get(kind.__name__, kind.__name__)
+
+
 def encode(value: object) -> Any:  # noqa: ANN401 - any JSON value
     """`value`, built of our dataclasses, tuples, enums and scalars, as JSON values."""
     if is_dataclass(value) and not isinstance(value, type):
         members = {field.name: encode(getattr(value, field.name)) for field in fields(value)}
-        return {_TYPE: type(value).__name__, **members}
+        return {_TYPE: recorded_name(type(value)), **members}
     if isinstance(value, Enum):
-        return {_TYPE: type(value).__name__, "value": value.value}
+        return {_TYPE: recorded_name(type(value)), "value": value.value}
     if isinstance(value, bytes):
         return {_TYPE: "bytes", "value": value.hex()}
     if isinstance(value, tuple):
         names = getattr(value, "_fields", None)
         if names is None:
             return [encode(item) for item in value]
-        return {_TYPE: type(value).__name__, **{n: encode(getattr(value, n)) for n in names}}
+        return {_TYPE: recorded_name(type(value)), **{n: encode(getattr(value, n)) for n in names}}
     assert value is None or isinstance(value, str | int | float), f"cannot record {value!r}"
     return value
 
@@ -135,12 +154,12 @@ def decode(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
 
 
 def _core_types() -> dict[str, Any]:
-    found: dict[str, Any] = {"Instant": Instant, "Start": Start, "Step": Step}
+    found: dict[str, Any] = {"Instant": Instant, "Start": RecordedStart, "Step": RecordedStep}
     for module in (timing, membership, settings, messages, events, effects, packets):
         for name, value in vars(module).items():
             if isinstance(value, type) and value.__module__ == module.__name__:
                 assert name not in found, f"two types of the core are called {name}"
-                found[name] = value
+                found[recorded_name(value)] = value
     return found
 
 

@@ -13,7 +13,7 @@ ROWS_MAX: Final = 64
 T = TypeVar("T")
 
 
-class Place(NamedTuple):
+class ServiceInstance(NamedTuple):
     """A service on one node."""
 
     state: str
@@ -24,14 +24,14 @@ class Place(NamedTuple):
     """For how long this node is not asked to run it."""
 
 
-class Stop(NamedTuple):
+class StopRequest(NamedTuple):
     """The order of an operator that keeps a service stopped."""
 
     by: str
     reason: str
 
 
-class Service(NamedTuple):
+class ServiceStatus(NamedTuple):
     """A service in the cluster; the probe is that of the node that answers."""
 
     name: str
@@ -39,10 +39,10 @@ class Service(NamedTuple):
     where: str
     state: str
     node: str
-    stop: Stop | None
+    stop: StopRequest | None
     probe_ms: float | None
     probe_timeout_ms: float | None
-    places: Mapping[str, Place]
+    places: Mapping[str, ServiceInstance]
 
     @property
     def is_up(self) -> bool:
@@ -50,7 +50,7 @@ class Service(NamedTuple):
         return self.state == "promoted" if self.where == "promoted" else self.state in UP
 
 
-def services(body: Mapping[str, Any]) -> list[Service]:
+def services(body: Mapping[str, Any]) -> list[ServiceStatus]:
     """Return the services in the order of their start."""
     rows = _get(body.get("services"), "list", list)
     return [_service(row) for row in rows[:ROWS_MAX] if isinstance(row, dict)]
@@ -107,30 +107,30 @@ def problems(body: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             yield f"service {service.name} is {state}", waiting(body)
 
 
-def _is_broken(service: Service, place: Place) -> bool:
+def _is_broken(service: ServiceStatus, place: ServiceInstance) -> bool:
     if service.stop is not None:
         return place.state == "stop_failed"
     return place.state in BROKEN or (place.barred_s is not None and place.state not in UP)
 
 
-def _service(row: Mapping[str, Any]) -> Service:
+def _service(row: Mapping[str, Any]) -> ServiceStatus:
     stop = _get(row, "stopped", dict)
     places = list(_get(row, "nodes", dict).items())[:ROWS_MAX]
-    return Service(
+    return ServiceStatus(
         name=_get(row, "name", str),
         agent=_get(row, "agent", str),
         where=_get(row, "where", str),
         state=_get(row, "state", str) or "unknown",
         node=_get(row, "node", str),
-        stop=Stop(_get(stop, "by", str), _get(stop, "reason", str)) if stop else None,
+        stop=StopRequest(_get(stop, "by", str), _get(stop, "reason", str)) if stop else None,
         probe_ms=_number(row, "probe_ms"),
         probe_timeout_ms=_number(row, "probe_timeout_ms"),
         places={node: _place(place) for node, place in places if isinstance(place, dict)},
     )
 
 
-def _place(row: Mapping[str, Any]) -> Place:
-    return Place(
+def _place(row: Mapping[str, Any]) -> ServiceInstance:
+    return ServiceInstance(
         state=_get(row, "state", str) or "unknown",
         fail_count=_get(row, "fail_count", int),
         starts=_get(row, "starts", int),

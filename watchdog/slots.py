@@ -28,7 +28,7 @@ _SUM_SIZE: Final = hashlib.sha256().digest_size
 _NODE_SIZE_MAX: Final = 63
 
 
-class Fault(Enum):
+class SlotDamage(Enum):
     """Why the contents of a file cannot be trusted."""
 
     BLANK = "blank"
@@ -40,7 +40,7 @@ class Fault(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Loaded:
+class SlotContents:
     """The result of reading a file of two slots.
 
     Without a fault, `payload` is the newest record. If it is DAMAGED and has a payload, this is an
@@ -51,7 +51,7 @@ class Loaded:
     payload: bytes | None
     seq: int
     next_slot: int
-    fault: Fault | None
+    fault: SlotDamage | None
     detail: str = ""
     """The fault as text for an operator."""
 
@@ -61,7 +61,7 @@ class _Slot:
     """One slot as read. If `fault` is None, seq and payload are valid and belong to this node."""
 
     index: int
-    fault: Fault | None
+    fault: SlotDamage | None
     seq: int = 0
     payload: bytes = b""
     detail: str = ""
@@ -87,33 +87,33 @@ def encode(seq: int, payload: bytes, cluster_id: bytes, node: str) -> bytes:
     return whole.ljust(SLOT_SIZE, b"\0")
 
 
-def choose(raw: bytes, cluster_id: bytes, node: str) -> Loaded:
+def choose(raw: bytes, cluster_id: bytes, node: str) -> SlotContents:
     """The newest record in `raw`, the bytes of the whole file. Never raises."""
     if not any(raw):
-        return Loaded(None, 0, 0, Fault.BLANK, "nothing was ever written")
+        return SlotContents(None, 0, 0, SlotDamage.BLANK, "nothing was ever written")
     read = [_read(index, raw, cluster_id, node) for index in range(SLOTS)]
     for slot in read:
-        if slot.fault is Fault.FOREIGN:
-            return Loaded(None, 0, 0, Fault.FOREIGN, slot.detail)
+        if slot.fault is SlotDamage.FOREIGN:
+            return SlotContents(None, 0, 0, SlotDamage.FOREIGN, slot.detail)
     detail = "; ".join(_damage(raw, read))
-    fault = Fault.DAMAGED if detail else None
+    fault = SlotDamage.DAMAGED if detail else None
     valid = [slot for slot in read if slot.fault is None]
     if not valid:
-        return Loaded(None, 0, 0, fault, detail)
+        return SlotContents(None, 0, 0, fault, detail)
     newest = max(valid, key=lambda slot: (slot.seq, slot.payload))
-    return Loaded(newest.payload, newest.seq, 1 - newest.index, fault, detail)
+    return SlotContents(newest.payload, newest.seq, 1 - newest.index, fault, detail)
 
 
 def _damage(raw: bytes, read: list[_Slot]) -> Iterator[str]:
     """Every sign that the newest record may be lost."""
-    yield from (slot.detail for slot in read if slot.fault is Fault.DAMAGED)
+    yield from (slot.detail for slot in read if slot.fault is SlotDamage.DAMAGED)
     if len(raw) != FILE_SIZE:
         yield f"the file has {len(raw)} bytes instead of {FILE_SIZE}"
     first, second = read
     if first.seq == second.seq and first.payload != second.payload:
         yield "two different records have the same number"
     for slot, other in ((first, second), (second, first)):
-        if slot.fault is Fault.BLANK and other.seq > 1:
+        if slot.fault is SlotDamage.BLANK and other.seq > 1:
             yield f"slot {slot.index} is blank, and had a record once"
 
 
@@ -121,7 +121,7 @@ def _read(index: int, raw: bytes, cluster_id: bytes, node: str) -> _Slot:
     """Read one slot. Only the lengths are used before the checksum is verified."""
     slot = raw[offset(index) : offset(index + 1)]
     if not any(slot):
-        return _Slot(index, Fault.BLANK)
+        return _Slot(index, SlotDamage.BLANK)
     if len(slot) < _HEAD.size:
         return _damaged(index, "cut off")
     magic, version, name_size, size, seq, owner = _HEAD.unpack_from(slot)
@@ -133,9 +133,9 @@ def _read(index: int, raw: bytes, cluster_id: bytes, node: str) -> _Slot:
     name = slot[_HEAD.size : _HEAD.size + name_size].decode("ascii", "replace")
     if owner != cluster_id or name != node:
         detail = f"written by node {name} of cluster {owner.hex()[:16]}"
-        return _Slot(index, Fault.FOREIGN, detail=detail)
+        return _Slot(index, SlotDamage.FOREIGN, detail=detail)
     return _Slot(index, None, seq, slot[_HEAD.size + name_size : end])
 
 
 def _damaged(index: int, why: str) -> _Slot:
-    return _Slot(index, Fault.DAMAGED, detail=f"slot {index}: {why}")
+    return _Slot(index, SlotDamage.DAMAGED, detail=f"slot {index}: {why}")

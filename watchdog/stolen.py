@@ -47,7 +47,7 @@ def most_ms(before: dict[bytes, int], after: dict[bytes, int]) -> int:
     return max([0, *(ms - before.get(cpu, ms) for cpu, ms in after.items())])
 
 
-class Meter:
+class StealMeter:
     """Measures late wake-ups, and the time stolen meanwhile or up to a second before."""
 
     def __init__(

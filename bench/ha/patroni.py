@@ -16,7 +16,7 @@ from bench.asking import PORT, USER
 from bench.ha.site import NODES, Site
 from bench.postgres import AS_USER, binary
 from watchdog.cli.demo.lab import LabError
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.processes import RunningNode
 
 VERSION: Final = "4.1.5"
 PROGRAM: Final = Path(f"/var/cache/quorumdog-tests/patroni-{VERSION}/bin/patroni")
@@ -59,7 +59,7 @@ class Patroni:
     def __init__(self, site: Site, settings: Settings) -> None:
         self._site = site
         self._settings = settings
-        self._running: list[Running] = []
+        self._running: list[RunningNode] = []
         self.hosts: Sequence[str] = tuple(site.address(node) for node in NODES)
 
     def start(self) -> None:
@@ -78,7 +78,7 @@ class Patroni:
 
     def _run(self, node: str, name: str, command: Sequence[str]) -> None:
         log = self._site.folder / node / f"{name}.log"
-        self._running.append(Running(self._site.lab.command(node, command), log, {}))
+        self._running.append(RunningNode(self._site.lab.command(node, command), log, {}))
 
     def _etcd(self, node: str) -> list[str]:
         peers = {name: f"http://{self._site.address(name)}:2380" for name in NODES}

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from bench.ha.site import NODES, Site
-from watchdog.cli.demo.cluster import Cluster, Layout
+from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.lab import VIP, run
 from watchdog.cli.privileges import best_scheduling
 
@@ -19,14 +19,14 @@ class Quorumdog:
 
     def __init__(self, site: Site, timing: str) -> None:
         self._site = site
-        layout = Layout(
+        layout = ClusterLayout(
             {node: site.address(node) for node in NODES},
             (f"{VIP}/24",),
             scheduling=best_scheduling(),
             timing=timing,
             tables=TABLE,
         )
-        self._cluster = Cluster(site.folder, layout, site.lab, site.interrupt)
+        self._cluster = DemoCluster(site.folder, layout, site.lab, site.interrupt)
 
     def start(self) -> None:
         """Start the servers, then the daemons."""

@@ -21,7 +21,7 @@ from bench.postgres import AS_USER, binary
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import Lab, LabError, run
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.processes import RunningNode
 
 NODES: Final = ("alpha", "beta", "gamma")
 FOLDER: Final = "/var/tmp"
@@ -190,7 +190,7 @@ class Site:
         self.ask(node, "SELECT pg_prewarm('ballast')")
         words = [binary("pgbench"), *LOAD, "-h", self.address(node), "-U", USER, USER]
         command = ["ip", "netns", "exec", self.lab.network, *words]
-        load = Running(command, self.folder / "load.log", {})
+        load = RunningNode(command, self.folder / "load.log", {})
         self._writer.every(EVERY_MS)
         try:
             yield

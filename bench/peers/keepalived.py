@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from bench.peers.stage import NODES, Stage
 from watchdog.cli.demo.lab import INTERFACE, VIP
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.processes import RunningNode
 
 PACKAGES: Final = ("keepalived",)
 PRIORITIES: Final = dict(zip(NODES, (102, 101, 100), strict=True))
@@ -71,7 +71,7 @@ class Keepalived:
     def __init__(self, stage: Stage, settings: Settings) -> None:
         self._stage = stage
         self._settings = settings
-        self._running: dict[str, Running] = {}
+        self._running: dict[str, RunningNode] = {}
 
     def start_all(self) -> None:
         """Everything, from nothing."""
@@ -104,7 +104,7 @@ class Keepalived:
         command += ["--vrrp_pid", str(home / "vrrp.pid")]
         for pidfile in ("main.pid", "vrrp.pid"):
             (home / pidfile).unlink(missing_ok=True)
-        self._running[node] = Running(self._stage.lab.command(node, command), home / "log", {})
+        self._running[node] = RunningNode(self._stage.lab.command(node, command), home / "log", {})
 
     def is_ready(self) -> bool:
         """The first in priority holds again."""

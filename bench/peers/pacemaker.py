@@ -13,7 +13,7 @@ from xml.etree import ElementTree as ET
 
 from bench.peers.stage import NODES, Stage
 from watchdog.cli.demo.lab import VIP, LabError, run
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.processes import RunningNode
 
 PACKAGES: Final = ("corosync", "pacemaker", "resource-agents")
 LOOK_S: Final = 0.5
@@ -133,7 +133,7 @@ class Pacemaker:
         self._is_group = is_group
         self._stage = stage
         self._settings = settings
-        self._running: dict[str, Running] = {}
+        self._running: dict[str, RunningNode] = {}
         self._looked_at = 0.0
         self._was_well = False
 
@@ -183,7 +183,7 @@ class Pacemaker:
         inner = ["unshare", "--mount", "--uts", "--propagation", "private", str(home / "start")]
         environment = {"PCMK_logfile": str(home / "pacemaker.log"), "PCMK_logfacility": "none"}
         command = self._stage.lab.command(node, inner)
-        self._running[node] = Running(command, home / "log", environment)
+        self._running[node] = RunningNode(command, home / "log", environment)
 
     def _tool(self, *command: str) -> str:
         """Run one of its programs on a node whose daemons run."""

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from bench.peers.stage import NODES, Stage
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, INTERFACE, VIP, LabError
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.processes import RunningNode
 
 PACKAGES: Final = ("pgpool2",)
 STARTS_MAX: Final = 4
@@ -81,7 +81,7 @@ class Pgpool:
         self._more = LEAN if is_lean else ()
         self._checking: set[str] = set()
         self._starts = dict.fromkeys(NODES, 0)
-        self._running: dict[str, Running] = {}
+        self._running: dict[str, RunningNode] = {}
         self._logged: dict[str, int] = {}
 
     def start_all(self) -> None:
@@ -113,7 +113,7 @@ class Pgpool:
         self._starts[node] += 1
         command = ["unshare", "--ipc", "/usr/sbin/pgpool", "-n", "-f", str(home / "pgpool.conf")]
         command += ["-F", str(home / "pcp.conf"), "-a", str(home / "pool_hba.conf")]
-        self._running[node] = Running(self._stage.lab.command(node, command), log, {})
+        self._running[node] = RunningNode(self._stage.lab.command(node, command), log, {})
 
     def is_ready(self) -> bool:
         """Lifecheck runs everywhere; who has ended is started again."""

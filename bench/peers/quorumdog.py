@@ -4,7 +4,7 @@ from typing import Final
 
 from bench.peers.stage import NODES, PIDFILE, Stage
 from watchdog.cli.demo.cluster import PIDFILE as WATCHED
-from watchdog.cli.demo.cluster import Cluster, Layout
+from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.lab import VIP, run
 from watchdog.cli.privileges import best_scheduling
 
@@ -18,14 +18,14 @@ class Quorumdog:
     def __init__(self, stage: Stage, timing: str) -> None:
         self._stage = stage
         addresses = {name: place.address for name, place in stage.lab.places.items()}
-        layout = Layout(
+        layout = ClusterLayout(
             addresses,
             (f"{VIP}/24",),
             scheduling=best_scheduling(),
             timing=timing,
             has_service=True,
         )
-        self._cluster = Cluster(stage.folder, layout, stage.lab, stage.interrupt)
+        self._cluster = DemoCluster(stage.folder, layout, stage.lab, stage.interrupt)
 
     def start_all(self) -> None:
         """Everything, from nothing."""

@@ -22,7 +22,7 @@ from bench.peers.watching import Spec
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import Journal, now_ns, read
 from watchdog.cli.demo.lab import NETNS_FOLDER, VIP, Lab, LabError
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.processes import RunningNode
 
 NODES: Final = ("alpha", "beta", "gamma")
 REPOSITORY: Final = Path(__file__).parents[2]
@@ -43,7 +43,7 @@ class Stage:
         self._rest = b""
         self._state = State(VIP, set(), set())
         self._last: dict[str, Any] = {}
-        self._services: dict[str, Running] = {}
+        self._services: dict[str, RunningNode] = {}
         self._watching = self._watch()
 
     def _watch(self) -> subprocess.Popen[bytes]:
@@ -145,7 +145,7 @@ class Stage:
         """Start the answering process of a node."""
         log = self.home(node) / "service.log"
         command = self.lab.command(node, self.service_command(node))
-        self._services[node] = Running(command, log, {})
+        self._services[node] = RunningNode(command, log, {})
 
     def wait_service(self, node: str) -> None:
         """Wait until the answering process of a node runs."""

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog.cli.demo import observer
-from watchdog.cli.demo.client import Client
+from watchdog.cli.demo.client import VipClient
 from watchdog.cli.demo.journal import Journal, now_ns
 from watchdog.cli.demo.outside import NICE, inside
 
@@ -141,7 +141,7 @@ class Asking:
     """The client: the answers it gets, by what is missing between them."""
 
     def __init__(self, vip: str, journal: Journal) -> None:
-        self._client = Client(vip)
+        self._client = VipClient(vip)
         self._journal = journal
         self._last_ns = 0
         self._node = ""
@@ -251,7 +251,7 @@ class Watching:
             if wire.node in moved:
                 wire.forget(0)
 
-    def _change(self, seen: int, change: observer.Change | None) -> dict[str, Any]:
+    def _change(self, seen: int, change: observer.AddressChange | None) -> dict[str, Any]:
         if change is None:
             return {"t": seen, "kind": "lost"}
         name, _ = self._spec.nodes.get(change.nsid, ("network", ""))

@@ -13,7 +13,7 @@ from typing import NamedTuple, Protocol
 from watchdog.plan import ProbePlan
 
 
-class Outcome(NamedTuple):
+class ProbeOutcome(NamedTuple):
     """The result of one run."""
 
     ok: bool
@@ -28,7 +28,7 @@ class Probe(Protocol):
     def doing(self) -> str:
         """What the current run is waiting for; becomes the detail of a time-out."""
 
-    async def run(self) -> Outcome:
+    async def run(self) -> ProbeOutcome:
         """Run the probe once."""
 
     def close(self) -> None:

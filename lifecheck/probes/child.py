@@ -22,7 +22,7 @@ UNKNOWN_END: Final = -1000
 """The command was reaped elsewhere, so its exit code is lost; treated as an unknown signal."""
 
 
-class Child:
+class CommandProcess:
     """Starts `argv`; OSError if it cannot be started."""
 
     def __init__(

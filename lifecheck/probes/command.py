@@ -11,10 +11,10 @@ import stat
 from collections.abc import Mapping
 from typing import Any, Final, get_args
 
-from lifecheck.probes import Outcome, styles, words
-from lifecheck.probes.child import ENVIRONMENT, PATH, Child
-from lifecheck.probes.offload import HangingError, Offload
-from lifecheck.probes.pattern import TOO_SLOW, Pattern, TooSlowError
+from lifecheck.probes import ProbeOutcome, styles, words
+from lifecheck.probes.child import ENVIRONMENT, PATH, CommandProcess
+from lifecheck.probes.offload import HangingError, ThreadRunner
+from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
 from watchdog import programs
 
 STYLES: Final = get_args(styles.Style)
@@ -23,12 +23,14 @@ STYLES: Final = get_args(styles.Style)
 class CommandProbe:
     """Runs one command. Only its first word is ever shown, because arguments may hold secrets."""
 
-    def __init__(self, argv: tuple[str, ...], style: styles.Style, output: Pattern | None) -> None:
+    def __init__(
+        self, argv: tuple[str, ...], style: styles.Style, output: BoundedPattern | None
+    ) -> None:
         self._argv, self._style, self._output = argv, style, output
         self._name = words.clean(argv[0], 80)
         self._doing = ""
-        self._offload: Offload[str] = Offload(f"looking at {self._name}")
-        self._child: Child | None = None
+        self._offload: ThreadRunner[str] = ThreadRunner(f"looking at {self._name}")
+        self._child: CommandProcess | None = None
 
     @property
     def doing(self) -> str:
@@ -36,7 +38,7 @@ class CommandProbe:
         said = "" if self._child is None else words.last_line(self._child.said())
         return words.clean(f"{self._doing}; its last output: {said}" if said else self._doing)
 
-    async def run(self) -> Outcome:
+    async def run(self) -> ProbeOutcome:
         """Run the command once, until it ends."""
         if self._child is not None and (hanging := self._child.hanging()):
             self._doing = f"waiting for {self._name} to end: {hanging}"
@@ -45,14 +47,14 @@ class CommandProbe:
         try:
             path = await self._offload.call(lambda: find(self._argv[0]))
             given = {**ENVIRONMENT, **styles.GIVEN.get(self._style, {})}
-            self._child = child = Child(path, self._argv, given)
+            self._child = child = CommandProcess(path, self._argv, given)
         except HangingError as error:
-            return Outcome(False, str(error))
+            return ProbeOutcome(False, str(error))
         except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or str(error)
             cause = await self._cause() if isinstance(error, OSError) and error.errno else ""
             text = f"{self._name} {cause}cannot be started: {reason}"
-            return Outcome(False, words.clean(text))
+            return ProbeOutcome(False, words.clean(text))
         output = b""
         try:
             code = await child.wait()
@@ -72,17 +74,17 @@ class CommandProbe:
         if self._child is not None:
             self._child.forget()
 
-    def _judge(self, code: int, output: str) -> Outcome:
+    def _judge(self, code: int, output: str) -> ProbeOutcome:
         outcome = styles.judge(self._style, code, output)
         if not outcome.ok or self._output is None:
             return outcome
         try:
             found = self._output.search(output) is not None
         except TooSlowError:
-            return Outcome(False, TOO_SLOW)
+            return ProbeOutcome(False, TOO_SLOW)
         wanted = words.clean(self._output.text, 60)
         text = outcome.detail if found else f"no {wanted!r} in its output: {outcome.detail}"
-        return Outcome(found, words.clean(text))
+        return ProbeOutcome(found, words.clean(text))
 
 
 def find(name: str) -> str:
@@ -141,4 +143,4 @@ def make(options: Mapping[str, Any]) -> CommandProbe:
         raise ValueError("command: needs a program, and no word may hold a NUL")
     if style not in STYLES:
         raise ValueError(f"command: style is one of {', '.join(STYLES)}")
-    return CommandProbe(tuple(argv), style, None if output is None else Pattern(output))
+    return CommandProbe(tuple(argv), style, None if output is None else BoundedPattern(output))

@@ -22,7 +22,7 @@ FILTER: Final = 1
 """Number of ICMP_FILTER and ICMP6_FILTER: one bit for each packet type that is dropped."""
 
 
-class Echoes:
+class EchoSocket:
     """Sends echo requests, and calls the function that waits for the answer."""
 
     def __init__(self, version: int, sock: socket.socket, *, raw: bool) -> None:

@@ -11,7 +11,7 @@ import socket
 from typing import Final
 
 from lifecheck.probes import words
-from lifecheck.probes.offload import HangingError, Offload
+from lifecheck.probes.offload import HangingError, ThreadRunner
 
 ADDRESSES_MAX: Final = 8
 SocketAddress = tuple[str, int] | tuple[str, int, int, int] | tuple[int, bytes]
@@ -28,7 +28,7 @@ class Endpoint:
     def __init__(self, host: str, port: int) -> None:
         self._host, self._port = host, port
         self.name = join(host, port)
-        self._resolver: Offload[list[Address]] = Offload(f"looking up {host}")
+        self._resolver: ThreadRunner[list[Address]] = ThreadRunner(f"looking up {host}")
 
     async def connect(self) -> socket.socket:
         """Return a connected non-blocking socket. ConnectError says why there is none."""

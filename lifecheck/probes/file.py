@@ -8,8 +8,8 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from lifecheck.probes import Outcome, words
-from lifecheck.probes.offload import HangingError, Offload
+from lifecheck.probes import ProbeOutcome, words
+from lifecheck.probes.offload import HangingError, ThreadRunner
 
 
 class FileProbe:
@@ -18,31 +18,31 @@ class FileProbe:
     def __init__(self, path: str, age_max_ms: int | None) -> None:
         self.doing = f"looking at {words.clean(path, 100)}"
         self._path, self._age_max_ms = path, age_max_ms
-        self._offload: Offload[os.stat_result] = Offload(self.doing)
+        self._offload: ThreadRunner[os.stat_result] = ThreadRunner(self.doing)
 
-    async def run(self) -> Outcome:
+    async def run(self) -> ProbeOutcome:
         """Look at the file once."""
         try:
             seen = await self._offload.call(lambda: os.stat(self._path))
         except HangingError as error:
-            return Outcome(False, str(error))
+            return ProbeOutcome(False, str(error))
         except OSError as error:
-            return Outcome(False, words.fault(error, self._path))
+            return ProbeOutcome(False, words.fault(error, self._path))
         except ValueError as error:
-            return Outcome(False, words.clean(f"{self._path}: {error}"))
+            return ProbeOutcome(False, words.clean(f"{self._path}: {error}"))
         return judge(self._path, time.time() - seen.st_mtime, self._age_max_ms)
 
     def close(self) -> None:
         """Nothing is kept."""
 
 
-def judge(path: str, age_s: float, age_max_ms: int | None) -> Outcome:
+def judge(path: str, age_s: float, age_max_ms: int | None) -> ProbeOutcome:
     """Return the outcome for a file that was modified `age_s` ago, by the wall clock."""
     age_s = max(0.0, age_s)
     if age_max_ms is not None and age_s * 1000 > age_max_ms:
         allowed = f"{age_max_ms / 1000:g} s allowed"
-        return Outcome(False, words.clean(f"{path} was written {age_s:.1f} s ago, {allowed}"))
-    return Outcome(True, words.clean(f"{path} was written {age_s:.1f} s ago"))
+        return ProbeOutcome(False, words.clean(f"{path} was written {age_s:.1f} s ago, {allowed}"))
+    return ProbeOutcome(True, words.clean(f"{path} was written {age_s:.1f} s ago"))
 
 
 def make(options: Mapping[str, Any]) -> FileProbe:

@@ -9,14 +9,14 @@ import os
 import stat
 from typing import Final, NamedTuple
 
-from lifecheck.probes.lines import Lines
+from lifecheck.probes.lines import LineSplitter
 
 CHUNK: Final = 256 * 1024
 BEHIND_MAX: Final = 64 * 1024 * 1024
 JUMP_TO: Final = 4 * 1024 * 1024
 
 
-class Batch(NamedTuple):
+class LogBatch(NamedTuple):
     """The result of one read."""
 
     lines: list[bytes]
@@ -25,17 +25,17 @@ class Batch(NamedTuple):
     more: bool
 
 
-class Follower:
+class LogFollower:
     """Reads the new lines of one log."""
 
     def __init__(self, path: str) -> None:
         self._path = path
         self._fd = -1
         self._position = 0
-        self._lines = Lines()
+        self._lines = LineSplitter()
         self._at_start = True
         self._ever_seen = False
-        self.untaken: Batch | None = None
+        self.untaken: LogBatch | None = None
         """The last batch, until `take` returns it; it survives a run that was cancelled."""
 
     def read(self) -> None:
@@ -43,10 +43,10 @@ class Follower:
         if self.untaken is None:
             self.untaken = self._read()
 
-    def take(self) -> Batch:
+    def take(self) -> LogBatch:
         """Return the last batch, once."""
         batch, self.untaken = self.untaken, None
-        return batch or Batch([], "", False)
+        return batch or LogBatch([], "", False)
 
     def close(self) -> None:
         """Close the file."""
@@ -54,12 +54,12 @@ class Follower:
             os.close(self._fd)
             self._fd = -1
 
-    def _read(self) -> Batch:
+    def _read(self) -> LogBatch:
         at_start, self._at_start = self._at_start, False
         there = self._look()
         if self._fd < 0:
             if there is None:
-                return Batch([], "does not exist now", False)
+                return LogBatch([], "does not exist now", False)
             self._open(at_end=at_start)
         note = self._jump()
         data = os.pread(self._fd, CHUNK, self._position)
@@ -67,15 +67,17 @@ class Follower:
         replaced = there is not None and not os.path.samestat(seen, there)
         if data:
             self._position += len(data)
-            return Batch(self._lines.feed(data), note, replaced or len(data) == CHUNK)
+            return LogBatch(self._lines.feed(data), note, replaced or len(data) == CHUNK)
         if seen.st_size < self._position:
             self._position = 0
-            return Batch(self._lines.finish(), "was emptied", True)
+            return LogBatch(self._lines.finish(), "was emptied", True)
         if replaced:
             last = self._lines.finish()
             self._open(at_end=False)
-            return Batch(last, "was replaced", True)
-        return Batch(self._lines.feed(b""), note or ("" if there else "does not exist now"), False)
+            return LogBatch(last, "was replaced", True)
+        return LogBatch(
+            self._lines.feed(b""), note or ("" if there else "does not exist now"), False
+        )
 
     def _look(self) -> os.stat_result | None:
         try:

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from lifecheck.probes import Outcome, words
+from lifecheck.probes import ProbeOutcome, words
 from lifecheck.probes.endpoint import ConnectError, Endpoint, join
-from lifecheck.probes.pattern import TOO_SLOW, Pattern, TooSlowError
+from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
 from lifecheck.probes.stream import PlainStream, TlsStream, handshake
 
 HEAD_MAX: Final = 16 * 1024
@@ -47,18 +47,18 @@ class Url(NamedTuple):
 class HttpProbe:
     """Requests one URL."""
 
-    def __init__(self, url: Url, statuses: frozenset[int], body: Pattern | None) -> None:
+    def __init__(self, url: Url, statuses: frozenset[int], body: BoundedPattern | None) -> None:
         self.doing = ""
         self._url, self._statuses, self._body = url, statuses, body
         self._endpoint = Endpoint(url.host, url.port)
 
-    async def run(self) -> Outcome:
+    async def run(self) -> ProbeOutcome:
         """Send one request."""
         self.doing = f"connecting to {self._endpoint.name}"
         try:
             connection = await self._endpoint.connect()
         except ConnectError as error:
-            return Outcome(False, str(error))
+            return ProbeOutcome(False, str(error))
         with connection:
             try:
                 stream: PlainStream | TlsStream = PlainStream(connection)
@@ -67,21 +67,21 @@ class HttpProbe:
                     stream = await handshake(connection, _context(), self._url.host)
                 return await self._ask(stream)
             except TooSlowError:
-                return Outcome(False, TOO_SLOW)
+                return ProbeOutcome(False, TOO_SLOW)
             except ssl.SSLError as error:
                 reason = f"TLS with {self._endpoint.name} failed: {error.reason or error}"
                 if error.reason in NO_TLS:
                     reason += ": it does not speak TLS, so the URL begins with http://"
-                return Outcome(False, words.clean(reason))
+                return ProbeOutcome(False, words.clean(reason))
             except OSError as error:
-                return Outcome(False, words.fault(error, self._endpoint.name))
+                return ProbeOutcome(False, words.fault(error, self._endpoint.name))
             except ValueError as error:  # the host name is not allowed in TLS
-                return Outcome(False, words.clean(f"{self._endpoint.name}: {error}"))
+                return ProbeOutcome(False, words.clean(f"{self._endpoint.name}: {error}"))
 
     def close(self) -> None:
         """Nothing is kept."""
 
-    async def _ask(self, stream: PlainStream | TlsStream) -> Outcome:
+    async def _ask(self, stream: PlainStream | TlsStream) -> ProbeOutcome:
         name = self._url.name
         self.doing = f"waiting for an answer of {name}"
         await stream.send(request(self._url))
@@ -92,21 +92,23 @@ class HttpProbe:
             head = split_head(received)
             if head is None and not piece:
                 said = f"{name} closed after saying {words.quoted(received)}"
-                return Outcome(False, words.clean(said))
+                return ProbeOutcome(False, words.clean(said))
         if head is None:
-            return Outcome(False, f"{name} sent more than {HEAD_MAX} bytes of headers")
+            return ProbeOutcome(False, f"{name} sent more than {HEAD_MAX} bytes of headers")
         return await self._judge(stream, *head)
 
-    async def _judge(self, stream: PlainStream | TlsStream, head: bytes, body: bytes) -> Outcome:
+    async def _judge(
+        self, stream: PlainStream | TlsStream, head: bytes, body: bytes
+    ) -> ProbeOutcome:
         name, status = self._url.name, parse_status(head)
         if status is None:
-            return Outcome(
+            return ProbeOutcome(
                 False, words.clean(f"{name} said {words.quoted(head)}, which is no HTTP")
             )
         if status not in self._statuses:
-            return Outcome(False, f"{name} answered {status}{_about(status)}")
+            return ProbeOutcome(False, f"{name} answered {status}{_about(status)}")
         if self._body is None:
-            return Outcome(True, f"{name} answered {status}")
+            return ProbeOutcome(True, f"{name} answered {status}")
         length = min(BODY_MAX, content_length(head))
         while len(body) < length:
             self.doing = f"reading the body of {name}: {len(body)} bytes so far"
@@ -117,7 +119,7 @@ class HttpProbe:
         found = self._body.search(words.decoded(body[:length])) is not None
         what = f"{words.clean(self._body.text, 60)!r} in {min(len(body), length)} bytes of body"
         text = f"{name} answered {status}, {'found' if found else 'no'} {what}"
-        return Outcome(found, words.clean(text))
+        return ProbeOutcome(found, words.clean(text))
 
 
 def _about(status: int) -> str:
@@ -194,5 +196,5 @@ def _context() -> ssl.SSLContext:
 def make(options: Mapping[str, Any]) -> HttpProbe:
     """Options: url, status (list of codes), body (pattern or null)."""
     body = options.get("body")
-    pattern = None if body is None else Pattern(body)
+    pattern = None if body is None else BoundedPattern(body)
     return HttpProbe(parse_url(options["url"]), frozenset(options["status"]), pattern)

@@ -9,7 +9,7 @@ LINE_MAX: Final = 4 * 1024
 QUIET_LOOKS: Final = 2
 
 
-class Lines:
+class LineSplitter:
     """Splits bytes into lines, and keeps the last line until it is complete."""
 
     def __init__(self) -> None:

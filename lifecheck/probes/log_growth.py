@@ -10,8 +10,8 @@ import time
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from lifecheck.probes import Outcome, words
-from lifecheck.probes.offload import HangingError, Offload
+from lifecheck.probes import ProbeOutcome, words
+from lifecheck.probes.offload import HangingError, ThreadRunner
 
 
 class FileState(NamedTuple):
@@ -22,7 +22,7 @@ class FileState(NamedTuple):
     size: int
 
 
-class Growth:
+class GrowthTracker:
     """Remembers when a file last grew; pure."""
 
     def __init__(self, path: str, within_ms: int) -> None:
@@ -30,11 +30,11 @@ class Growth:
         self._last: FileState | None = None
         self._grew_ms = 0.0
 
-    def look(self, now_ms: float, current: FileState | None) -> Outcome:
+    def look(self, now_ms: float, current: FileState | None) -> ProbeOutcome:
         """Return the outcome of a look. `current` is None if there is no file."""
         if self._last is None:
             if current is None:
-                return Outcome(False, words.clean(f"{self._path} does not exist"))
+                return ProbeOutcome(False, words.clean(f"{self._path} does not exist"))
             self._grew_ms = now_ms  # the first look starts the first period
         elif current is not None:
             same = current.identity == self._last.identity and current.size >= self._last.size
@@ -47,7 +47,7 @@ class Growth:
         state = "does not exist" if gone else f"has {self._last.size} bytes"
         text = f"{self._path} {state}, last growth seen {silent_ms / 1000:.1f} s ago"
         allowed = "" if ok else f", {self._within_ms / 1000:g} s allowed"
-        return Outcome(ok, words.clean(text + allowed))
+        return ProbeOutcome(ok, words.clean(text + allowed))
 
 
 class LogGrowthProbe:
@@ -56,19 +56,19 @@ class LogGrowthProbe:
     def __init__(self, path: str, within_ms: int) -> None:
         self.doing = f"looking at {words.clean(path, 100)}"
         self._path = path
-        self._growth = Growth(path, within_ms)
-        self._offload: Offload[FileState | None] = Offload(self.doing)
+        self._growth = GrowthTracker(path, within_ms)
+        self._offload: ThreadRunner[FileState | None] = ThreadRunner(self.doing)
 
-    async def run(self) -> Outcome:
+    async def run(self) -> ProbeOutcome:
         """Look at the file once."""
         try:
             current = await self._offload.call(lambda: look(self._path))
         except HangingError as error:
-            return Outcome(False, str(error))
+            return ProbeOutcome(False, str(error))
         except OSError as error:
-            return Outcome(False, words.fault(error, self._path))
+            return ProbeOutcome(False, words.fault(error, self._path))
         except ValueError as error:
-            return Outcome(False, words.clean(f"{self._path}: {error}"))
+            return ProbeOutcome(False, words.clean(f"{self._path}: {error}"))
         return self._growth.look(time.monotonic() * 1000, current)
 
     def close(self) -> None:

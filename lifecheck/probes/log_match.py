@@ -9,11 +9,11 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from lifecheck.probes import Outcome, words
-from lifecheck.probes.follow import Follower
+from lifecheck.probes import ProbeOutcome, words
+from lifecheck.probes.follow import LogFollower
 from lifecheck.probes.lines import LINE_MAX
-from lifecheck.probes.offload import HangingError, Offload
-from lifecheck.probes.pattern import TOO_SLOW, Pattern, TooSlowError
+from lifecheck.probes.offload import HangingError, ThreadRunner
+from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
 
 BATCHES_MAX: Final = 16
 LINES_AT_ONCE: Final = 64
@@ -22,32 +22,32 @@ LINES_AT_ONCE: Final = 64
 class LogMatchProbe:
     """Reads new lines and remembers the last match."""
 
-    def __init__(self, path: str, pattern: Pattern, hold_ms: int) -> None:
+    def __init__(self, path: str, pattern: BoundedPattern, hold_ms: int) -> None:
         self.doing = f"reading {words.clean(path, 100)}"
         self._path, self._pattern, self._hold_ms = path, pattern, hold_ms
-        self._follower = Follower(path)
-        self._offload: Offload[None] = Offload(self.doing)
+        self._follower = LogFollower(path)
+        self._offload: ThreadRunner[None] = ThreadRunner(self.doing)
         self._matched_ms = float("-inf")
         self._line = ""
 
-    async def run(self) -> Outcome:
+    async def run(self) -> ProbeOutcome:
         """Read the new lines."""
         try:
             count, note = await self._read()
         except TooSlowError:
-            return Outcome(False, TOO_SLOW)
+            return ProbeOutcome(False, TOO_SLOW)
         except HangingError as error:
-            return Outcome(False, str(error))
+            return ProbeOutcome(False, str(error))
         except OSError as error:
-            return Outcome(False, words.fault(error, self._path))
+            return ProbeOutcome(False, words.fault(error, self._path))
         except ValueError as error:
-            return Outcome(False, words.clean(f"{self._path}: {error}"))
+            return ProbeOutcome(False, words.clean(f"{self._path}: {error}"))
         since_ms = _now_ms() - self._matched_ms
         if since_ms <= self._hold_ms:
             said = f"{since_ms / 1000:.1f} s ago: {self._line}"
-            return Outcome(False, words.clean(f"{self._path} said {said}"))
+            return ProbeOutcome(False, words.clean(f"{self._path} said {said}"))
         state = f" ({note})" if note else ""
-        return Outcome(True, words.clean(f"{self._path}{state}: {count} new lines, no match"))
+        return ProbeOutcome(True, words.clean(f"{self._path}{state}: {count} new lines, no match"))
 
     def close(self) -> None:
         """Close the file."""
@@ -90,4 +90,4 @@ def _now_ms() -> float:
 
 def make(options: Mapping[str, Any]) -> LogMatchProbe:
     """Options: path, pattern, hold_ms."""
-    return LogMatchProbe(options["path"], Pattern(options["pattern"]), options["hold_ms"])
+    return LogMatchProbe(options["path"], BoundedPattern(options["pattern"]), options["hold_ms"])

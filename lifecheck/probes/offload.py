@@ -20,7 +20,7 @@ class HangingError(Exception):
     """The previous call has not returned yet; the text says for how long."""
 
 
-class Offload(Generic[T]):
+class ThreadRunner(Generic[T]):
     """Runs functions in a thread, one at a time."""
 
     def __init__(self, doing: str) -> None:

@@ -21,7 +21,7 @@ class TooSlowError(Exception):
     """The search used up its CPU time."""
 
 
-class Pattern:
+class BoundedPattern:
     """One pattern; `text` is the pattern as configured."""
 
     def __init__(self, text: str) -> None:
@@ -39,14 +39,14 @@ class Pattern:
         """Return the first text that matches. BUDGET_MS is the limit for all of them together."""
         if threading.current_thread() is not threading.main_thread():
             return self._look(texts)
-        with _Alarm():
+        with _CpuTimer():
             return self._look(texts)
 
     def _look(self, texts: Iterable[str]) -> str | None:
         return next((text for text in texts if self._compiled.search(text)), None)
 
 
-class _Alarm:
+class _CpuTimer:
     """Raises TooSlowError in the main thread after BUDGET_MS of CPU time."""
 
     def __init__(self) -> None:

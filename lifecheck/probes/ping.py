@@ -11,8 +11,8 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from lifecheck.probes import Outcome, PingSockets, icmp, words
-from lifecheck.probes.echoes import Echoes
+from lifecheck.probes import PingSockets, ProbeOutcome, icmp, words
+from lifecheck.probes.echoes import EchoSocket
 
 AGAIN_S: Final = 0.5
 ADDRESSES_MAX: Final = 64
@@ -29,26 +29,26 @@ class PingProbe:
 
     def __init__(self, addresses: Sequence[str], ping_sockets: PingSockets) -> None:
         self._addresses, self._ping_sockets = addresses, ping_sockets
-        self._own: dict[int, Echoes] = {}
+        self._own: dict[int, EchoSocket] = {}
         self._sequence = 0
         self.doing = f"waiting for an answer of {words.clean(', '.join(addresses), 120)}"
 
-    async def run(self) -> Outcome:
+    async def run(self) -> ProbeOutcome:
         """Send echoes until one address answers."""
         loop = asyncio.get_running_loop()
         start_s = loop.time()
         first: asyncio.Future[str] = loop.create_future()
-        asked: dict[bytes, tuple[Echoes, str]] = {}
+        asked: dict[bytes, tuple[EchoSocket, str]] = {}
         try:
             faults = self._expect(asked, first)
             while True:  # until the caller cancels the run
                 faults += self._send(asked)
                 if not asked:
-                    return Outcome(False, words.clean("; ".join(faults)))
+                    return ProbeOutcome(False, words.clean("; ".join(faults)))
                 await asyncio.wait({first}, timeout=AGAIN_S)
                 if first.done():
                     took = (loop.time() - start_s) * 1000
-                    return Outcome(True, f"{first.result()} answered in {took:.1f} ms")
+                    return ProbeOutcome(True, f"{first.result()} answered in {took:.1f} ms")
         finally:
             for nonce, (echoes, _) in asked.items():
                 echoes.forget(nonce)
@@ -60,7 +60,7 @@ class PingProbe:
         self._own.clear()
 
     def _expect(
-        self, asked: dict[bytes, tuple[Echoes, str]], first: "asyncio.Future[str]"
+        self, asked: dict[bytes, tuple[EchoSocket, str]], first: "asyncio.Future[str]"
     ) -> list[str]:
         """Wait for answers, before anything is sent. Return the errors."""
         faults = []
@@ -76,7 +76,7 @@ class PingProbe:
             asked[nonce] = (echoes, address)
         return faults
 
-    def _send(self, asked: dict[bytes, tuple[Echoes, str]]) -> list[str]:
+    def _send(self, asked: dict[bytes, tuple[EchoSocket, str]]) -> list[str]:
         """Send to all addresses. One that fails is left out for the rest of this run."""
         self._sequence += 1
         faults = []
@@ -91,17 +91,19 @@ class PingProbe:
                 echoes.forget(nonce)
         return faults
 
-    def _echoes(self, version: int) -> Echoes:
+    def _echoes(self, version: int) -> EchoSocket:
         """Return the shared raw socket of this IP version, or else an unprivileged one."""
         raw = self._ping_sockets.icmp if version == 4 else self._ping_sockets.icmp6
         if raw is not None:
             shared = self._ping_sockets.shared.get(raw.fileno())
-            if not isinstance(shared, Echoes):
-                shared = self._ping_sockets.shared[raw.fileno()] = Echoes(version, raw, raw=True)
+            if not isinstance(shared, EchoSocket):
+                shared = self._ping_sockets.shared[raw.fileno()] = EchoSocket(
+                    version, raw, raw=True
+                )
             return shared
         if version not in self._own:
             sock = socket.socket(FAMILIES[version], socket.SOCK_DGRAM, PROTOCOLS[version])
-            self._own[version] = Echoes(version, sock, raw=False)
+            self._own[version] = EchoSocket(version, sock, raw=False)
         return self._own[version]
 
 

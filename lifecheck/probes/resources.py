@@ -8,45 +8,47 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from lifecheck.probes import Outcome, words
-from lifecheck.probes.offload import HangingError, Offload
+from lifecheck.probes import ProbeOutcome, words
+from lifecheck.probes.offload import HangingError, ThreadRunner
 
 MEMINFO: Final = "/proc/meminfo"
 
 
-class Limit:
+class UsageLimit:
     """A limit with hysteresis."""
 
     def __init__(self, maximum: float, clear: float) -> None:
         self._maximum, self._clear = maximum, clear
         self._failed = False
 
-    def judge(self, value: float, text: str) -> Outcome:
+    def judge(self, value: float, text: str) -> ProbeOutcome:
         """Return the outcome for a new value; `text` describes it."""
         bound = self._clear if self._failed else self._maximum
         again = "again well at" if self._failed else "at most"
         self._failed = value > bound
-        return Outcome(not self._failed, words.clean(f"{text}, {again} {bound:g}"))
+        return ProbeOutcome(not self._failed, words.clean(f"{text}, {again} {bound:g}"))
 
 
-class FigureProbe:
+class UsageProbe:
     """Reads one value in a thread and compares it with its limit."""
 
-    def __init__(self, doing: str, limit: Limit, read: Callable[[], tuple[float, str]]) -> None:
+    def __init__(
+        self, doing: str, limit: UsageLimit, read: Callable[[], tuple[float, str]]
+    ) -> None:
         self.doing = doing
         self._limit, self._read = limit, read
-        self._offload: Offload[tuple[float, str]] = Offload(doing)
+        self._offload: ThreadRunner[tuple[float, str]] = ThreadRunner(doing)
 
-    async def run(self) -> Outcome:
+    async def run(self) -> ProbeOutcome:
         """Read the value once."""
         try:
             value, text = await self._offload.call(self._read)
         except HangingError as error:
-            return Outcome(False, str(error))
+            return ProbeOutcome(False, str(error))
         except OSError as error:
-            return Outcome(False, words.fault(error, self.doing.removeprefix("looking at ")))
+            return ProbeOutcome(False, words.fault(error, self.doing.removeprefix("looking at ")))
         except ValueError as error:
-            return Outcome(False, words.clean(f"{self.doing}: {error}"))
+            return ProbeOutcome(False, words.clean(f"{self.doing}: {error}"))
         return self._limit.judge(value, text)
 
     def close(self) -> None:
@@ -88,20 +90,20 @@ def _disk(path: str) -> tuple[float, str]:
     return percent, f"{path} {percent} % used"
 
 
-def _make_load(options: Mapping[str, Any]) -> FigureProbe:
-    limit = Limit(options["max"], _clear(options, "clear", "max"))
-    return FigureProbe("reading the load", limit, _load)
+def _make_load(options: Mapping[str, Any]) -> UsageProbe:
+    limit = UsageLimit(options["max"], _clear(options, "clear", "max"))
+    return UsageProbe("reading the load", limit, _load)
 
 
-def _make_memory(options: Mapping[str, Any]) -> FigureProbe:
-    limit = Limit(options["max_percent"], _clear(options, "clear_percent", "max_percent"))
-    return FigureProbe(f"reading {MEMINFO}", limit, _memory)
+def _make_memory(options: Mapping[str, Any]) -> UsageProbe:
+    limit = UsageLimit(options["max_percent"], _clear(options, "clear_percent", "max_percent"))
+    return UsageProbe(f"reading {MEMINFO}", limit, _memory)
 
 
-def _make_disk(options: Mapping[str, Any]) -> FigureProbe:
+def _make_disk(options: Mapping[str, Any]) -> UsageProbe:
     path: str = options["path"]
-    limit = Limit(options["max_percent"], _clear(options, "clear_percent", "max_percent"))
-    return FigureProbe(f"looking at {words.clean(path, 100)}", limit, lambda: _disk(path))
+    limit = UsageLimit(options["max_percent"], _clear(options, "clear_percent", "max_percent"))
+    return UsageProbe(f"looking at {words.clean(path, 100)}", limit, lambda: _disk(path))
 
 
 def _clear(options: Mapping[str, Any], key: str, instead: str) -> float:

@@ -9,7 +9,7 @@ import signal
 from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple
 
-from lifecheck.probes import Outcome, words
+from lifecheck.probes import ProbeOutcome, words
 
 Style = Literal["exit", "nagios", "lsb", "ocf", "heartbeat"]
 _stopped: Final = re.compile(r"stopped|not.*(running|\bok\b)", re.IGNORECASE | re.DOTALL).search
@@ -18,41 +18,41 @@ _runs: Final = re.compile(r"(?i:running)|\bOK\b").search
 `BROKEN` are failures here, and an OK there."""
 
 
-class Code(NamedTuple):
+class ExitCodeMeaning(NamedTuple):
     """The meaning of one exit code."""
 
     ok: bool
     meaning: str
 
 
-CODES: Final[Mapping[str, Mapping[int, Code]]] = {
-    "exit": {0: Code(True, "")},
+CODES: Final[Mapping[str, Mapping[int, ExitCodeMeaning]]] = {
+    "exit": {0: ExitCodeMeaning(True, "")},
     "nagios": {
-        0: Code(True, "OK"),
-        1: Code(True, "warning"),
-        2: Code(False, "critical"),
-        3: Code(False, "unknown"),
+        0: ExitCodeMeaning(True, "OK"),
+        1: ExitCodeMeaning(True, "warning"),
+        2: ExitCodeMeaning(False, "critical"),
+        3: ExitCodeMeaning(False, "unknown"),
     },
     "lsb": {
-        0: Code(True, "running"),
-        1: Code(False, "dead, and its pid file exists"),
-        2: Code(False, "dead, and its lock file exists"),
-        3: Code(False, "not running"),
-        4: Code(False, "unknown"),
+        0: ExitCodeMeaning(True, "running"),
+        1: ExitCodeMeaning(False, "dead, and its pid file exists"),
+        2: ExitCodeMeaning(False, "dead, and its lock file exists"),
+        3: ExitCodeMeaning(False, "not running"),
+        4: ExitCodeMeaning(False, "unknown"),
     },
     "ocf": {
-        0: Code(True, "running"),
-        1: Code(False, "error"),
-        2: Code(False, "wrong arguments"),
-        3: Code(False, "not implemented"),
-        4: Code(False, "no permission"),
-        5: Code(False, "not installed"),
-        6: Code(False, "not configured"),
-        7: Code(False, "not running"),
-        8: Code(True, "running in its leading role"),
-        9: Code(False, "failed in its leading role"),
-        190: Code(True, "running, but more likely to fail soon"),
-        191: Code(True, "running in its leading role, but more likely to fail soon"),
+        0: ExitCodeMeaning(True, "running"),
+        1: ExitCodeMeaning(False, "error"),
+        2: ExitCodeMeaning(False, "wrong arguments"),
+        3: ExitCodeMeaning(False, "not implemented"),
+        4: ExitCodeMeaning(False, "no permission"),
+        5: ExitCodeMeaning(False, "not installed"),
+        6: ExitCodeMeaning(False, "not configured"),
+        7: ExitCodeMeaning(False, "not running"),
+        8: ExitCodeMeaning(True, "running in its leading role"),
+        9: ExitCodeMeaning(False, "failed in its leading role"),
+        190: ExitCodeMeaning(True, "running, but more likely to fail soon"),
+        191: ExitCodeMeaning(True, "running in its leading role, but more likely to fail soon"),
     },
 }
 
@@ -62,7 +62,7 @@ GIVEN: Final[Mapping[str, Mapping[str, str]]] = {
 """Variables that a convention promises to its programs: OCF agents need OCF_ROOT."""
 
 
-def judge(style: Style, code: int, output: str) -> Outcome:
+def judge(style: Style, code: int, output: str) -> ProbeOutcome:
     """Return the outcome of a command that has ended; a negative `code` is a signal."""
     said = words.first_line(output)
     if code < 0:
@@ -71,13 +71,15 @@ def judge(style: Style, code: int, output: str) -> Outcome:
         is_stopped, is_running = _stopped(output), _runs(output)
         meaning = "" if is_running or is_stopped else "said neither OK nor running"
         return _outcome(bool(is_running and not is_stopped), f"exit code {code}", meaning, said)
-    row = CODES[style].get(code, Code(False, "" if style == "exit" else "not a code of " + style))
+    row = CODES[style].get(
+        code, ExitCodeMeaning(False, "" if style == "exit" else "not a code of " + style)
+    )
     return _outcome(row.ok, f"exit code {code}", row.meaning, said)
 
 
-def _outcome(ok: bool, end: str, meaning: str, said: str) -> Outcome:
+def _outcome(ok: bool, end: str, meaning: str, said: str) -> ProbeOutcome:
     head = f"{end} ({meaning})" if meaning else end
-    return Outcome(ok, words.clean(f"{head}: {said}" if said else head))
+    return ProbeOutcome(ok, words.clean(f"{head}: {said}" if said else head))
 
 
 def _signal(number: int) -> str:

@@ -8,9 +8,9 @@ import socket
 from collections.abc import Mapping
 from typing import Any, Final
 
-from lifecheck.probes import Outcome, words
+from lifecheck.probes import ProbeOutcome, words
 from lifecheck.probes.endpoint import ConnectError, Endpoint
-from lifecheck.probes.pattern import TOO_SLOW, Pattern, TooSlowError
+from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
 
 HEARD_MAX: Final = 4096
 
@@ -18,35 +18,35 @@ HEARD_MAX: Final = 4096
 class TcpProbe:
     """Connects to one port; optionally sends a text and waits for an answer."""
 
-    def __init__(self, endpoint: Endpoint, send: bytes, expect: Pattern | None) -> None:
+    def __init__(self, endpoint: Endpoint, send: bytes, expect: BoundedPattern | None) -> None:
         self.doing = ""
         self._endpoint, self._send, self._expect = endpoint, send, expect
 
-    async def run(self) -> Outcome:
+    async def run(self) -> ProbeOutcome:
         """Connect once."""
         name = self._endpoint.name
         self.doing = f"connecting to {name}"
         try:
             connection = await self._endpoint.connect()
         except ConnectError as error:
-            return Outcome(False, str(error))
+            return ProbeOutcome(False, str(error))
         with connection:
             try:
                 return await self._talk(connection)
             except TooSlowError:
-                return Outcome(False, TOO_SLOW)
+                return ProbeOutcome(False, TOO_SLOW)
             except OSError as error:
-                return Outcome(False, words.fault(error, name))
+                return ProbeOutcome(False, words.fault(error, name))
 
     def close(self) -> None:
         """Nothing is kept."""
 
-    async def _talk(self, connection: socket.socket) -> Outcome:
+    async def _talk(self, connection: socket.socket) -> ProbeOutcome:
         loop, name = asyncio.get_running_loop(), self._endpoint.name
         self.doing = f"sending to {name}"
         await loop.sock_sendall(connection, self._send)
         if self._expect is None:
-            return Outcome(True, f"connected to {name}")
+            return ProbeOutcome(True, f"connected to {name}")
         received = b""
         wanted = f"not {words.clean(self._expect.text, 60)!r}"
         while len(received) < HEARD_MAX:
@@ -56,11 +56,11 @@ class TcpProbe:
             self.doing = words.clean(f"{said}, {wanted}", words.DOING_MAX)
             piece = await loop.sock_recv(connection, HEARD_MAX - len(received))
             if not piece:
-                return Outcome(False, words.clean(f"{said} and closed, {wanted}"))
+                return ProbeOutcome(False, words.clean(f"{said} and closed, {wanted}"))
             received += piece
             if self._expect.search(words.decoded(received)) is not None:
-                return Outcome(True, words.clean(f"{name} said {words.quoted(received)}"))
-        return Outcome(False, words.clean(f"{name} said {words.quoted(received)}, {wanted}"))
+                return ProbeOutcome(True, words.clean(f"{name} said {words.quoted(received)}"))
+        return ProbeOutcome(False, words.clean(f"{name} said {words.quoted(received)}, {wanted}"))
 
 
 def make(options: Mapping[str, Any]) -> TcpProbe:
@@ -69,5 +69,5 @@ def make(options: Mapping[str, Any]) -> TcpProbe:
     return TcpProbe(
         Endpoint(options["host"], options["port"]),
         (options.get("send") or "").encode(),
-        None if expect is None else Pattern(expect),
+        None if expect is None else BoundedPattern(expect),
     )

@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 
 from lifecheck.detector import DETAIL_MAX
 from lifecheck.processes import procfs
-from lifecheck.processes.matching import Matcher, Rule, has_ended
-from lifecheck.processes.newcomers import YOUNG_MAX, Newcomers
-from lifecheck.processes.pidfds import UNHELD, HeldProcess, HeldProcesses, hold
+from lifecheck.processes.matching import Matcher, ProcessRule, has_ended
+from lifecheck.processes.newcomers import YOUNG_MAX, NewPidTracker
+from lifecheck.processes.pidfds import UNHELD, TrackedProcess, TrackedProcesses, hold
 from watchdog import clock
 
 FEW: Final = 16
@@ -23,7 +23,7 @@ PIDS_MAX: Final = 64
 Targets = frozenset[int] | set[int]
 
 
-class Counts(NamedTuple):
+class MatchCounts(NamedTuple):
     """The counts of one rule; with several prefixes, those of the one with fewest processes."""
 
     alive: int
@@ -34,24 +34,24 @@ class Counts(NamedTuple):
     """At most PIDS_MAX of the processes."""
 
 
-class Inspected(NamedTuple):
+class ScanResult(NamedTuple):
     """The result for one part of a scan."""
 
-    new: list[HeldProcess]
+    new: list[TrackedProcess]
     strange: list[int]
     """Known processes that now belong to other targets."""
     cpu_s: float
 
 
-class Census:
+class ProcessCounter:
     """The processes of all rules."""
 
-    def __init__(self, rules: Sequence[Rule], forget: Callable[[int], None]) -> None:
+    def __init__(self, rules: Sequence[ProcessRule], forget: Callable[[int], None]) -> None:
         self.rules = list(rules)
         self.matcher = Matcher(rules)
-        self.table = HeldProcesses(len(self.matcher.targets))
+        self.table = TrackedProcesses(len(self.matcher.targets))
         # A process that was born just now may be in the middle of an exec, without a command line.
-        self._newcomers = Newcomers(max(procfs.newest() - YOUNG_MAX, 0), procfs.number_max())
+        self._newcomers = NewPidTracker(max(procfs.newest() - YOUNG_MAX, 0), procfs.number_max())
         self._forget = forget
         self._last_ended = [0] * len(self.matcher.targets)
         self._hides_others = procfs.hides_others()
@@ -110,14 +110,14 @@ class Census:
             self.drop(held)
         return touched
 
-    def _examine_silent(self, held: HeldProcess) -> set[int]:
+    def _examine_silent(self, held: TrackedProcess) -> set[int]:
         """Handle a living process without a command line: it is in an exec, or exiting."""
         if held.exiting or not procfs.is_exiting(held.pid):
             return set()
         self.table.mark_exiting(held)
         return set(held.targets)
 
-    def inspect(self, pids: Sequence[int], measure: Callable[[int], None]) -> Inspected:
+    def inspect(self, pids: Sequence[int], measure: Callable[[int], None]) -> ScanResult:
         """Find processes that are new or have changed their targets. Runs in a thread."""
         started_ns = time.thread_time_ns()
         new, strange = [], []
@@ -130,9 +130,9 @@ class Census:
                     strange.append(pid)
             elif targets and (found := hold(pid, self.matcher.find)) is not None:
                 new.append(found)
-        return Inspected(new, strange, (time.thread_time_ns() - started_ns) / 1e9)
+        return ScanResult(new, strange, (time.thread_time_ns() - started_ns) / 1e9)
 
-    def take(self, result: Inspected) -> set[int]:
+    def take(self, result: ScanResult) -> set[int]:
         """Apply the result of `inspect`."""
         touched: set[int] = set()
         for found in result.new:
@@ -148,7 +148,7 @@ class Census:
             touched |= self.examine(pid)
         return touched
 
-    def unheld_changed(self, unheld: Sequence[HeldProcess]) -> list[int]:
+    def unheld_changed(self, unheld: Sequence[TrackedProcess]) -> list[int]:
         """Return the processes without a pidfd that have ended or changed. Runs in a thread."""
         return [
             held.pid
@@ -164,7 +164,7 @@ class Census:
         self.table.mark_exiting(held)
         return held.targets
 
-    def drop(self, held: HeldProcess) -> set[int]:
+    def drop(self, held: TrackedProcess) -> set[int]:
         """Remove a process that has ended or belongs to no target any more."""
         self.table.drop(held)
         self._forget(held.pid)
@@ -173,7 +173,7 @@ class Census:
             self._last_ended[target] = held.pid
         return set(held.targets)
 
-    def _add(self, found: HeldProcess) -> set[int]:
+    def _add(self, found: TrackedProcess) -> set[int]:
         self.table.add(found)
         return set(found.targets)
 
@@ -188,13 +188,13 @@ class Census:
             target for target in (every if targets is None else targets) if self._is_short(target)
         ]
 
-    def seen(self, index: int) -> Counts:
+    def seen(self, index: int) -> MatchCounts:
         """Return the counts of a rule."""
         own = [n for n, target in enumerate(self.matcher.targets) if target.rule == index]
         target = min(own, key=self._living)
         pids = tuple(itertools.islice(self.table.members[target], PIDS_MAX))
         count, exiting = len(self.table.members[target]), self.table.exiting[target]
-        return Counts(count, exiting, self._detail(index, target, exiting), pids)
+        return MatchCounts(count, exiting, self._detail(index, target, exiting), pids)
 
     def _living(self, target: int) -> int:
         return len(self.table.members[target]) - self.table.exiting[target]

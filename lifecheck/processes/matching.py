@@ -22,7 +22,7 @@ ALIKE_SIZE_MIN: Final = 3
 NOWHERE: Final[frozenset[int]] = frozenset()
 
 
-class Rule(NamedTuple):
+class ProcessRule(NamedTuple):
     """The processes that a `process` probe looks for."""
 
     prefixes: tuple[str, ...] = ()
@@ -34,7 +34,7 @@ class Rule(NamedTuple):
     """Interval of the looks for new processes; a death is noticed without a look."""
 
     @classmethod
-    def of(cls, options: Mapping[str, Any], every_ms: int = 2_000) -> "Rule":
+    def of(cls, options: Mapping[str, Any], every_ms: int = 2_000) -> "ProcessRule":
         """Return the rule for the options of a probe, which have been validated."""
         return cls(
             prefixes=tuple(options.get("prefixes") or ()),
@@ -46,24 +46,24 @@ class Rule(NamedTuple):
         )
 
 
-class Match(NamedTuple):
+class ProcessMatch(NamedTuple):
     """A matching process and its command line."""
 
     pid: int
     command: str
 
 
-class LookResult(NamedTuple):
+class InspectionResult(NamedTuple):
     """The result of one look."""
 
-    found: list[Match]
+    found: list[ProcessMatch]
     what: str
     """Description of the wanted processes."""
     fault: str
     """Why some processes could not be examined; "" if all could."""
 
 
-class Target(NamedTuple):
+class MatchTarget(NamedTuple):
     """One thing to count: a prefix of a rule, or the whole rule if it has no prefix."""
 
     rule: int
@@ -74,10 +74,10 @@ class Target(NamedTuple):
 class Matcher:
     """Finds the targets to which a process belongs."""
 
-    def __init__(self, rules: Sequence[Rule]) -> None:
+    def __init__(self, rules: Sequence[ProcessRule]) -> None:
         self._rules = tuple(rules)
         self.targets = tuple(
-            Target(index, _words(rule, prefix), os.fsencode(prefix))
+            MatchTarget(index, _words(rule, prefix), os.fsencode(prefix))
             for index, rule in enumerate(self._rules)
             for prefix in (rule.prefixes or ("",))
         )
@@ -194,27 +194,27 @@ class Matcher:
         return NOWHERE
 
 
-def _words(rule: Rule, prefix: str) -> str:
+def _words(rule: ProcessRule, prefix: str) -> str:
     words = [f"command line `{prefix}`"] if prefix else []
     names = {"exe": rule.exe, "pidfile": rule.pidfile, "unit": rule.unit}
     words += [f"{name} {value}" for name, value in names.items() if value]
     return " and ".join(words)
 
 
-def look_once(rule: Rule) -> LookResult:
+def look_once(rule: ProcessRule) -> InspectionResult:
     """Look once for the processes of a rule with at most one prefix; for `quorumdog check test`."""
     assert len(rule.prefixes) <= 1, "each prefix is counted by itself"
     matcher = Matcher([rule])
     matcher.refresh()
     found = [
-        Match(pid, _shown(pid))
+        ProcessMatch(pid, _shown(pid))
         for pid in sorted(procfs.pids())
         if matcher.find(pid) and not has_ended(pid)
     ]
     fault = matcher.fault(0)
     if not found and not fault and rule.pidfile is not None:
         fault = _other_than_named(rule.pidfile, matcher.named(0))
-    return LookResult(found, matcher.targets[0].what, fault)
+    return InspectionResult(found, matcher.targets[0].what, fault)
 
 
 def _other_than_named(pidfile: str, named: frozenset[int]) -> str:
@@ -227,7 +227,7 @@ def _other_than_named(pidfile: str, named: frozenset[int]) -> str:
     return f"pidfile {pidfile}: process {pid} is `{_shown(pid)}`"
 
 
-def alike(prefix: str) -> tuple[str, list[Match]]:
+def alike(prefix: str) -> tuple[str, list[ProcessMatch]]:
     """Return the program name in a prefix, and all processes with that name in their command line.
 
     Commands of quorumdog are left out: they contain the name of the check, which is often the same.
@@ -237,7 +237,9 @@ def alike(prefix: str) -> tuple[str, list[Match]]:
     if len(name) < ALIKE_SIZE_MIN:
         return name, []
     lines = ((pid, _shown(pid)) for pid in sorted(procfs.pids()) if pid != os.getpid())
-    return name, [Match(*m) for m in lines if name in m[1].lower() and "quorumdog" not in m[1]]
+    return name, [
+        ProcessMatch(*m) for m in lines if name in m[1].lower() and "quorumdog" not in m[1]
+    ]
 
 
 def _shown(pid: int) -> str:

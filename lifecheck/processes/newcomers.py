@@ -20,7 +20,7 @@ RESERVED: Final = 300
 """The first pid that the kernel assigns after the highest one."""
 
 
-class Newcomers:
+class NewPidTracker:
     """Remembers the last pid, and the processes that were born recently."""
 
     def __init__(self, newest: int, number_max: int) -> None:

@@ -31,7 +31,7 @@ RESERVE: Final = 128
 """Descriptors kept free for probes and connections."""
 
 
-class HeldProcess:
+class TrackedProcess:
     """One process that belongs to at least one target."""
 
     __slots__ = ("exiting", "fd", "pid", "targets")
@@ -75,7 +75,7 @@ def how_ended(fd: int) -> str:
     return f"signal {-code}" if code < 0 else f"exit code {code}"
 
 
-def hold(pid: int, find: Callable[[int], frozenset[int]]) -> HeldProcess | None:
+def hold(pid: int, find: Callable[[int], frozenset[int]]) -> TrackedProcess | None:
     """Open a pidfd for a process; None if `find` returns no targets or the process has ended."""
     try:
         fd = os.pidfd_open(pid)
@@ -83,29 +83,29 @@ def hold(pid: int, find: Callable[[int], frozenset[int]]) -> HeldProcess | None:
         if error.errno in NO_SUCH_PROCESS:
             return None
         targets = find(pid)
-        return HeldProcess(pid, UNHELD, targets) if targets else None
+        return TrackedProcess(pid, UNHELD, targets) if targets else None
     targets = find(pid)
     if not targets or _is_readable(fd):
         os.close(fd)
         return None
-    return HeldProcess(pid, fd, targets)
+    return TrackedProcess(pid, fd, targets)
 
 
-class HeldProcesses:
+class TrackedProcesses:
     """All held processes. One epoll descriptor reports every death."""
 
     def __init__(self, targets: int) -> None:
         self.epoll = select.epoll()
-        self.by_pid: dict[int, HeldProcess] = {}
-        self.members: tuple[dict[int, HeldProcess], ...] = tuple({} for _ in range(targets))
+        self.by_pid: dict[int, TrackedProcess] = {}
+        self.members: tuple[dict[int, TrackedProcess], ...] = tuple({} for _ in range(targets))
         """By target: its processes, oldest first."""
         self.exiting = [0] * targets
         """By target: the number of its processes that have begun to exit."""
-        self.unheld: dict[int, HeldProcess] = {}
-        self._by_fd: dict[int, HeldProcess] = {}
+        self.unheld: dict[int, TrackedProcess] = {}
+        self._by_fd: dict[int, TrackedProcess] = {}
         self.fds_max = raise_limit()
 
-    def add(self, held: HeldProcess) -> None:
+    def add(self, held: TrackedProcess) -> None:
         """Add a process. Without a free descriptor it is only remembered, and polled."""
         if held.fd != UNHELD and len(self._by_fd) >= self.fds_max:
             os.close(held.fd)
@@ -119,7 +119,7 @@ class HeldProcesses:
         for target in held.targets:
             self.members[target][held.pid] = held
 
-    def drop(self, held: HeldProcess) -> None:
+    def drop(self, held: TrackedProcess) -> None:
         """Remove a process and close its pidfd."""
         del self.by_pid[held.pid]
         self._leave(held, held.targets)
@@ -130,7 +130,7 @@ class HeldProcesses:
         self.epoll.unregister(held.fd)
         os.close(held.fd)
 
-    def move(self, held: HeldProcess, targets: frozenset[int]) -> None:
+    def move(self, held: TrackedProcess, targets: frozenset[int]) -> None:
         """Move a process to other targets, because its command line has changed."""
         self._leave(held, held.targets)
         held.targets = targets
@@ -138,14 +138,14 @@ class HeldProcesses:
             self.members[target][held.pid] = held
             self.exiting[target] += held.exiting
 
-    def mark_exiting(self, held: HeldProcess) -> None:
+    def mark_exiting(self, held: TrackedProcess) -> None:
         """Record that a process has begun to exit."""
         if not held.exiting:
             held.exiting = True
             for target in held.targets:
                 self.exiting[target] += 1
 
-    def ended(self) -> list[HeldProcess]:
+    def ended(self) -> list[TrackedProcess]:
         """Return processes that have ended, at most ENDED_MAX; call again for more."""
         return [self._by_fd[fd] for fd, _ in self.epoll.poll(0, ENDED_MAX)]
 
@@ -155,7 +155,7 @@ class HeldProcesses:
             self.drop(held)
         self.epoll.close()
 
-    def _leave(self, held: HeldProcess, targets: Iterable[int]) -> None:
+    def _leave(self, held: TrackedProcess, targets: Iterable[int]) -> None:
         for target in targets:
             del self.members[target][held.pid]
             self.exiting[target] -= held.exiting

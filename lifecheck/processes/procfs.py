@@ -25,7 +25,7 @@ _STAT_SIZE: Final = 1024
 _PAGE: Final = os.sysconf("SC_PAGE_SIZE")
 
 
-class Stat(NamedTuple):
+class ProcStat(NamedTuple):
     """Some fields of /proc/PID/stat."""
 
     state: str
@@ -87,19 +87,21 @@ def tasks(pid: int) -> list[int]:
         return []
 
 
-def stat(pid: int, task: int | None = None) -> Stat | None:
+def stat(pid: int, task: int | None = None) -> ProcStat | None:
     """Return the state of a process, or of one of its threads."""
     where = f"/proc/{pid}/stat" if task is None else f"/proc/{pid}/task/{task}/stat"
     return parse_stat(read(where, _STAT_SIZE))
 
 
-def parse_stat(line: bytes) -> Stat | None:
+def parse_stat(line: bytes) -> ProcStat | None:
     """Parse the fields after the process name, which may contain blanks and brackets."""
     fields = line[line.rfind(b")") + 1 :].split()
     if len(fields) < 22:
         return None
     try:
-        return Stat(fields[0].decode(), int(fields[6]), int(fields[17]), int(fields[21]) * _PAGE)
+        return ProcStat(
+            fields[0].decode(), int(fields[6]), int(fields[17]), int(fields[21]) * _PAGE
+        )
     except ValueError:
         return None
 

@@ -14,9 +14,9 @@ from typing import Final, Protocol, TypeVar
 
 from lifecheck.processes import procfs
 from lifecheck.processes.accelerators import Accelerators
-from lifecheck.processes.accelerators.sources import Sources
-from lifecheck.processes.census import Census, Counts, Inspected
-from lifecheck.processes.matching import Rule
+from lifecheck.processes.accelerators.sources import AcceleratorSet
+from lifecheck.processes.census import MatchCounts, ProcessCounter, ScanResult
+from lifecheck.processes.matching import ProcessRule
 from lifecheck.processes.newcomers import YOUNG_MAX
 from lifecheck.processes.pidfds import how_ended
 from watchdog import clock
@@ -44,7 +44,7 @@ REAPED_S: Final = 0.2
 T = TypeVar("T")
 
 
-class Log(Protocol):
+class WatchLog(Protocol):
     """Logs events of the watch."""
 
     def info(self, event: str, /, **fields: str | float | bool | None) -> None:
@@ -59,15 +59,17 @@ class ProcessWatch:
 
     def __init__(
         self,
-        rules: Sequence[Rule],
+        rules: Sequence[ProcessRule],
         changed: Callable[[int], None],
         accelerators: Accelerators,
-        log: Log,
+        log: WatchLog,
     ) -> None:
         self._changed = changed
         self._log = log
-        self._sources = Sources(accelerators, self._renamed, self._exiting, self._events_lost)
-        self._census = Census(rules, self._sources.forget)
+        self._sources = AcceleratorSet(
+            accelerators, self._renamed, self._exiting, self._events_lost
+        )
+        self._census = ProcessCounter(rules, self._sources.forget)
         self._has_looked = False
         self._waiting: set[int] = set()
         """Rules that are reported after the next scan."""
@@ -83,7 +85,7 @@ class ProcessWatch:
         self._unexplained: dict[int, int] = {}
         """The pidfds of processes that are missing, with their pids."""
 
-    def seen(self, index: int) -> Counts | None:
+    def seen(self, index: int) -> MatchCounts | None:
         """Return the counts of a rule; None before the first look has ended."""
         return self._census.seen(index) if self._has_looked else None
 
@@ -262,7 +264,7 @@ class ProcessWatch:
         pids = await self._off_loop(procfs.pids)
         for start in range(0, len(pids), SLICE):
             part = pids[start : start + SLICE]
-            result: Inspected = await self._off_loop(
+            result: ScanResult = await self._off_loop(
                 functools.partial(census.inspect, part, measure)
             )
             self._report_or_search(census.take(result))

@@ -27,7 +27,7 @@ from watchdog.wire.codec import encode
 from watchdog.wire.frames import pack
 from watchdog.wire.record import pack_record
 from watchdog.wire.seal import seal_will
-from watchdog.wire.session import Session
+from watchdog.wire.session import DatagramSession
 
 FROZEN: Final = Path(__file__).parent / "frozen"
 BEACON: Final = next(message for message in FULL if isinstance(message, Beacon))
@@ -38,7 +38,7 @@ def current() -> dict[str, bytes]:
     messages = {type(message).__name__: message for message in FULL} | GROWN
     frames = {name: pack(encode(message, seq=5)) for name, message in messages.items()}
     old, new = (slots.encode(seq, pack_record(RECORD), CLUSTER_ID, "alpha") for seq in (7, 8))
-    speaker = Session(AUTHKEY, CLUSTER_ID, INC, OTHER_INC)
+    speaker = DatagramSession(AUTHKEY, CLUSTER_ID, INC, OTHER_INC)
     return frames | {
         "round": speaker.seal(7, 3, encode(BEACON, seq=5)),
         "will": seal_will(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE),

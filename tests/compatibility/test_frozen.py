@@ -19,11 +19,11 @@ from tests.wire.samples import (
 from watchdog import slots
 from watchdog.core.messages import PROTOCOL, Hello, Message
 from watchdog.wire.codec import decode, decode_numbered
-from watchdog.wire.frames import Splitter
+from watchdog.wire.frames import FrameSplitter
 from watchdog.wire.layouts import LAYOUTS
 from watchdog.wire.record import unpack_record
 from watchdog.wire.seal import open_will
-from watchdog.wire.session import Session, read_head
+from watchdog.wire.session import DatagramSession, read_head
 
 EARLIER = FROZEN.parent / "earlier"
 VERSIONS = sorted(int(path.name) for path in FROZEN.iterdir())
@@ -33,21 +33,21 @@ VERSIONS = sorted(int(path.name) for path in FROZEN.iterdir())
 def test_frames_of_version_1_decode_for_ever(message: Message) -> None:
     """During a rolling upgrade, nodes of two versions exchange messages."""
     frame = (FROZEN / "1" / f"{type(message).__name__}.bin").read_bytes()
-    (payload,) = Splitter("alpha").feed(frame)
+    (payload,) = FrameSplitter("alpha").feed(frame)
     assert decode(payload, "alpha") == message
 
 
 @pytest.mark.parametrize("name", GROWN)
 def test_a_message_with_an_added_field_decodes_for_ever(name: str) -> None:
     """If later versions add more fields, each gets its own frame here."""
-    (payload,) = Splitter("alpha").feed((FROZEN / "1" / f"{name}.bin").read_bytes())
+    (payload,) = FrameSplitter("alpha").feed((FROZEN / "1" / f"{name}.bin").read_bytes())
     assert decode(payload, "alpha") == GROWN[name]
 
 
 def test_a_hello_from_before_fields_were_added_decodes_for_ever() -> None:
     """A node before its upgrade does not send `unfit` and later fields."""
     (hello,) = [message for message in FULL if isinstance(message, Hello)]
-    (payload,) = Splitter("alpha").feed((EARLIER / "Hello.bin").read_bytes())
+    (payload,) = FrameSplitter("alpha").feed((EARLIER / "Hello.bin").read_bytes())
     assert decode(payload, "alpha") == replace(hello, unfit="", vetoed=False, unwatched=False)
 
 
@@ -60,7 +60,7 @@ def test_will_of_version_1_opens_for_ever() -> None:
 def test_round_of_version_1_opens_for_ever() -> None:
     """It is sealed by a process that may run any version."""
     datagram = (FROZEN / "1" / "round.bin").read_bytes()
-    hearer = Session(AUTHKEY, CLUSTER_ID, OTHER_INC, INC)
+    hearer = DatagramSession(AUTHKEY, CLUSTER_ID, OTHER_INC, INC)
     head = read_head(datagram)
     assert head == (hearer.tag, 7)
     opened = hearer.open(datagram, head.number)

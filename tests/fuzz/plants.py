@@ -163,7 +163,7 @@ def _other_exception(right: Function) -> Function:
 def _foreign_believed(right: Function) -> Function:
     def choose(raw: bytes, cluster_id: bytes, node: str) -> Any:
         found = right(raw, cluster_id, node)
-        return replace(found, detail="") if found.fault is slots.Fault.DAMAGED else found
+        return replace(found, detail="") if found.fault is slots.SlotDamage.DAMAGED else found
 
     return choose
 

@@ -5,7 +5,7 @@ Run it as `python -m tests.house.states`.
 
 import sys
 
-from watchdog.core.states import TABLE, Row, State, Trigger
+from watchdog.core.states import TABLE, State, Transition, Trigger
 
 MEANS = {
     State.LOADING: "reads its state, waits until old promises are over, waits for its guardian",
@@ -64,7 +64,7 @@ def render() -> str:
     return "\n".join(lines) + "\n"
 
 
-def _when(row: Row) -> str:
+def _when(row: Transition) -> str:
     return ", ".join([*row.when, *(f"not {fact}" for fact in row.unless)])
 
 

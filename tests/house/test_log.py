@@ -13,7 +13,7 @@ from tests.house.sources import Module, parse, product
 from tests.support import REPOSITORY
 from watchdog.core import services
 from watchdog.core.states import Trigger
-from watchdog.shell.refusals import Refusal
+from watchdog.shell.refusals import RefusalKind
 
 ROOMS: Final = (
     "watchdog/core/",
@@ -104,7 +104,9 @@ def _explained() -> list[str]:
 
 def test_the_page_of_the_log_is_equal_to_the_code() -> None:
     """An operator who reads an alarm at night may not be able to read the code."""
-    wanted = _names() | {trigger.value for trigger in Trigger} | {kind.value for kind in Refusal}
+    wanted = (
+        _names() | {trigger.value for trigger in Trigger} | {kind.value for kind in RefusalKind}
+    )
     wanted |= set(services.ALARMS)
     wanted -= {"alarm"}  # this line carries the alarms of the node; the page explains it above them
     explained = set(_explained())

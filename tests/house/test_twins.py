@@ -12,7 +12,7 @@ from lifecheck import __main__ as lifecheck
 from lifecheck import detector, node_link, settings
 from lifecheck.probes import PingSockets, make
 from lifecheck.processes import accelerators
-from lifecheck.processes.matching import Rule
+from lifecheck.processes.matching import ProcessRule
 from watchdog.cli import check_change, wait
 from watchdog.cli import status as cli_status
 from watchdog.config import check_rules, check_schema, check_values
@@ -59,7 +59,7 @@ SAMPLES: Final[dict[str, dict[str, Any]]] = {
         (set(metrics.STATES), {state.value for state in State}),
         (set(pgpool_view.NUMBERS), {state.value for state in State}),
         ({name: numbers[0] for name, numbers in wait.STATES.items()}, pgpool_view.NUMBERS),
-        (set(metrics.VERDICTS), {verdict.value for verdict in detector.Verdict}),
+        (set(metrics.VERDICTS), {verdict.value for verdict in detector.CheckVerdict}),
     ],
 )
 def test_constants_that_exist_twice_are_equal(one: object, other: object) -> None:
@@ -74,6 +74,6 @@ def test_lifecheck_can_make_every_kind_of_probe_that_may_be_configured(kind: str
     assert check is not None, faults
     (probe,) = check_from(check_row("x", check)).probes
     if kind == "process":
-        assert Rule.of(probe.options, probe.every_ms).prefixes == ("/usr/bin/x",)
+        assert ProcessRule.of(probe.options, probe.every_ms).prefixes == ("/usr/bin/x",)
     else:
         make(probe, PingSockets(None, None)).close()

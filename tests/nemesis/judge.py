@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from tests.nemesis import frames
 from watchdog.cli.demo import observer
-from watchdog.cli.demo.client import PORT, Client, Service
+from watchdog.cli.demo.client import PORT, EchoService, VipClient
 from watchdog.cli.demo.journal import Journal, now_ns
 from watchdog.cli.demo.lab import INTERFACE
 from watchdog.cli.demo.outside import NICE, inside
@@ -153,15 +153,15 @@ class Judge:
         self._names = {nsid: name for nsid, name, _, _ in spec.nodes}
         four = next(vip for vip in spec.vips if ":" not in vip)
         self._kernel: socket.socket = inside(spec.network, observer.listen)
-        self._client = inside(spec.client, lambda: Client(four))
+        self._client = inside(spec.client, lambda: VipClient(four))
         self._asker = inside(spec.judge, lambda: Asker(spec, self._changes))
         self._services = [self._service(four, name, space) for _, name, space, _ in spec.nodes]
         self._asked: list[int] = []
         self._served: list[tuple[int, str]] = []
 
     @staticmethod
-    def _service(vip: str, name: str, space: str) -> Service:
-        return inside(space, lambda: Service(vip, name))
+    def _service(vip: str, name: str, space: str) -> EchoService:
+        return inside(space, lambda: EchoService(vip, name))
 
     def run(self) -> None:
         """Observe until standard input is closed."""
@@ -210,7 +210,7 @@ class Judge:
             self._change(seen, change) for change in observer.receive(self._kernel)
         )
 
-    def _change(self, seen: int, change: observer.Change | None) -> dict[str, Any]:
+    def _change(self, seen: int, change: observer.AddressChange | None) -> dict[str, Any]:
         if change is None:
             return {"t": seen, "kind": "lost"}
         return {

@@ -1,7 +1,8 @@
 """PostgreSQL servers on the nodes of a stage, the clients that write rows, and their judge.
 
 The first node begins with the primary. Each data directory is on a small disk of its own, in
-memory, so that it can be full. `Site.faults` compares what the clients know with all tables.
+memory, so that it can be full. `AgentContext.faults` compares what the clients know with all
+tables.
 """
 
 import random

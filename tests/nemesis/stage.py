@@ -32,12 +32,12 @@ from tests.system.safety import (
     guarded,
     is_broken,
 )
-from watchdog.cli.demo.cluster import Cluster, Layout
+from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.journal import Journal, now_ns
 from watchdog.cli.demo.lab import LabError, pids
 from watchdog.cli.demo.namespaces import laboratory
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.processes import RunningNode
 from watchdog.cli.privileges import best_scheduling
 from watchdog.cli.status import exit_code
 
@@ -132,7 +132,9 @@ class Stage:
         module = [sys.executable, "-m", "tests.nemesis.skewed", str(self.home(name) / "wall")]
         words = ["env", "-C", str(REPOSITORY), *module, *run]
         command = self.cluster.lab.command(name, words)
-        self.cluster.cluster.running[name] = Running(command, self.cluster.cluster.log(name), {})
+        self.cluster.cluster.running[name] = RunningNode(
+            command, self.cluster.cluster.log(name), {}
+        )
 
     def look(self) -> Record:
         """Read the new observations."""
@@ -247,9 +249,9 @@ def is_healthy(body: dict[str, Any]) -> bool:
     )
 
 
-def layout(shape: Shape, addresses: dict[str, str]) -> Layout:
+def layout(shape: Shape, addresses: dict[str, str]) -> ClusterLayout:
     """The configuration of every node."""
-    return Layout(
+    return ClusterLayout(
         addresses,
         vips=VIPS,
         scheduling=best_scheduling(),
@@ -274,7 +276,7 @@ def opened(shape: Shape, number: int) -> Iterator[Stage]:
             # Otherwise each node keeps a copy of all mounts, and no disk can be unmounted.
             lab.keeps_cgroups = shape.kind == "disk"
             addresses = {name: lab.places[name].address for name in shape.names}
-            cluster = Cluster(folder, layout(shape, addresses), lab, Interrupt(()))
+            cluster = DemoCluster(folder, layout(shape, addresses), lab, Interrupt(()))
             journal = Journal(folder / "observations.jsonl")
             system = SystemCluster(cluster, lab, journal)
             vips = tuple(vip.partition("/")[0] for vip in VIPS)

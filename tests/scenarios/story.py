@@ -17,7 +17,7 @@ from tests.unit.watchdog.core.support import unchanged
 from watchdog.config.timing import timing_for
 from watchdog.core import events as ev
 from watchdog.core.membership import MemberChange
-from watchdog.core.messages import Work
+from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.planned_work import FOREVER_MS
 from watchdog.core.settings import Member
 from watchdog.guardian.rules import actions as act
@@ -211,7 +211,7 @@ class Story:
         """`add-vip a`: its guardian gets a plan with one more VIP."""
         machine = self.machine(name)
         assert machine.guardian is not None, f"{name} does not run"
-        machine.to_guardian(act.ChangeAsked(machine.guardian._policy, added="a VIP"))
+        machine.to_guardian(act.PlanChangeRequested(machine.guardian._policy, added="a VIP"))
 
     def do_freeze_guardian(self, name: str) -> None:
         """`freeze-guardian a`: stop its guardian. The kernel's gate closes at soft by itself."""
@@ -338,7 +338,7 @@ class Story:
         for_ms = {"forever": FOREVER_MS, "off": 0}.get(how_long)
         if for_ms is None:
             for_ms = duration_ns(how_long) // MS
-        work = Work(kind, node, asked.wall_ms, asked.name, for_ms, 0, "root", "story")
+        work = MaintenanceEntry(kind, node, asked.wall_ms, asked.name, for_ms, 0, "root", "story")
         self._rid += 1
         asked.post(ev.CommandReceived(self._rid, ev.Command.PLAN, node, "story", work=work))
 

@@ -13,7 +13,7 @@ from watchdog.core.events import Event
 from watchdog.log.writer import LogWriter
 from watchdog.plan import LifecheckPlan, PostgresqlPlan
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.lifecheck_desk import LifecheckDesk
+from watchdog.shell.lifecheck_desk import HealthRegistry
 
 ONE_SHOT = Client(7, 0, 0)
 EXPECTED = LifecheckPlan(is_expected=True, method="heartbeat", on_loss="ignore", deadtime_ms=10_000)
@@ -27,7 +27,7 @@ class Stage:
         self._descriptors = (reader, writer)
         self.log = LogWriter("alpha", "node", fd=writer)
         self.inbox = Inbox()
-        self.desk = LifecheckDesk(
+        self.desk = HealthRegistry(
             samples.plan(lifecheck=lifecheck, postgresql=postgresql), self.inbox, self.log
         )
 

@@ -6,7 +6,7 @@ import stat
 from dataclasses import dataclass, field
 
 from watchdog.core.events import Event, MessageReceived
-from watchdog.shell.disk import FileFacts
+from watchdog.shell.disk import FileStat
 from watchdog.slots import SECTOR_SIZE
 
 
@@ -35,11 +35,11 @@ class FakeDisk:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
         return len(self.calls)
 
-    def facts(self, descriptor: int) -> FileFacts:
+    def facts(self, descriptor: int) -> FileStat:
         """A regular file of our user."""
         self._call("facts")
         assert self.seen is not None
-        return FileFacts(stat.S_IFREG | 0o600, os.geteuid(), len(self.seen))
+        return FileStat(stat.S_IFREG | 0o600, os.geteuid(), len(self.seen))
 
     def read(self, descriptor: int, size: int) -> bytes:
         """From the page cache."""

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from watchdog.shell import identity
 from watchdog.shell.identity import ALPN, Identity
 from watchdog.shell.secret import Secret
-from watchdog.shell.tls import Channel, TlsEndedError, TlsFaultError
+from watchdog.shell.tls import TlsChannel, TlsClosedError, TlsError
 
 CLUSTER: Final = "pg-prod"
 CLUSTER_ID: Final = b"c" * 32
@@ -23,18 +23,18 @@ ROUNDS_MAX: Final = 10
 class Side:
     """One end: its channel, the data that it got, and the fault that ended it."""
 
-    channel: Channel
+    channel: TlsChannel
     heard: bytes = b""
-    fault: TlsFaultError | None = None
+    fault: TlsError | None = None
     has_ended: bool = False
 
     def feed(self, data: bytes) -> None:
         """Take `data`, and store the result."""
         try:
             self.heard += self.channel.feed(data)
-        except TlsFaultError as fault:
+        except TlsError as fault:
             self.fault = fault
-        except TlsEndedError:
+        except TlsClosedError:
             self.has_ended = True
 
 
@@ -45,8 +45,8 @@ def node(name: str, authkey: Secret = AUTHKEY, cluster_id: bytes = CLUSTER_ID) -
 
 def shake(server: ssl.SSLContext, client: ssl.SSLContext) -> tuple[Side, Side]:
     """Exchange data until neither side has more to send."""
-    dialler = Side(Channel(client, is_server=False))
-    listener = Side(Channel(server, is_server=True))
+    dialler = Side(TlsChannel(client, is_server=False))
+    listener = Side(TlsChannel(server, is_server=True))
     dialler.channel.start()
     converse(listener, dialler)
     return listener, dialler

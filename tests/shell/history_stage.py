@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from watchdog.history.entry import Entry, read
+from watchdog.history.entry import HistoryEntry, read
 from watchdog.history.file import HistoryFile
-from watchdog.history.outlet import Outlet, open_pair
-from watchdog.history.page import Page, Query, unpacked
+from watchdog.history.outlet import HistorySink, open_pair
+from watchdog.history.page import HistoryPage, HistoryQuery, unpacked
 from watchdog.history.writer import HistoryWriter
 from watchdog.shell.history_link import HistoryLink
 
@@ -22,15 +22,15 @@ class Stage:
     def __init__(self, file: Any) -> None:
         self.written, self.entries = open_pair()
         self.asked, self.questions = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self.outlet = Outlet(self.entries, "guardian")
+        self.outlet = HistorySink(self.entries, "guardian")
         self.writer = HistoryWriter(file, self.written, self.asked)
         self.thread = threading.Thread(target=self.writer.run, daemon=True)
         self.thread.start()
 
-    def ask(self, query: Query = Query()) -> tuple[Page | str, str]:  # noqa: B008 it is immutable
+    def ask(self, query: HistoryQuery = HistoryQuery()) -> tuple[HistoryPage | str, str]:  # noqa: B008 it is immutable
         """A page as the node process gets it, and the state."""
 
-        async def question() -> tuple[Page | str, str]:
+        async def question() -> tuple[HistoryPage | str, str]:
             link = HistoryLink(self.questions)
             link.open()
             answer = asyncio.get_running_loop().create_future()
@@ -39,10 +39,10 @@ class Stage:
 
         return asyncio.run(question())
 
-    def found(self) -> list[Entry]:
+    def found(self) -> list[HistoryEntry]:
         """The entries of the newest page."""
         page, _ = self.ask()
-        assert isinstance(page, Page), page
+        assert isinstance(page, HistoryPage), page
         return list(unpacked(page.lines).entries)
 
     def end(self) -> None:
@@ -65,4 +65,6 @@ def started(file: Any) -> Iterator[Stage]:
 
 def stored(folder: Path) -> list[str]:
     """The events in the files of a node."""
-    return [entry.event for entry in read(HistoryFile(str(folder)).page(Query(1 << 20)).lines)[0]]
+    return [
+        entry.event for entry in read(HistoryFile(str(folder)).page(HistoryQuery(1 << 20)).lines)[0]
+    ]

@@ -9,17 +9,17 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from lifecheck.parts import Inherited, Makers
-from lifecheck.probes import Outcome, PingSockets
+from lifecheck.parts import InheritedSockets, ProbeFactories
+from lifecheck.probes import PingSockets, ProbeOutcome
 from lifecheck.processes.accelerators import Accelerators
-from lifecheck.runner import Runner
+from lifecheck.runner import CheckRunner
 from tests.shell.lifecheck_node import FakeLog, FakeNode
 from tests.shell.plans import changed, plan_for
 from watchdog.packets import unpack_from_lifecheck
 from watchdog.plan import CheckPlan, IpcPlan, LifecheckPlan
-from watchdog.plan_feed import Delivery
+from watchdog.plan_feed import PlanUpdate
 
-FINE = Outcome(ok=True, detail="fine")
+FINE = ProbeOutcome(ok=True, detail="fine")
 FAST: dict[str, Any] = {"every_ms": 50, "timeout_ms": 40}
 
 
@@ -30,7 +30,7 @@ class FakeProbe:
         self.doing = "asking"
         self._stage = stage
 
-    async def run(self) -> Outcome:
+    async def run(self) -> ProbeOutcome:
         """Return the outcome."""
         self._stage.runs += 1
         return self._stage.outcome
@@ -96,7 +96,7 @@ class Stage:
 
     folder: Path
     checks: tuple[CheckPlan, ...]
-    outcome: Outcome = FINE
+    outcome: ProbeOutcome = FINE
     runs: int = 0
     log: FakeLog = field(default_factory=FakeLog)
 
@@ -106,25 +106,25 @@ class Stage:
         self.guardian, self.ours = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.guardian.setblocking(False)
 
-    def runner(self) -> Runner:
+    def runner(self) -> CheckRunner:
         """Create the runner. Call this in the event loop."""
         lifecheck = LifecheckPlan(True, "none", "ignore", 10_000, checks=self.checks)
         ipc = IpcPlan(str(self.node.path), None, (), None)
         whole = changed(plan_for("a", ("a",), 9000), lifecheck=lifecheck, ipc=ipc)
         self.plan = whole
         ping_sockets = PingSockets(icmp=None, icmp6=None)
-        inherited = Inherited(self.ours, ping_sockets, Accelerators())
+        inherited = InheritedSockets(self.ours, ping_sockets, Accelerators())
         log: Any = self.log
-        return Runner(whole, inherited, log, Makers(self._probe, self._watch))
+        return CheckRunner(whole, inherited, log, ProbeFactories(self._probe, self._watch))
 
-    def listen(self, _: object, take: Callable[[Delivery], None]) -> None:
+    def listen(self, _: object, take: Callable[[PlanUpdate], None]) -> None:
         """Be the feed of the runner."""
         self._take = take
 
     def reload(self, *checks: CheckPlan, **fields: Any) -> None:
         """Give the runner a plan with these checks, and these fields of [lifecheck]."""
         lifecheck = replace(self.plan.node.lifecheck, checks=checks, **fields)
-        self._take(Delivery(changed(self.plan, lifecheck=lifecheck), {}, None))
+        self._take(PlanUpdate(changed(self.plan, lifecheck=lifecheck), {}, None))
 
     def _probe(self, *_: object) -> FakeProbe:
         return FakeProbe(self)

@@ -15,10 +15,10 @@ from watchdog.core.messages import PROTOCOL, Hello, Message
 from watchdog.plan import Plan
 from watchdog.shell import identity
 from watchdog.shell.datagrams import Datagrams
-from watchdog.shell.paths import Paths
+from watchdog.shell.paths import DatagramPaths
 from watchdog.shell.peers import Peers
-from watchdog.shell.refusals import Refusal, Refusals
-from watchdog.shell.routes import Routes
+from watchdog.shell.refusals import RefusalCounter, RefusalKind
+from watchdog.shell.routes import MessageRouter
 from watchdog.shell.secret import Secret
 from watchdog.wire import codec
 
@@ -103,17 +103,17 @@ class TestNode:
     def __init__(self, plan: Plan, *, authkey: Secret = AUTHKEY, name: str | None = None) -> None:
         self.plan = plan
         self.core = FakeCore(random.Random().randbytes(16))
-        self.refusals = Refusals(now_ns)
+        self.refusals = RefusalCounter(now_ns)
         members = frozenset(member.name for member in plan.node.members) | {plan.node.name}
         self.identity = identity.from_authkey(
             authkey, CLUSTER, CLUSTER_ID, name or plan.node.name, members
         )
-        self.paths = Paths(plan, authkey, self.core.inc, now_ns)
+        self.paths = DatagramPaths(plan, authkey, self.core.inc, now_ns)
         self.peers = Peers(
             plan, self.identity, self.core, self.refusals, random.Random(1), now_ns, self.paths
         )
         self.datagrams = Datagrams(plan, authkey, self.core, self.refusals, self.paths, now_ns)
-        self.routes = Routes(self.peers, self.datagrams, self.paths, now_ns)
+        self.routes = MessageRouter(self.peers, self.datagrams, self.paths, now_ns)
         self.core.say = self.routes.send
 
     def say(self, peer: str, message: Message) -> None:
@@ -127,7 +127,7 @@ class TestNode:
 
     def has_refused_a_name(self) -> bool:
         """True if a peer with the right key had a wrong name."""
-        return self.refusals.count(Refusal.WRONG_NAME) > 0
+        return self.refusals.count(RefusalKind.WRONG_NAME) > 0
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator["TestNode"]:

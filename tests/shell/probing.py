@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from lifecheck.detector import DETAIL_MAX
-from lifecheck.probes import Outcome, PingSockets, Probe, make
+from lifecheck.probes import PingSockets, Probe, ProbeOutcome, make
 from watchdog.plan import ProbePlan
 
 NO_PING_SOCKETS: Final = PingSockets(None, None)
@@ -24,7 +24,7 @@ def probe(kind: str, ping_sockets: PingSockets = NO_PING_SOCKETS, **options: Any
     return make(plan, ping_sockets)
 
 
-async def look(subject: Probe) -> Outcome:
+async def look(subject: Probe) -> ProbeOutcome:
     """Run the probe once. Its text must be fit to be shown."""
     async with asyncio.timeout(PATIENCE_S):
         outcome = await subject.run()
@@ -44,7 +44,7 @@ async def cancelled(subject: Probe, after_s: float = 0.1) -> str:
     raise AssertionError(f"ended by itself: {outcome}")
 
 
-def once(subject: Probe) -> Outcome:
+def once(subject: Probe) -> ProbeOutcome:
     """Run the probe once in a new event loop, and close everything."""
     try:
         return asyncio.run(look(subject))

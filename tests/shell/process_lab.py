@@ -20,8 +20,8 @@ import pytest
 
 from lifecheck.processes import cgroups, procfs
 from lifecheck.processes.accelerators import EXIT_TRACEPOINT, NAMES, PROCESS_CONNECTOR, Accelerators
-from lifecheck.processes.census import Counts
-from lifecheck.processes.matching import Rule
+from lifecheck.processes.census import MatchCounts
+from lifecheck.processes.matching import ProcessRule
 from lifecheck.processes.watch import ProcessWatch
 from watchdog.guardian.programs.privileged import open_exit_tracepoint, open_process_connector
 
@@ -176,9 +176,9 @@ class Log:
 class Watching:
     """A running watch, and everything that it has reported."""
 
-    def __init__(self, rules: Sequence[Rule], given: Accelerators) -> None:
+    def __init__(self, rules: Sequence[ProcessRule], given: Accelerators) -> None:
         self.log = Log()
-        self.history: list[tuple[int, Counts]] = []
+        self.history: list[tuple[int, MatchCounts]] = []
         self.on_change: Callable[[], None] = lambda: None
         self._news = asyncio.Event()
         self.watch = ProcessWatch(rules, self._changed, given, self.log)
@@ -188,7 +188,7 @@ class Watching:
         self.on_change()
         self._news.set()
 
-    def seen(self, index: int = 0) -> Counts:
+    def seen(self, index: int = 0) -> MatchCounts:
         """The present state."""
         seen = self.watch.seen(index)
         assert seen is not None
@@ -220,7 +220,7 @@ class Watching:
 
 @contextlib.asynccontextmanager
 async def watching(
-    *rules: Rule, names: Sequence[str] = (), given: Accelerators | None = None
+    *rules: ProcessRule, names: Sequence[str] = (), given: Accelerators | None = None
 ) -> AsyncIterator[Watching]:
     """Watch these rules. The `with` block begins after the first look."""
     watched = Watching(rules, given or accelerators(names))
@@ -233,9 +233,9 @@ async def watching(
             task.cancel()
 
 
-def prefix(*names: str, min_count: int = 1) -> Rule:
+def prefix(*names: str, min_count: int = 1) -> ProcessRule:
     """Rule for processes with these names. Each prefix ends after its name."""
-    return Rule(prefixes=tuple(f"{name} " for name in names), min_count=min_count)
+    return ProcessRule(prefixes=tuple(f"{name} " for name in names), min_count=min_count)
 
 
 class Stopped:

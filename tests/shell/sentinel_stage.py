@@ -21,16 +21,16 @@ from typing import Any, Final, TypeVar
 from tests.shell.plans import changed, plan_for
 from watchdog import clock
 from watchdog.guardian import locks, sentinel
-from watchdog.guardian.network.addresses import Address, Addresses
+from watchdog.guardian.network.addresses import Address, AddressSocket
 from watchdog.guardian.programs import marks, predecessor
 from watchdog.guardian.programs.hook_group import HookGroup
 from watchdog.instant import MS, Instant
-from watchdog.packets import ArmWill
-from watchdog.plan import HookPlan, Plan, Vip
+from watchdog.packets import ArmExitRelease
+from watchdog.plan import HookPlan, Plan, VipPlan
 
 VIPS: Final = (
-    Vip("four", "10.99.0.100", 24, 4, "lo"),
-    Vip("six", "fd99::100", 64, 6, "lo"),
+    VipPlan("four", "10.99.0.100", 24, 4, "lo"),
+    VipPlan("six", "fd99::100", 64, 6, "lo"),
 )
 LOOPBACK: Final = 1
 SLACK_MS: Final = 100
@@ -65,7 +65,7 @@ class Obeying:
         mark = marks.put_on()
         self._sentinel = sentinel.start(the_plan, tag, self._node_lock, lock, mark)
         predecessor.write(the_plan.node.run_dir, the_plan.node.data_dir, mark, self._sentinel.pid)
-        self._netlink = Addresses()
+        self._netlink = AddressSocket()
         self._children: list[subprocess.Popen[bytes]] = []
 
     def obey(self, word: str, *values: Any) -> Any:
@@ -108,7 +108,7 @@ class Obeying:
 
     def do_will(self, text: str, port: int) -> None:
         """Store a will for a port on `lo`."""
-        self._sentinel.arm_will(ArmWill(text.encode(), (("127.0.0.1", port),)))
+        self._sentinel.arm_will(ArmExitRelease(text.encode(), (("127.0.0.1", port),)))
 
     def do_tear(self) -> None:
         """Stop in the middle of the next write to the page, as after a SIGKILL."""
@@ -125,7 +125,7 @@ def _tag(pid: int) -> str:
     return f"stage{pid}"
 
 
-def _address(vip: Vip) -> Address:
+def _address(vip: VipPlan) -> Address:
     family = socket.AF_INET if vip.family == 4 else socket.AF_INET6
     return Address(LOOPBACK, family, socket.inet_pton(family, vip.address), vip.prefix)
 
@@ -162,7 +162,7 @@ class Stage:
         assert self._answer() == "ready\n", self.log.read_text()
         self.pid = int(self.order("pid"))
         self.network = os.open(f"/proc/{self.guardian.pid}/ns/net", os.O_RDONLY)
-        self._netlink = self.inside(Addresses)
+        self._netlink = self.inside(AddressSocket)
         group = HookGroup(f"quorumdog-hooks-{_tag(self.guardian.pid)}", bool, is_used=False)
         self.hook_group = Path(group.path)
 

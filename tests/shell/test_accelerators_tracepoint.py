@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from lifecheck.processes.accelerators.tracepoint import PAGES, Ring
+from lifecheck.processes.accelerators.tracepoint import PAGES, PerfRingBuffer
 from tests.shell.process_lab import sleeper, title
 from tests.support import readable
 from watchdog.guardian.programs.privileged import open_exit_tracepoint
@@ -17,7 +17,7 @@ SAMPLE = struct.pack("=IHHII", 9, 0, 16, 77, 77)
 LOST = struct.pack("=IHHQQ", 2, 0, 24, 1, 1)
 
 
-def ring(path: Path, records: bytes, at: int) -> Ring:
+def ring(path: Path, records: bytes, at: int) -> PerfRingBuffer:
     """A buffer whose records begin at `at`, in a file instead of the kernel."""
     data = bytearray(SIZE)
     for offset, byte in enumerate(records):
@@ -27,7 +27,7 @@ def ring(path: Path, records: bytes, at: int) -> Ring:
     path.write_bytes(head + data)
     fd = os.open(path, os.O_RDWR)
     try:
-        return Ring(fd)
+        return PerfRingBuffer(fd)
     finally:
         os.close(fd)
 
@@ -45,7 +45,7 @@ def test_a_record_may_go_over_the_end_of_the_ring(at: int, tmp_path: Path) -> No
 def test_an_exit_is_reported_by_one_of_the_rings() -> None:
     """The exit of a single thread is not reported."""
     fds = open_exit_tracepoint()
-    rings = [Ring(fd) for fd in fds]
+    rings = [PerfRingBuffer(fd) for fd in fds]
     told: list[int] = []
     try:
         with sleeper(title()) as child:

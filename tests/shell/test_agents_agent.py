@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from watchdog.agents.agent import Agent
-from watchdog.agents.calls import Site
+from watchdog.agents.calls import AgentContext
 from watchdog.service_plan import ServicePlan
 
 
@@ -20,7 +20,9 @@ def script(folder, text) -> str:
 def agent_of(folder, text, kind="ocf", **options) -> Agent:
     """Return an agent on the node alpha."""
     service = ServicePlan("app", "app", kind, script(folder, text), **options)
-    return Agent(service, Site("alpha", {"alpha": "10.0.0.1", "beta": "10.0.0.2"}, str(folder)))
+    return Agent(
+        service, AgentContext("alpha", {"alpha": "10.0.0.1", "beta": "10.0.0.2"}, str(folder))
+    )
 
 
 @pytest.mark.parametrize(("kind", "variable"), [("ocf", "OCF_RESKEY_v"), ("program", "v")])

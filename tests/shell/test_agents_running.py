@@ -4,13 +4,13 @@ import asyncio
 import os
 import select
 
-from watchdog.agents.calls import ENVIRONMENT, Call
+from watchdog.agents.calls import ENVIRONMENT, AgentCall
 from watchdog.agents.running import HEAD_MAX, TAIL_MAX, run
 
 
 def shell(line, timeout_ms=60_000, cgroup=""):
     """Run a line of sh."""
-    call = Call(("sh", "-c", line), ENVIRONMENT, timeout_ms, leaves_daemons=True)
+    call = AgentCall(("sh", "-c", line), ENVIRONMENT, timeout_ms, leaves_daemons=True)
     return asyncio.run(run(call, cgroup))
 
 
@@ -31,7 +31,7 @@ def test_a_cancelled_call_is_killed_with_its_children(tmp_path) -> None:
     os.mkfifo(fifo := tmp_path / "fifo")
 
     async def story():
-        call = Call(("sh", "-c", f"sleep 600 & echo $! >{fifo}; wait"), ENVIRONMENT, 60_000)
+        call = AgentCall(("sh", "-c", f"sleep 600 & echo $! >{fifo}; wait"), ENVIRONMENT, 60_000)
         async with asyncio.TaskGroup() as group:
             task = group.create_task(run(call))
             pidfd = os.pidfd_open(int(await asyncio.to_thread(fifo.read_text)))

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from tests.shell.test_agents_agent import agent_of
-from watchdog.agents.trial import Trial
+from watchdog.agents.trial import AgentTrial
 
 GOOD = "case $1 in start) touch on ;; stop) rm -f on ;; status) [ -e on ] || exit 3 ;; esac"
 
@@ -25,7 +25,7 @@ def test_the_step_that_breaks_a_convention_is_named(right, wrong, titles, tmp_pa
     """The service is stopped at the end in each case."""
     steps = []
     agent = agent_of(tmp_path, GOOD.replace(right, wrong), "program")
-    asyncio.run(Trial(agent, steps.append).run())
+    asyncio.run(AgentTrial(agent, steps.append).run())
     assert [step.title for step in steps if step.breach] == titles
     assert not (tmp_path / "on").exists()
 
@@ -34,6 +34,6 @@ def test_a_service_that_runs_is_left_alone(tmp_path) -> None:
     """It may have clients."""
     (tmp_path / "on").touch()
     steps = []
-    asyncio.run(Trial(agent_of(tmp_path, GOOD, "program"), steps.append).run())
+    asyncio.run(AgentTrial(agent_of(tmp_path, GOOD, "program"), steps.append).run())
     assert [step.title for step in steps] == ["status"]
     assert (tmp_path / "on").exists()

@@ -29,7 +29,7 @@ class Node:
         plan = parse_plan(json.dumps(plan_json(name, list(NAMES), 9000)))
         checks = (CheckPlan("db", "always", OnFail("release"), ()),)
         node = replace(plan.node, lifecheck=replace(plan.node.lifecheck, checks=checks))
-        self.desk = check_desk.CheckDesk(
+        self.desk = check_desk.CheckHandler(
             lambda: replace(plan, node=node), self._change, self._send, lambda: self.peers, self
         )
 

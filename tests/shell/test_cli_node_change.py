@@ -11,7 +11,7 @@ from tests.unit.watchdog.shell import samples
 from watchdog.cli import main
 from watchdog.shell.member_edit import EditError
 from watchdog.shell.member_order import prepare
-from watchdog.shell.status_view import Surroundings, view
+from watchdog.shell.status_view import ProcessState, view
 
 
 class FakeCluster:
@@ -27,7 +27,7 @@ class FakeCluster:
         self._old_for -= 1
         self.core["membership"]["earlier_version"] = ["beta"] if self._old_for >= 0 else []
         if body["verb"] == "status":
-            return ok(view(samples.plan(), self.core, Surroundings({}, {}, "rt"), None))
+            return ok(view(samples.plan(), self.core, ProcessState({}, {}, "rt"), None))
         if body["verb"] == "switchover":
             self.core["coordinator"] = body["to"]
             self.done.append("switchover")

@@ -12,10 +12,10 @@ from ipc.messages import ok
 from tests.shell.scripted import ScriptedDaemon
 from tests.unit.watchdog.cli.test_status import body
 from watchdog.cli.stdout import NOT_WRITTEN_CODE
-from watchdog.shell.moves import Move
+from watchdog.shell.moves import LastMove
 
 QUORUMDOG = [sys.executable, "-c", "from watchdog.cli import main; main()"]
-MOVE = Move("beta", "alpha", "2026-01-02T03:04:05.678Z", "Wartung Köln \u2013 Kernel")
+MOVE = LastMove("beta", "alpha", "2026-01-02T03:04:05.678Z", "Wartung Köln \u2013 Kernel")
 
 
 BUFFERING = ("", "1")

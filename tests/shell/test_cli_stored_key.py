@@ -6,9 +6,9 @@ from click.testing import CliRunner
 
 from watchdog import private_file
 from watchdog.cli import main
-from watchdog.cli.demo.cluster import Layout
+from watchdog.cli.demo.cluster import ClusterLayout
 from watchdog.config.numbers import cluster_id
-from watchdog.core.rotation import Key, Ring
+from watchdog.core.rotation import Key, KeyRing
 from watchdog.wire.keyring import RANDOM_SIZE, key_of, pack_ring
 
 OLD, NEW = (key_of(bytes(range(n, n + 32)), cluster_id("demo")) for n in (128, 160))
@@ -18,11 +18,11 @@ def rotated(folder: Path, started_with: Key = OLD) -> str:
     """The configuration of a node that uses the new key, while its key file has the old one."""
     (folder / "data").mkdir(mode=0o700)
     stored = pack_ring(
-        Ring(NEW, retired=(OLD,)), started_with, cluster_id("demo"), bytes(RANDOM_SIZE)
+        KeyRing(NEW, retired=(OLD,)), started_with, cluster_id("demo"), bytes(RANDOM_SIZE)
     )
     private_file.replace(folder / "data" / "keys", stored)
     private_file.replace(folder / "authkey", OLD.secret)
-    text = Layout({"alpha": "127.0.0.1"}).text(folder / "authkey", folder)
+    text = ClusterLayout({"alpha": "127.0.0.1"}).text(folder / "authkey", folder)
     private_file.replace(folder / "conf", text.encode())
     return str(folder / "conf")
 

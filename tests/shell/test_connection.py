@@ -11,7 +11,7 @@ from watchdog.instant import Instant
 from watchdog.shell import connection
 from watchdog.shell.connection import Connection
 from watchdog.shell.outbox import OUTBOX_SIZE_MAX
-from watchdog.shell.refusals import Refusal
+from watchdog.shell.refusals import RefusalKind
 from watchdog.wire import codec, frames
 
 
@@ -115,7 +115,7 @@ def test_a_frame_that_is_not_finished_in_time_ends_the_link(
             sender = current(beta, "alpha")
             for byte in b"\x00\x00\x01\x00half of it":
                 sender._write(bytes([byte]))
-            await until(lambda: alpha.refusals.count(Refusal.PROTOCOL) == 1)
+            await until(lambda: alpha.refusals.count(RefusalKind.PROTOCOL) == 1)
             assert alpha.core.closed("beta")[0].why == "a frame was not finished"
 
     asyncio.run(story())
@@ -148,7 +148,7 @@ def test_a_peer_without_hello_is_not_waited_for(monkeypatch: pytest.MonkeyPatch)
         pair = nodes("alpha", "beta")
         pair["beta"].core.says_hello = False
         async with pair["alpha"].running() as alpha, pair["beta"].running():
-            await until(lambda: alpha.refusals.count(Refusal.PROTOCOL) > 0)
+            await until(lambda: alpha.refusals.count(RefusalKind.PROTOCOL) > 0)
             assert alpha.refusals.snapshot()["protocol"]["detail"] == "no HELLO came"
             assert not alpha.is_linked("beta")
 
@@ -163,7 +163,7 @@ def test_an_impossible_length_is_refused_before_anything_is_kept() -> None:
         async with pair["alpha"].running() as alpha, pair["beta"].running() as beta:
             await linked(alpha, beta)
             current(beta, "alpha")._write(b"\xff\xff\xff\xff")
-            await until(lambda: alpha.refusals.count(Refusal.PROTOCOL) == 1)
+            await until(lambda: alpha.refusals.count(RefusalKind.PROTOCOL) == 1)
             assert "4294967295" in alpha.core.closed("beta")[0].why
 
     asyncio.run(story())

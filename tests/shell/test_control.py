@@ -38,12 +38,12 @@ from tests.unit.watchdog.shell import samples
 from tests.unit.watchdog.shell.channels import FakeChannel
 from watchdog.core import events as ev
 from watchdog.core.events import Command, CommandReceived, LifecheckReported
-from watchdog.core.report import Council, Glance
+from watchdog.core.report import ClusterSnapshot, StatusSummary
 from watchdog.log.writer import LogWriter
-from watchdog.shell.control import Control, foresee
+from watchdog.shell.control import ControlHandler, foresee
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.lifecheck_desk import LifecheckDesk
-from watchdog.shell.reload_desk import ReloadDesk
+from watchdog.shell.lifecheck_desk import HealthRegistry
+from watchdog.shell.reload_desk import ReloadHandler
 from watchdog.shell.subscribers import Subscribers
 
 ROOT = Client(1, 0, 0)
@@ -53,8 +53,8 @@ OPERATOR = Client(1, 1234, 1234)
 REPORTER = Client(1, 5678, 5678)
 SWITCHOVER = Native(Switchover(None, "operator", dry_run=False))
 REPORT = Native(Report(NodeHealth("alive", "", 0, "", 0), {}, 15_000))
-CALM = Glance("COORDINATOR", False, "alpha", True, True, 7, ("STANDBY", "STANDBY"))
-COUNCIL = Council(7, "alpha", 2, (), 1)
+CALM = StatusSummary("COORDINATOR", False, "alpha", True, True, 7, ("STANDBY", "STANDBY"))
+COUNCIL = ClusterSnapshot(7, "alpha", 2, (), 1)
 
 
 class Stage:
@@ -68,9 +68,9 @@ class Stage:
         self.log = LogWriter("alpha", "node", fd=writer)
         self.inbox = Inbox()
         self.status: dict[str, Any] = samples.core_status()
-        self.lifecheck = LifecheckDesk(plan, self.inbox, self.log)
+        self.lifecheck = HealthRegistry(plan, self.inbox, self.log)
         self.subscribers = Subscribers(lambda: CALM, self._nodes, lambda: COUNCIL)
-        self.control = Control(
+        self.control = ControlHandler(
             plan=plan,
             inbox=self.inbox,
             log=self.log,
@@ -81,7 +81,7 @@ class Stage:
             checks=_checks,
             history=_history,
             keys=_keys,
-            reload=ReloadDesk(None, lambda: plan, samples.core_status, self.log).ask,
+            reload=ReloadHandler(None, lambda: plan, samples.core_status, self.log).ask,
         )
 
     def _nodes(self) -> dict[str, object]:

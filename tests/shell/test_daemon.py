@@ -28,7 +28,7 @@ from watchdog import packets
 from watchdog.instant import MS
 from watchdog.log.writer import LogWriter
 from watchdog.plan import IpcPlan, MemberPlan, Plan
-from watchdog.shell.daemon import Daemon, NodeInputs, StartError
+from watchdog.shell.daemon import NodeDaemon, NodeInputs, NodeStartError
 from watchdog.shell.listener import ListenError
 from watchdog.shell.recorder import FILES_MAX
 from watchdog.shell.secret import Secret
@@ -111,7 +111,7 @@ def play(plan: Plan, story: Callable[[Stage], Awaitable[None]]) -> tuple[int, St
     async def run() -> int:
         stage.guardian.open()
         async with asyncio.timeout(20), asyncio.TaskGroup() as tasks:
-            daemon = tasks.create_task(Daemon(inputs(plan, stage.guardian), log).run())
+            daemon = tasks.create_task(NodeDaemon(inputs(plan, stage.guardian), log).run())
             await story(stage)
             code = await daemon
         stage.guardian.close()
@@ -151,7 +151,7 @@ def test_lonely_node_forms_leads_escalates_and_stops_clean(plan: Plan) -> None:
     assert code == 0
     kinds = [type(packet) for packet in stage.guardian.heard]
     assert kinds[0] is packets.NodeUp
-    assert kinds.count(packets.ArmWill) == 1
+    assert kinds.count(packets.ArmExitRelease) == 1
     assert kinds.index(packets.Escalate) < kinds.index(packets.Deescalate)
     assert "event=election_won level=info node=alpha part=node state=COORDINATOR" in stage.log()
     assert not Path(plan.node.ipc.path).exists()
@@ -238,8 +238,8 @@ def test_recording_that_cannot_be_written_is_a_fault_of_the_start(
 ) -> None:
     """Otherwise the operator would find no recording afterwards."""
     guardian = FakeGuardian()
-    with pytest.raises(StartError, match="cannot record to"):
-        Daemon(
+    with pytest.raises(NodeStartError, match="cannot record to"):
+        NodeDaemon(
             inputs(changed(plan, record=str(tmp_path / "none" / "r")), guardian),
             LogWriter("alpha", "node"),
         )
@@ -268,7 +268,7 @@ def test_a_second_daemon_is_refused_because_the_socket_is_in_use(plan: Plan) -> 
     async def story(stage: Stage) -> None:
         await stage.until_escalated()
         guardian = FakeGuardian()
-        second = Daemon(inputs(plan, guardian), LogWriter("alpha", "node"))
+        second = NodeDaemon(inputs(plan, guardian), LogWriter("alpha", "node"))
         with pytest.raises(SocketPathError, match="another daemon"):
             await second.run()
         guardian.discard()
@@ -296,7 +296,7 @@ def test_state_that_is_a_directory_is_a_fault_of_the_start(plan: Plan) -> None:
     (Path(plan.node.data_dir) / "state").mkdir()
     guardian = FakeGuardian()
     with pytest.raises(StateFileError, match="directory"):
-        Daemon(inputs(plan, guardian), LogWriter("alpha", "node"))
+        NodeDaemon(inputs(plan, guardian), LogWriter("alpha", "node"))
     guardian.discard()
 
 
@@ -309,7 +309,7 @@ def test_unknown_group_of_the_socket_is_a_fault_of_the_start(plan: Plan) -> None
 
     with pytest.raises(ExceptionGroup) as caught:
         play(changed(plan, ipc=ipc), story)
-    assert caught.group_contains(StartError, match="no group is called")
+    assert caught.group_contains(NodeStartError, match="no group is called")
 
 
 def test_python_without_assertions_is_refused() -> None:

@@ -16,11 +16,11 @@ from watchdog.core.messages import GONE_NO, Beacon, Message, Nack, Release, Tenu
 from watchdog.instant import Instant
 from watchdog.shell import datagrams as module
 from watchdog.shell.datagrams import GARBAGE_MAX, Datagrams
-from watchdog.shell.paths import Paths
-from watchdog.shell.refusals import Refusal, Refusals
+from watchdog.shell.paths import DatagramPaths
+from watchdog.shell.refusals import RefusalCounter, RefusalKind
 from watchdog.shell.secret import Secret
 from watchdog.wire import codec, seal
-from watchdog.wire.session import PAYLOAD_SIZE_MAX, SIZE_MAX, Session
+from watchdog.wire.session import PAYLOAD_SIZE_MAX, SIZE_MAX, DatagramSession
 
 INC = b"i" * 16
 OURS = b"o" * 16
@@ -39,13 +39,13 @@ class Alpha:
 
     def __init__(self, names: tuple[str, ...] = NAMES) -> None:
         self.inbox, self.port = FakeInbox(), free_port()
-        self.reports: list[Refusal] = []
-        self.refusals = Refusals(now_ns, lambda kind, *_: self.reports.append(kind))
+        self.reports: list[RefusalKind] = []
+        self.refusals = RefusalCounter(now_ns, lambda kind, *_: self.reports.append(kind))
         plan = plan_for("alpha", names, self.port)
-        self.paths = Paths(plan, AUTHKEY, OURS, now_ns)
+        self.paths = DatagramPaths(plan, AUTHKEY, OURS, now_ns)
         self.paths.introduced("beta", INC)
         self.datagrams = Datagrams(plan, AUTHKEY, self.inbox, self.refusals, self.paths, now_ns)
-        self.beta = Session(AUTHKEY.reveal(), CLUSTER_ID, INC, OURS)
+        self.beta = DatagramSession(AUTHKEY.reveal(), CLUSTER_ID, INC, OURS)
         self._seq = 0
 
     def round(self, number: int, message: Message = BEACON) -> bytes:
@@ -134,7 +134,7 @@ def test_an_invalid_will_is_counted_and_not_answered() -> None:
     async def story(alpha: Alpha, sender: socket.socket) -> None:
         for datagram in bad:
             sender.send(datagram)
-        await until(lambda: alpha.refusals.count(Refusal.BAD_WILL) == len(bad))
+        await until(lambda: alpha.refusals.count(RefusalKind.BAD_WILL) == len(bad))
         assert_silence(sender)
 
     alpha = play(story)
@@ -195,20 +195,20 @@ def test_a_forged_number_uses_nothing_up() -> None:
     assert len(messages(alpha)) == 1
 
 
-def others() -> Iterator[tuple[str, Session]]:
+def others() -> Iterator[tuple[str, DatagramSession]]:
     """All senders whose rounds are not for this process of alpha."""
     key, other = AUTHKEY.reveal(), b"x" * 16
-    yield "a process of beta that said no HELLO", Session(key, CLUSTER_ID, other, OURS)
-    yield "for an earlier process of alpha", Session(key, CLUSTER_ID, INC, other)
-    yield "another cluster", Session(key, bytes(32), INC, OURS)
-    yield "another secret", Session(OTHER_AUTHKEY.reveal(), CLUSTER_ID, INC, OURS)
-    yield "our own words back", Session(key, CLUSTER_ID, OURS, INC)
+    yield "a process of beta that said no HELLO", DatagramSession(key, CLUSTER_ID, other, OURS)
+    yield "for an earlier process of alpha", DatagramSession(key, CLUSTER_ID, INC, other)
+    yield "another cluster", DatagramSession(key, bytes(32), INC, OURS)
+    yield "another secret", DatagramSession(OTHER_AUTHKEY.reveal(), CLUSTER_ID, INC, OURS)
+    yield "our own words back", DatagramSession(key, CLUSTER_ID, OURS, INC)
 
 
 @pytest.mark.parametrize(
     "session", [session for _, session in others()], ids=[why for why, _ in others()]
 )
-def test_rounds_of_and_for_others_are_refused(session: Session) -> None:
+def test_rounds_of_and_for_others_are_refused(session: DatagramSession) -> None:
     """Their tag is unknown here, so no cryptography is needed."""
     alpha = Alpha()
     assert alpha.take(session.seal(1, 0, codec.encode(BEACON))) == {"unknown_round": 1}
@@ -222,7 +222,7 @@ def test_a_new_process_of_the_peer_ends_the_old_one() -> None:
     newer = b"n" * 16
     alpha.paths.introduced("beta", newer)
     assert alpha.take(alpha.round(2)) == {"unknown_round": 1}
-    session = Session(AUTHKEY.reveal(), CLUSTER_ID, newer, OURS)
+    session = DatagramSession(AUTHKEY.reveal(), CLUSTER_ID, newer, OURS)
     alpha.take(session.seal(1, 0, codec.encode(BEACON, 1)))
     assert [event.inc for event in messages(alpha)] == [INC, newer]
 
@@ -306,7 +306,7 @@ def test_a_flood_of_garbage_rests_the_port_and_rounds_pass_again_afterwards(
     assert alpha.inbox.events
     gaps = [after - before for before, after in zip([0, *rests], rests, strict=False)]
     assert all(GARBAGE_MAX < gap <= GARBAGE_MAX + module.PORTION for gap in gaps)
-    assert alpha.reports == [Refusal.UNKNOWN_ROUND]
+    assert alpha.reports == [RefusalKind.UNKNOWN_ROUND]
 
 
 def test_a_will_with_a_wrong_seal_counts_more_than_noise(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -322,11 +322,11 @@ def test_a_will_with_a_wrong_seal_counts_more_than_noise(monkeypatch: pytest.Mon
 def test_refusals_caused_by_a_restart_of_a_peer_are_counted_but_not_logged() -> None:
     """The peer gets our new incarnation only with our HELLO. From other addresses it is logged."""
     alpha = Alpha()
-    stray = Session(AUTHKEY.reveal(), CLUSTER_ID, INC, b"x" * 16).seal(1, 0, b"")
+    stray = DatagramSession(AUTHKEY.reveal(), CLUSTER_ID, INC, b"x" * 16).seal(1, 0, b"")
     assert alpha.take(stray + b"\0") == {"unknown_round": 1}
     assert alpha.reports == []
     alpha.take(stray + b"\0", "127.0.0.7")
-    assert alpha.reports == [Refusal.UNKNOWN_ROUND]
+    assert alpha.reports == [RefusalKind.UNKNOWN_ROUND]
 
 
 # --- sending
@@ -375,8 +375,8 @@ def test_rounds_travel_by_ipv6_as_well() -> None:
                 for member in plan.node.members
             )
             plan = changed(plan, members=members, listen="::1", port=ports[name])
-            paths = Paths(plan, AUTHKEY, incs[name], now_ns)
-            refusals = Refusals(now_ns)
+            paths = DatagramPaths(plan, AUTHKEY, incs[name], now_ns)
+            refusals = RefusalCounter(now_ns)
             port = Datagrams(plan, AUTHKEY, inboxes[name], refusals, paths, now_ns)
             port.open()
             parts[name] = port, paths

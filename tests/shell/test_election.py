@@ -6,8 +6,8 @@ from tests.support import at
 from tests.unit.watchdog.shell.samples import plan
 from watchdog.core.effects import Effect, Exit
 from watchdog.core.events import Command, CommandReceived, Event, Ticked
-from watchdog.recording import Start
-from watchdog.shell.election import Election
+from watchdog.recording import RecordedStart
+from watchdog.shell.election import ElectionLoop
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.settings import settings_for
 
@@ -36,10 +36,12 @@ class FakePerformer:
 
 def test_a_timer_that_is_always_due_does_not_block_other_events() -> None:
     """The clock of this node began long ago, so its timer is due at every turn."""
-    start = Start(settings_for(plan(), None), None, True, 42, at(1), 1_700_000_000_000, b"a" * 16)
+    start = RecordedStart(
+        settings_for(plan(), None), None, True, 42, at(1), 1_700_000_000_000, b"a" * 16
+    )
     inbox, performer = Inbox(), FakePerformer()
     ticks: Any = FakeTicks()
-    election = Election(start, inbox, ticks)
+    election = ElectionLoop(start, inbox, ticks)
     steps: list[Event] = []
     doer: Any = performer
     election.begin(doer, None, lambda event, _: steps.append(event))

@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.shell.namespaces import ip, private_cable
-from watchdog.guardian.network.changes import Changes
-from watchdog.plan import Vip
+from watchdog.guardian.network.changes import AddressMonitor
+from watchdog.plan import VipPlan
 
 pytestmark = pytest.mark.root
 
-VIP = Vip("v4", "10.77.0.100", 24, 4, "v0")
+VIP = VipPlan("v4", "10.77.0.100", 24, 4, "v0")
 PATIENCE_S = 5.0
 
 
@@ -24,7 +24,7 @@ def _network() -> Iterator[None]:
 def test_a_change_of_the_interface_is_reported_when_it_can_be_used() -> None:
     """A new hardware address, a carrier that is back, and a new interface with the same name."""
     told: list[object] = []
-    changes = Changes((VIP,), lambda: told.append("removed"), lambda *how: told.append(how))
+    changes = AddressMonitor((VIP,), lambda: told.append("removed"), lambda *how: told.append(how))
 
     def after(act: Callable[[], None]) -> list[object]:
         told.clear()

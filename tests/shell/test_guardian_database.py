@@ -14,7 +14,7 @@ import pytest
 from tests.shell import fake_postgresql
 from tests.shell.sentinel_stage import is_alive, wait_for
 from watchdog.guardian.programs import processes
-from watchdog.guardian.programs.database import Ender, Server, identify, read
+from watchdog.guardian.programs.database import ProcessKiller, ServerIdentity, identify, read
 from watchdog.guardian.programs.hook_group import find_mount
 
 CHILDREN = 3
@@ -75,7 +75,7 @@ def group(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path | Non
     place.rmdir()
 
 
-def found(server: Running, group: Path | None) -> Server:
+def found(server: Running, group: Path | None) -> ServerIdentity:
     """The server as the guardian sees it."""
     known = identify(server.pids[0], 0, is_alone=group is not None)
     assert known.group == str(group or "")
@@ -84,7 +84,7 @@ def found(server: Running, group: Path | None) -> Server:
     return known
 
 
-def end(ender: Ender) -> list[str]:
+def end(ender: ProcessKiller) -> list[str]:
     """End it. Returns what was left at each look."""
     said: list[str] = []
 
@@ -102,7 +102,7 @@ def test_every_process_and_program_of_a_server_is_killed(
 ) -> None:
     """A program may write elsewhere."""
     with running(tmp_path, group) as server:
-        said = end(Ender(found(server, group)))
+        said = end(ProcessKiller(found(server, group)))
         assert server.alive == []
         assert said[0] == f"processes of the database server with pid {server.pids[0]}"
 
@@ -112,7 +112,7 @@ def test_a_server_that_ends_by_itself_meanwhile_is_no_fault(
 ) -> None:
     """It may be shutting down in order when the tenure ends."""
     with running(tmp_path, group) as server:
-        ender = Ender(found(server, group))
+        ender = ProcessKiller(found(server, group))
         os.kill(server.pids[0], signal.SIGKILL)
         server.first.wait()
         with monkeypatch.context() as patch:
@@ -125,7 +125,7 @@ def test_a_server_that_ends_by_itself_meanwhile_is_no_fault(
 def test_processes_without_their_postmaster_are_killed(tmp_path: Path, group: Path | None) -> None:
     """They may still confirm commits."""
     with running(tmp_path, group) as server:
-        ender = Ender(found(server, group))
+        ender = ProcessKiller(found(server, group))
         server.first.kill()
         server.first.wait()
         assert len(server.alive) == 2 * CHILDREN
@@ -139,11 +139,11 @@ def test_after_an_end_in_order_the_next_server_is_spared(
     """It may be a standby now, in the same folder and cgroup."""
     with running(tmp_path, group) as old:
         known = found(old, group)
-        ender = Ender(known)
+        ender = ProcessKiller(known)
         old.first.terminate()
         old.first.wait()
         with running(tmp_path, group) as new:
-            for one in (ender, Ender(known)):
+            for one in (ender, ProcessKiller(known)):
                 assert end(one) == [""]
             assert len(new.alive) == len(new.pids)
 
@@ -153,7 +153,7 @@ def test_a_server_in_the_cgroup_of_others_is_killed_alone(tmp_path: Path) -> Non
     with running(tmp_path) as server, running(tmp_path.parent) as other:
         known = identify(server.pids[0], 0, is_alone=True)
         assert known.group == ""
-        end(Ender(known))
+        end(ProcessKiller(known))
         assert server.alive == []
         assert len(other.alive) == len(other.pids)
 
@@ -162,7 +162,7 @@ def test_another_process_with_the_pid_is_spared(tmp_path: Path) -> None:
     """Pids are used again, also by another server."""
     with running(tmp_path) as server:
         known = found(server, None)
-        assert end(Ender(known._replace(start=known.start - 1))) == [""]
+        assert end(ProcessKiller(known._replace(start=known.start - 1))) == [""]
         assert len(server.alive) == len(server.pids)
 
 
@@ -178,13 +178,13 @@ def test_a_server_of_another_user_or_without_a_process_is_refused(tmp_path: Path
 def test_a_text_of_another_start_of_the_machine_is_no_server(text: str) -> None:
     """Its processes ended with that start."""
     assert read(text) is None
-    assert Ender.of(text) is None
+    assert ProcessKiller.of(text) is None
 
 
 def test_the_end_takes_milliseconds_with_many_other_processes(tmp_path: Path) -> None:
     """The guardian does nothing else meanwhile."""
     with running(tmp_path) as server:
-        ender = Ender(found(server, None))
+        ender = ProcessKiller(found(server, None))
         began = time.process_time()
         ender.end()
         assert time.process_time() - began < 0.05

@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from watchdog.guardian.loop import Loop
-from watchdog.guardian.programs.feeds import NODE, Feeds
+from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.programs.feeds import NODE, PlanFeeds
 from watchdog.plan_feed import PACKET, RELOAD, TAKEN
 
 
@@ -20,8 +20,8 @@ from watchdog.plan_feed import PACKET, RELOAD, TAKEN
 )
 def test_only_the_node_process_may_ask(name: str, data: bytes, heard: list[object]) -> None:
     """Any other packet than the expected ones closes the feed."""
-    loop, found = Loop(), []
-    feeds = Feeds(loop, is_used=True)
+    loop, found = EventLoop(), []
+    feeds = PlanFeeds(loop, is_used=True)
     feeds.on_taken = lambda: found.append(dict(feeds.taken))
     feeds.on_request = lambda *request: found.append(request)
     with feeds.opened(name) as end:

@@ -29,7 +29,7 @@ def test_a_file_in_place_of_the_directory_is_refused(tmp_path: Path) -> None:
     """The error names the setting to change."""
     file = tmp_path / "file"
     file.write_text("")
-    with pytest.raises(folders.FolderError, match=r"cluster\.data_dir"):
+    with pytest.raises(folders.DirectoryError, match=r"cluster\.data_dir"):
         folders.prepare(str(file), folders.DATA_MODE, os.geteuid(), os.getegid())
 
 
@@ -74,7 +74,7 @@ def test_without_a_group_the_directory_is_the_nodes_alone(tmp_path: Path) -> Non
 
 def test_an_unknown_group_is_refused_by_name(tmp_path: Path) -> None:
     """The error has the command that creates it."""
-    with pytest.raises(folders.FolderError, match="groupadd --system nosuch"):
+    with pytest.raises(folders.DirectoryError, match="groupadd --system nosuch"):
         folders.prepare_run(str(tmp_path), os.geteuid(), os.getegid(), "nosuch")
 
 

@@ -19,10 +19,10 @@ from watchdog.guardian.network.gate import Gate
 from watchdog.guardian.network.nft import leasing, tables
 from watchdog.guardian.rules import actions as act
 from watchdog.instant import MS
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 pytestmark = pytest.mark.root
-VIPS = (Vip("a", "10.8.0.100", 24, 4, "lo"), Vip("b", "fd00::100", 64, 6, "lo"))
+VIPS = (VipPlan("a", "10.8.0.100", 24, 4, "lo"), VipPlan("b", "fd00::100", 64, 6, "lo"))
 PATIENCE_S = 10.0
 RENEWALS = 1000
 
@@ -87,7 +87,7 @@ class Stuck:
         made.open_ticket(1, 1, 5000 * MS)
         assert self._is_in.wait(PATIENCE_S)
 
-    def _wait(self, how: leasing.Template) -> None:
+    def _wait(self, how: leasing.BatchTemplate) -> None:
         self._is_in.set()
         assert self._through.wait(PATIENCE_S)
         self._transact(how)
@@ -190,7 +190,7 @@ def test_a_failed_trial_has_a_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     with private_network():
         assert gate.trial(VIPS, "test") == ""
         assert listed() == ""
-        monkeypatch.setattr(tables.Tables, "arm", lambda *_: tables.Outcome(""))
+        monkeypatch.setattr(tables.GateTables, "arm", lambda *_: tables.GateResult(""))
         assert gate.trial(VIPS, "test") == "a spent ticket armed the gate again"
         assert listed() == ""
         monkeypatch.setattr(gate, "_TRIAL", "x" * 300)

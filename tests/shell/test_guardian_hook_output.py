@@ -4,12 +4,12 @@ import contextlib
 import os
 
 from watchdog import clock
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs.hook_output import LINE_MAX, LINES_MAX, OUTPUT_MAX, HookOutput
 from watchdog.instant import MS
 
 
-def drain(loop: Loop, turns: int = 20) -> None:
+def drain(loop: EventLoop, turns: int = 20) -> None:
     """Run the loop a few times."""
     for _ in range(turns):
         loop.turn(clock.now().boot_ns + 5 * MS, lambda: None)
@@ -17,7 +17,7 @@ def drain(loop: Loop, turns: int = 20) -> None:
 
 def test_lines_come_as_they_are_written_and_the_last_without_an_end() -> None:
     """A hook may die in the middle of a line."""
-    loop = Loop()
+    loop = EventLoop()
     lines: list[str] = []
     readable, writable = os.pipe()
     HookOutput(readable, loop, lines.append)
@@ -32,7 +32,7 @@ def test_lines_come_as_they_are_written_and_the_last_without_an_end() -> None:
 
 def test_more_than_the_limit_is_read_and_dropped() -> None:
     """The hook can go on writing, and the log does not grow."""
-    loop = Loop()
+    loop = EventLoop()
     lines: list[str] = []
     readable, writable = os.pipe()
     HookOutput(readable, loop, lines.append)
@@ -53,7 +53,7 @@ def test_more_than_the_limit_is_read_and_dropped() -> None:
 
 def test_a_line_without_end_is_cut() -> None:
     """So the memory for it is limited."""
-    loop = Loop()
+    loop = EventLoop()
     lines: list[str] = []
     readable, writable = os.pipe()
     HookOutput(readable, loop, lines.append)
@@ -65,7 +65,7 @@ def test_a_line_without_end_is_cut() -> None:
 
 def test_many_short_lines_are_cut_by_number() -> None:
     """A line in the log is ten times as long."""
-    loop = Loop()
+    loop = EventLoop()
     lines: list[str] = []
     readable, writable = os.pipe()
     HookOutput(readable, loop, lines.append)
@@ -78,7 +78,7 @@ def test_many_short_lines_are_cut_by_number() -> None:
 
 def test_finish_reads_the_rest_and_closes_the_pipe_although_it_has_writers() -> None:
     """A process that the hook has left may hold the other end for ever."""
-    loop = Loop()
+    loop = EventLoop()
     lines: list[str] = []
     readable, writable = os.pipe()
     output = HookOutput(readable, loop, lines.append)
@@ -95,7 +95,7 @@ def test_finish_reads_the_rest_and_closes_the_pipe_although_it_has_writers() -> 
 
 def test_an_output_that_ends_while_it_is_drained_leaves_its_number_alone() -> None:
     """After the pause the number of the descriptor may belong to another file."""
-    loop = Loop()
+    loop = EventLoop()
     lines: list[str] = []
     readable, writable = os.pipe()
     output = HookOutput(readable, loop, lines.append)

@@ -15,12 +15,12 @@ import pytest
 from tests.shell.plans import changed, plan_for
 from watchdog import clock
 from watchdog.guardian import loop
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs import hook_group, hook_start
 from watchdog.guardian.programs.hook_group import HookGroup
-from watchdog.guardian.programs.hook_start import Facts, HookStarter
-from watchdog.guardian.programs.hooks import Hooks
+from watchdog.guardian.programs.hook_start import HookData, HookStarter
+from watchdog.guardian.programs.hooks import HookRunner
 from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.rules.actions import HooksKilled, Input
 from watchdog.guardian.rules.due import Due
@@ -46,10 +46,10 @@ class Rig:
         )
         plan = changed(plan_for("alpha", ("alpha",), 9000), hooks=hooks)
         fd = sys.stderr.fileno() if log_fd is None else log_fd
-        turned, log = Loop(), Log(fd, is_json=False, node="alpha")
+        turned, log = EventLoop(), GuardianLog(fd, is_json=False, node="alpha")
         self.loop, self.reaper = turned, Reaper()
         self.starter = starter = HookStarter(plan, turned, log)
-        self.hooks = Hooks(
+        self.hooks = HookRunner(
             plan, turned, self.reaper, log, self.fed.append, starter, self._is_spared, tag
         )
 
@@ -88,7 +88,7 @@ def test_a_guest_that_has_not_joined_its_group_yet_is_killed_and_waited_for(
     try:
         for ticket in range(20):
             rig.fed.clear()
-            pid = rig.hooks.run_guest((str(script),), Facts("restart"), rig.ended.append)
+            pid = rig.hooks.run_guest((str(script),), HookData("restart"), rig.ended.append)
             rig.hooks.kill(ticket)
             assert rig.fed == [], "it is not gone yet"
             rig.turn_until_killed()
@@ -130,7 +130,7 @@ def test_a_fork_bomb_meets_the_limit_of_its_user_and_is_killed_as_a_whole(
     refused.touch()
     os.chown(refused, user.pw_uid, user.pw_gid)
     try:
-        rig.hooks.run_guest((str(script),), Facts("state_change"), rig.ended.append)
+        rig.hooks.run_guest((str(script),), HookData("state_change"), rig.ended.append)
         until = Due(clock.now(), 30 * SECOND)
         while not refused.stat().st_size and not until.is_past(clock.now()):
             rig.loop.turn(clock.now().boot_ns + 5 * MS, lambda: None)
@@ -231,11 +231,11 @@ def test_a_hook_runs_without_a_pipe_if_too_many_are_held(
         rig = Rig("test", log_fd=file.fileno())
         leaving = _script(tmp_path, LEAVING.format(pids=pids))
         for _ in range(2):
-            rig.starter.start((leaving,), Facts("restart"), nobodys)
+            rig.starter.start((leaving,), HookData("restart"), nobodys)
         rig.turn_until(partial(_has_lines, pids, 2))
         assert rig.starter.is_crowded
         looking = _script(tmp_path, LOOKING.format(seen=seen))
-        rig.starter.start((looking,), Facts(event), nobodys)
+        rig.starter.start((looking,), HookData(event), nobodys)
         rig.turn_until(lambda: seen.exists() and seen.read_text() != "")
         assert seen.read_text() == "/dev/null\n"
         assert log.read_text().count(f"hook={event}") == 1

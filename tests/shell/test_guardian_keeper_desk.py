@@ -2,7 +2,7 @@
 
 import pytest
 
-from watchdog.guardian.programs.keeper_desk import KeeperDesk
+from watchdog.guardian.programs.keeper_desk import KeeperHandler
 from watchdog.packets import (
     PacketError,
     RequestEnded,
@@ -37,7 +37,7 @@ def test_a_server_is_named_and_the_keeper_gets_an_answer(why: str) -> None:
     """Without one it does not let the VIPs come here."""
     named: list[ServerFound] = []
     answers: list[RequestEnded] = []
-    desk = KeeperDesk(lambda found: named.append(found) or why, Work())
+    desk = KeeperHandler(lambda found: named.append(found) or why, Work())
     desk.take(pack(FOUND), answers.append)
     assert named == [FOUND]
     assert answers == [RequestEnded(7, not why, why)]
@@ -46,13 +46,13 @@ def test_a_server_is_named_and_the_keeper_gets_an_answer(why: str) -> None:
 def test_a_packet_of_lifecheck_is_an_error() -> None:
     """Its sender has a bug, and is killed."""
     with pytest.raises(PacketError):
-        KeeperDesk(lambda _: "", Work()).take(pack(RestartWanted(1, "c")), lambda _: None)
+        KeeperHandler(lambda _: "", Work()).take(pack(RestartWanted(1, "c")), lambda _: None)
 
 
 def test_work_on_the_server_is_passed_on() -> None:
     """Its answer may come hours later, and a new keeper must not get it."""
     work, answers = Work(), []
-    desk = KeeperDesk(lambda _: "", work)
+    desk = KeeperHandler(lambda _: "", work)
     wanted = ServerWanted(8, "start", "beta")
     desk.take(pack(wanted), answers.append)
     assert (work.wanted, answers) == ([wanted], [RequestEnded(8, ok=True, detail="")])

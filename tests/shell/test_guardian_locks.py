@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from watchdog.guardian import locks
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 
 def test_a_second_guardian_is_refused_with_the_pid_of_the_first(tmp_path: Path) -> None:
@@ -96,7 +96,7 @@ def test_a_node_lock_held_by_an_unknown_process_is_refused(
 
 def test_a_vip_has_one_guardian_in_a_network_namespace() -> None:
     """It is free again when the first one ends."""
-    vip = Vip("db", "10.77.1.1", 24, 4, "lo")
+    vip = VipPlan("db", "10.77.1.1", 24, 4, "lo")
     first = locks.reserve_vips([vip])
     with pytest.raises(locks.LockedError, match=r"has the VIP 10\.77\.1\.1 \(\[vip\.db\]\)"):
         locks.reserve_vips([vip])
@@ -108,7 +108,7 @@ def test_a_vip_has_one_guardian_in_a_network_namespace() -> None:
 
 def test_a_vip_stays_reserved_however_often_another_guardian_tries() -> None:
     """A service manager starts it again every second, for days."""
-    vip = Vip("db", "10.77.1.3", 24, 4, "lo")
+    vip = VipPlan("db", "10.77.1.3", 24, 4, "lo")
     first = locks.reserve_vips([vip])
     for _ in range(300):
         with pytest.raises(locks.LockedError, match="has the VIP"):
@@ -120,7 +120,7 @@ def test_a_vip_stays_reserved_however_often_another_guardian_tries() -> None:
 
 def test_a_link_local_vip_may_be_on_each_interface() -> None:
     """Every link has its own."""
-    vips = [Vip("db", "fe80::77", 64, 6, name) for name in ("eth0", "eth1")]
+    vips = [VipPlan("db", "fe80::77", 64, 6, name) for name in ("eth0", "eth1")]
     for one in [one for vip in vips for one in locks.reserve_vips([vip])]:
         one.close()
 
@@ -129,5 +129,5 @@ def test_a_name_that_another_user_has_taken_keeps_no_guardian_from_starting() ->
     """Every user may take such a name; only a listener with our own rights counts."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as stranger:
         stranger.bind("\0quorumdog-vip-10.77.1.2")
-        for one in locks.reserve_vips([Vip("db", "10.77.1.2", 24, 4, "lo")]):
+        for one in locks.reserve_vips([VipPlan("db", "10.77.1.2", 24, 4, "lo")]):
             one.close()

@@ -4,14 +4,14 @@ import os
 
 from tests.support import at
 from watchdog import clock
-from watchdog.guardian.loop import Loop, Wakes
+from watchdog.guardian.loop import EventLoop, WakeupTimer
 from watchdog.guardian.rules.due import Due
 from watchdog.instant import MS, SECOND
 
 
 def test_inputs_are_processed_after_each_callback() -> None:
     """The inputs from a callback are processed before the next callback."""
-    loop, said = Loop(), []
+    loop, said = EventLoop(), []
     readable, writable = os.pipe()
     loop.watch(readable, lambda: said.append(os.read(readable, 1)))
     os.write(writable, b"ab")
@@ -23,7 +23,7 @@ def test_inputs_are_processed_after_each_callback() -> None:
 
 def test_a_deadline_wakes_the_loop() -> None:
     """Also one that has passed."""
-    loop, turns = Loop(), []
+    loop, turns = EventLoop(), []
     loop.turn(clock.now().boot_ns + 5 * MS, lambda: turns.append(1))
     loop.turn(clock.now().boot_ns - MS, lambda: turns.append(1))
     assert turns
@@ -31,7 +31,7 @@ def test_a_deadline_wakes_the_loop() -> None:
 
 def test_calls_come_in_their_order_and_once() -> None:
     """Not before their time."""
-    loop, said = Loop(), []
+    loop, said = EventLoop(), []
     loop.call_in(2 * MS, lambda: said.append("late"))
     loop.call_in(0, lambda: said.append("soon"))
     for _ in range(10):
@@ -44,7 +44,7 @@ def test_calls_come_in_their_order_and_once() -> None:
 
 def test_a_descriptor_that_was_forgotten_meanwhile_is_not_called() -> None:
     """Its number may belong to another file then."""
-    loop, said = Loop(), []
+    loop, said = EventLoop(), []
     pipes = [os.pipe(), os.pipe()]
 
     def close_both() -> None:
@@ -65,7 +65,7 @@ def test_a_descriptor_that_was_forgotten_meanwhile_is_not_called() -> None:
 # --- Wakes
 
 
-def turn_until(loop: Loop, fact: object) -> None:
+def turn_until(loop: EventLoop, fact: object) -> None:
     """Run the loop until something was seen."""
     until = Due(clock.now(), 5 * SECOND)
     while not fact and not until.is_past(clock.now()):
@@ -75,23 +75,23 @@ def turn_until(loop: Loop, fact: object) -> None:
 
 def test_it_looks_when_the_earliest_is_due() -> None:
     """Not before."""
-    loop = Loop()
+    loop = EventLoop()
     due = Due(clock.now(), 20 * MS)
     seen: list[bool] = []
 
     def dues() -> list[Due]:
         return [] if seen else [due, Due(due.since, 60 * SECOND)]
 
-    Wakes(loop, dues, lambda: seen.append(due.is_past(clock.now()))).arm()
+    WakeupTimer(loop, dues, lambda: seen.append(due.is_past(clock.now()))).arm()
     turn_until(loop, seen)
     assert seen == [True]
 
 
 def test_a_thousand_changes_make_few_calls() -> None:
     """The loop has a limited number of them, and a faulty helper may cause many changes."""
-    loop = Loop()
+    loop = EventLoop()
     dues = [Due(clock.now(), 60 * SECOND)]
-    wakes = Wakes(loop, lambda: dues, lambda: None)
+    wakes = WakeupTimer(loop, lambda: dues, lambda: None)
     for number in range(1000):
         dues[0] = Due(clock.now(), (60 + number) * SECOND)
         wakes.arm()

@@ -4,10 +4,10 @@ import os
 from pathlib import Path
 
 from tests.shell.test_guardian_database import Running, running
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop
-from watchdog.guardian.programs.server_end import ServerEnd
-from watchdog.guardian.rules.actions import Input, ServerEnded, ServerNamed
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.programs.server_end import PostgresTerminator
+from watchdog.guardian.rules.actions import Input, ServerKilled, ServerRegistered
 from watchdog.packets import ServerFound
 
 
@@ -15,11 +15,11 @@ class Stage:
     """A guardian's loop, with what the deadline and the sentinel are told."""
 
     def __init__(self) -> None:
-        self.loop = Loop()
+        self.loop = EventLoop()
         self.fed: list[Input] = []
         self.stored: list[str] = []
-        log = Log(os.open(os.devnull, os.O_WRONLY), is_json=False, node="a")
-        self.end = ServerEnd(self.loop, log, self.fed.append)
+        log = GuardianLog(os.open(os.devnull, os.O_WRONLY), is_json=False, node="a")
+        self.end = PostgresTerminator(self.loop, log, self.fed.append)
         self.end.store = self.stored.append
 
     def name(self, server: Running, *, is_primary: bool = True) -> str:
@@ -35,7 +35,7 @@ class Stage:
 
 def named(event: Input) -> str:
     """The server that the deadline got to know."""
-    assert isinstance(event, ServerNamed)
+    assert isinstance(event, ServerRegistered)
     return event.server
 
 
@@ -49,7 +49,7 @@ def test_a_named_primary_is_ended_on_order(tmp_path: Path) -> None:
         stage.end.end(text)
         assert stage.end.is_ending
         stage.end.end(text)  # the deadline repeats its order
-        assert stage.wait() == ServerEnded(text)
+        assert stage.wait() == ServerKilled(text)
         assert server.alive == []
         assert not stage.end.is_ending
 
@@ -71,10 +71,10 @@ def test_the_server_of_an_earlier_guardian_is_known_by_its_text(tmp_path: Path) 
         before.name(server)
         text = named(before.fed.pop())
         after.end.end(text)
-        assert after.wait() == ServerEnded(text)
+        assert after.wait() == ServerKilled(text)
         assert server.alive == []
         after.end.end("of another version")
-        assert after.wait() == ServerEnded("of another version")
+        assert after.wait() == ServerKilled("of another version")
 
 
 def test_a_primary_that_cannot_be_ended_is_refused() -> None:

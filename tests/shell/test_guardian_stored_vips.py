@@ -6,10 +6,10 @@ import pytest
 
 from tests.shell.namespaces import private_network
 from watchdog.guardian import locks, stored_vips
-from watchdog.guardian.network.vip import Vips
-from watchdog.plan import Vip
+from watchdog.guardian.network.vip import VipSet
+from watchdog.plan import VipPlan
 
-VIPS = tuple(Vip(f"v{last}", f"10.8.0.{last}", 32, 4, "lo") for last in (1, 2, 3))
+VIPS = tuple(VipPlan(f"v{last}", f"10.8.0.{last}", 32, 4, "lo") for last in (1, 2, 3))
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_a_list_in_doubt_is_ignored(tmp_path: Path, old: str, new: str, mode: in
 def test_a_former_vip_stays_if_a_node_or_another_cluster_has_it_now() -> None:
     """The list may be days old."""
     with private_network(), locks.reserve_vips(VIPS[:1])[0]:
-        each = [Vips.unwatched((vip,)) for vip in VIPS]
+        each = [VipSet.unwatched((vip,)) for vip in VIPS]
         assert all(one.add(600).ok for one in each)
         assert stored_vips.remove(VIPS, {VIPS[1].address}) == ""
         assert [one.present() for one in each] == [1, 1, 0]

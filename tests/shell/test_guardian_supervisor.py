@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.support import readable
-from watchdog.guardian.loop import Loop
-from watchdog.guardian.supervisor import Supervisor, from_environment
+from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.supervisor import SystemdNotifier, from_environment
 from watchdog.instant import SECOND
 
 
@@ -33,7 +33,7 @@ def nothing() -> None:
 
 def test_the_state_arrives(tmp_path: Path, manager: socket.socket) -> None:
     """systemd expects one datagram."""
-    Supervisor(environment(tmp_path)).tell("READY=1")
+    SystemdNotifier(environment(tmp_path)).tell("READY=1")
     assert manager.recv(100) == b"READY=1"
 
 
@@ -42,17 +42,17 @@ def test_abstract_addresses_work_too() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind("\0quorumdog-test-notify")
         manager.settimeout(5)
-        Supervisor({"NOTIFY_SOCKET": "@quorumdog-test-notify"}).tell("STOPPING=1")
+        SystemdNotifier({"NOTIFY_SOCKET": "@quorumdog-test-notify"}).tell("STOPPING=1")
         assert manager.recv(100) == b"STOPPING=1"
-        Supervisor({"NOTIFY_SOCKET": "@quorumdog-test-notify"}).stopping(20 * SECOND)
+        SystemdNotifier({"NOTIFY_SOCKET": "@quorumdog-test-notify"}).stopping(20 * SECOND)
         assert manager.recv(100) == b"STOPPING=1\nEXTEND_TIMEOUT_USEC=25000000"
 
 
 def test_without_a_manager_nothing_happens(tmp_path: Path) -> None:
     """The daemon was started by hand, or the manager has gone."""
-    Supervisor({}).tell("READY=1")
-    Supervisor({"NOTIFY_SOCKET": str(tmp_path / "gone")}).tell("READY=1")
-    assert not Supervisor({"WATCHDOG_USEC": "3000000"}).wants_pings
+    SystemdNotifier({}).tell("READY=1")
+    SystemdNotifier({"NOTIFY_SOCKET": str(tmp_path / "gone")}).tell("READY=1")
+    assert not SystemdNotifier({"WATCHDOG_USEC": "3000000"}).wants_pings
     from_environment()
 
 
@@ -71,13 +71,13 @@ def test_pings_are_sent_only_when_they_are_meant_for_us(
     tmp_path: Path, variables: dict[str, str], wants: bool
 ) -> None:
     """Otherwise a child would send pings for a parent that hangs."""
-    assert Supervisor(environment(tmp_path, **variables)).wants_pings == wants
+    assert SystemdNotifier(environment(tmp_path, **variables)).wants_pings == wants
 
 
 def test_each_ping_takes_a_turn_of_the_loop(tmp_path: Path, manager: socket.socket) -> None:
     """If the loop hangs, the pings stop. No thread or child sends them."""
-    loop = Loop()
-    Supervisor(environment(tmp_path, WATCHDOG_USEC="20000")).arm(loop)
+    loop = EventLoop()
+    SystemdNotifier(environment(tmp_path, WATCHDOG_USEC="20000")).arm(loop)
     assert manager.recv(100) == b"WATCHDOG=1"
     manager.settimeout(0.1)
     with pytest.raises(TimeoutError):
@@ -94,8 +94,8 @@ def test_each_ping_takes_a_turn_of_the_loop(tmp_path: Path, manager: socket.sock
 
 def test_a_status_is_sent_when_it_has_changed(tmp_path: Path, manager: socket.socket) -> None:
     """`systemctl status` shows it. It has one line, and is not repeated."""
-    loop, said = Loop(), ["off", "off", "on:\nepoch 7" + "x" * 300]
-    Supervisor(environment(tmp_path, WATCHDOG_USEC="2000")).arm(loop, lambda: said.pop(0))
+    loop, said = EventLoop(), ["off", "off", "on:\nepoch 7" + "x" * 300]
+    SystemdNotifier(environment(tmp_path, WATCHDOG_USEC="2000")).arm(loop, lambda: said.pop(0))
     assert manager.recv(100) == b"WATCHDOG=1\nSTATUS=off"
     while said:
         loop.turn(None, nothing)
@@ -109,5 +109,5 @@ def test_a_manager_that_wants_no_pings_gets_the_status_only(
     tmp_path: Path, manager: socket.socket
 ) -> None:
     """WatchdogSec= may be switched off in a drop-in."""
-    Supervisor(environment(tmp_path)).arm(Loop(), lambda: "off")
+    SystemdNotifier(environment(tmp_path)).arm(EventLoop(), lambda: "off")
     assert manager.recv(100) == b"STATUS=off"

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from tests.shell.namespaces import ip, private_cable
-from watchdog.guardian.network.vip import Vips
-from watchdog.plan import Vip
+from watchdog.guardian.network.vip import VipSet
+from watchdog.plan import VipPlan
 
-V4 = Vip("v4", "10.77.0.100", 24, 4, "v0")
-V6 = Vip("v6", "fd77::100", 64, 6, "v0")
+V4 = VipPlan("v4", "10.77.0.100", 24, 4, "v0")
+V6 = VipPlan("v6", "fd77::100", 64, 6, "v0")
 
 
 WHERE = "VIP v6 fd77::100/64 on v0"
@@ -22,9 +22,9 @@ pytestmark = pytest.mark.root
 
 
 @contextmanager
-def vips(*wanted: Vip) -> Iterator[Vips]:
+def vips(*wanted: VipPlan) -> Iterator[VipSet]:
     """The guardian's Vips."""
-    made = Vips(wanted, lambda *_: None, lambda _: None, lambda *_: None)
+    made = VipSet(wanted, lambda *_: None, lambda _: None, lambda *_: None)
     try:
         yield made
     finally:

@@ -8,15 +8,15 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.shell.namespaces import ip, private_cable
-from watchdog.guardian.network.vip import Vips
-from watchdog.plan import Vip
+from watchdog.guardian.network.vip import VipSet
+from watchdog.plan import VipPlan
 
 pytestmark = pytest.mark.root
 
-VIP = Vip("v4", "10.77.0.100", 24, 4, "v0")
-VIP6 = Vip("v6", "fd77::100", 64, 6, "v0")
-GATEWAY = Vip("gateway", "fe80::1", 64, 6, "v0")
-TAKEN = Vip("taken", "10.77.1.1", 24, 4, "v0")
+VIP = VipPlan("v4", "10.77.0.100", 24, 4, "v0")
+VIP6 = VipPlan("v6", "fd77::100", 64, 6, "v0")
+GATEWAY = VipPlan("gateway", "fe80::1", 64, 6, "v0")
+TAKEN = VipPlan("taken", "10.77.1.1", 24, 4, "v0")
 OWN = "10.77.0.1/24"
 LIFETIME_S = 30
 PATIENCE_S = 10.0
@@ -41,12 +41,12 @@ def holds(address: str) -> bool:
 
 
 @pytest.fixture
-def vips() -> Iterator[Callable[..., Vips]]:
+def vips() -> Iterator[Callable[..., VipSet]]:
     """Create the guardian's Vips."""
     made = []
 
-    def make(*wanted: Vip) -> Vips:
-        made.append(Vips(wanted, lambda *_: None, lambda _: None, lambda *_: None))
+    def make(*wanted: VipPlan) -> VipSet:
+        made.append(VipSet(wanted, lambda *_: None, lambda _: None, lambda *_: None))
         return made[-1]
 
     yield make
@@ -54,12 +54,12 @@ def vips() -> Iterator[Callable[..., Vips]]:
         one._kernel.close()
 
 
-def remove(held: Vips) -> None:
+def remove(held: VipSet) -> None:
     """Remove the VIPs, as a switchover, a stop, the sentinel and the clean-up at the start do."""
     assert held.remove() == ""
 
 
-def outlive(held: Vips) -> None:
+def outlive(held: VipSet) -> None:
     """Wait until the VIP's lifetime ends, as if no process were left to remove it."""
     assert held.refresh(1).ok
     end = time.monotonic() + PATIENCE_S
@@ -72,7 +72,10 @@ def outlive(held: Vips) -> None:
 @pytest.mark.parametrize("is_set_back", [True, False])
 @pytest.mark.parametrize("end", [remove, outlive])
 def test_the_own_address_and_its_routes_outlive_the_vip(
-    vips: Callable[..., Vips], end: Callable[[Vips], None], is_set_back: bool, is_own_first: bool
+    vips: Callable[..., VipSet],
+    end: Callable[[VipSet], None],
+    is_set_back: bool,
+    is_own_first: bool,
 ) -> None:
     """By default the kernel would delete it with the VIP, if the VIP was there first."""
     held = vips(VIP)
@@ -94,7 +97,7 @@ def test_the_own_address_and_its_routes_outlive_the_vip(
 
 
 def test_removing_a_vip_added_by_hand_removes_no_other_address(
-    vips: Callable[..., Vips],
+    vips: Callable[..., VipSet],
 ) -> None:
     """An earlier version or an operator may have added it."""
     ip("address add 10.77.0.100/24 dev v0")
@@ -105,7 +108,7 @@ def test_removing_a_vip_added_by_hand_removes_no_other_address(
 
 
 def test_an_escalation_that_is_taken_back_takes_no_other_address_along(
-    vips: Callable[..., Vips],
+    vips: Callable[..., VipSet],
 ) -> None:
     """The second VIP cannot be added, so the first one is removed again."""
     ip(f"address add {TAKEN.address}/24 dev v0")
@@ -118,7 +121,7 @@ def test_an_escalation_that_is_taken_back_takes_no_other_address_along(
 
 
 def test_the_route_of_an_own_ipv6_subnet_keeps_its_lifetime(
-    vips: Callable[..., Vips],
+    vips: Callable[..., VipSet],
 ) -> None:
     """Otherwise the route of a router's subnet would end with the VIP's lifetime."""
     ip("address add fd77::1/64 dev v0 valid_lft 3000 preferred_lft 2000 nodad")
@@ -136,7 +139,7 @@ def test_the_route_of_an_own_ipv6_subnet_keeps_its_lifetime(
 
 
 def test_a_link_local_vip_is_only_removed_from_its_own_interface(
-    vips: Callable[..., Vips],
+    vips: Callable[..., VipSet],
 ) -> None:
     """Other networks may use the same address for a gateway. The interface may be renamed."""
     ip("address add fe80::1/64 dev v1 nodad")
@@ -153,7 +156,7 @@ def test_a_link_local_vip_is_only_removed_from_its_own_interface(
     assert " fe80::1/64 " in ip("-o address show dev v1")
 
 
-def test_one_gateway_address_may_be_on_two_networks(vips: Callable[..., Vips]) -> None:
+def test_one_gateway_address_may_be_on_two_networks(vips: Callable[..., VipSet]) -> None:
     """Each one is a VIP of its own."""
     held = vips(GATEWAY, GATEWAY._replace(name="other", interface="v1"))
     assert held.add(LIFETIME_S).ok
@@ -163,7 +166,7 @@ def test_one_gateway_address_may_be_on_two_networks(vips: Callable[..., Vips]) -
 
 
 def test_the_machine_soon_uses_its_own_address_for_connections(
-    vips: Callable[..., Vips],
+    vips: Callable[..., VipSet],
 ) -> None:
     """If the VIP came first, the machine would use it as the source of all connections."""
     held = vips(VIP, VIP._replace(name="second", address="10.77.0.101"))
@@ -181,7 +184,7 @@ def test_the_machine_soon_uses_its_own_address_for_connections(
 
 @pytest.mark.parametrize("length", [24, 32])
 def test_a_vip_of_another_subnet_is_behind_the_own_address_soon_after_that_has_come(
-    vips: Callable[..., Vips], length: int
+    vips: Callable[..., VipSet], length: int
 ) -> None:
     """In a cloud the gateway is in no subnet, so the first address is the source of connections."""
     held = vips(
@@ -201,7 +204,7 @@ def test_a_vip_of_another_subnet_is_behind_the_own_address_soon_after_that_has_c
     assert held.refresh(LIFETIME_S) == (True, "", "", "", False), "once is enough"
 
 
-def test_a_long_list_of_addresses_is_read_once_for_all_vips(vips: Callable[..., Vips]) -> None:
+def test_a_long_list_of_addresses_is_read_once_for_all_vips(vips: Callable[..., VipSet]) -> None:
     """With hundreds of addresses, one list per VIP would take longer than a lease."""
     held = vips(*(VIP._replace(address=f"10.77.0.{100 + n}") for n in range(16)))
     ip(f"address add {OWN} dev v0")
@@ -212,7 +215,7 @@ def test_a_long_list_of_addresses_is_read_once_for_all_vips(vips: Callable[..., 
 
 
 def test_two_daemons_on_one_subnet_do_not_make_way_for_each_other_for_ever(
-    vips: Callable[..., Vips],
+    vips: Callable[..., VipSet],
 ) -> None:
     """Otherwise each would remove and add its VIP every second."""
     one, other = vips(VIP), vips(VIP._replace(address="10.77.0.101"))

@@ -9,14 +9,14 @@ import pytest
 
 from watchdog import netlink
 from watchdog.guardian.network import addresses, vip
-from watchdog.guardian.network.addresses import Address, Addresses
-from watchdog.guardian.network.vip import Vips
-from watchdog.plan import Vip
+from watchdog.guardian.network.addresses import Address, AddressSocket
+from watchdog.guardian.network.vip import VipSet
+from watchdog.plan import VipPlan
 
 LO = socket.if_nametoindex("lo")
 ELSEWHERE = LO + 40
-V4 = Vip("v4", "10.77.0.100", 24, 4, "lo")
-V6 = Vip("v6", "fd77::100", 64, 6, "lo")
+V4 = VipPlan("v4", "10.77.0.100", 24, 4, "lo")
+V6 = VipPlan("v6", "fd77::100", 64, 6, "lo")
 BYTES = {V4: bytes((10, 77, 0, 100)), V6: socket.inet_pton(socket.AF_INET6, "fd77::100")}
 FAMILY = {V4: socket.AF_INET, V6: socket.AF_INET6}
 STRANGER = Address(LO, socket.AF_INET, bytes((10, 77, 0, 1)), 24)
@@ -73,17 +73,17 @@ def _message(kind: int, seq: int, body: bytes, flags: int = 0) -> bytes:
     return netlink.request(kind, flags, seq, body)
 
 
-def at(one: Vip, interface: int = LO, prefix: int | None = None) -> Address:
+def at(one: VipPlan, interface: int = LO, prefix: int | None = None) -> Address:
     """The interface and address of that VIP."""
     return Address(interface, FAMILY[one], BYTES[one], prefix or one.prefix)
 
 
-def vips_on(kernel: FakeKernel, monkeypatch: pytest.MonkeyPatch, *vips: Vip) -> Vips:
+def vips_on(kernel: FakeKernel, monkeypatch: pytest.MonkeyPatch, *vips: VipPlan) -> VipSet:
     """Vips that use this kernel."""
-    link = Addresses.__new__(Addresses)
+    link = AddressSocket.__new__(AddressSocket)
     link._socket, link._seq = cast("socket.socket", kernel), 0
-    monkeypatch.setattr(vip, "Addresses", lambda: link)
-    return Vips(vips or (V4, V6), lambda *_: None, lambda _: None, lambda *_: None)
+    monkeypatch.setattr(vip, "AddressSocket", lambda: link)
+    return VipSet(vips or (V4, V6), lambda *_: None, lambda _: None, lambda *_: None)
 
 
 def test_vips_are_removed_without_a_list_that_can_be_had(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,30 +7,30 @@ import pytest
 
 from tests.shell.namespaces import private_network
 from tests.system.guardian.bench import ip
-from watchdog.guardian.network.vip import Vips
-from watchdog.plan import Vip
+from watchdog.guardian.network.vip import VipSet
+from watchdog.plan import VipPlan
 
 pytestmark = pytest.mark.root
-OLD, NEW = Vip("old", "10.8.0.1", 32, 4, "lo"), Vip("new", "10.8.0.2", 32, 4, "lo")
+OLD, NEW = VipPlan("old", "10.8.0.1", 32, 4, "lo"), VipPlan("new", "10.8.0.2", 32, 4, "lo")
 
 
 @pytest.fixture
-def vips() -> Iterator[Vips]:
+def vips() -> Iterator[VipSet]:
     """One VIP that is up."""
-    with private_network(), closing(Vips.unwatched((OLD,))) as made:
+    with private_network(), closing(VipSet.unwatched((OLD,))) as made:
         assert made.add(600).ok
         yield made
 
 
-def test_if_one_cannot_be_added_nothing_changes(vips: Vips) -> None:
+def test_if_one_cannot_be_added_nothing_changes(vips: VipSet) -> None:
     """An interface may go after it was checked."""
-    switched = vips.switch((NEW, Vip("lost", "10.8.0.3", 32, 4, "gone0")), 600)
+    switched = vips.switch((NEW, VipPlan("lost", "10.8.0.3", 32, 4, "gone0")), 600)
     assert "no such interface" in switched.why
     assert (switched.is_stuck, vips.usable, vips.present()) == (False, (OLD,), 1)
     assert NEW.address not in ip("addr")
 
 
-def test_an_address_that_cannot_be_removed_stays_known(vips: Vips) -> None:
+def test_an_address_that_cannot_be_removed_stays_known(vips: VipSet) -> None:
     """Otherwise OFF would be confirmed while it is there."""
 
     def refuse(_: object) -> None:
@@ -43,9 +43,9 @@ def test_an_address_that_cannot_be_removed_stays_known(vips: Vips) -> None:
     assert "10.8.0." not in ip("addr")
 
 
-def test_a_link_local_vip_goes_only_from_its_own_interface(vips: Vips) -> None:
+def test_a_link_local_vip_goes_only_from_its_own_interface(vips: VipSet) -> None:
     """The same address stays a VIP on another link."""
     ip("link", "add", "w0", "type", "veth", "peer", "name", "w1")
-    both = tuple(Vip(name, "169.254.7.7", 16, 4, name) for name in ("w0", "w1"))
+    both = tuple(VipPlan(name, "169.254.7.7", 16, 4, name) for name in ("w0", "w1"))
     assert vips.switch(both, 600).why == vips.switch(both[1:], 600).why == ""
     assert [vip.address in ip("addr", "show", vip.name) for vip in both] == [False, True]

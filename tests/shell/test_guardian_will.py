@@ -2,8 +2,8 @@
 
 import socket
 
-from watchdog.guardian.will import WillSender
-from watchdog.packets import ArmWill
+from watchdog.guardian.will import ExitReleaseSender
+from watchdog.packets import ArmExitRelease
 
 
 def test_each_peer_gets_the_datagram() -> None:
@@ -12,8 +12,8 @@ def test_each_peer_gets_the_datagram() -> None:
         peer.bind(("127.0.0.1", 0))
         peer.settimeout(5)
         port = peer.getsockname()[1]
-        sender = WillSender()
-        sender.send(ArmWill(b"sealed", (("not an address", 1), ("127.0.0.1", port))))
+        sender = ExitReleaseSender()
+        sender.send(ArmExitRelease(b"sealed", (("not an address", 1), ("127.0.0.1", port))))
         assert peer.recv(100) == b"sealed"
         for channel in sender._sockets.values():
             channel.close()

@@ -11,10 +11,10 @@ from typing import Any
 from ipc.messages import History, Reply
 from tests.shell.history_stage import Stage
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
-from watchdog.history.entry import Entries
+from watchdog.history.entry import HistoryEntries
 from watchdog.history.file import HistoryFile
 from watchdog.history.page import unpacked
-from watchdog.shell.history_desk import ANSWER_S, HistoryDesk
+from watchdog.shell.history_desk import ANSWER_S, HistoryHandler
 from watchdog.shell.history_link import HistoryLink
 from watchdog.wire import codec
 
@@ -36,7 +36,7 @@ class Node:
         self.outlet.put("info", f"said_by_{name}", {})
         self.link = HistoryLink(self.stage.questions)
         others = tuple(other for other in ("a", "b", "c") if other != name)
-        self.desk = HistoryDesk(
+        self.desk = HistoryHandler(
             name, self.link, self.send, lambda peer: self.faults.get(peer, ""), others
         )
 
@@ -77,7 +77,7 @@ def ask(node: Node, wanted: History = ALL) -> dict[str, Any]:
     return found
 
 
-def entries(answer: dict[str, Any]) -> Entries:
+def entries(answer: dict[str, Any]) -> HistoryEntries:
     """The entries of a node's answer."""
     return unpacked(base64.b64decode(answer["page"]))
 

@@ -9,9 +9,9 @@ import pytest
 
 from watchdog.history.entry import pack, read
 from watchdog.history.file import HistoryFile
-from watchdog.history.page import Query
+from watchdog.history.page import HistoryQuery
 
-ALL = Query(1 << 30)
+ALL = HistoryQuery(1 << 30)
 
 
 def packed(text: str, at_ms: int = 1000) -> bytes:
@@ -19,7 +19,7 @@ def packed(text: str, at_ms: int = 1000) -> bytes:
     return pack("node", "info", "said", {"text": text}, at_ms, 1)
 
 
-def texts(file: HistoryFile, query: Query = ALL) -> list[str]:
+def texts(file: HistoryFile, query: HistoryQuery = ALL) -> list[str]:
     """The texts of a page."""
     return [entry.text("text") for entry in read(file.page(query).lines).entries]
 
@@ -78,7 +78,7 @@ def test_a_file_of_garbage_is_continued(tmp_path: Path) -> None:
     file = HistoryFile(tmp_path)
     file.append([packed("a")])
     assert texts(file) == ["a"]
-    assert texts(file, Query(8192)) == ["a"]
+    assert texts(file, HistoryQuery(8192)) == ["a"]
 
 
 def test_a_file_of_a_newer_version_is_continued(tmp_path: Path) -> None:
@@ -109,7 +109,7 @@ def test_pages_go_back_to_the_first_entry(tmp_path: Path) -> None:
         file.append([packed(str(number))])
     whole, found, before = texts(file), [], 0
     for _ in range(100):
-        page = file.page(Query(5000, before=before))
+        page = file.page(HistoryQuery(5000, before=before))
         found = [entry.text("text") for entry in read(page.lines).entries] + found
         before = page.before
         if not before:
@@ -121,9 +121,9 @@ def test_a_page_can_end_at_a_time(tmp_path: Path) -> None:
     """`why --at 03:12` asks for what happened until then."""
     file = HistoryFile(tmp_path)
     file.append([packed(str(number), at_ms=number * 1000) for number in range(5000)])
-    assert texts(file, Query(1000, until_ms=2_000_500))[-1] == "2000"
-    assert len(texts(file, Query(1000, until_ms=2_000_500))) > 5
-    assert texts(file, Query(1000, until_ms=500)) == ["0"]
+    assert texts(file, HistoryQuery(1000, until_ms=2_000_500))[-1] == "2000"
+    assert len(texts(file, HistoryQuery(1000, until_ms=2_000_500))) > 5
+    assert texts(file, HistoryQuery(1000, until_ms=500)) == ["0"]
 
 
 def test_a_full_disk_leaves_whole_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -165,7 +165,7 @@ def test_the_newest_page_of_100_000_entries_is_found_at_once(tmp_path: Path) -> 
     for start in range(0, 100_000, 10_000):
         file.append([packed(str(n), at_ms=n * 1000) for n in range(start, start + 10_000)])
     began = time.process_time()
-    assert texts(file, Query(65_536))[-1] == "99999"
+    assert texts(file, HistoryQuery(65_536))[-1] == "99999"
     assert time.process_time() - began < 0.05
-    assert texts(file, Query(65_536, until_ms=5000))[-1] == "5"
+    assert texts(file, HistoryQuery(65_536, until_ms=5000))[-1] == "5"
     assert time.process_time() - began < 1

@@ -3,8 +3,8 @@
 import asyncio
 import socket
 
-from watchdog.history.page import Page, Query
-from watchdog.history.questions import Answer, pack_answer, read_question
+from watchdog.history.page import HistoryPage, HistoryQuery
+from watchdog.history.questions import PageReply, pack_answer, read_question
 from watchdog.shell.history_link import BUSY, NOT_THERE, HistoryLink
 
 
@@ -17,16 +17,16 @@ def test_answers_to_an_earlier_node_process_are_ignored() -> None:
     """They may wait in the socket when the next one starts."""
 
     async def scene(ours: socket.socket, theirs: socket.socket) -> None:
-        theirs.send(pack_answer(Answer(5, Page(b"old", 0), "", "")))
+        theirs.send(pack_answer(PageReply(5, HistoryPage(b"old", 0), "", "")))
         link = HistoryLink(ours)
         link.open()
         answer = asyncio.get_running_loop().create_future()
-        link.ask(Query(), answer.set_result)
+        link.ask(HistoryQuery(), answer.set_result)
         theirs.recv(1000)
         question = read_question(theirs.recv(1000))
         assert question is not None
-        theirs.send(pack_answer(Answer(question.no, Page(b"new", 0), "", "full")))
-        assert await answer == Page(b"new", 0)
+        theirs.send(pack_answer(PageReply(question.no, HistoryPage(b"new", 0), "", "full")))
+        assert await answer == HistoryPage(b"new", 0)
         assert link.state == "full"
 
     ours, theirs = pair()
@@ -40,9 +40,9 @@ def test_a_process_that_does_not_read_costs_only_the_answer() -> None:
     async def scene(ours: socket.socket) -> None:
         link = HistoryLink(ours)
         link.open()
-        answers: list[Page | str] = []
+        answers: list[HistoryPage | str] = []
         for _ in range(1000):
-            link.ask(Query(), answers.append)
+            link.ask(HistoryQuery(), answers.append)
         assert set(answers) == {BUSY}
 
     ours, theirs = pair()
@@ -58,8 +58,8 @@ def test_a_process_that_is_gone_is_named() -> None:
         link.open()
         theirs.close()
         link._receive()  # as the loop does
-        answers: list[Page | str] = []
-        link.ask(Query(), answers.append)
+        answers: list[HistoryPage | str] = []
+        link.ask(HistoryQuery(), answers.append)
         assert answers == [link.state] == [NOT_THERE]
 
     ours, theirs = pair()
@@ -73,8 +73,8 @@ def test_a_guardian_of_an_earlier_version_has_no_history() -> None:
     async def scene() -> None:
         link = HistoryLink(None)
         link.open()
-        answers: list[Page | str] = []
-        link.ask(Query(), answers.append)
+        answers: list[HistoryPage | str] = []
+        link.ask(HistoryQuery(), answers.append)
         assert answers == [NOT_THERE]
 
     asyncio.run(scene())

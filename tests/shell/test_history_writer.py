@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.shell.history_stage import Stage, started, stored
 from watchdog.history.file import HistoryFile
-from watchdog.history.page import Page, Query
+from watchdog.history.page import HistoryPage, HistoryQuery
 from watchdog.history.writer import EARLIER
 from watchdog.shell.history_link import BUSY, PATIENCE_S
 
@@ -121,6 +121,6 @@ def test_bigger_pages_are_for_readers_on_this_machine(tmp_path: Path) -> None:
     with started(HistoryFile(tmp_path)) as stage:
         for number in range(150):
             stage.outlet.put("info", f"event{number}", {"why": f"{number}" * 200})
-        page, _ = stage.ask(Query(512 * 1024))
-        assert isinstance(page, Page)
+        page, _ = stage.ask(HistoryQuery(512 * 1024))
+        assert isinstance(page, HistoryPage)
         assert page.before == 0

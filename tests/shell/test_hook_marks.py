@@ -5,7 +5,7 @@ from pathlib import Path
 
 from watchdog.core.events import HooksSeen
 from watchdog.shell import hook_marks
-from watchdog.shell.hook_marks import HookMarks
+from watchdog.shell.hook_marks import HookDigests
 from watchdog.shell.inbox import Inbox
 
 
@@ -24,7 +24,7 @@ def test_a_change_of_a_hook_is_reported_once(tmp_path: Path, monkeypatch) -> Non
         return event
 
     async def story() -> None:
-        marks = HookMarks({"escalation": (str(hook),)}, {}, inbox)
+        marks = HookDigests({"escalation": (str(hook),)}, {}, inbox)
         async with asyncio.TaskGroup() as group:
             task = group.create_task(marks.run())
             first = await told()
@@ -41,5 +41,5 @@ def test_a_change_of_a_hook_is_reported_once(tmp_path: Path, monkeypatch) -> Non
 def test_an_unreadable_hook_keeps_the_digest_of_the_start(tmp_path: Path) -> None:
     """Only root can read a hook with a password in it."""
     hooks = {"escalation": (str(tmp_path / "none"),), "state_change": ("/bin/true",)}
-    marks = HookMarks(hooks, {"escalation": b"12345678"}, Inbox())
+    marks = HookDigests(hooks, {"escalation": b"12345678"}, Inbox())
     assert marks.look() == HooksSeen((("hook.escalation", b"12345678"),))

@@ -13,7 +13,7 @@ from cryptography.x509.oid import NameOID
 from tests.shell.handshakes import CLUSTER, MEMBERS, shake
 from watchdog.plan import PkiPlan
 from watchdog.shell.identity import Identity, IdentityError, from_files
-from watchdog.shell.refusals import Refusal
+from watchdog.shell.refusals import RefusalKind
 
 NOW = dt.datetime.now(dt.UTC)
 YEAR = dt.timedelta(days=365)
@@ -129,13 +129,13 @@ def test_a_certificate_of_another_ca_or_out_of_date_is_refused(tmp_path: Path) -
     alpha = load(ca.issue("alpha"), "alpha")
     listener, _ = shake(alpha.server_context, load(other.issue("beta"), "beta").client_context)
     assert listener.fault is not None
-    assert listener.fault.kind is Refusal.WRONG_KEY
+    assert listener.fault.kind is RefusalKind.WRONG_KEY
     beta = load(ca.issue("beta"), "beta")
     late = ca.issue("gamma", ends=NOW - YEAR)
     beta.client_context.load_cert_chain(late.cert, late.key)
     listener, _ = shake(alpha.server_context, beta.client_context)
     assert listener.fault is not None
-    assert listener.fault.kind is Refusal.CERTIFICATE
+    assert listener.fault.kind is RefusalKind.CERTIFICATE
     assert listener.fault.text == "certificate: certificate has expired"
     beta.server_context.load_cert_chain(late.cert, late.key)
     _, dialler = shake(beta.server_context, alpha.client_context)

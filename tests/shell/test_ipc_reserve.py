@@ -13,7 +13,7 @@ from ipc.messages import Channel, Client, Register, Reply, Request, ok
 from ipc.reserve import KEPT, Reserve
 from ipc.server import Server
 from tests.shell.links import PATIENCE_S, TestNode, nodes
-from watchdog.shell.refusals import Refusal
+from watchdog.shell.refusals import RefusalKind
 
 WAITING = 40
 
@@ -90,7 +90,7 @@ def test_the_peer_port_turns_a_crowd_away_and_does_not_spin() -> None:
                     before = alpha.peers._listener.exhausted
                     await asyncio.sleep(0.5)
                     assert alpha.peers._listener.exhausted - before <= 6
-            assert alpha.refusals.count(Refusal.TOO_MANY) == WAITING
+            assert alpha.refusals.count(RefusalKind.TOO_MANY) == WAITING
             assert alpha.peers._admission.total == 0
             await is_served(alpha)
 
@@ -105,7 +105,7 @@ async def is_served(node: TestNode) -> None:
         await loop.sock_connect(client, (node.plan.node.listen, node.plan.node.port))
         await loop.sock_sendall(client, b"GET / HTTP/1.0\r\n\r\n")
         await ends([client])
-    assert node.refusals.count(Refusal.NOT_TLS) == 1
+    assert node.refusals.count(RefusalKind.NOT_TLS) == 1
 
 
 class Echo:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from watchdog.keeper.errands import REPORT, Errands
+from watchdog.keeper.errands import REPORT, AdminRequests
 from watchdog.packets import ServerWanted
 
 
@@ -26,7 +26,7 @@ class FakeGuard:
 @pytest.mark.parametrize("report", ["no space for a copy", ""])
 def test_a_failure_has_the_reason_that_the_program_left(report: str, tmp_path: Path) -> None:
     """Operators see it in `status`."""
-    errands = Errands(FakeGuard("exit code 1"), str(tmp_path))
+    errands = AdminRequests(FakeGuard("exit code 1"), str(tmp_path))
     if report:
         (tmp_path / REPORT).write_text(report, encoding="utf-8")
     with pytest.raises(OSError, match=report or "exit code 1"):
@@ -36,7 +36,7 @@ def test_a_failure_has_the_reason_that_the_program_left(report: str, tmp_path: P
 def test_work_that_is_done_says_nothing(tmp_path: Path) -> None:
     """The node is a name from the file."""
     guard = FakeGuard("")
-    errands = Errands(guard, str(tmp_path))
+    errands = AdminRequests(guard, str(tmp_path))
     asyncio.run(errands.run("start", "beta"))
     assert guard.asked == [ServerWanted(0, "start", "beta")]
     assert errands.progress == ""
@@ -47,4 +47,4 @@ def test_only_a_regular_report_is_read(make, tmp_path):
     """The node's user owns the directory, and must neither read our files nor block us."""
     (tmp_path / "password").write_text("secret")
     make(tmp_path / "password", tmp_path / "server.report")
-    assert Errands(None, str(tmp_path)).progress == ""
+    assert AdminRequests(None, str(tmp_path)).progress == ""

@@ -7,8 +7,8 @@ import pytest
 
 from tests.shell.keeping import FakeServer, play, standby_row
 from tests.unit.watchdog.keeper.rules.test_control import pg_control
-from watchdog.keeper.look import Looker
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.look import ServerMonitor
+from watchdog.keeper.rules.server import ServerRole, ServerState
 
 pytestmark = pytest.mark.usefixtures("fake_controldata")
 
@@ -19,9 +19,9 @@ def test_a_server_that_was_shut_down_has_a_position(tmp_path: Path) -> None:
     """Its successor is compared with it."""
     (tmp_path / "global").mkdir()
     (tmp_path / "global/pg_control").write_bytes(pg_control(0x28))
-    found = asyncio.run(Looker(str(tmp_path), "postgres").look())
+    found = asyncio.run(ServerMonitor(str(tmp_path), "postgres").look())
     why = "it does not run"
-    assert found == Server(Role.ABSENT, why, 7, 3, 0x28 + 120, is_shut_down=True)
+    assert found == ServerState(ServerRole.ABSENT, why, 7, 3, 0x28 + 120, is_shut_down=True)
 
 
 @pytest.mark.parametrize(("has_segment", "timeline"), [(False, 1), (True, 2)])
@@ -34,8 +34,8 @@ def test_a_standby_is_on_a_newer_timeline_only_if_it_has_wal_of_it(has_segment, 
 
     async def story(server: FakeServer) -> None:
         server.answer = standby_row(timeline=1, replayed="0/48")
-        looker = Looker(str(tmp_path), "postgres")
-        assert await looker.look() == Server(Role.STANDBY, "", 7, timeline, 0x48)
+        looker = ServerMonitor(str(tmp_path), "postgres")
+        assert await looker.look() == ServerState(ServerRole.STANDBY, "", 7, timeline, 0x48)
         looker.close()
 
     play(tmp_path, story)

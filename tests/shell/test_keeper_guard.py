@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from watchdog.keeper.guard import Guard
+from watchdog.keeper.guard import GuardianClient
 from watchdog.packets import RequestEnded, ServerFound, pack, unpack_from_keeper
 
 
@@ -30,7 +30,7 @@ class FakeGuardian:
             await loop.sock_sendall(self.connection, pack(answer))
 
 
-def play(story: Callable[[Guard, FakeGuardian], Awaitable[None]]) -> None:
+def play(story: Callable[[GuardianClient, FakeGuardian], Awaitable[None]]) -> None:
     """Run `story` beside a guardian."""
 
     async def run() -> None:
@@ -39,7 +39,7 @@ def play(story: Callable[[Guard, FakeGuardian], Awaitable[None]]) -> None:
             guardian = FakeGuardian(theirs)
             async with asyncio.timeout(5), asyncio.TaskGroup() as group:
                 task = group.create_task(guardian.run())
-                await story(Guard(ours), guardian)
+                await story(GuardianClient(ours), guardian)
                 task.cancel()
 
     asyncio.run(run())
@@ -53,7 +53,7 @@ def test_a_guardian_that_has_ended_answers_no_request() -> None:
         with ours:
             theirs.close()
             with pytest.raises(OSError, match="Broken pipe"):
-                await Guard(ours).ask(ServerFound(0, 1, is_primary=True, is_alone=True))
+                await GuardianClient(ours).ask(ServerFound(0, 1, is_primary=True, is_alone=True))
 
     asyncio.run(run())
 
@@ -61,7 +61,7 @@ def test_a_guardian_that_has_ended_answers_no_request() -> None:
 def test_requests_at_the_same_time_get_their_own_answers() -> None:
     """One may take longer than the other."""
 
-    async def story(guard: Guard, guardian: FakeGuardian) -> None:
+    async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
         asked = (ServerFound(0, pid, is_primary=True, is_alone=True) for pid in (5, 6))
         assert await asyncio.gather(*map(guard.ask, asked)) == ["", ""]
         assert [found.ticket for found in guardian.asked] == [1, 2]

@@ -8,10 +8,10 @@ import pytest
 from tests.shell.keeping import play, standby_row
 from tests.unit.watchdog.keeper.speech import READY, row_of
 from watchdog.keeper import hand
-from watchdog.keeper.hand import Hand
-from watchdog.keeper.rules.orders import Detach, Follow, Promote, Resume, Stopped
-from watchdog.keeper.rules.server import Role, Server
-from watchdog.keeper.rules.synchronous import Synchronous
+from watchdog.keeper.hand import ServerController
+from watchdog.keeper.rules.orders import Detach, DetachResult, Follow, Promote, RestartPrimary
+from watchdog.keeper.rules.server import ServerRole, ServerState
+from watchdog.keeper.rules.synchronous import SynchronousStandbys
 
 
 class Recorder:
@@ -29,7 +29,7 @@ class Recorder:
 
 def hand_of(data, recorder=None):
     """The hand of node b."""
-    return Hand(str(data), "postgres", *[recorder or Recorder()] * 3)
+    return ServerController(str(data), "postgres", *[recorder or Recorder()] * 3)
 
 
 def wanted():
@@ -48,7 +48,7 @@ def test_a_stopped_standby_reports_its_last_position(tmp_path, monkeypatch):
             "pg_stat_wal_receiver": [row_of("4711") + READY, READY],
         }
         result = await hand_of(tmp_path, recorder).carry_out(Detach(9), wanted)
-        assert result == Stopped(7, 11, 0x40, Synchronous(1, ("a", "b")))
+        assert result == DetachResult(7, 11, 0x40, SynchronousStandbys(1, ("a", "b")))
         assert ["json_build_object" in text for text in server.asked[:3]] == [False, False, True]
         assert (4711, signal.SIGTERM) in signals
         assert "disconnect" in recorder.calls
@@ -62,7 +62,7 @@ def test_a_standby_follows_the_node_with_the_primary(tmp_path):
     async def story(_):
         recorder = Recorder()
         await hand_of(tmp_path, recorder).carry_out(Follow("c", 9), wanted)
-        await hand_of(tmp_path, recorder).carry_out(Resume(9), wanted)
+        await hand_of(tmp_path, recorder).carry_out(RestartPrimary(9), wanted)
         assert recorder.calls == {"follow": "c", "run": "start"}
 
     play(tmp_path, story)
@@ -91,7 +91,7 @@ def test_a_server_that_does_not_run_obeys_nothing(tmp_path):
         server.write_pid_file(pid=1)
         with pytest.raises(ConnectionRefusedError):
             await hand_of(tmp_path).carry_out(Detach(9), wanted)
-        assert await hand_of(tmp_path).look() == Server(Role.ABSENT, "it does not run")
+        assert await hand_of(tmp_path).look() == ServerState(ServerRole.ABSENT, "it does not run")
 
     play(tmp_path, story)
 

@@ -6,15 +6,15 @@ import subprocess
 import pytest
 
 from tests.shell.test_keeper_guard import FakeGuardian, play
-from watchdog.keeper.guard import Guard
-from watchdog.keeper.informant import Informant, has_own_cgroup
+from watchdog.keeper.guard import GuardianClient
+from watchdog.keeper.informant import PostmasterRegistration, has_own_cgroup
 
 
 def test_a_server_is_named_once_and_again_when_it_was_restarted() -> None:
     """A primary stays one: a look during its promotion may still see a standby."""
 
-    async def story(guard: Guard, guardian: FakeGuardian) -> None:
-        informant = Informant(guard)
+    async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
+        informant = PostmasterRegistration(guard)
         for pid, is_primary in ((70, False), (70, True), (70, True), (70, False), (71, False)):
             await informant.tell(pid, is_primary=is_primary)
         said = [(found.ticket, found.pid, found.is_primary) for found in guardian.asked]
@@ -26,8 +26,8 @@ def test_a_server_is_named_once_and_again_when_it_was_restarted() -> None:
 def test_a_server_that_shall_run_on_is_not_named_again() -> None:
     """The next look still shows a primary."""
 
-    async def story(guard: Guard, guardian: FakeGuardian) -> None:
-        informant = Informant(guard)
+    async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
+        informant = PostmasterRegistration(guard)
         await informant.tell(70, is_primary=True)
         await informant.leave(70)
         await informant.tell(70, is_primary=True)
@@ -39,8 +39,8 @@ def test_a_server_that_shall_run_on_is_not_named_again() -> None:
 def test_a_primary_that_the_guardian_cannot_end_does_not_count() -> None:
     """A standby does: it needs no end."""
 
-    async def story(guard: Guard, guardian: FakeGuardian) -> None:
-        informant, guardian.why = Informant(guard), "it has ended"
+    async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
+        informant, guardian.why = PostmasterRegistration(guard), "it has ended"
         await informant.tell(70, is_primary=False)
         with pytest.raises(OSError, match="it has ended"):
             await informant.tell(70, is_primary=True)

@@ -8,8 +8,8 @@ import pytest
 from tests.shell.keeping import FakeServer, play, primary_row, standby_row
 from tests.unit.watchdog.keeper.speech import LET_IN, READY, error, message
 from watchdog.keeper import look
-from watchdog.keeper.look import Looker
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.look import ServerMonitor
+from watchdog.keeper.rules.server import ServerRole, ServerState
 
 PRIMARY, STANDBY = primary_row(), standby_row()
 
@@ -18,11 +18,11 @@ def test_a_primary_and_a_standby_are_told_apart(tmp_path: Path) -> None:
     """Over one connection. The timeline of a primary is hexadecimal."""
 
     async def story(server: FakeServer) -> None:
-        looker = Looker(str(tmp_path), "postgres")
+        looker = ServerMonitor(str(tmp_path), "postgres")
         server.answer = PRIMARY
-        assert await looker.look() == Server(Role.PRIMARY, "", 7, 17, 0x30)
+        assert await looker.look() == ServerState(ServerRole.PRIMARY, "", 7, 17, 0x30)
         server.answer = STANDBY
-        assert await looker.look() == Server(Role.STANDBY, "", 7, 11, 0x20)
+        assert await looker.look() == ServerState(ServerRole.STANDBY, "", 7, 11, 0x20)
         assert len(server.logins) == 1
         assert b"user\0postgres\0" in server.logins[0]
         looker.close()
@@ -33,23 +33,27 @@ def test_a_primary_and_a_standby_are_told_apart(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("login", "role", "why"),
     [
-        (error("57P03", "the database system is starting up"), Role.STARTING, "starting up"),
-        (error("53300", "sorry, too many clients already"), Role.REFUSING, "too many clients"),
-        (error("28000", "no pg_hba.conf entry"), Role.REFUSING, "pg_hba.conf"),
-        (message(b"R", b"\0\0\0\x0aSCRAM"), Role.REFUSING, "asks for a password"),
-        (b"HTTP/1.1 400 Bad Request", Role.STARTING, "a message of"),
-        (b"", Role.STARTING, "no answer within"),
+        (error("57P03", "the database system is starting up"), ServerRole.STARTING, "starting up"),
+        (
+            error("53300", "sorry, too many clients already"),
+            ServerRole.REFUSING,
+            "too many clients",
+        ),
+        (error("28000", "no pg_hba.conf entry"), ServerRole.REFUSING, "pg_hba.conf"),
+        (message(b"R", b"\0\0\0\x0aSCRAM"), ServerRole.REFUSING, "asks for a password"),
+        (b"HTTP/1.1 400 Bad Request", ServerRole.STARTING, "a message of"),
+        (b"", ServerRole.STARTING, "no answer within"),
     ],
 )
 def test_a_server_that_does_not_let_us_in_says_why(
-    login: bytes, role: Role, why: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    login: bytes, role: ServerRole, why: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only some of the reasons mean that it does not work."""
     monkeypatch.setattr(look, "LOOK_S", 0.2)
 
     async def story(server: FakeServer) -> None:
         server.login = login
-        found = await Looker(str(tmp_path), "postgres").look()
+        found = await ServerMonitor(str(tmp_path), "postgres").look()
         assert found.role is role
         assert why in found.why
         await server.hang_up()
@@ -62,8 +66,8 @@ def test_a_refused_question_is_no_death(tmp_path: Path) -> None:
 
     async def story(server: FakeServer) -> None:
         server.answer = error("42501", "permission denied") + READY
-        found = await Looker(str(tmp_path), "postgres").look()
-        assert found == Server(Role.REFUSING, "permission denied")
+        found = await ServerMonitor(str(tmp_path), "postgres").look()
+        assert found == ServerState(ServerRole.REFUSING, "permission denied")
         await server.hang_up()
 
     play(tmp_path, story)
@@ -75,8 +79,8 @@ def test_an_answer_without_a_value_is_not_used(answer: bytes, tmp_path: Path) ->
 
     async def story(server: FakeServer) -> None:
         server.answer = answer
-        found = await Looker(str(tmp_path), "postgres").look()
-        assert found.role is Role.STARTING
+        found = await ServerMonitor(str(tmp_path), "postgres").look()
+        assert found.role is ServerRole.STARTING
 
     play(tmp_path, story)
 
@@ -86,13 +90,13 @@ def test_the_end_of_the_server_is_noticed_at_once(tmp_path: Path) -> None:
 
     async def story(server: FakeServer) -> None:
         server.answer = PRIMARY
-        looker = Looker(str(tmp_path), "postgres")
+        looker = ServerMonitor(str(tmp_path), "postgres")
         await looker.look()
         async with asyncio.TaskGroup() as group:
             group.create_task(looker.rest(60))
             group.create_task(server.hang_up())
         server.write_pid_file(pid=1)
-        assert await looker.look() == Server(Role.ABSENT, "it does not run")
+        assert await looker.look() == ServerState(ServerRole.ABSENT, "it does not run")
         await looker.rest(0)
 
     play(tmp_path, story)
@@ -103,11 +107,11 @@ def test_a_connection_that_was_lost_is_made_again(tmp_path: Path) -> None:
 
     async def story(server: FakeServer) -> None:
         server.answer = PRIMARY
-        looker = Looker(str(tmp_path), "postgres")
+        looker = ServerMonitor(str(tmp_path), "postgres")
         await looker.look()
         await looker.rest(0.01)
         await server.hang_up()
-        assert (await looker.look()).role is Role.PRIMARY
+        assert (await looker.look()).role is ServerRole.PRIMARY
         assert len(server.logins) == 2
         looker.close()
 
@@ -119,10 +123,10 @@ def test_a_server_that_is_being_stopped_is_left_alone(tmp_path: Path) -> None:
 
     async def story(server: FakeServer) -> None:
         server.answer = PRIMARY
-        looker = Looker(str(tmp_path), "postgres")
+        looker = ServerMonitor(str(tmp_path), "postgres")
         await looker.look()
         server.write_pid_file(state="stopping")
-        assert await looker.look() == Server(Role.STARTING, "it is being stopped")
+        assert await looker.look() == ServerState(ServerRole.STARTING, "it is being stopped")
         await looker.rest(0)
         assert len(server.logins) == 1
 
@@ -132,8 +136,8 @@ def test_a_server_that_is_being_stopped_is_left_alone(tmp_path: Path) -> None:
 def test_a_missing_data_directory_is_named(tmp_path: Path) -> None:
     """Its volume may not be mounted."""
     place = tmp_path / "none"
-    found = asyncio.run(Looker(str(place), "postgres").look())
-    assert found == Server(Role.ABSENT, f"there is no {place}")
+    found = asyncio.run(ServerMonitor(str(place), "postgres").look())
+    assert found == ServerState(ServerRole.ABSENT, f"there is no {place}")
 
 
 def test_the_timeline_of_a_standby_is_that_of_its_last_wal_file(tmp_path):
@@ -147,7 +151,7 @@ def test_the_timeline_of_a_standby_is_that_of_its_last_wal_file(tmp_path):
 
     async def story(server):
         server.answer = STANDBY
-        looker = Looker(str(tmp_path), "postgres")
+        looker = ServerMonitor(str(tmp_path), "postgres")
         assert (await looker.look()).timeline == 12
         looker.close()
 
@@ -160,13 +164,13 @@ def test_an_open_session_does_not_hide_a_hung_or_refusing_postmaster(tmp_path, m
 
     async def story(server):
         server.answer = PRIMARY
-        looker = Looker(str(tmp_path), "postgres")
+        looker = ServerMonitor(str(tmp_path), "postgres")
         await looker.look()
         server.login = error("53300", "too many clients")
-        assert (await looker.look())[:2] == (Role.PRIMARY, "too many clients")
+        assert (await looker.look())[:2] == (ServerRole.PRIMARY, "too many clients")
         server.login = b""
         monkeypatch.setattr(look, "LOOK_S", 0.2)
-        assert (await looker.look()).role is Role.STARTING
+        assert (await looker.look()).role is ServerRole.STARTING
 
     play(tmp_path, story)
 

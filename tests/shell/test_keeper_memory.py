@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from watchdog import slots
-from watchdog.keeper.memory import MemoryFile
-from watchdog.keeper.rules.line import Line, Memory
+from watchdog.keeper.memory import KeeperStateFile
+from watchdog.keeper.rules.line import KeeperRecord, PrimaryRecord
 
 CLUSTER = b"c" * 32
-KNOWN = Memory(Line(9, 7, 2, "b"), 3, 9, 8)
+KNOWN = KeeperRecord(PrimaryRecord(9, 7, 2, "b"), 3, 9, 8)
 
 
 @pytest.fixture
@@ -22,22 +22,24 @@ def descriptor(tmp_path: Path) -> Iterator[int]:
     os.close(found)
 
 
-def opened(descriptor: int) -> MemoryFile:
+def opened(descriptor: int) -> KeeperStateFile:
     """The file as the next process sees it."""
-    return MemoryFile(descriptor, CLUSTER, "a")
+    return KeeperStateFile(descriptor, CLUSTER, "a")
 
 
 def test_a_new_file_remembers_nothing(descriptor: int) -> None:
     """That is no fault."""
-    assert opened(descriptor).load() == (Memory(), "")
+    assert opened(descriptor).load() == (KeeperRecord(), "")
 
 
-@pytest.mark.parametrize("memory", [KNOWN, Memory(Line(9, 7, 2, "b")), Memory()])
-def test_the_last_record_is_read_again(memory: Memory, descriptor: int) -> None:
+@pytest.mark.parametrize(
+    "memory", [KNOWN, KeeperRecord(PrimaryRecord(9, 7, 2, "b")), KeeperRecord()]
+)
+def test_the_last_record_is_read_again(memory: KeeperRecord, descriptor: int) -> None:
     """By the next process."""
     file = opened(descriptor)
     file.load()
-    file.save(Memory(Line(8, 7, 1, "a")))
+    file.save(KeeperRecord(PrimaryRecord(8, 7, 1, "a")))
     file.save(memory)
     assert opened(descriptor).load() == (memory, "")
 
@@ -46,20 +48,20 @@ def test_a_file_with_fewer_facts_is_read(descriptor: int) -> None:
     """An older version wrote it."""
     payload = b'{"line": [9, 7, 2, "b"], "fork": 3}'
     os.pwrite(descriptor, slots.encode(1, payload, CLUSTER, "a"), slots.offset(0))
-    assert opened(descriptor).load()[0] == Memory(Line(9, 7, 2, "b"), 3)
+    assert opened(descriptor).load()[0] == KeeperRecord(PrimaryRecord(9, 7, 2, "b"), 3)
 
 
 def test_a_damaged_slot_is_reported_and_written_anew(descriptor: int) -> None:
     """The other slot has an older line, which is better than none."""
     file = opened(descriptor)
     file.load()
-    file.save(Memory(Line(8, 7, 1, "a")))
+    file.save(KeeperRecord(PrimaryRecord(8, 7, 1, "a")))
     file.save(KNOWN)
     newest = 0 if os.pread(descriptor, slots.FILE_SIZE, 0).find(b'"b"') < slots.SLOT_SIZE else 1
     os.pwrite(descriptor, b"x" * 99, slots.offset(newest))
     again = opened(descriptor)
     memory, why = again.load()
-    assert memory == Memory(Line(8, 7, 1, "a"))
+    assert memory == KeeperRecord(PrimaryRecord(8, 7, 1, "a"))
     assert f"slot {newest}" in why
     again.save(KNOWN)
     assert opened(descriptor).load() == (KNOWN, "")

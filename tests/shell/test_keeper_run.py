@@ -8,20 +8,20 @@ from typing import Any
 
 import pytest
 
-from watchdog.keeper.memory import MemoryFile
-from watchdog.keeper.rules.council import Council, Delegate
-from watchdog.keeper.rules.judge import Judge, Statement
-from watchdog.keeper.rules.line import Line, Memory
-from watchdog.keeper.rules.note import NO_LINE, Note, Place, write
-from watchdog.keeper.rules.orders import Order, Rejoin, Start
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.memory import KeeperStateFile
+from watchdog.keeper.rules.council import ClusterView, PeerView
+from watchdog.keeper.rules.judge import EligibilityReport, PrimaryValidator
+from watchdog.keeper.rules.line import KeeperRecord, PrimaryRecord
+from watchdog.keeper.rules.note import NO_LINE, KeeperPayload, WalPosition, write
+from watchdog.keeper.rules.orders import Order, Rejoin, StartStandby
+from watchdog.keeper.rules.server import ServerRole, ServerState
 from watchdog.keeper.rules.takeover import Takeover
 from watchdog.keeper.run import VALID_MS, Keeper, body_of, council_of
 from watchdog.log.writer import LogWriter
 
-PRIMARY = Server(Role.PRIMARY, "", 7, 1, 100)
-A_CLAIMS = Line(9, 7, 1, "a")
-NOTE = write(Note(A_CLAIMS, is_manual=True))
+PRIMARY = ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
+A_CLAIMS = PrimaryRecord(9, 7, 1, "a")
+NOTE = write(KeeperPayload(A_CLAIMS, is_manual=True))
 COUNCIL: dict[str, Any] = {
     "event": "council",
     "epoch": 9,
@@ -52,8 +52,8 @@ class Stage:
     """A keeper with a file on a real disk."""
 
     def __init__(self, descriptor: int, log: LogWriter) -> None:
-        self.file = MemoryFile(descriptor, b"c" * 32, "a")
-        self.judge = Judge("a", self.file.load()[0], has_server=True)
+        self.file = KeeperStateFile(descriptor, b"c" * 32, "a")
+        self.judge = PrimaryValidator("a", self.file.load()[0], has_server=True)
         self.keeper = Keeper(self.judge, self.file, None, log)
         self.link = FakeLink()
         self.keeper._link = self.link  # type: ignore[assignment]
@@ -99,7 +99,7 @@ def test_a_line_is_on_the_disk_before_a_note_has_it(descriptor: int) -> None:
         await stage.settled(
             lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
         )
-        assert stage.file.load()[0] == Memory(A_CLAIMS, 0, A_CLAIMS.epoch, 0, PRIMARY.policy)
+        assert stage.file.load()[0] == KeeperRecord(A_CLAIMS, 0, A_CLAIMS.epoch, 0, PRIMARY.policy)
         assert stage.link.sent[-1]["consent"] == 0
 
     play(descriptor, story)
@@ -149,7 +149,7 @@ def test_a_disk_that_refuses_the_line_keeps_the_note_as_it_was(
         called = asyncio.Event()
         loop = asyncio.get_running_loop()
 
-        def full(_: Memory) -> None:
+        def full(_: KeeperRecord) -> None:
             loop.call_soon_threadsafe(called.set)
             raise OSError(28, "No space left on device")
 
@@ -170,11 +170,11 @@ class SleepingEyes:
         self.looks = 0
         self.has_looked = asyncio.Event()
 
-    async def look(self) -> Server:
+    async def look(self) -> ServerState:
         """Look once."""
         self.looks += 1
         self.has_looked.set()
-        return Server(Role.STANDBY, "", 7, 1, 100 + self.looks)
+        return ServerState(ServerRole.STANDBY, "", 7, 1, 100 + self.looks)
 
     async def rest(self, _: float) -> None:
         """No time passes by itself."""
@@ -202,21 +202,25 @@ def test_a_successor_looks_at_once_when_its_position_is_asked_for(descriptor: in
     """The clients of the old primary are waiting."""
 
     async def story(stage: Stage) -> None:
-        line = Line(9, 7, 1, "b")
-        stage.judge = Judge("a", Memory(line), has_server=True, takeover=Takeover("a", ["a", "b"]))
+        line = PrimaryRecord(9, 7, 1, "b")
+        stage.judge = PrimaryValidator(
+            "a", KeeperRecord(line), has_server=True, takeover=Takeover("a", ["a", "b"])
+        )
         stage.keeper._judge = stage.judge
         eyes = SleepingEyes()
         watching = asyncio.get_running_loop().create_task(stage.keeper._watch(eyes))
         await eyes.has_looked.wait()
         eyes.has_looked.clear()
         await asyncio.sleep(0)
-        asked = write(Note(line, None, Place(1, 100)))
+        asked = write(KeeperPayload(line, None, WalPosition(1, 100)))
         other = {"node": "b", "weight": 1, "note": asked}
         stage.keeper.pushed({**COUNCIL, "epoch": 0, "coordinator": "b", "others": [other]})
         async with asyncio.timeout(5):
             await eyes.has_looked.wait()
         await asyncio.sleep(0)
-        assert stage.link.sent[-1]["note"].startswith(write(Note(line, None, Place(1, 102))))
+        assert stage.link.sent[-1]["note"].startswith(
+            write(KeeperPayload(line, None, WalPosition(1, 102)))
+        )
         watching.cancel()
 
     play(descriptor, story)
@@ -224,12 +228,12 @@ def test_a_successor_looks_at_once_when_its_position_is_asked_for(descriptor: in
 
 def test_the_facts_of_the_election_are_read() -> None:
     """Fields of a later version are ignored."""
-    assert council_of({**COUNCIL, "later": 1}) == Council(9, "a", 2, (Delegate("b", 1, ""),), 1)
+    assert council_of({**COUNCIL, "later": 1}) == ClusterView(9, "a", 2, (PeerView("b", 1, ""),), 1)
 
 
 def test_a_report_says_nothing_about_the_health_of_the_node() -> None:
     """A standby is healthy."""
-    assert body_of(Statement("a standby", "1 7 1 b", 0, "odd")) == {
+    assert body_of(EligibilityReport("a standby", "1 7 1 b", 0, "odd")) == {
         "verb": "report",
         "own": {
             "verdict": "alive",
@@ -258,7 +262,7 @@ class FakeHand:
     def __init__(self) -> None:
         self.may_fail = asyncio.Event()
 
-    async def look(self) -> Server:
+    async def look(self) -> ServerState:
         """Nothing has changed."""
         return PRIMARY
 
@@ -302,11 +306,11 @@ def test_the_backoff_of_a_failing_order_does_not_delay_another_one(descriptor, m
         monkeypatch.setattr(stage.judge, "begun", begun.append)
         async with asyncio.TaskGroup() as group:
             work = group.create_task(stage.keeper._obey(hand))
-            for order in (Rejoin("b"), Rejoin("b"), Start("b")):
+            for order in (Rejoin("b"), Rejoin("b"), StartStandby("b")):
                 monkeypatch.setattr(stage.judge, "order", lambda order=order: order)
                 stage.keeper._may_act.set()
                 await asyncio.sleep(0)
             work.cancel()
-        assert list(map(type, begun)) == [Rejoin, Start]
+        assert list(map(type, begun)) == [Rejoin, StartStandby]
 
     play(descriptor, story)

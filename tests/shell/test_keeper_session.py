@@ -8,7 +8,7 @@ import pytest
 from tests.shell.keeping import FakeServer, play
 from tests.unit.watchdog.keeper.speech import LET_IN, READY, error, message, row_of
 from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.session import PgRefusedError, PgSession
 
 NOTICE = message(b"N", b"SNOTICE\0Mhello\0\0")
 
@@ -16,7 +16,7 @@ NOTICE = message(b"N", b"SNOTICE\0Mhello\0\0")
 def test_a_server_that_is_starting_has_no_place_yet() -> None:
     """Its file has neither a socket nor an address at first."""
     with pytest.raises(ConnectionRefusedError, match="does not listen yet"):
-        asyncio.run(Session.log_in(Postmaster(1, 5432, "", ""), "postgres"))
+        asyncio.run(PgSession.log_in(Postmaster(1, 5432, "", ""), "postgres"))
 
 
 def test_a_server_is_asked_by_tcp() -> None:
@@ -35,7 +35,7 @@ def test_a_server_is_asked_by_tcp() -> None:
     async def run() -> None:
         server = await asyncio.start_server(serve, "127.0.0.1", 0)
         port = server.sockets[0].getsockname()[1]
-        session = await Session.log_in(Postmaster(1, port, "", "127.0.0.1"), "postgres")
+        session = await PgSession.log_in(Postmaster(1, port, "", "127.0.0.1"), "postgres")
         assert await session.ask("SELECT 1") == ("1",), "the first row counts"
         session.close()
         await ended.wait()
@@ -51,9 +51,9 @@ def test_an_error_does_not_end_the_connection(tmp_path: Path) -> None:
 
     async def story(server: FakeServer) -> None:
         path = str(tmp_path / ".s.PGSQL.5432")
-        session = await Session.log_in(Postmaster(1, 5432, path, ""), "postgres")
+        session = await PgSession.log_in(Postmaster(1, 5432, path, ""), "postgres")
         server.answer = error("42501", "permission denied") + READY
-        with pytest.raises(RefusedError, match="permission denied") as raised:
+        with pytest.raises(PgRefusedError, match="permission denied") as raised:
             await session.ask("SELECT 1")
         assert raised.value.code == "42501"
         server.answer = row_of("1") + READY
@@ -67,4 +67,4 @@ def test_without_a_server_there_is_no_connection(tmp_path: Path) -> None:
     """And no descriptor is left open."""
     path = str(tmp_path / "none")
     with pytest.raises(FileNotFoundError):
-        asyncio.run(Session.log_in(Postmaster(1, 5432, path, ""), "postgres"))
+        asyncio.run(PgSession.log_in(Postmaster(1, 5432, path, ""), "postgres"))

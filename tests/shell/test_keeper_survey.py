@@ -7,9 +7,9 @@ from typing import cast
 from tests.shell.keeping import FakeServer, play
 from tests.unit.watchdog.keeper.rules.samples import sample
 from tests.unit.watchdog.keeper.speech import READY, row_of
-from watchdog.keeper.cluster_state import ClusterState, Problem
-from watchdog.keeper.rules.survey import Limits
-from watchdog.keeper.survey import Survey
+from watchdog.keeper.cluster_state import ClusterState, ReadinessProblem
+from watchdog.keeper.rules.survey import LeaseTimes
+from watchdog.keeper.survey import ReplicationStats
 from watchdog.log.writer import LogWriter
 from watchdog.plan import PostgresqlPlan
 
@@ -29,11 +29,11 @@ class FakeLog:
         """Do nothing."""
 
 
-def survey(data: Path, *, ends_it: bool, state: ClusterState | None = None) -> Survey:
+def survey(data: Path, *, ends_it: bool, state: ClusterState | None = None) -> ReplicationStats:
     """As in a cluster with two servers."""
     plan, members = PostgresqlPlan(str(data), None, ends_it), {"a": "10.0.0.1", "b": "10.0.0.2"}
-    limits = Limits(900, 100, 1200)
-    return Survey(
+    limits = LeaseTimes(900, 100, 1200)
+    return ReplicationStats(
         plan,
         "postgres",
         "a",
@@ -109,7 +109,7 @@ def test_problems_are_published_only_with_automatic_failover(tmp_path: Path) -> 
         server.write_pid_file(2**22 + 1)
         (tmp_path / "PG_VERSION").write_text("19\n", encoding="ascii")
         state = ClusterState()
-        state.set_problems("slots", [Problem("slot_missing", "cause", "remedy")])
+        state.set_problems("slots", [ReadinessProblem("slot_missing", "cause", "remedy")])
         state.set_advice("slots", ["a notice"])
         auto, off = survey(tmp_path, ends_it=True, state=state), survey(tmp_path, ends_it=False)
         await auto.look(0)

@@ -8,7 +8,7 @@ import pytest
 from tests.shell.keeping import FakeServer, play
 from watchdog.keeper import tending
 from watchdog.keeper.replication import Replication
-from watchdog.keeper.tending import Tending
+from watchdog.keeper.tending import SettingsReconciler
 
 
 class FakeErrands:
@@ -38,7 +38,7 @@ class FakeLog:
         self.lines.append(f"{event} {why}")
 
 
-async def run_for(work: Tending, seconds: float) -> None:
+async def run_for(work: SettingsReconciler, seconds: float) -> None:
     """Let it work."""
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(seconds):
@@ -50,7 +50,9 @@ def test_a_running_server_is_adopted_once(tmp_path: Path) -> None:
 
     async def story(_: FakeServer) -> None:
         errands = FakeErrands()
-        work = Tending(str(tmp_path), "postgres", Replication("a", {}), 1024, errands, FakeLog())
+        work = SettingsReconciler(
+            str(tmp_path), "postgres", Replication("a", {}), 1024, errands, FakeLog()
+        )
         await run_for(work, 0.4)
         assert errands.ordered == ["adopt"]
 
@@ -64,7 +66,7 @@ def test_a_failure_is_logged_once_and_tried_again(
     monkeypatch.setattr(tending, "AGAIN_S", 0.01)
     errands, log = FakeErrands(), FakeLog()
     errands.failures = 3
-    work = Tending(str(tmp_path), "postgres", Replication("a", {}), 1024, errands, log)
+    work = SettingsReconciler(str(tmp_path), "postgres", Replication("a", {}), 1024, errands, log)
     asyncio.run(run_for(work, 0.2))
     assert errands.ordered == ["adopt"]
     assert log.lines == ["server_not_tended no rights"]

@@ -15,11 +15,11 @@ from tests.shell.plans import changed, plan_for
 from tests.shell.test_identity import authority, load
 from tests.shell.test_peers import beacon
 from watchdog.core.messages import Hello, KeyOffer, KeyState, Message
-from watchdog.core.rotation import EARLIER, Ring
+from watchdog.core.rotation import EARLIER, KeyRing
 from watchdog.log.writer import LogWriter
-from watchdog.shell.key_desk import KeyDesk
+from watchdog.shell.key_desk import KeyHandler
 from watchdog.shell.key_store import KeyStore
-from watchdog.shell.refusals import Refusal
+from watchdog.shell.refusals import RefusalKind
 from watchdog.wire import codec, seal
 from watchdog.wire.keyring import key_of
 
@@ -30,7 +30,7 @@ CORE = {
     "nodes": [{"name": "alpha", "weight": 2}, {"name": "beta", "weight": 1}],
 }
 OLD, NEW = key_of(AUTHKEY.reveal(), CLUSTER_ID), key_of(b"n" * 32, CLUSTER_ID)
-STAGES = (Ring(OLD), Ring(OLD, new=NEW), Ring(NEW, old=OLD), Ring(NEW, retired=(OLD,)))
+STAGES = (KeyRing(OLD), KeyRing(OLD, new=NEW), KeyRing(NEW, old=OLD), KeyRing(NEW, retired=(OLD,)))
 
 
 class Member:
@@ -55,7 +55,7 @@ class Member:
         """Run it inside of a `with` block."""
         node, descriptor = self.node, os.open(os.devnull, os.O_WRONLY)
         log = LogWriter("test", "node", fd=descriptor)
-        self.desk = KeyDesk(
+        self.desk = KeyHandler(
             self.store, node.peers, node.routes.send, node.datagrams.rekey, lambda: CORE, log
         )
         if self.rotates:
@@ -178,7 +178,7 @@ def test_an_earlier_version_is_waited_for_until_force_locks_it_out(tmp_path: Pat
             will = seal.seal_will(OLD.secret, CLUSTER_ID, "beta", bytes(16), bytes(12))
             alpha.node.datagrams.receive(will, "127.0.0.2")
             assert alpha.node.datagrams.wills == 0
-            await until(lambda: alpha.node.refusals.count(Refusal.WRONG_KEY) > 1)
+            await until(lambda: alpha.node.refusals.count(RefusalKind.WRONG_KEY) > 1)
             assert not alpha.node.is_linked("beta")
             assert not {KeyState, KeyOffer} & set(got)
 

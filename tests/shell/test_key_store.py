@@ -6,14 +6,14 @@ from pathlib import Path
 import pytest
 
 from tests.shell.plans import CLUSTER_ID, changed, plan_for
-from watchdog.core.rotation import Key, Ring
+from watchdog.core.rotation import Key, KeyRing
 from watchdog.shell.identity import IdentityError
 from watchdog.shell.key_store import KeyStore
 from watchdog.shell.secret import Secret
 from watchdog.wire.keyring import key_of
 
 OLD, NEW, OTHER = (key_of(bytes([n]) * 32, bytes.fromhex(CLUSTER_ID)) for n in range(3))
-DONE = Ring(NEW, retired=(OLD,))
+DONE = KeyRing(NEW, retired=(OLD,))
 
 
 def started(folder: Path, key: Key) -> KeyStore:
@@ -29,12 +29,12 @@ def test_a_restored_key_file_never_brings_the_old_key_back(tmp_path: Path) -> No
     assert asyncio.run(started(tmp_path, NEW).save(DONE))
     with pytest.raises(IdentityError, match="was retired; run `quorumdog key save`"):
         started(tmp_path, OLD)
-    assert started(tmp_path, OTHER).ring == Ring(OTHER)
+    assert started(tmp_path, OTHER).ring == KeyRing(OTHER)
 
 
 def test_a_damaged_file_is_named_and_the_key_file_is_used(tmp_path: Path) -> None:
     """After `key save` that is the right key."""
     (tmp_path / "keys").write_bytes(b"x" * 100)
     store = started(tmp_path, NEW)
-    assert store.ring == Ring(NEW)
+    assert store.ring == KeyRing(NEW)
     assert store.damage == f"{tmp_path}/keys: the checksum does not match"

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from lifecheck import guard_link as module
-from lifecheck.guard_link import GuardianGoneError, GuardLink
+from lifecheck.guard_link import GuardianGoneError, RestartClient
 from tests.shell.lifecheck_node import eventually, with_tasks
 from watchdog.packets import RestartEnded, RestartWanted, pack, unpack_from_lifecheck
 
@@ -19,7 +19,7 @@ class Stage:
         self.theirs, ours = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.ours = ours
         self.ended: list[RestartEnded] = []
-        self.guard = GuardLink(ours, self.ended.append)
+        self.guard = RestartClient(ours, self.ended.append)
 
     async def until_ended(self, count: int) -> None:
         """Wait for so many ends of actions."""

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from lifecheck.probes import Outcome
+from lifecheck.probes import ProbeOutcome
 from tests.shell.lifecheck_stage import Stage, play
 from tests.unit.lifecheck.checks import RESTART, plan, probe, process
 
@@ -15,7 +15,7 @@ def test_an_unchanged_probe_does_not_run_again_but_a_changed_one_does(tmp_path: 
 
     async def story() -> None:
         await stage.until_said("alive")
-        stage.outcome = Outcome(ok=False, detail="refused")
+        stage.outcome = ProbeOutcome(ok=False, detail="refused")
         stage.reload(*stage.checks)
         await stage.ask(verb="details")
         assert stage.runs == 1
@@ -48,7 +48,7 @@ def test_a_missing_process_stays_missing_under_a_new_watch(tmp_path: Path) -> No
 
 def test_a_restart_that_is_running_is_not_asked_for_again(tmp_path: Path) -> None:
     """The probes of its check stay paused, also new ones."""
-    stage = Stage(tmp_path, (plan("web", SELDOM, on_fail=RESTART),), Outcome(False, "refused"))
+    stage = Stage(tmp_path, (plan("web", SELDOM, on_fail=RESTART),), ProbeOutcome(False, "refused"))
 
     async def story() -> None:
         await stage.until_asked()

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from lifecheck.probes import Outcome
+from lifecheck.probes import ProbeOutcome
 from tests.shell.lifecheck_node import eventually
 from tests.shell.lifecheck_stage import FINE, Stage, play
 from tests.unit.lifecheck.checks import plan, probe, process
@@ -65,7 +65,7 @@ def test_an_impossible_request_is_refused(
 def test_a_reset_asks_again_at_once(tmp_path: Path) -> None:
     """The operator has repaired the service and is waiting."""
     stage = Stage(tmp_path, (plan("web", probe(fails=1, every_ms=60_000)),))
-    stage.outcome = Outcome(ok=False, detail="refused")
+    stage.outcome = ProbeOutcome(ok=False, detail="refused")
 
     async def story() -> None:
         await stage.until_said("dead")
@@ -79,7 +79,7 @@ def test_a_reset_asks_again_at_once(tmp_path: Path) -> None:
 def test_a_change_ends_by_itself(tmp_path: Path) -> None:
     """A limit that was raised for a restart must not stay raised."""
     stage = Stage(tmp_path, (plan("web", probe(fails=1, every_ms=60_000)),))
-    stage.outcome = Outcome(ok=False, detail="refused")
+    stage.outcome = ProbeOutcome(ok=False, detail="refused")
 
     async def story() -> None:
         await stage.until_said("dead")

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from lifecheck.probes import Outcome
+from lifecheck.probes import ProbeOutcome
 from tests.shell.lifecheck_node import eventually
 from tests.shell.lifecheck_stage import FAST, FINE, Stage, play
 from tests.unit.lifecheck.checks import RESTART, plan, probe, process
@@ -46,7 +46,7 @@ def test_the_early_signal_is_a_death(tmp_path: Path) -> None:
 def test_a_probe_is_repeated_before_it_counts(tmp_path: Path) -> None:
     """With fails = 3, two failures are not enough."""
     stage = Stage(tmp_path, (plan("web", probe(**FAST)),))
-    stage.outcome = Outcome(ok=False, detail="refused")
+    stage.outcome = ProbeOutcome(ok=False, detail="refused")
 
     async def story() -> None:
         own = await stage.until_said("dead")
@@ -72,7 +72,7 @@ def test_only_changes_are_reported(tmp_path: Path) -> None:
 def test_an_escalated_check_counts_where_and_while_it_is_armed(tmp_path: Path) -> None:
     """On a standby its probes do not run, and it does not count."""
     stage = Stage(tmp_path, (plan("db", probe(fails=1, **FAST), when="escalated"),))
-    stage.outcome = Outcome(ok=False, detail="refused")
+    stage.outcome = ProbeOutcome(ok=False, detail="refused")
 
     async def story() -> None:
         await asyncio.sleep(0.06)

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from lifecheck.probes import Outcome
-from lifecheck.schedule import Schedule
+from lifecheck.probes import ProbeOutcome
+from lifecheck.schedule import ProbeSchedule
 from tests.shell.lifecheck_node import FakeLog, eventually
 
-FINE = Outcome(ok=True, detail="fine")
+FINE = ProbeOutcome(ok=True, detail="fine")
 
 
 class FakeProbe:
@@ -23,7 +23,7 @@ class FakeProbe:
         self.runs = self.at_a_time = self.at_a_time_max = self.closed = 0
         self.free = asyncio.Event()
 
-    async def run(self) -> Outcome:
+    async def run(self) -> ProbeOutcome:
         """Take this long."""
         self.runs += 1
         self.at_a_time += 1
@@ -48,14 +48,14 @@ class Stage:
 
     def __init__(self, probe: FakeProbe, every_ms: int = 20, timeout_ms: int = 1000) -> None:
         self.probe = probe
-        self.outcomes: list[Outcome] = []
+        self.outcomes: list[ProbeOutcome] = []
         self.every_ms = every_ms
         self.log = FakeLog()
         self._came = asyncio.Event()
         log: Any = self.log
-        self.slot = Schedule("web/tcp", probe, timeout_ms, self.took, log)
+        self.slot = ProbeSchedule("web/tcp", probe, timeout_ms, self.took, log)
 
-    def took(self, outcome: Outcome) -> int:
+    def took(self, outcome: ProbeOutcome) -> int:
         """Store the outcome."""
         self.outcomes.append(outcome)
         self._came.set()
@@ -108,7 +108,7 @@ def test_a_run_is_cancelled_at_its_timeout_and_counts_as_failed() -> None:
         await stage.until(2)
 
     stage = play(lambda: Stage(FakeProbe(60), timeout_ms=30), story)
-    assert stage.outcomes[0] == Outcome(False, "timed out after 30 ms: thinking")
+    assert stage.outcomes[0] == ProbeOutcome(False, "timed out after 30 ms: thinking")
     assert stage.probe.at_a_time_max == 1
 
 
@@ -173,7 +173,7 @@ def test_a_probe_that_raises_ends_everything() -> None:
     """A bug in lifecheck must not move a service, and must be noticed."""
 
     class Broken(FakeProbe):
-        async def run(self) -> Outcome:
+        async def run(self) -> ProbeOutcome:
             raise ZeroDivisionError
 
     async def story(stage: Stage) -> None:

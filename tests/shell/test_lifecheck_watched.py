@@ -5,10 +5,10 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
-from lifecheck.check import Check
-from lifecheck.detector import Verdict
-from lifecheck.probes import Outcome
-from lifecheck.watched import Watched
+from lifecheck.check import CheckState
+from lifecheck.detector import CheckVerdict
+from lifecheck.probes import ProbeOutcome
+from lifecheck.watched import ProcessProber
 from tests.shell.lifecheck_node import eventually
 from tests.unit.lifecheck.checks import RESTART, plan, process
 from watchdog import clock
@@ -28,12 +28,12 @@ class Stage:
 
     def __init__(self, when: Any = "always", on_fail: Any = None, **fields: Any) -> None:
         made = plan("db", process(**fields), when=when, on_fail=on_fail)
-        self.check = Check(made, clock.now_ms())
+        self.check = CheckState(made, clock.now_ms())
         self.counts: FakeCounts | None = FakeCounts()
         self.outcomes: list[bool] = []
-        self.watched = Watched(self.check, 0, lambda: self.counts, self.took)
+        self.watched = ProcessProber(self.check, 0, lambda: self.counts, self.took)
 
-    def took(self, outcome: Outcome) -> int:
+    def took(self, outcome: ProbeOutcome) -> int:
         """As in the runner."""
         self.outcomes.append(outcome.ok)
         self.check.record(clock.now_ms(), 0, ok=outcome.ok, detail=outcome.detail)
@@ -61,9 +61,9 @@ def test_a_death_is_judged_in_the_call_that_reports_it() -> None:
         stage = Stage()
         stage.see(1)
         stage.see(0)
-        assert stage.check.verdict is Verdict.DOWN
+        assert stage.check.verdict is CheckVerdict.DOWN
         stage.see(1)
-        assert stage.check.verdict is Verdict.UP
+        assert stage.check.verdict is CheckVerdict.UP
 
     play(story)
 
@@ -74,7 +74,7 @@ def test_one_that_has_begun_to_exit_is_gone() -> None:
     async def story() -> None:
         stage = Stage()
         stage.see(1, exiting=1)
-        assert stage.check.verdict is Verdict.DOWN
+        assert stage.check.verdict is CheckVerdict.DOWN
 
     play(story)
 
@@ -85,9 +85,9 @@ def test_a_restart_waits_for_the_real_end() -> None:
     async def story() -> None:
         stage = Stage(on_fail=RESTART)
         stage.see(1, exiting=1)
-        assert stage.check.verdict is Verdict.UP
+        assert stage.check.verdict is CheckVerdict.UP
         stage.see(0)
-        assert stage.check.verdict is Verdict.DOWN
+        assert stage.check.verdict is CheckVerdict.DOWN
 
     play(story)
 
@@ -123,8 +123,8 @@ def test_an_absence_counts_when_it_has_lasted() -> None:
         stage = Stage(options={"absent_for_ms": 50})
         stage.see(1)
         stage.see(0)
-        assert stage.check.verdict is Verdict.UP
-        await eventually(lambda: stage.check.verdict is Verdict.DOWN)
+        assert stage.check.verdict is CheckVerdict.UP
+        await eventually(lambda: stage.check.verdict is CheckVerdict.DOWN)
 
     play(story)
 
@@ -138,7 +138,7 @@ def test_a_supervisor_that_is_fast_enough_leaves_no_trace() -> None:
         stage.see(0)
         stage.see(1)
         await asyncio.sleep(0.08)
-        assert stage.check.verdict is Verdict.UP
+        assert stage.check.verdict is CheckVerdict.UP
         assert stage.check.fail_count == 0
 
     play(story)
@@ -150,10 +150,10 @@ def test_a_verdict_that_needs_more_outcomes_gets_them() -> None:
     async def story() -> None:
         stage = Stage(fails=3, rises=2)
         stage.see(0)
-        await eventually(lambda: stage.check.verdict is Verdict.DOWN)
+        await eventually(lambda: stage.check.verdict is CheckVerdict.DOWN)
         assert stage.outcomes == [False] * 3
         stage.see(1)
-        await eventually(lambda: stage.check.verdict is Verdict.UP)
+        await eventually(lambda: stage.check.verdict is CheckVerdict.UP)
         assert stage.watched._timer is None
 
     play(story)

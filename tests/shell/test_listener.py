@@ -14,7 +14,7 @@ from tests.shell.links import TestNode, free_port, linked, nodes, until
 from watchdog.core.messages import StateRequest
 from watchdog.shell import connection
 from watchdog.shell.listener import ListenError, bound_socket
-from watchdog.shell.refusals import Refusal
+from watchdog.shell.refusals import RefusalKind
 
 CROWD = 1000
 
@@ -61,7 +61,7 @@ def test_garbage_is_counted_and_gets_no_answer_but_an_alert() -> None:
         async with alpha.running():
             assert len(await say(alpha, b"GET / HTTP/1.1\r\n\r\n")) <= 7
             assert len(await say(alpha, bytes(70_000))) <= 7
-            await until(lambda: alpha.refusals.count(Refusal.NOT_TLS) == 2)
+            await until(lambda: alpha.refusals.count(RefusalKind.NOT_TLS) == 2)
             assert alpha.refusals.snapshot()["not_tls"]["last_address"] == "127.0.0.7"
         assert alpha.core.events == []
 
@@ -71,14 +71,14 @@ def test_garbage_is_counted_and_gets_no_answer_but_an_alert() -> None:
 @pytest.mark.parametrize(
     ("context", "kind"),
     [
-        (stranger(), Refusal.WRONG_KEY),
-        (stranger(certificate=False), Refusal.NO_CERTIFICATE),
-        (stranger(version=ssl.TLSVersion.TLSv1_2), Refusal.TLS_VERSION),
+        (stranger(), RefusalKind.WRONG_KEY),
+        (stranger(certificate=False), RefusalKind.NO_CERTIFICATE),
+        (stranger(version=ssl.TLSVersion.TLSv1_2), RefusalKind.TLS_VERSION),
     ],
-    ids=lambda value: value.value if isinstance(value, Refusal) else "",
+    ids=lambda value: value.value if isinstance(value, RefusalKind) else "",
 )
 def test_a_stranger_with_tls_is_counted_under_its_kind(
-    context: ssl.SSLContext, kind: Refusal
+    context: ssl.SSLContext, kind: RefusalKind
 ) -> None:
     """`status` distinguishes these three errors."""
 
@@ -103,7 +103,7 @@ def test_a_handshake_that_is_never_finished_is_cut_off(monkeypatch: pytest.Monke
                 for byte in b"\x16\x03\x01":
                     slow.send(bytes([byte]))
                     await asyncio.sleep(0.01)
-                await until(lambda: alpha.refusals.count(Refusal.HANDSHAKE_TIMEOUT) == 2)
+                await until(lambda: alpha.refusals.count(RefusalKind.HANDSHAKE_TIMEOUT) == 2)
                 loop = asyncio.get_running_loop()
                 for sock in (silent, slow):
                     with contextlib.suppress(ConnectionResetError):
@@ -123,7 +123,7 @@ def test_an_unfinished_handshake_is_counted_and_a_port_scan_is_not() -> None:
             with knocking(alpha) as sock:
                 sock.send(b"\x16\x03")
                 await asyncio.sleep(0.05)
-            await until(lambda: alpha.refusals.count(Refusal.GAVE_UP) == 1)
+            await until(lambda: alpha.refusals.count(RefusalKind.GAVE_UP) == 1)
             assert list(alpha.refusals.snapshot()) == ["gave_up"]
 
     asyncio.run(story())
@@ -146,7 +146,7 @@ def test_a_thousand_idle_connections_do_no_harm_to_a_live_peer() -> None:
                     await loop.sock_connect(idler, (alpha.plan.node.listen, alpha.plan.node.port))
                     if number % 50 == 0:
                         beta.say("alpha", StateRequest(number, 1))
-                await until(lambda: alpha.refusals.count(Refusal.TOO_MANY) >= CROWD - 64)
+                await until(lambda: alpha.refusals.count(RefusalKind.TOO_MANY) >= CROWD - 64)
                 assert alpha.peers._admission.total <= 64
                 alpha.peers.close("beta", "to see it return through the crowd")
                 await linked(alpha, beta)

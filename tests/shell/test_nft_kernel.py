@@ -10,33 +10,33 @@ from tests.shell.namespaces import private_network
 from watchdog import netlink
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft import batch, listing
-from watchdog.guardian.network.nft.kernel import Kernel, RefusedError
+from watchdog.guardian.network.nft.kernel import NftRefusedError, NftSocket
 
 pytestmark = pytest.mark.root
-TABLE = batch.Request(batch.NEWTABLE, batch.NLM_F_CREATE, batch.INET, attribute.text(1, "t"))
-CHAIN = batch.Request(
+TABLE = batch.NftRequest(batch.NEWTABLE, batch.NLM_F_CREATE, batch.INET, attribute.text(1, "t"))
+CHAIN = batch.NftRequest(
     batch.NEWCHAIN, batch.NLM_F_CREATE, batch.INET, attribute.text(1, "t") + attribute.text(3, "c")
 )
-GONE = batch.Request(batch.DELTABLE, 0, batch.INET, attribute.text(1, "never"))
+GONE = batch.NftRequest(batch.DELTABLE, 0, batch.INET, attribute.text(1, "never"))
 
 
 @pytest.fixture
-def kernel() -> Iterator[Kernel]:
+def kernel() -> Iterator[NftSocket]:
     """A socket in a network of its own."""
     with private_network():
-        made = Kernel()
+        made = NftSocket()
         yield made
         made.close()
 
 
-def tables(kernel: Kernel) -> list[str]:
+def tables(kernel: NftSocket) -> list[str]:
     """Names of all tables."""
-    question = batch.Request(batch.GETTABLE, netlink.NLM_F_DUMP, batch.UNSPEC, b"")
+    question = batch.NftRequest(batch.GETTABLE, netlink.NLM_F_DUMP, batch.UNSPEC, b"")
     answers = kernel.ask(question)
     return [attribute.name(attribute.parse(answer.attributes)[0][1]) for answer in answers]
 
 
-def test_a_transaction_is_done_when_the_call_returns(kernel: Kernel) -> None:
+def test_a_transaction_is_done_when_the_call_returns(kernel: NftSocket) -> None:
     """A question is answered then, too."""
     assert tables(kernel) == []
     kernel.do([TABLE])
@@ -44,9 +44,9 @@ def test_a_transaction_is_done_when_the_call_returns(kernel: Kernel) -> None:
     assert len(kernel.ask(listing.table_question("t", batch.INET))) == 1
 
 
-def test_one_fault_undoes_the_transaction_and_is_named(kernel: Kernel) -> None:
+def test_one_fault_undoes_the_transaction_and_is_named(kernel: NftSocket) -> None:
     """A transaction is done as a whole or not at all."""
-    with pytest.raises(RefusedError) as caught:
+    with pytest.raises(NftRefusedError) as caught:
         kernel.do([TABLE, GONE, TABLE])
     assert caught.value.faults == [(2, errno.ENOENT)]
     assert caught.value.errno == errno.ENOENT
@@ -54,13 +54,13 @@ def test_one_fault_undoes_the_transaction_and_is_named(kernel: Kernel) -> None:
     kernel.do([TABLE])
 
 
-def test_a_missing_object_is_an_error_with_the_kernels_errno(kernel: Kernel) -> None:
+def test_a_missing_object_is_an_error_with_the_kernels_errno(kernel: NftSocket) -> None:
     """An OSError with the kernel's errno."""
     with pytest.raises(FileNotFoundError):
         kernel.ask(listing.table_question("never", batch.INET))
 
 
-def test_every_transaction_that_changes_something_is_one_generation(kernel: Kernel) -> None:
+def test_every_transaction_that_changes_something_is_one_generation(kernel: NftSocket) -> None:
     """So changes by other programs can be noticed."""
     first = listing.generation(kernel.ask(listing.GENERATION))
     kernel.do([TABLE, CHAIN])
@@ -70,7 +70,7 @@ def test_every_transaction_that_changes_something_is_one_generation(kernel: Kern
     assert listing.generation(kernel.ask(listing.GENERATION)) == first + 3
 
 
-def test_an_unexpected_answer_closes_the_socket(kernel: Kernel) -> None:
+def test_an_unexpected_answer_closes_the_socket(kernel: NftSocket) -> None:
     """The socket is closed, so that no other wrong answer is read.
 
     The next call opens a new one.
@@ -87,7 +87,7 @@ def test_an_unexpected_answer_closes_the_socket(kernel: Kernel) -> None:
     assert tables(kernel) == ["t"]
 
 
-def test_an_acknowledgement_left_from_before_is_no_success(kernel: Kernel) -> None:
+def test_an_acknowledgement_left_from_before_is_no_success(kernel: NftSocket) -> None:
     """All answers are read. With two of them it is unclear which one counts."""
     kernel.do([TABLE])
     kernel._open().send(batch.batch([TABLE]))
@@ -96,7 +96,7 @@ def test_an_acknowledgement_left_from_before_is_no_success(kernel: Kernel) -> No
     kernel.do([TABLE])
 
 
-def test_bytes_that_are_no_batch_are_an_error(kernel: Kernel) -> None:
+def test_bytes_that_are_no_batch_are_an_error(kernel: NftSocket) -> None:
     """Whatever the kernel answers, it must not count as success."""
     with pytest.raises(OSError, match="No data"):
         kernel.transact(b"", 1)
@@ -106,7 +106,7 @@ def test_bytes_that_are_no_batch_are_an_error(kernel: Kernel) -> None:
 
 def test_without_the_right_it_is_an_error() -> None:
     """A normal user cannot use nf_tables."""
-    kernel = Kernel()
+    kernel = NftSocket()
     kernel._open().close()
     kernel._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
     with pytest.raises(OSError, match="nf_tables"):

@@ -10,40 +10,40 @@ import pytest
 from tests.shell.namespaces import private_network
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft import batch, leasing, listing, tables
-from watchdog.guardian.network.nft.kernel import Kernel
-from watchdog.plan import Vip
+from watchdog.guardian.network.nft.kernel import NftSocket
+from watchdog.plan import VipPlan
 
 pytestmark = pytest.mark.root
-VIPS = (Vip("a", "10.8.0.100", 24, 4, "lo"), Vip("b", "fd00::100", 64, 6, "lo"))
-WIRED = (Vip("a", "10.8.0.100", 24, 4, "v0"), Vip("b", "fd00::100", 64, 6, "v1"))
+VIPS = (VipPlan("a", "10.8.0.100", 24, 4, "lo"), VipPlan("b", "fd00::100", 64, 6, "lo"))
+WIRED = (VipPlan("a", "10.8.0.100", 24, 4, "v0"), VipPlan("b", "fd00::100", 64, 6, "v1"))
 NAME = "quorumdog_test"
 
 
 @pytest.fixture
-def kernel() -> Iterator[Kernel]:
+def kernel() -> Iterator[NftSocket]:
     """A socket in a network of its own."""
     with private_network():
-        made = Kernel()
+        made = NftSocket()
         yield made
         made.close()
 
 
 @pytest.fixture
-def made(kernel: Kernel) -> tables.Tables:
+def made(kernel: NftSocket) -> tables.GateTables:
     """New tables, closed."""
-    found = tables.Tables(NAME, VIPS, kernel)
+    found = tables.GateTables(NAME, VIPS, kernel)
     found.make()
     return found
 
 
 @pytest.fixture
-def wired(kernel: Kernel) -> tables.Tables:
+def wired(kernel: NftSocket) -> tables.GateTables:
     """Tables for two interfaces that can be deleted, with a lease."""
     add_wire()
-    found = tables.Tables(NAME, WIRED, kernel)
+    found = tables.GateTables(NAME, WIRED, kernel)
     found.make()
     found.open(1, 1, 5000)
-    assert found.arm(1, 1, 600_000) == tables.Outcome("")
+    assert found.arm(1, 1, 600_000) == tables.GateResult("")
     return found
 
 
@@ -70,18 +70,18 @@ def has_lease() -> bool:
     return found == 3
 
 
-def test_a_ticket_arms_once(made: tables.Tables) -> None:
+def test_a_ticket_arms_once(made: tables.GateTables) -> None:
     """It is deleted by that. Without it nothing changes."""
     assert not has_lease()
-    assert made.open(1, 1, 5000) == tables.Outcome("")
-    assert made.arm(1, 1, 900) == tables.Outcome("")
+    assert made.open(1, 1, 5000) == tables.GateResult("")
+    assert made.arm(1, 1, 900) == tables.GateResult("")
     assert has_lease()
     again = made.arm(1, 1, 900)
-    assert again == tables.Outcome("the ticket of round 1 has expired or was spent")
+    assert again == tables.GateResult("the ticket of round 1 has expired or was spent")
     assert has_lease()
 
 
-def test_only_the_ticket_of_that_round_and_tenure_arms(made: tables.Tables) -> None:
+def test_only_the_ticket_of_that_round_and_tenure_arms(made: tables.GateTables) -> None:
     """Other tickets may exist."""
     made.open(2, 7, 5000)
     for no, number in ((2, 8), (1, 7), (7, 2)):
@@ -90,7 +90,7 @@ def test_only_the_ticket_of_that_round_and_tenure_arms(made: tables.Tables) -> N
     assert not made.arm(2, 7, 900).why
 
 
-def test_an_expired_ticket_arms_nothing(made: tables.Tables) -> None:
+def test_an_expired_ticket_arms_nothing(made: tables.GateTables) -> None:
     """The kernel's clock decides."""
     made.open(1, 1, 20)
     time.sleep(0.1)
@@ -98,47 +98,49 @@ def test_an_expired_ticket_arms_nothing(made: tables.Tables) -> None:
     assert not has_lease()
 
 
-def test_a_ticket_of_the_same_number_is_a_new_one(made: tables.Tables) -> None:
+def test_a_ticket_of_the_same_number_is_a_new_one(made: tables.GateTables) -> None:
     """A new node process counts from the start again. Tickets of the old one do not count."""
     made.open(1, 1, 50)
-    assert made.open(1, 1, 5000) == tables.Outcome("")
+    assert made.open(1, 1, 5000) == tables.GateResult("")
     time.sleep(0.15)
     assert not made.arm(1, 1, 900).why
     assert made.arm(1, 1, 900).why
 
 
-def test_a_renewal_puts_the_ticket_of_the_next_round(made: tables.Tables, kernel: Kernel) -> None:
+def test_a_renewal_puts_the_ticket_of_the_next_round(
+    made: tables.GateTables, kernel: NftSocket
+) -> None:
     """Each in one transaction. The ticket arms once, within its own timeout."""
     made.open(1, 1, 5000)
     first = listing.generation(kernel.ask(listing.GENERATION))
     for number in (1, 2, 3):
-        assert made.arm(1, number, 900, number + 1, 5000) == tables.Outcome("")
+        assert made.arm(1, number, 900, number + 1, 5000) == tables.GateResult("")
         assert made.arm(1, number, 900).why
     assert listing.generation(kernel.ask(listing.GENERATION)) == first + 3
-    assert made.arm(1, 4, 900, 5, 20) == tables.Outcome("")
+    assert made.arm(1, 4, 900, 5, 20) == tables.GateResult("")
     time.sleep(0.1)
     assert "expired" in made.arm(1, 5, 900).why
 
 
-def test_a_renewal_that_is_refused_puts_no_ticket(made: tables.Tables) -> None:
+def test_a_renewal_that_is_refused_puts_no_ticket(made: tables.GateTables) -> None:
     """A transaction is done as a whole or not at all."""
     assert made.arm(1, 1, 900, 2, 5000).why
     assert made.arm(1, 2, 900).why
     assert not has_lease()
 
 
-def test_closing_ends_everything_and_may_be_repeated(made: tables.Tables) -> None:
+def test_closing_ends_everything_and_may_be_repeated(made: tables.GateTables) -> None:
     """The lease, and all unused tickets."""
     for number in (1, 2, 3):
         made.open(1, number, 5000)
     made.arm(1, 1, 900)
     for _ in range(2):
-        assert made.close() == tables.Outcome("")
+        assert made.close() == tables.GateResult("")
         assert not has_lease()
     assert made.arm(1, 2, 900).why
 
 
-def expires_ms(kernel: Kernel) -> list[int]:
+def expires_ms(kernel: NftSocket) -> list[int]:
     """The remaining time of the lease in each table."""
     found = []
     for family in (batch.INET, batch.ARP, batch.NETDEV):
@@ -149,7 +151,7 @@ def expires_ms(kernel: Kernel) -> list[int]:
     return found
 
 
-def test_every_renewal_begins_a_new_time(made: tables.Tables, kernel: Kernel) -> None:
+def test_every_renewal_begins_a_new_time(made: tables.GateTables, kernel: NftSocket) -> None:
     """Also with the same timeout. No table keeps the old end."""
     made.open(1, 1, 5000)
     made.arm(1, 1, 600_000)
@@ -163,12 +165,12 @@ def test_every_renewal_begins_a_new_time(made: tables.Tables, kernel: Kernel) ->
             assert old - (600_000 - timeout_ms) < new <= timeout_ms
 
 
-def test_the_first_lease_of_a_time_is_read_back(made: tables.Tables) -> None:
+def test_the_first_lease_of_a_time_is_read_back(made: tables.GateTables) -> None:
     """Here it is deleted in between, so the kernel does not have what it has acknowledged."""
     made.open(1, 1, 5000)
     transact = made._transact
 
-    def transact_and_lose(how: leasing.Template) -> None:
+    def transact_and_lose(how: leasing.BatchTemplate) -> None:
         transact(how)
         nft(f"flush set arp {NAME} lease")
 
@@ -176,12 +178,14 @@ def test_the_first_lease_of_a_time_is_read_back(made: tables.Tables) -> None:
     assert "does not read back from arp" in made.arm(1, 1, 900).why
 
 
-def test_a_check_needs_one_question_if_no_other_program_changed_rules(made: tables.Tables) -> None:
+def test_a_check_needs_one_question_if_no_other_program_changed_rules(
+    made: tables.GateTables,
+) -> None:
     """Our own renewals do not count as changes. Those of others cause a full comparison."""
-    asked: list[batch.Request] = []
+    asked: list[batch.NftRequest] = []
     ask = made._kernel.ask
 
-    def counted(request: batch.Request) -> list[batch.Answer]:
+    def counted(request: batch.NftRequest) -> list[batch.NftReply]:
         asked.append(request)
         return ask(request)
 
@@ -191,29 +195,29 @@ def test_a_check_needs_one_question_if_no_other_program_changed_rules(made: tabl
         made.arm(1, number, 900)
         made.arm(1, number, 900)
     asked.clear()
-    assert made.check() == tables.Outcome("")
+    assert made.check() == tables.GateResult("")
     assert len(asked) == 1
     nft("add table inet foreign")
-    assert made.check() == tables.Outcome("")
+    assert made.check() == tables.GateResult("")
     assert len(asked) > 10
     asked.clear()
-    assert made.check() == tables.Outcome("")
+    assert made.check() == tables.GateResult("")
     assert len(asked) == 1
     assert has_lease()
 
 
 def test_an_interface_that_came_back_between_two_looks_has_another_number(
-    wired: tables.Tables,
+    wired: tables.GateTables,
 ) -> None:
     """Its chains may have been deleted with it, which does not change the generation."""
     link("del v0")
     add_wire()
     assert wired.check().remade == "interface v0 has gone and come back; it was made anew, closed"
     assert "timeout 600s" not in nft("list ruleset")
-    assert wired.check() == tables.Outcome("")
+    assert wired.check() == tables.GateResult("")
 
 
-def test_an_interface_that_is_absent_makes_the_tables_anew_once(wired: tables.Tables) -> None:
+def test_an_interface_that_is_absent_makes_the_tables_anew_once(wired: tables.GateTables) -> None:
     """And once more when it is back.
 
     A gate that was created again at every check would never open.
@@ -221,37 +225,37 @@ def test_an_interface_that_is_absent_makes_the_tables_anew_once(wired: tables.Ta
     link("del v0")
     assert "interface v0 has gone" in wired.check().remade
     for number in range(2, 5):
-        assert wired.check() == tables.Outcome("")
+        assert wired.check() == tables.GateResult("")
         wired.open(1, number, 5000)
-        assert wired.arm(1, number, 600_000) == tables.Outcome("")
+        assert wired.arm(1, number, 600_000) == tables.GateResult("")
     add_wire()
     assert "interface v0 has come" in wired.check().remade
-    assert wired.check() == tables.Outcome("")
+    assert wired.check() == tables.GateResult("")
     assert nft(f"list table netdev {NAME}").count("devices = { v0, v1 }") == 2
 
 
-def test_an_interface_that_was_renamed_has_gone(wired: tables.Tables) -> None:
+def test_an_interface_that_was_renamed_has_gone(wired: tables.GateTables) -> None:
     """The configuration has its old name. The chains of other interfaces stay."""
     link("set v0 name other0")
     assert "interface v0 has gone" in wired.check().remade
-    assert wired.check() == tables.Outcome("")
+    assert wired.check() == tables.GateResult("")
     assert nft(f"list table netdev {NAME}").count('device "v1"') == 2
 
 
-def test_a_change_after_closing_a_closed_gate_is_noticed(made: tables.Tables) -> None:
+def test_a_change_after_closing_a_closed_gate_is_noticed(made: tables.GateTables) -> None:
     """A transaction without a change does not raise the generation.
 
     If it were counted, it would hide a change by another program.
     """
-    assert made.close() == tables.Outcome("")
+    assert made.close() == tables.GateResult("")
     nft(f"delete chain netdev {NAME} egress")
     assert "its netdev chain egress is gone" in made.check().remade
-    assert made.close() == tables.Outcome("")
+    assert made.close() == tables.GateResult("")
     nft("add table inet foreign")
-    assert made.check() == tables.Outcome("")
+    assert made.check() == tables.GateResult("")
 
 
-def test_a_change_after_something_was_refused_is_seen(made: tables.Tables) -> None:
+def test_a_change_after_something_was_refused_is_seen(made: tables.GateTables) -> None:
     """Refused transactions do not raise the generation either."""
     for _ in range(2):
         made.open(1, 1, 5000)
@@ -261,9 +265,9 @@ def test_a_change_after_something_was_refused_is_seen(made: tables.Tables) -> No
     assert "its netdev chain egress is gone" in made.check().remade
 
 
-def test_the_error_for_tables_that_cannot_be_created_names_the_reason(kernel: Kernel) -> None:
+def test_the_error_for_tables_that_cannot_be_created_names_the_reason(kernel: NftSocket) -> None:
     """The error is repeated at every check until it works."""
-    found = tables.Tables(NAME, VIPS, kernel)
+    found = tables.GateTables(NAME, VIPS, kernel)
     found.make()
     families, found._families = found._families, ()
     nft("flush ruleset")
@@ -275,11 +279,11 @@ def test_the_error_for_tables_that_cannot_be_created_names_the_reason(kernel: Ke
     assert found.check().why
     found._table, found._families = NAME, families
     assert found.check().remade
-    assert found.check() == tables.Outcome("")
+    assert found.check() == tables.GateResult("")
 
 
 def test_a_look_that_is_not_answered_loses_nothing_but_five_in_a_row_do(
-    made: tables.Tables, monkeypatch: pytest.MonkeyPatch
+    made: tables.GateTables, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A program that changes rules all the time can delay a listing.
 
@@ -294,10 +298,12 @@ def test_a_look_that_is_not_answered_loses_nothing_but_five_in_a_row_do(
         seen = [made.check() for _ in range(tables.BLIND_MAX)]
     assert [one.is_lost for one in seen] == [False] * (tables.BLIND_MAX - 1) + [True]
     assert all("change all the time" in one.why for one in seen)
-    assert made.check() == tables.Outcome("")
+    assert made.check() == tables.GateResult("")
 
 
-def test_removal_leaves_nothing_and_needs_nothing(made: tables.Tables, kernel: Kernel) -> None:
+def test_removal_leaves_nothing_and_needs_nothing(
+    made: tables.GateTables, kernel: NftSocket
+) -> None:
     """Some or all tables may be deleted already."""
     nft(f"delete table arp {NAME}")
     nft("add table ip foreign")
@@ -307,12 +313,12 @@ def test_removal_leaves_nothing_and_needs_nothing(made: tables.Tables, kernel: K
     kernel.close()
 
 
-def test_a_transaction_refused_for_another_reason_is_reported(made: tables.Tables) -> None:
+def test_a_transaction_refused_for_another_reason_is_reported(made: tables.GateTables) -> None:
     """With the kernel's error. The tables are not created again."""
 
-    def refuse(how: leasing.Template) -> None:
+    def refuse(how: leasing.BatchTemplate) -> None:
         raise OSError(errno.ENOBUFS, "No buffer space available")
 
     made._transact = refuse  # type: ignore[method-assign]
     for outcome in (made.open(1, 1, 900), made.arm(1, 1, 900), made.close()):
-        assert outcome == tables.Outcome("nf_tables: No buffer space available")
+        assert outcome == tables.GateResult("nf_tables: No buffer space available")

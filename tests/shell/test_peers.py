@@ -17,7 +17,7 @@ from watchdog.core.messages import Beacon, Hello, HistoryRequest, StateRequest, 
 from watchdog.instant import Instant
 from watchdog.plan import parse_plan
 from watchdog.shell.peers import EARLIER
-from watchdog.shell.refusals import Refusal
+from watchdog.shell.refusals import RefusalKind
 from watchdog.wire import codec
 
 
@@ -160,7 +160,7 @@ def test_a_second_process_of_a_node_replaces_the_first_for_good() -> None:
             async with asyncio.TaskGroup() as tasks:
                 task = tasks.create_task(dial)
                 await until(lambda: twin.is_linked("alpha"))
-                await until(lambda: alpha.refusals.count(Refusal.OLD_PROCESS) > 0)
+                await until(lambda: alpha.refusals.count(RefusalKind.OLD_PROCESS) > 0)
                 task.cancel()
             kinds = [
                 event
@@ -186,8 +186,8 @@ def test_a_node_with_another_authkey_stays_out_and_is_named_on_both_sides() -> N
         alpha = TestNode(plan_for("alpha", names, port))
         beta = TestNode(plan_for("beta", names, port), authkey=OTHER_AUTHKEY)
         async with alpha.running(), beta.running():
-            await until(lambda: alpha.refusals.count(Refusal.WRONG_KEY) > 0)
-            await until(lambda: beta.refusals.count(Refusal.WRONG_KEY) > 0)
+            await until(lambda: alpha.refusals.count(RefusalKind.WRONG_KEY) > 0)
+            await until(lambda: beta.refusals.count(RefusalKind.WRONG_KEY) > 0)
             assert not alpha.is_linked("beta")
             assert alpha.refusals.snapshot()["wrong_key"]["last_address"] == "127.0.0.2"
             await until(lambda: alpha.peers.stats()["beta"]["error"].startswith("certificate"))
@@ -252,7 +252,7 @@ def test_a_peer_whose_first_message_is_no_hello_is_refused() -> None:
             current = beta.peers._links["alpha"].current
             assert current is not None
             current.send(codec.encode(StateRequest(1, 1)))
-            await until(lambda: alpha.refusals.count(Refusal.PROTOCOL) > 0)
+            await until(lambda: alpha.refusals.count(RefusalKind.PROTOCOL) > 0)
             assert "StateRequest, not Hello" in alpha.refusals.snapshot()["protocol"]["detail"]
             assert alpha.core.messages("beta") == []
 
@@ -270,7 +270,7 @@ def test_a_malformed_frame_closes_the_link_and_is_counted() -> None:
             current = beta.peers._links["alpha"].current
             assert current is not None
             current.send(b"\xc1garbage")
-            await until(lambda: alpha.refusals.count(Refusal.PROTOCOL) > 0)
+            await until(lambda: alpha.refusals.count(RefusalKind.PROTOCOL) > 0)
             assert alpha.core.closed("beta")[0].why.startswith("protocol: ")
             await until(lambda: alpha.is_linked("beta"))
 

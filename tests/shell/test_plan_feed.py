@@ -9,16 +9,16 @@ from pathlib import Path
 from tests.unit.watchdog.config.samples import GOOD
 from tests.unit.watchdog.config.test_reloading import after
 from watchdog.guardian import memory
-from watchdog.plan_feed import PACKET, TAKEN, Delivery, Feed, send
+from watchdog.plan_feed import PACKET, TAKEN, PlanFeed, PlanUpdate, send
 
 
 def test_a_plan_arrives_with_descriptors_that_no_command_inherits(tmp_path: Path) -> None:
     """They are raw sockets. A child that has ended is no fault of the sender."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    feed = Feed(theirs.detach(), 0)
+    feed = PlanFeed(theirs.detach(), 0)
     sealed = memory.sealed("plan", json.dumps(after(tmp_path, GOOD + "[http]").plan).encode())
 
-    async def receive() -> Delivery:
+    async def receive() -> PlanUpdate:
         taken = asyncio.get_running_loop().create_future()
         feed.listen(asyncio.get_running_loop(), taken.set_result)
         return await taken

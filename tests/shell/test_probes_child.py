@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from lifecheck.probes.child import ENVIRONMENT, OUTPUT_MAX, UNKNOWN_END, Child
+from lifecheck.probes.child import ENVIRONMENT, OUTPUT_MAX, UNKNOWN_END, CommandProcess
 from tests.shell.probing import children, descriptors, until
 
 
-def _sh(text: str) -> Child:
-    return Child("/bin/sh", ("sh", "-c", text))
+def _sh(text: str) -> CommandProcess:
+    return CommandProcess("/bin/sh", ("sh", "-c", text))
 
 
 def _run(text: str) -> tuple[int, bytes]:
@@ -157,7 +157,7 @@ def test_a_program_that_cannot_be_started_leaves_nothing_open() -> None:
     async def story() -> None:
         before = len(descriptors())
         with pytest.raises(OSError, match="No such file"):
-            Child("/nowhere", ("x",))
+            CommandProcess("/nowhere", ("x",))
         assert len(descriptors()) == before
 
     asyncio.run(story())

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from lifecheck.probes import Outcome, Probe
+from lifecheck.probes import Probe, ProbeOutcome
 from tests.shell.probing import cancelled, children, look, once, probe, until
 
 
@@ -119,7 +119,7 @@ def test_a_program_that_vanishes_between_two_runs_fails_the_second(tmp_path: Pat
     file.chmod(0o755)
     subject = _command(str(file))
 
-    async def story() -> list[Outcome]:
+    async def story() -> list[ProbeOutcome]:
         first = await look(subject)
         file.unlink()
         return [first, await look(subject)]

@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from lifecheck.probes import icmp
-from lifecheck.probes.echoes import Echoes
+from lifecheck.probes.echoes import EchoSocket
 from tests.shell.namespaces import private_network
 
 pytestmark = pytest.mark.root
@@ -21,7 +21,7 @@ def test_each_nonce_has_its_own_answer() -> None:
     """All packets have the same number. Only the payload differs."""
 
     async def story(line: socket.socket) -> None:
-        echoes = Echoes(4, line, raw=True)
+        echoes = EchoSocket(4, line, raw=True)
         nonces = [os.urandom(icmp.NONCE_BYTES) for _ in range(50)]
         events = [asyncio.Event() for _ in nonces]
         for nonce, event in zip(nonces, events, strict=True):
@@ -41,7 +41,7 @@ def test_answers_from_before_the_ping_are_dropped() -> None:
     """A raw socket gets all answers for this machine. If it were full, ours would be lost."""
 
     async def story(line: socket.socket, other: socket.socket) -> None:
-        echoes = Echoes(4, line, raw=True)
+        echoes = EchoSocket(4, line, raw=True)
         packet = icmp.echo(4, 1, 1, bytes(icmp.NONCE_BYTES))
         for _ in range(2000):
             other.sendto(packet, ("127.0.0.1", 0))
@@ -60,6 +60,6 @@ def test_answers_from_before_the_ping_are_dropped() -> None:
 def test_an_interface_that_is_not_there_is_an_error_of_sending() -> None:
     """It may be created later, so the probe must exist already."""
     with socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as line:
-        echoes = Echoes(6, line, raw=True)
+        echoes = EchoSocket(6, line, raw=True)
         with pytest.raises(OSError, match="interface"):
             echoes.send(1, bytes(16), "fe80::1%nothing")

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from lifecheck.probes.follow import BEHIND_MAX, CHUNK, JUMP_TO, Follower
+from lifecheck.probes.follow import BEHIND_MAX, CHUNK, JUMP_TO, LogFollower
 
 
-def _new(follower: Follower) -> list[bytes]:
+def _new(follower: LogFollower) -> list[bytes]:
     """All new text, read as the probe reads it."""
     found = []
     for _ in range(100):
@@ -35,7 +35,7 @@ def log(tmp_path: Path) -> Path:
 
 def test_only_new_lines_are_read(log: Path) -> None:
     """Old errors do not count."""
-    follower = Follower(str(log))
+    follower = LogFollower(str(log))
     assert _new(follower) == []
     _add(log, "a\nb\nc")
     assert _new(follower) == [b"a", b"b"]
@@ -46,7 +46,7 @@ def test_only_new_lines_are_read(log: Path) -> None:
 
 def test_a_renamed_log_is_read_to_its_end_and_then_the_new_one(log: Path) -> None:
     """Lines may be written between the last look and the rotation."""
-    follower = Follower(str(log))
+    follower = LogFollower(str(log))
     _new(follower)
     _add(log, "last\ncut")
     log.rename(log.with_suffix(".1"))
@@ -58,7 +58,7 @@ def test_a_renamed_log_is_read_to_its_end_and_then_the_new_one(log: Path) -> Non
 
 def test_a_log_that_goes_away_and_comes_back_is_read_from_its_beginning(log: Path) -> None:
     """Some programs create it only with the next line."""
-    follower = Follower(str(log))
+    follower = LogFollower(str(log))
     _new(follower)
     log.unlink()
     assert _new(follower) == []
@@ -70,7 +70,7 @@ def test_a_log_that_goes_away_and_comes_back_is_read_from_its_beginning(log: Pat
 
 def test_an_emptied_log_is_read_from_its_beginning(log: Path) -> None:
     """As with logrotate's copytruncate."""
-    follower = Follower(str(log))
+    follower = LogFollower(str(log))
     _new(follower)
     _add(log, "a long line\ncut")
     _new(follower)
@@ -84,7 +84,7 @@ def test_an_emptied_log_is_read_from_its_beginning(log: Path) -> None:
 def test_a_log_that_comes_late_is_read_whole(tmp_path: Path) -> None:
     """All its lines are new. Until then the probe reports that it is missing."""
     log = tmp_path / "log"
-    follower = Follower(str(log))
+    follower = LogFollower(str(log))
     with pytest.raises(FileNotFoundError):
         follower.read()
     log.write_text("a\n")
@@ -94,7 +94,7 @@ def test_a_log_that_comes_late_is_read_whole(tmp_path: Path) -> None:
 
 def test_lines_of_a_cancelled_run_are_neither_lost_nor_read_twice(log: Path) -> None:
     """A run may be cancelled between reading and matching."""
-    follower = Follower(str(log))
+    follower = LogFollower(str(log))
     _new(follower)
     _add(log, "a\n")
     follower.read()
@@ -107,7 +107,7 @@ def test_lines_of_a_cancelled_run_are_neither_lost_nor_read_twice(log: Path) -> 
 
 def test_much_is_read_in_parts(log: Path) -> None:
     """So other tasks of the loop can run."""
-    follower = Follower(str(log))
+    follower = LogFollower(str(log))
     _new(follower)
     _add(log, "0123456\n" * (CHUNK // 4))
     follower.read()
@@ -120,7 +120,7 @@ def test_much_is_read_in_parts(log: Path) -> None:
 
 def test_a_log_that_grows_faster_than_it_can_be_read_is_jumped_through(log: Path) -> None:
     """The newest lines matter most. The probe reports the gap."""
-    follower = Follower(str(log))
+    follower = LogFollower(str(log))
     _new(follower)
     with log.open("r+b") as writer:
         writer.truncate(BEHIND_MAX + 100)  # a sparse file, which needs no disk space
@@ -141,12 +141,12 @@ def test_everything_but_a_regular_file_is_refused_without_opening_it(
     assert callable(make)
     make(tmp_path / "log")
     with pytest.raises(ValueError, match="not a regular file"):
-        Follower(str(tmp_path / "log")).read()
+        LogFollower(str(tmp_path / "log")).read()
 
 
 def test_a_log_that_becomes_a_folder_is_refused_too(log: Path) -> None:
     """The probe must report it."""
-    follower = Follower(str(log))
+    follower = LogFollower(str(log))
     _new(follower)
     log.unlink()
     log.mkdir()

@@ -4,7 +4,7 @@ import asyncio
 import time
 from pathlib import Path
 
-from lifecheck.probes import Outcome, Probe
+from lifecheck.probes import Probe, ProbeOutcome
 from tests.shell.probing import descriptors, look, probe, until
 
 
@@ -22,7 +22,7 @@ def test_a_line_that_matches_fails_the_probe_for_a_while(tmp_path: Path) -> None
     log = tmp_path / "log"
     log.write_text("PANIC: yesterday\n")
 
-    async def story() -> list[Outcome]:
+    async def story() -> list[ProbeOutcome]:
         subject, found = _match(log, "^PANIC", hold_ms=100), []
         found.append(await look(subject))
         _add(log, "fine\nPANIC: today\nfine\n")

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from lifecheck.probes.offload import NAME, HangingError, Offload
+from lifecheck.probes.offload import NAME, HangingError, ThreadRunner
 from tests.shell.probing import until
 from tests.support import REPOSITORY
 
@@ -24,7 +24,7 @@ def test_results_and_errors_of_the_call_are_passed_on() -> None:
         raise FileNotFoundError(2, "x")
 
     async def story() -> None:
-        offload: Offload[int] = Offload("looking")
+        offload: ThreadRunner[int] = ThreadRunner("looking")
         assert await offload.call(lambda: 7) == 7
         with pytest.raises(FileNotFoundError):
             await offload.call(missing)
@@ -41,7 +41,7 @@ def test_while_a_call_hangs_no_other_is_begun() -> None:
 
     async def story() -> None:
         before = set(threading.enumerate())  # threads of other tests, which are about to end
-        offload: Offload[bool] = Offload("looking at /mount")
+        offload: ThreadRunner[bool] = ThreadRunner("looking at /mount")
         for _ in range(3):
             with pytest.raises((TimeoutError, HangingError)):
                 async with asyncio.timeout(0.02):
@@ -62,7 +62,7 @@ def test_the_clean_up_waits_for_the_thread_without_blocking_the_loop() -> None:
     release, closed = threading.Event(), threading.Event()
 
     async def story() -> None:
-        offload: Offload[bool] = Offload("looking")
+        offload: ThreadRunner[bool] = ThreadRunner("looking")
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0.02):
                 await offload.call(release.wait)
@@ -81,7 +81,7 @@ def test_a_thread_that_comes_back_after_the_loop_has_ended_is_no_fault() -> None
     async def story() -> None:
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0.02):
-                await Offload[bool]("looking").call(release.wait)
+                await ThreadRunner[bool]("looking").call(release.wait)
 
     asyncio.run(story())
     release.set()

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from lifecheck.probes import PingSockets
-from lifecheck.probes.echoes import Echoes
+from lifecheck.probes.echoes import EchoSocket
 from tests.shell.probing import NO_PING_SOCKETS, cancelled, look, once, probe
 
 pytestmark = pytest.mark.root
@@ -71,7 +71,7 @@ def test_silence_is_waited_for_until_the_cancel(ping_sockets: PingSockets) -> No
 
     async def story() -> None:
         assert ping_sockets.icmp is not None
-        ping_sockets.shared[ping_sockets.icmp.fileno()] = deaf = Echoes(
+        ping_sockets.shared[ping_sockets.icmp.fileno()] = deaf = EchoSocket(
             4, ping_sockets.icmp, raw=True
         )
         deaf.send = lambda *_: None  # type: ignore[method-assign]

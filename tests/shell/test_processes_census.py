@@ -7,8 +7,8 @@ import pytest
 from lifecheck.detector import DETAIL_MAX
 from lifecheck.processes import census as module
 from lifecheck.processes import procfs
-from lifecheck.processes.census import Census
-from lifecheck.processes.matching import Rule
+from lifecheck.processes.census import ProcessCounter
+from lifecheck.processes.matching import ProcessRule
 from tests.shell.process_lab import (
     nursery,
     prefix,
@@ -33,32 +33,32 @@ while name := input():
 
 
 @pytest.fixture
-def own() -> Iterator[list[Census]]:
+def own() -> Iterator[list[ProcessCounter]]:
     """Close all descriptors afterwards."""
-    made: list[Census] = []
+    made: list[ProcessCounter] = []
     yield made
     for one in made:
         one.table.close()
 
 
-def census(own: list[Census], *rules: Rule) -> Census:
+def census(own: list[ProcessCounter], *rules: ProcessRule) -> ProcessCounter:
     """A census with these rules, after a look at all processes."""
-    own.append(Census(rules, lambda _: None))
+    own.append(ProcessCounter(rules, lambda _: None))
     scan(own[-1])
     return own[-1]
 
 
-def scan(one: Census) -> set[int]:
+def scan(one: ProcessCounter) -> set[int]:
     """Look at all processes, as the slow scan does."""
     return one.take(one.inspect(procfs.pids(), lambda _: None))
 
 
-def test_a_title_that_changes_late_is_found_by_the_slow_scan(own: list[Census]) -> None:
+def test_a_title_that_changes_late_is_found_by_the_slow_scan(own: list[ProcessCounter]) -> None:
     """There is no event for it, and the pid is an old one."""
     mark, name = title(), title("late")
     with script(RETITLES, mark) as child:
         read_line(child)
-        one = census(own, Rule(prefixes=(script_prefix(mark),)), prefix(name))
+        one = census(own, ProcessRule(prefixes=(script_prefix(mark),)), prefix(name))
         tell(child, f"{name} ")
         read_line(child)
         assert scan(one) == {0, 1}
@@ -66,12 +66,12 @@ def test_a_title_that_changes_late_is_found_by_the_slow_scan(own: list[Census]) 
         assert one.seen(1).pids == (child.pid,)
 
 
-def test_a_process_with_an_empty_command_line_is_kept(own: list[Census]) -> None:
+def test_a_process_with_an_empty_command_line_is_kept(own: list[ProcessCounter]) -> None:
     """During an exec the command line is empty. The pidfd shows that the process is alive."""
     mark = title()
     with script(RETITLES, mark) as child:
         read_line(child)
-        one = census(own, Rule(prefixes=(script_prefix(mark),)))
+        one = census(own, ProcessRule(prefixes=(script_prefix(mark),)))
         tell(child, "nothing")
         read_line(child)
         assert procfs.is_silent(child.pid)
@@ -80,13 +80,13 @@ def test_a_process_with_an_empty_command_line_is_kept(own: list[Census]) -> None
 
 
 def test_the_few_that_remain_are_asked_again(
-    own: list[Census], monkeypatch: pytest.MonkeyPatch
+    own: list[ProcessCounter], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Thousands are not checked again at each death."""
     mark = title()
     with script(RETITLES, mark) as child:
         read_line(child)
-        one = census(own, Rule(prefixes=(script_prefix(mark),)))
+        one = census(own, ProcessRule(prefixes=(script_prefix(mark),)))
         tell(child, "other")
         read_line(child)
         assert one.examine_few([0]) == {0}
@@ -103,11 +103,11 @@ def test_the_few_that_remain_are_asked_again(
         assert one.seen(0).alive == len(pids)
 
 
-def test_a_process_found_twice_is_stored_once(own: list[Census]) -> None:
+def test_a_process_found_twice_is_stored_once(own: list[ProcessCounter]) -> None:
     """A process that is found twice is stored once, and the second descriptor is closed."""
     name = title()
     with sleeper(name) as child:
-        one = Census([prefix(name)], lambda _: None)
+        one = ProcessCounter([prefix(name)], lambda _: None)
         own.append(one)
         first = one.inspect([child.pid], lambda _: None)
         second = one.inspect([child.pid], lambda _: None)
@@ -116,7 +116,7 @@ def test_a_process_found_twice_is_stored_once(own: list[Census]) -> None:
         assert one.seen(0).alive == len(one.table.by_pid) <= 1
 
 
-def test_a_process_reported_as_dying_is_checked(own: list[Census]) -> None:
+def test_a_process_reported_as_dying_is_checked(own: list[ProcessCounter]) -> None:
     """The event may be about an earlier process with the same pid."""
     name = title()
     with sleeper(name) as child:
@@ -127,9 +127,9 @@ def test_a_process_reported_as_dying_is_checked(own: list[Census]) -> None:
         assert one.seen(0).exiting == 0
 
 
-def test_a_detail_is_short_and_printable(own: list[Census]) -> None:
+def test_a_detail_is_short_and_printable(own: list[ProcessCounter]) -> None:
     """It is shown in `status` and sent to peers."""
-    one = census(own, Rule(prefixes=("\n" + "x" * 500,), min_count=3))
+    one = census(own, ProcessRule(prefixes=("\n" + "x" * 500,), min_count=3))
     detail = one.seen(0).detail
     assert len(detail) == DETAIL_MAX
     assert detail.isprintable()

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from lifecheck.processes.matching import Matcher, Rule, has_ended, look_once
+from lifecheck.processes.matching import Matcher, ProcessRule, has_ended, look_once
 from tests.shell.process_lab import (
     ACCELERATED,
     control_group,
@@ -35,12 +35,12 @@ print(sum(bool(matcher.find(pid)) for pid in procfs.pids()), matcher.fault(0))
 """
 
 
-def pids(rule: Rule) -> list[int]:
+def pids(rule: ProcessRule) -> list[int]:
     """The pids that one look finds."""
     return [match.pid for match in look_once(rule).found]
 
 
-async def found(rule: Rule, *expected: int) -> None:
+async def found(rule: ProcessRule, *expected: int) -> None:
     """Wait until a look finds exactly these.
 
     After an exec the command line is empty for a moment.
@@ -51,8 +51,8 @@ async def found(rule: Rule, *expected: int) -> None:
 def test_options_of_a_probe_become_a_rule() -> None:
     """In the form of the plan. Missing options are not checked."""
     options = {"prefixes": ["a", "b"], "pidfile": None, "exe": "/x", "min_count": 2}
-    assert Rule.of(options, 500) == Rule(("a", "b"), None, "/x", None, 2, 500)
-    assert Rule.of({"unit": "x"}) == Rule(unit="x")
+    assert ProcessRule.of(options, 500) == ProcessRule(("a", "b"), None, "/x", None, 2, 500)
+    assert ProcessRule.of({"unit": "x"}) == ProcessRule(unit="x")
 
 
 def test_a_prefix_is_compared_with_blanks_for_nul() -> None:
@@ -61,10 +61,10 @@ def test_a_prefix_is_compared_with_blanks_for_nul() -> None:
     async def story() -> None:
         name = title()
         with sleeper(name) as child:
-            await found(Rule(prefixes=(f"{name} 30",)), child.pid)
-            assert pids(Rule(prefixes=(f"{name} 300 ",))) == [child.pid]
-            assert pids(Rule(prefixes=(f"{name} 30 ",))) == []
-            assert pids(Rule(prefixes=(f" {name}",))) == []
+            await found(ProcessRule(prefixes=(f"{name} 30",)), child.pid)
+            assert pids(ProcessRule(prefixes=(f"{name} 300 ",))) == [child.pid]
+            assert pids(ProcessRule(prefixes=(f"{name} 30 ",))) == []
+            assert pids(ProcessRule(prefixes=(f" {name}",))) == []
             assert look_once(prefix(name)).found[0].command == f"{name} 300"
 
     asyncio.run(story())
@@ -72,7 +72,7 @@ def test_a_prefix_is_compared_with_blanks_for_nul() -> None:
 
 def test_the_watch_does_not_find_itself() -> None:
     """The command line of the watch itself may contain the prefix."""
-    assert os.getpid() not in pids(Rule(exe=sys.executable))
+    assert os.getpid() not in pids(ProcessRule(exe=sys.executable))
 
 
 @ACCELERATED
@@ -83,7 +83,7 @@ def test_a_program_is_known_by_its_file(names: Names, tmp_path: Path) -> None:
     link.symlink_to(program)
 
     async def story() -> None:
-        async with watching(Rule(exe=str(link)), names=names) as watched:
+        async with watching(ProcessRule(exe=str(link)), names=names) as watched:
             assert watched.alive() == 0
             with sleeper(title(), str(program)) as child:
                 await watched.until_pids(child.pid)
@@ -99,7 +99,7 @@ def test_a_pidfile_names_the_process(names: Names, tmp_path: Path) -> None:
     file = tmp_path / "pid"
 
     async def story() -> None:
-        async with watching(Rule(pidfile=str(file)), names=names) as watched:
+        async with watching(ProcessRule(pidfile=str(file)), names=names) as watched:
             assert "No such file" in watched.seen().detail
             with sleeper(title()) as first, sleeper(title()) as second:
                 file.write_text(f"{first.pid}\nmore\n")
@@ -127,10 +127,10 @@ def test_a_pidfile_may_hold_anything(text: str, why: str, tmp_path: Path) -> Non
     """Another program writes it."""
     file = tmp_path / "pid"
     file.write_text(text)
-    matcher = Matcher([Rule(pidfile=str(file))])
+    matcher = Matcher([ProcessRule(pidfile=str(file))])
     matcher.refresh()
     assert matcher.fault(0) == (f"pidfile {file}: {why}" if why else "")
-    assert pids(Rule(pidfile=str(file))) == []
+    assert pids(ProcessRule(pidfile=str(file))) == []
 
 
 def test_a_pidfile_with_the_pid_of_another_process_is_reported(tmp_path: Path) -> None:
@@ -138,10 +138,12 @@ def test_a_pidfile_with_the_pid_of_another_process_is_reported(tmp_path: Path) -
     pidfile = tmp_path / "pid"
     with sleeper(name := title()) as child:
         pidfile.write_text(f" {child.pid} \n")
-        fault = look_once(Rule(prefixes=("other",), pidfile=str(pidfile))).fault
+        fault = look_once(ProcessRule(prefixes=("other",), pidfile=str(pidfile))).fault
         assert fault.startswith(f"pidfile {pidfile}: process {child.pid} is `")
     assert name
-    assert look_once(Rule(pidfile=str(pidfile))).fault.endswith(f"there is no process {child.pid}")
+    assert look_once(ProcessRule(pidfile=str(pidfile))).fault.endswith(
+        f"there is no process {child.pid}"
+    )
 
 
 def test_all_given_options_must_match(tmp_path: Path) -> None:
@@ -168,7 +170,7 @@ def test_a_unit_is_its_control_group(names: Names) -> None:
 
     async def story() -> None:
         unit = f"{title()}.service"
-        rule = Rule(unit=unit.removesuffix(".service"))
+        rule = ProcessRule(unit=unit.removesuffix(".service"))
         async with watching(rule, names=names) as watched:
             assert "no control group" in watched.seen().detail
             with control_group(unit) as group, sleeper(title()) as child, sleeper(title()) as two:

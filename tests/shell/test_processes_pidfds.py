@@ -11,8 +11,8 @@ import pytest
 from lifecheck.processes import pidfds
 from lifecheck.processes.pidfds import (
     UNHELD,
-    HeldProcess,
-    HeldProcesses,
+    TrackedProcess,
+    TrackedProcesses,
     hold,
     how_ended,
     raise_limit,
@@ -23,9 +23,9 @@ HERE = frozenset({0})
 
 
 @pytest.fixture
-def table() -> Iterator[HeldProcesses]:
+def table() -> Iterator[TrackedProcesses]:
     """A table with two targets."""
-    made = HeldProcesses(2)
+    made = TrackedProcesses(2)
     yield made
     made.close()
 
@@ -94,7 +94,7 @@ def test_without_descriptors_a_process_is_only_remembered(
     assert hold(os.getpid(), lambda _: frozenset()) is None
 
 
-def test_counts_follow_every_change_of_a_process(table: HeldProcesses) -> None:
+def test_counts_follow_every_change_of_a_process(table: TrackedProcesses) -> None:
     """A process that is dying counts as dying for every target."""
     with sleeper(title()) as child:
         held = hold(child.pid, lambda _: HERE)
@@ -115,11 +115,11 @@ def test_counts_follow_every_change_of_a_process(table: HeldProcesses) -> None:
         assert table.by_pid == {}
 
 
-def test_beyond_its_limit_the_table_gives_descriptors_back(table: HeldProcesses) -> None:
+def test_beyond_its_limit_the_table_gives_descriptors_back(table: TrackedProcesses) -> None:
     """Other parts of lifecheck need some, too."""
     table.fds_max = 0
     fd = os.pidfd_open(os.getpid())
-    held = HeldProcess(os.getpid(), fd, HERE)
+    held = TrackedProcess(os.getpid(), fd, HERE)
     table.add(held)
     assert held.fd == UNHELD
     assert list(table.unheld) == [os.getpid()]

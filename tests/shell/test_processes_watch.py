@@ -9,7 +9,7 @@ import pytest
 
 from lifecheck.processes import newcomers, procfs, watch
 from lifecheck.processes.accelerators import NAMES
-from lifecheck.processes.matching import Rule
+from lifecheck.processes.matching import ProcessRule
 from tests.shell.process_lab import (
     ACCELERATED,
     children,
@@ -142,7 +142,7 @@ def test_a_process_whose_leading_thread_has_ended_lives(names: Names) -> None:
     async def story() -> None:
         mark = title()
         with script(LEADER_ENDS, mark) as child:
-            rule = Rule(prefixes=(script_prefix(mark),))
+            rule = ProcessRule(prefixes=(script_prefix(mark),))
             async with watching(rule, names=names) as exiting:
                 await exiting.until_alive(1)
                 assert read_line(child) == "alive"
@@ -198,7 +198,7 @@ def test_exec_into_another_program_leaves_the_check(names: Names) -> None:
 
     async def story() -> None:
         mark, name = title(), title()
-        rules = Rule(prefixes=(script_prefix(mark),)), prefix(name)
+        rules = ProcessRule(prefixes=(script_prefix(mark),)), prefix(name)
         with script(EXECS, mark) as child:
             assert read_line(child) == "ready"
             async with watching(*rules, names=names) as watched:
@@ -222,7 +222,9 @@ def test_a_process_that_calls_exec_on_itself_is_never_missed(names: Names) -> No
         mark = title()
         with script(EXECS_ITSELF, mark) as child:
             first = read_line(child)
-            async with watching(Rule(prefixes=(script_prefix(mark),)), names=names) as watched:
+            async with watching(
+                ProcessRule(prefixes=(script_prefix(mark),)), names=names
+            ) as watched:
                 for _ in range(10):
                     tell(child)
                     watched.watch.look_again(0)
@@ -254,7 +256,9 @@ def test_a_daemon_that_hands_over_to_its_child_is_never_missed(
         mark = title()
         with script(HANDS_OVER, mark) as child:
             assert child.stdin
-            async with watching(Rule(prefixes=(script_prefix(mark),)), names=names) as watched:
+            async with watching(
+                ProcessRule(prefixes=(script_prefix(mark),)), names=names
+            ) as watched:
                 await watched.until_alive(1)  # the first look may come during its exec
                 watched.history.clear()
                 before = watched.seen().pids
@@ -276,7 +280,7 @@ def test_a_title_that_is_written_after_the_fork_counts(names: Names) -> None:
 
     async def story() -> None:
         mark, name = title(), title("w")
-        rules = Rule(prefixes=(script_prefix(mark),)), prefix(name)
+        rules = ProcessRule(prefixes=(script_prefix(mark),)), prefix(name)
         with script(RETITLES, mark) as child:
             async with watching(*rules, names=names) as watched:
                 tell(child, name)
@@ -396,7 +400,7 @@ def test_nothing_is_known_before_the_first_look() -> None:
     """Until then no process may count as dead."""
 
     async def story() -> None:
-        async with watching(Rule(exe=sys.executable)) as watched:
+        async with watching(ProcessRule(exe=sys.executable)) as watched:
             watched.watch._has_looked = False
             assert watched.watch.seen(0) is None
 

@@ -11,7 +11,7 @@ import pytest
 
 from lifecheck.processes import procfs
 from lifecheck.processes.accelerators import EXITING_POLL, NAMES, exiting
-from lifecheck.processes.matching import Rule
+from lifecheck.processes.matching import ProcessRule
 from tests.shell.process_lab import (
     ACCELERATED,
     Stopped,
@@ -53,7 +53,7 @@ def test_a_long_death_is_reported_at_its_beginning(signum: int, cores: Path) -> 
 
     async def story() -> None:
         mark = title()
-        rule = Rule(prefixes=(script_prefix(mark),))
+        rule = ProcessRule(prefixes=(script_prefix(mark),))
         with script(BIG, mark) as child:
             assert read_line(child) == "ready"
             async with watching(rule, names=NAMES) as watched:

@@ -7,7 +7,7 @@ from ipc.messages import Client, Reload, bad
 from tests.shell.lifecheck_node import FakeLog
 from tests.unit.watchdog.shell import samples
 from watchdog import clock
-from watchdog.shell.reload_desk import EARLIER, ReloadDesk
+from watchdog.shell.reload_desk import EARLIER, ReloadHandler
 
 ROOT = Client(1, 0, 0)
 
@@ -33,7 +33,7 @@ def failed(fault: str, **changes: Any) -> dict[str, Any]:
 def test_a_reload_that_began_earlier_is_no_answer() -> None:
     """It may have read the old file. A dry run is no answer either, and is not kept."""
     feed = FakeFeed()
-    desk = ReloadDesk(feed, samples.plan, samples.core_status, FakeLog())
+    desk = ReloadHandler(feed, samples.plan, samples.core_status, FakeLog())
 
     async def story() -> Any:
         loop = asyncio.get_running_loop()
@@ -51,7 +51,7 @@ def test_a_reload_that_began_earlier_is_no_answer() -> None:
 def test_a_request_for_another_node_or_file_starts_nothing() -> None:
     """Several daemons may run on one machine."""
     feed = FakeFeed()
-    desk = ReloadDesk(feed, samples.plan, samples.core_status, FakeLog())
+    desk = ReloadHandler(feed, samples.plan, samples.core_status, FakeLog())
     assert asyncio.run(desk.ask(ROOT, Reload(node="beta"))) == bad("this daemon is alpha, not beta")
     assert "ok" not in asyncio.run(desk.ask(ROOT, Reload(file="/other"))).body
     assert feed.asked == 0
@@ -59,5 +59,5 @@ def test_a_request_for_another_node_or_file_starts_nothing() -> None:
 
 def test_under_an_earlier_guardian_the_request_is_refused() -> None:
     """After an upgrade of the package it starts new node processes, but gives them no feed."""
-    desk = ReloadDesk(None, samples.plan, samples.core_status, FakeLog())
+    desk = ReloadHandler(None, samples.plan, samples.core_status, FakeLog())
     assert asyncio.run(desk.ask(ROOT, Reload())) == bad(EARLIER)

@@ -25,11 +25,14 @@ from tests.unit.watchdog.shell.test_interfaces import (
 )
 from watchdog.core.events import OwnAddressesChanged, UplinkChanged, VipLinksChanged
 from watchdog.shell import uplink as shell_uplink
-from watchdog.shell.interfaces import Kind, dump_request
+from watchdog.shell.interfaces import RtnetlinkType, dump_request
 from watchdog.shell.uplink import InterfaceWatch
 
 ABSENT = "192.0.2.77"
-LINKS, ADDRESSES = dump_request(Kind.GET_LINK, 1), dump_request(Kind.GET_ADDRESS, 2)
+LINKS, ADDRESSES = (
+    dump_request(RtnetlinkType.GET_LINK, 1),
+    dump_request(RtnetlinkType.GET_ADDRESS, 2),
+)
 GOOD = [[link(2, UP | RUNNING) + done(1)], [address(2, ABSENT) + done(2)]]
 """The kernel's answers if our address is on a running interface."""
 DOWN = [[link(2, UP) + done(1)], [address(2, ABSENT) + done(2)]]
@@ -166,7 +169,7 @@ def test_nothing_is_judged_before_both_dumps_are_there_and_only_changes_are_told
         kernel.say(address(2, ABSENT) + done(2))
         await until(lambda: uplink.why == IS_UP)
         kernel.say(link(2, UP), link(2, UP), link(2, UP), link(2, UP | RUNNING))
-        kernel.say(address(2, ABSENT, Kind.DELETE_ADDRESS))
+        kernel.say(address(2, ABSENT, RtnetlinkType.DELETE_ADDRESS))
         await until(lambda: uplink.why.startswith("no interface"))
 
     assert watch(monkeypatch, story, kernel) == [
@@ -333,7 +336,7 @@ def test_every_fault_of_a_vip_interface_is_told_with_its_name(
         kernel.say(link(3, 0))
         await until(lambda: "is down" in uplink._vip_links.why)
         del indexes["eth3"]
-        kernel.say(link(3, 0, Kind.DELETE_LINK))
+        kernel.say(link(3, 0, RtnetlinkType.DELETE_LINK))
         await until(lambda: uplink._vip_links.is_missing)
         indexes["eth3"] = 4
         kernel.say(link(4, UP | RUNNING))
@@ -390,7 +393,7 @@ def test_the_hardware_addresses_are_told_where_there_are_vips(
 
     def port(mac: int) -> bytes:
         head = struct.pack("=BxHiII", 0, 1, 2, UP | RUNNING, 0)
-        return message(Kind.NEW_LINK, head + attribute(1, bytes((2, 0, 0, 0, 0, mac))))
+        return message(RtnetlinkType.NEW_LINK, head + attribute(1, bytes((2, 0, 0, 0, 0, mac))))
 
     for vips in ({"db": "eth2"}, {}):
         kernel = FakeKernel([[port(1) + done(1)], [done(2)]])

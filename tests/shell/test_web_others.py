@@ -11,7 +11,7 @@ from tests.unit.watchdog.web import samples
 from watchdog.plan import HttpPlan, MemberPlan, parse_plan
 from watchdog.web import others
 from watchdog.web.others import OtherNodes
-from watchdog.web.overview import View
+from watchdog.web.overview import NodeReport
 from watchdog.web.status import parse
 
 PEERS = parse_plan(json.dumps(plan_json("alpha", ["alpha", "beta"], 9000))).node.peers
@@ -39,9 +39,9 @@ async def asked(
         await test(OtherNodes(HttpPlan("0.0.0.0", port), PEERS), requests)
 
 
-def view_after(answer: bytes | None) -> View:
+def view_after(answer: bytes | None) -> NodeReport:
     """What is known of beta after one request."""
-    found: list[View] = []
+    found: list[NodeReport] = []
 
     async def test(nodes: OtherNodes, _: list[bytes]) -> None:
         found.extend(await nodes.latest())

@@ -11,7 +11,7 @@ import pytest
 from tests.shell.web import FakeNode, Stage, plan_of, play, until
 from watchdog.plan import HttpPlan
 from watchdog.web.library_log import HTTP
-from watchdog.web.log import Log
+from watchdog.web.log import WebLog
 from watchdog.web.run import KeyFileError, read_key, run
 
 
@@ -34,7 +34,7 @@ def test_it_listens_answers_and_ends_by_sigterm(
     async def story() -> None:
         await node.start()
         async with asyncio.timeout(20), asyncio.TaskGroup() as tasks:
-            running = tasks.create_task(run(plan, Log("alpha")))
+            running = tasks.create_task(run(plan, WebLog("alpha")))
             await until(lambda: "event=listening level=info node=alpha part=web" in heard())
             os.kill(os.getpid(), signal.SIGTERM)
             await running

@@ -9,8 +9,8 @@ import pytest
 from tests.shell.web import Stage, closed, parse, play, until
 from watchdog.plan import Listen
 from watchdog.web import question, server, visitors
-from watchdog.web.log import Log
-from watchdog.web.server import LINE_SIZE_MAX, ListenError, listen
+from watchdog.web.log import WebLog
+from watchdog.web.server import LINE_SIZE_MAX, WebListenError, listen
 from watchdog.web.visitors import PER_SOURCE_MAX
 
 CHECK_S = 10.0
@@ -247,7 +247,7 @@ def test_a_client_of_http_1_0_is_answered_and_closed() -> None:
     play(story)
 
 
-def listening(address: str, port: int, log: Log) -> socket.socket:
+def listening(address: str, port: int, log: WebLog) -> socket.socket:
     """The listening socket."""
 
     async def run() -> socket.socket:
@@ -260,7 +260,7 @@ def listening(address: str, port: int, log: Log) -> socket.socket:
 @pytest.mark.parametrize("address", ["127.0.0.1", "0.0.0.0", "::1", "::"])
 def test_any_own_address_can_be_listened_on(address: str) -> None:
     """`::` also accepts IPv4."""
-    with listening(address, 0, Log("alpha")) as listener:
+    with listening(address, 0, WebLog("alpha")) as listener:
         port = listener.getsockname()[1]
         to = {"::": "127.0.0.1", "0.0.0.0": "127.0.0.1"}.get(address, address)
         socket.create_connection((to, port), timeout=5).close()
@@ -274,7 +274,7 @@ def test_a_taken_port_is_waited_for(capfd: pytest.CaptureFixture[str]) -> None:
             port = taken.getsockname()[1]
             async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
                 waiting = tasks.create_task(
-                    listen(Listen("127.0.0.1", port), "listen", Log("alpha"))
+                    listen(Listen("127.0.0.1", port), "listen", WebLog("alpha"))
                 )
                 await asyncio.sleep(0.5)
                 assert not waiting.done()
@@ -292,5 +292,5 @@ def test_a_taken_port_is_waited_for(capfd: pytest.CaptureFixture[str]) -> None:
 )
 def test_an_impossible_address_is_reported_at_once(address: str, port: int) -> None:
     """Another try would not help."""
-    with pytest.raises(ListenError, match=r"cannot listen on .*; see \[http\] listen"):
-        listening(address, port, Log("alpha"))
+    with pytest.raises(WebListenError, match=r"cannot listen on .*; see \[http\] listen"):
+        listening(address, port, WebLog("alpha"))

@@ -7,16 +7,16 @@ from pathlib import Path
 from tests.shell.disks import FakeDisk
 from tests.wire.samples import DRAIN
 from watchdog import slots
-from watchdog.core.messages import Work
-from watchdog.shell.work_file import FILE_NAME, WorkFile
+from watchdog.core.messages import MaintenanceEntry
+from watchdog.shell.work_file import FILE_NAME, MaintenanceFile
 
 CLUSTER_ID = b"c" * 32
 NEWER = DRAIN._replace(stamp=DRAIN.stamp + 1)
 
 
-def at(directory: Path, node: str = "alpha") -> WorkFile:
+def at(directory: Path, node: str = "alpha") -> MaintenanceFile:
     """The file in a real directory."""
-    return WorkFile(directory, CLUSTER_ID, node)
+    return MaintenanceFile(directory, CLUSTER_ID, node)
 
 
 def found(directory: Path) -> list[int]:
@@ -42,14 +42,14 @@ def test_a_power_cut_loses_at_most_the_last_order() -> None:
     """Whichever call it interrupts."""
     for call in range(1, 12):
         disk = FakeDisk()
-        file = WorkFile(Path("/d"), CLUSTER_ID, "alpha", disk)
+        file = MaintenanceFile(Path("/d"), CLUSTER_ID, "alpha", disk)
         file.load()
         file.write((DRAIN,))
         disk.fail_at, disk.calls = call, []
         with contextlib.suppress(OSError):
             file.write((NEWER,))
         disk.fail_at = 0
-        again = WorkFile(Path("/d"), CLUSTER_ID, "alpha", disk)
+        again = MaintenanceFile(Path("/d"), CLUSTER_ID, "alpha", disk)
         assert [work.stamp for work in again.load()] in ([DRAIN.stamp], [NEWER.stamp]), call
         again.write((NEWER,))
         assert again.load()[0].stamp == NEWER.stamp
@@ -87,7 +87,9 @@ def test_with_a_hanging_disk_only_the_newest_orders_wait(tmp_path: Path) -> None
     """`save` never waits."""
     file = at(tmp_path)
     file.load()
-    orders: list[tuple[Work, ...]] = [(DRAIN._replace(stamp=number),) for number in range(100)]
+    orders: list[tuple[MaintenanceEntry, ...]] = [
+        (DRAIN._replace(stamp=number),) for number in range(100)
+    ]
     for work in orders:
         file.save(work)
     file.save(orders[-1])

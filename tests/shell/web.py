@@ -14,7 +14,7 @@ from ipc.framing import FrameReader, pack_reply
 from tests.shell.plans import plan_json
 from tests.unit.watchdog.web import samples
 from watchdog.plan import HttpPlan, Listen, NodePlan, parse_plan
-from watchdog.web.log import Log
+from watchdog.web.log import WebLog
 from watchdog.web.run import serve
 
 PATIENCE_S: Final = 20.0
@@ -93,7 +93,7 @@ class Stage:
         self.node = FakeNode(folder / "node.sock")
         self.log_file = folder / "log"
         self._descriptor = os.open(self.log_file, os.O_CREAT | os.O_RDWR | os.O_APPEND)
-        self.log = Log("alpha", fd=self._descriptor)
+        self.log = WebLog("alpha", fd=self._descriptor)
         self.listener = socket.create_server(("127.0.0.1", 0), backlog=512)
         self.listener.setblocking(False)
         self.port: int = self.listener.getsockname()[1]

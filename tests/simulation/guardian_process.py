@@ -19,7 +19,7 @@ from tests.simulation.stage import Host
 from watchdog import packets, slots
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
-from watchdog.guardian.rules.holding import GOING, Phase
+from watchdog.guardian.rules.holding import GOING, ClaimPhase
 from watchdog.guardian.rules.policy import Policy
 from watchdog.instant import MS
 
@@ -86,10 +86,10 @@ class GuardianProcess:
         loaded = slots.choose(machine.disk.guardian_file.data, CLUSTER_ID, machine.name)
         self._slot = loaded.next_slot
         self._seq = loaded.seq
-        self._is_sound = loaded.fault is not slots.Fault.DAMAGED
-        ledger = act.Ledger(0, False)
+        self._is_sound = loaded.fault is not slots.SlotDamage.DAMAGED
+        ledger = act.LedgerRecord(0, False)
         if loaded.payload is not None:
-            ledger = act.Ledger(*LEDGER.unpack(loaded.payload))
+            ledger = act.LedgerRecord(*LEDGER.unpack(loaded.payload))
         ledger = ledger._replace(server=machine.stored_server)
         if not self._is_sound:
             ledger = ledger._replace(dirty=True)
@@ -109,8 +109,8 @@ class GuardianProcess:
         """Start. Until it has cleaned up, only what the machine serves counts."""
         self.machine.kernel.exempt = True
         if self._policy.has_services:
-            self.post(act.ServerNamed(SERVICES))
-        self.post(act.Started())
+            self.post(act.ServerRegistered(SERVICES))
+        self.post(act.GuardianStarted())
         self.machine.kernel.exempt &= self.is_on
         if self.machine.has_server and not self._policy.has_services:
             self._look_at_server()
@@ -127,7 +127,7 @@ class GuardianProcess:
         server = self.machine.kernel.server if is_going else self.machine.running_server()
         if server != self._named:
             self._named = server
-            self.post(act.ServerNamed(server))
+            self.post(act.ServerRegistered(server))
         self.stage.heap.after(self.machine.rng.randrange(MS, 100 * MS), self._look_at_server)
 
     @property
@@ -148,7 +148,7 @@ class GuardianProcess:
             return
         if type(packet) is packets.Escalate:
             self._claim = packet
-        elif type(packet) is packets.ArmWill and self.machine.sentinel is not None:
+        elif type(packet) is packets.ArmExitRelease and self.machine.sentinel is not None:
             self.machine.sentinel.will = packet.datagram
         self._step(act.FromNode(packet), packet)
 
@@ -160,7 +160,7 @@ class GuardianProcess:
         """A reload adds a VIP, unless the last change is still in progress."""
         if self._runs and self._policy.has_vips and self.deadline._changing is None:
             self._on_changed = done
-            self.post(act.ChangeAsked(self._policy, added="a VIP"))
+            self.post(act.PlanChangeRequested(self._policy, added="a VIP"))
 
     def _when_running(self, do: Callable[[], None]) -> None:
         if not self.alive:
@@ -190,7 +190,7 @@ class GuardianProcess:
         if self._runs and not is_first:
             self.gate.thaw()
         if self._runs:
-            self._step(act.Ticked())
+            self._step(act.TimerFired())
             self.machine.kernel.exempt &= self.is_late
             self.stage.watch.tell(self.stage.watch.held, self.machine)
 
@@ -201,7 +201,7 @@ class GuardianProcess:
     @property
     def is_late(self) -> bool:
         """Whether the guardian is going off, late because of a freeze."""
-        return self.alive and self.deadline.phase in (Phase.GOING_OFF, Phase.OFF_FAILED)
+        return self.alive and self.deadline.phase in (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
 
     def _step(self, event: act.Input, packet: packets.ToGuardian | None = None) -> None:
         now = self.machine.clock.read(self.stage.heap.now)
@@ -276,7 +276,7 @@ class GuardianProcess:
             due = self.deadline.next_deadline
             now = self.machine.clock.read(self.stage.heap.now)
             if due is not None and now.boot_ns >= due:
-                self._step(act.Ticked())
+                self._step(act.TimerFired())
             else:
                 self._arm()
 
@@ -287,7 +287,7 @@ class GuardianProcess:
         if stage.log is not None:
             stage.log(machine.name, "guardian ->", repr(action))
         match action:
-            case act.Tell(answer):
+            case act.SendToNode(answer):
                 self._tell(answer)
             case act.SaveLedger(ledger):
                 self._save(ledger)
@@ -313,13 +313,13 @@ class GuardianProcess:
                 self._kill_hooks(ticket)
             case act.PermitServices(epoch):
                 self._permit_services(epoch)
-            case act.EndServer(server):
+            case act.KillServer(server):
                 self._end_server(server)
             case act.CheckHooks(rid):
                 self._answer(act.HooksChecked(rid, True, ""))
             case act.ProbeVips(rid, duration_ms):
                 stage.heap.after(duration_ms * MS, self._probed, rid)
-            case act.SendWill(will):
+            case act.SendExitRelease(will):
                 stage.watch.tell(stage.watch.will_sent, machine, will.datagram)
                 machine.send_will(will.datagram)
             case act.StartNode():
@@ -328,7 +328,7 @@ class GuardianProcess:
                 machine.kill_node()
             case act.TerminateNode():
                 machine.terminate_node()
-            case act.Exit(code, _):
+            case act.ExitGuardian(code, _):
                 self.alive = False
                 machine.guardian_ended(code)
             case act.Announce() | act.RunNotify() | act.WriteLog():
@@ -338,7 +338,7 @@ class GuardianProcess:
                 machine.lose_power()
             case act.PetWatchdog() | act.CloseWatchdog():
                 raise AssertionError(f"no policy here asks for {action}")
-            case act.Alarm(name, _):
+            case act.RaiseAlarm(name, _):
                 stage.alarms[name] += 1
             case _:
                 self._change(action)
@@ -347,8 +347,8 @@ class GuardianProcess:
         """The kernel has one VIP here, which stands for the added one, too."""
         after, errand_ns = self.stage.heap.after, self.machine.rng.randrange(200 * MS)
         match action:
-            case act.Cover():
-                after(errand_ns, self.post, act.Covered("", self._policy.has_gate))
+            case act.ProtectVips():
+                after(errand_ns, self.post, act.VipsProtected("", self._policy.has_gate))
             case act.ProbeAddedVips():
                 after(errand_ns, self.post, act.AddedVipsProbed(""))
             case act.SwitchVips(lifetime_s):
@@ -356,11 +356,11 @@ class GuardianProcess:
                     self.machine.kernel.has_vip = True
                     self.stage.watch.tell(self.stage.watch.held, self.machine)
                 self._answer(act.VipsSwitched(""))
-            case act.Uncover():
-                after(errand_ns, self.post, act.Uncovered())
-            case act.AnswerChange(why):
+            case act.UnprotectVips():
+                after(errand_ns, self.post, act.VipsUnprotected())
+            case act.ReplyToPlanChange(why):
                 self._on_changed(why)
-            case act.TakePlan():
+            case act.ApplyPlan():
                 pass
             case _:
                 assert_never(action)
@@ -423,7 +423,7 @@ class GuardianProcess:
         self._answered = max(self._answered, self.stage.heap.now + late)
         self.stage.heap.at(self._answered, self.post, event)
 
-    def _save(self, ledger: act.Ledger) -> None:
+    def _save(self, ledger: act.LedgerRecord) -> None:
         """One slot in turn, or both after damage or a failure, as the shipped file does."""
         copies = 1 if self._is_sound else slots.SLOTS
         self._is_sound = False
@@ -470,7 +470,7 @@ class GuardianProcess:
             self.machine.kernel.end_server()
         policy = self._policy
         longest = max(2 * MS, (policy.hard_ns - policy.soft_ns - policy.slack_ns) // 2)
-        self._answer(act.ServerEnded(server), least=self.machine.rng.randrange(MS, longest))
+        self._answer(act.ServerKilled(server), least=self.machine.rng.randrange(MS, longest))
 
     def _probed(self, rid: int) -> None:
         claims = self.machine.hears_vip()

@@ -21,8 +21,8 @@ from watchdog import slots
 from watchdog.core import effects as fx
 from watchdog.core import events
 from watchdog.core.events import Command
-from watchdog.core.membership import MemberChange, Seat, Seats
-from watchdog.core.messages import Work
+from watchdog.core.membership import MemberChange, MemberEntry, Seats
+from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.vip_links import USABLE
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import Policy
@@ -257,7 +257,7 @@ class Machine:
         work = () if self.work is None else unpack_work(self.work, self.wall_ms())
         return LoadedState(record, loaded.fault is not None, loaded.next_slot, loaded.seq, work)
 
-    def keep_work(self, work: tuple[Work, ...]) -> None:
+    def keep_work(self, work: tuple[MaintenanceEntry, ...]) -> None:
         """Store planned work."""
         self.work = pack_work(work, self.wall_ms())
 
@@ -382,7 +382,9 @@ class Machine:
 
     def plan_work(self, kind: str, node: str | None, for_ms: int) -> None:
         """An operator orders planned work on this machine, or ends it (0 ms)."""
-        work = Work(kind, node, self.wall_ms(), self.name, for_ms, 0, "root", "simulated")
+        work = MaintenanceEntry(
+            kind, node, self.wall_ms(), self.name, for_ms, 0, "root", "simulated"
+        )
         self._post(events.CommandReceived(OPERATOR_RID, Command.PLAN, node, work=work))
 
     def order_members(self, seats: Seats) -> None:
@@ -391,7 +393,7 @@ class Machine:
         self._post(events.CommandReceived(OPERATOR_RID, Command.CHANGE_MEMBERS, change=change))
 
     @property
-    def own_seat(self) -> Seat:
+    def own_seat(self) -> MemberEntry:
         """This machine, as its own file has it."""
         return next(member.seat for member in self.file.members if member.name == self.name)
 

@@ -14,7 +14,7 @@ from tests.simulation.machine import Machine
 from tests.simulation.victims import down_ns
 from watchdog.core.effects import HardState
 from watchdog.core.events import Command
-from watchdog.core.membership import Membership, Seat, Seats
+from watchdog.core.membership import MemberEntry, Membership, Seats
 from watchdog.core.settings import Member
 from watchdog.instant import SECOND
 
@@ -52,7 +52,9 @@ def _order(world: World, typed_on: Machine, rng: Random) -> None:
     typed_on.order_members(tuple(seats))
 
 
-def _one_more(world: World, seats: list[Seat], free: list[int], rng: Random) -> list[Seat]:
+def _one_more(
+    world: World, seats: list[MemberEntry], free: list[int], rng: Random
+) -> list[MemberEntry]:
     """A machine that is no member now, or else a new one; none if there is no room."""
     names = {seat.name for seat in seats}
     if outside := [machine.own_seat for machine in world.machines if machine.name not in names]:
@@ -60,7 +62,7 @@ def _one_more(world: World, seats: list[Seat], free: list[int], rng: Random) -> 
     if not free:
         return []
     index, weight = free.pop(0), min(seat.weight for seat in seats)
-    return [Seat(NAMES[index], address_of(index), PORT, weight, rng.random() < 0.2)]
+    return [MemberEntry(NAMES[index], address_of(index), PORT, weight, rng.random() < 0.2)]
 
 
 def set_up(world: World, seats: Seats) -> list[Machine]:

@@ -8,9 +8,9 @@ it, and only while its sender is the current process of the peer.
 from typing import Final, NamedTuple
 
 from watchdog.core.messages import GONE_NO, Message, Release
-from watchdog.wire.ways import Choice, Way, Ways
+from watchdog.wire.ways import Transport, TransportChoice, TransportSelector
 
-BY_TCP: Final = Choice(udp=False, tcp=True)
+BY_TCP: Final = TransportChoice(udp=False, tcp=True)
 
 
 class Frame(NamedTuple):
@@ -38,20 +38,20 @@ class Path:
     def __init__(self, reach_ns: int) -> None:
         self._reach_ns = reach_ns
         self.inc: bytes | None = None
-        self.ways = Ways(reach_ns)
+        self.ways = TransportSelector(reach_ns)
 
     def introduced(self, inc: bytes) -> None:
         """The HELLO of a process has arrived over a link. It may be its second link."""
         if inc != self.inc:
             self.inc = inc
-            self.ways = Ways(self._reach_ns, self.ways.sent)
+            self.ways = TransportSelector(self._reach_ns, self.ways.sent)
 
     def ended(self, inc: bytes) -> None:
         """This process has said goodbye: its datagrams do not count any more."""
         if self.inc == inc:
             self.inc = None
 
-    def choose(self, message: Message, now_ns: int) -> Choice:
+    def choose(self, message: Message, now_ns: int) -> TransportChoice:
         """The ways that `message` takes."""
         return BY_TCP if self.inc is None else self.ways.choose(message, now_ns)
 
@@ -70,7 +70,7 @@ class Path:
         self.ways.arrived(datagram.number, datagram.acknowledged, now_ns)
         return True
 
-    def is_first(self, message: Message, seq: int, way: Way) -> bool:
+    def is_first(self, message: Message, seq: int, way: Transport) -> bool:
         """A message of the current process has arrived; False if it is a second copy."""
         if not self.ways.heard(message, seq, way):
             return False

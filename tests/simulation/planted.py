@@ -14,29 +14,29 @@ from typing import Any, Final
 from watchdog.core import voter as voter_module
 from watchdog.core.candidacy import Candidacy
 from watchdog.core.events import LinkOpened, Verdict
-from watchdog.core.fitness import Fitness
-from watchdog.core.formation import Formation
-from watchdog.core.guard import Guard, LeaseRound
+from watchdog.core.fitness import Eligibility
+from watchdog.core.formation import Bootstrap
+from watchdog.core.guard import GuardianState, LeaseRound
 from watchdog.core.handover import Handover
-from watchdog.core.health import Health
-from watchdog.core.lead import Lead
+from watchdog.core.health import LocalHealth
+from watchdog.core.lead import Leadership
 from watchdog.core.lease import Lease
-from watchdog.core.ledger import Ledger
+from watchdog.core.ledger import StableStore
 from watchdog.core.member_changes import MemberChanges
 from watchdog.core.member_lists import MemberLists
 from watchdog.core.membership import Membership, votes_of
 from watchdog.core.messages import Release
 from watchdog.core.node import Node
-from watchdog.core.planned_work import PlannedWork
-from watchdog.core.preparation import Preparation
+from watchdog.core.planned_work import Maintenance
+from watchdog.core.preparation import HandoverPreparation
 from watchdog.core.quorum import Weights
 from watchdog.core.roster import Roster
-from watchdog.core.states import Row, Trigger
+from watchdog.core.states import Transition, Trigger
 from watchdog.core.vote_removal import VoteRemoval
 from watchdog.core.voter import Voter
-from watchdog.guardian.rules.gating import Ahead, Gating, Rounds
-from watchdog.guardian.rules.going_off import GoingOff
-from watchdog.guardian.rules.holding import Holding
+from watchdog.guardian.rules.gating import GateState, PreopenedTicket, Rounds
+from watchdog.guardian.rules.going_off import Teardown
+from watchdog.guardian.rules.holding import ClaimState
 from watchdog.instant import elapsed_hi
 
 Function = Callable[..., Any]
@@ -83,7 +83,7 @@ def _no_sit_out(right: Function) -> Function:
 
 
 def _vote_not_saved(right: Function) -> Function:
-    def holds_vote(ledger: Ledger, term: int, node: str) -> bool:
+    def holds_vote(ledger: StableStore, term: int, node: str) -> bool:
         return (ledger.term, ledger.voted_for) == (term, node)
 
     return holds_vote
@@ -138,7 +138,7 @@ def _older_incarnation(right: Function) -> Function:
 
 
 def _forgets_in_trouble(right: Function) -> Function:
-    def changed(node: Node, row: Row, now: Any) -> None:
+    def changed(node: Node, row: Transition, now: Any) -> None:
         right(node, row, now)
         if row.trigger is Trigger.NETWORK_RESTORED:
             node._parts.voter.promise = None
@@ -168,7 +168,7 @@ def _blank_skips(right: Function) -> Function:
 
 
 def _blank_grants(right: Function) -> Function:
-    def init(formation: Formation, *args: Any, amnesiac: bool, **kwargs: Any) -> None:
+    def init(formation: Bootstrap, *args: Any, amnesiac: bool, **kwargs: Any) -> None:
         right(formation, *args, amnesiac=False, **kwargs)
 
     return init
@@ -179,7 +179,7 @@ def _always(right: Function) -> Function:
 
 
 def _obeyed_at_once(right: Function) -> Function:
-    def accept_if_moved(formation: Formation, now: Any) -> None:
+    def accept_if_moved(formation: Bootstrap, now: Any) -> None:
         context = formation._ctx
         if not context.voter.is_sitting_out(now):
             context.ledger.membership_accepted()
@@ -189,7 +189,7 @@ def _obeyed_at_once(right: Function) -> Function:
 
 
 def _server_forgotten(right: Function) -> Function:
-    def begin(going: GoingOff, server: str) -> Any:
+    def begin(going: Teardown, server: str) -> Any:
         return right(going, "")
 
     return begin
@@ -210,14 +210,14 @@ def _older_round(right: Function) -> Function:
 
 
 def _stale_off(right: Function) -> Function:
-    def went_off(guard: Guard, n: int) -> bool:
+    def went_off(guard: GuardianState, n: int) -> bool:
         return bool(right(guard, max(n, guard._escalate_n)))
 
     return went_off
 
 
 def _no_deadline(right: Function) -> Function:
-    def expire(holding: Holding, now: Any) -> None:
+    def expire(holding: ClaimState, now: Any) -> None:
         holding._now = now
 
     return expire
@@ -238,21 +238,21 @@ def _own_length(right: Function) -> Function:
 
 
 def _length_not_saved(right: Function) -> Function:
-    def holds_promise(ledger: Ledger, promise_ms: int) -> bool:
+    def holds_promise(ledger: StableStore, promise_ms: int) -> bool:
         return True
 
     return holds_promise
 
 
 def _length_forgotten(right: Function) -> Function:
-    def forget_longer_promises(ledger: Ledger, now: Any, promise_ms: int) -> None:
+    def forget_longer_promises(ledger: StableStore, now: Any, promise_ms: int) -> None:
         ledger.max_promise_ms = min(ledger.max_promise_ms, ledger._settings.timing.promise_ms)
 
     return forget_longer_promises
 
 
 def _no_long_promises(right: Function) -> Function:
-    def has_outlived_promises(formation: Formation, now: Any) -> bool:
+    def has_outlived_promises(formation: Bootstrap, now: Any) -> bool:
         return True
 
     return has_outlived_promises
@@ -270,7 +270,7 @@ def _other_clock(right: Function) -> Function:
 
 
 def _verdict_ends_promise(right: Function) -> Function:
-    def reported(health: Health, event: Any, now: Any) -> None:
+    def reported(health: LocalHealth, event: Any, now: Any) -> None:
         right(health, event, now)
         voter = health._parts.voter
         if voter.promise is not None and voter.promise.tenure.node == event.subject:
@@ -280,7 +280,7 @@ def _verdict_ends_promise(right: Function) -> Function:
 
 
 def _sick_is_off(right: Function) -> Function:
-    def leave(health: Health, lead: Any, reason: str, now: Any) -> None:
+    def leave(health: LocalHealth, lead: Any, reason: str, now: Any) -> None:
         health._parts.lead = None
         health._parts.handover.forget(now)
         health._parts.voter.promise = None
@@ -298,21 +298,21 @@ def _reconnect_forgets(right: Function) -> Function:
 
 
 def _fenced_at_hard(right: Function) -> Function:
-    def has_failed(going: GoingOff, now: Any) -> bool:
+    def has_failed(going: Teardown, now: Any) -> bool:
         return going.hard.is_past(now) and bool(right(going, now))
 
     return has_failed
 
 
 def _opens_at_once(right: Function) -> Function:
-    def opens(gating: Gating, ahead: Ahead, now: Any) -> bool:
+    def opens(gating: GateState, ahead: PreopenedTicket, now: Any) -> bool:
         return ahead[:2] == gating._last and ahead.since is not None
 
     return opens
 
 
 def _leads_though_drained(right: Function) -> Function:
-    def refresh(planned: PlannedWork, now: Any) -> None:
+    def refresh(planned: Maintenance, now: Any) -> None:
         right(planned, now)
         planned.drain = None
 
@@ -320,7 +320,7 @@ def _leads_though_drained(right: Function) -> Function:
 
 
 def _paused_lease(right: Function) -> Function:
-    def act_on_lease(lead: Lead, now: Any) -> None:
+    def act_on_lease(lead: Leadership, now: Any) -> None:
         lease = lead.lease
         if lead._fitness.planned.is_paused and lease._newest is not None:
             lease._move_to(lease._newest)
@@ -330,7 +330,7 @@ def _paused_lease(right: Function) -> Function:
 
 
 def _moves_in_a_pause(right: Function) -> Function:
-    def tick(health: Health, now: Any) -> None:
+    def tick(health: LocalHealth, now: Any) -> None:
         planned = health._parts.planned
         held, planned.is_paused = planned.is_paused, False
         try:
@@ -342,21 +342,21 @@ def _moves_in_a_pause(right: Function) -> Function:
 
 
 def _no_consent(right: Function) -> Function:
-    def has_consent(fitness: Fitness, epoch: int) -> bool:
+    def has_consent(fitness: Eligibility, epoch: int) -> bool:
         return True
 
     return has_consent
 
 
 def _unprepared(right: Function) -> Function:
-    def prepare(preparation: Preparation, *args: Any, **kwargs: Any) -> bool:
+    def prepare(preparation: HandoverPreparation, *args: Any, **kwargs: Any) -> bool:
         return False
 
     return prepare
 
 
 def _before_it_is_done(right: Function) -> Function:
-    def finished(preparation: Preparation, now: Any) -> Any:
+    def finished(preparation: HandoverPreparation, now: Any) -> Any:
         plan, preparation.plan = preparation.plan, None
         if plan is not None:
             plan.is_done = True
@@ -381,7 +381,7 @@ def _removed_still_vote(right: Function) -> Function:
 
 
 def _known_by_name(right: Function) -> Function:
-    def make(changes: MemberChanges, seats: Any, lead: Lead, now: Any) -> None:
+    def make(changes: MemberChanges, seats: Any, lead: Leadership, now: Any) -> None:
         was = changes._parts.roster.membership
         if {seat.name for seat in seats} != {seat.name for seat in was.seats}:
             right(changes, seats, lead, now)
@@ -423,34 +423,42 @@ PLANTS: Final = (
     ),
     Plant(
         "a node with an empty disk counts as the former one",
-        Formation,
+        Bootstrap,
         "_is_list_known",
         _always,
         "members: an empty disk and an old list",
     ),
-    Plant("VIPs without the consent of the keeper", Fitness, "has_consent", _no_consent),
-    Plant("a planned resignation that prepares nothing", Preparation, "prepare", _unprepared),
-    Plant("resigning before the work has ended", Preparation, "finished", _before_it_is_done),
+    Plant("VIPs without the consent of the keeper", Eligibility, "has_consent", _no_consent),
+    Plant(
+        "a planned resignation that prepares nothing", HandoverPreparation, "prepare", _unprepared
+    ),
+    Plant(
+        "resigning before the work has ended", HandoverPreparation, "finished", _before_it_is_done
+    ),
     Plant(
         "a drained node leads",
-        PlannedWork,
+        Maintenance,
         "_refresh",
         _leads_though_drained,
         "only drained nodes are left",
     ),
     Plant(
         "a pause keeps the VIP on a node that lost its lease",
-        Lead,
+        Leadership,
         "act_on_lease",
         _paused_lease,
         "checks in a pause",
     ),
     Plant(
-        "a check moves the VIP in a pause", Health, "tick", _moves_in_a_pause, "checks in a pause"
+        "a check moves the VIP in a pause",
+        LocalHealth,
+        "tick",
+        _moves_in_a_pause,
+        "checks in a pause",
     ),
     Plant("promise ignored", Voter, "may_promise", _promise_ignored, "a vote asked too late"),
     Plant("no sit-out", Voter, "is_sitting_out", _no_sit_out),
-    Plant("vote not saved", Ledger, "holds_vote", _vote_not_saved),
+    Plant("vote not saved", StableStore, "holds_vote", _vote_not_saved),
     Plant("promise shorter than hard", Voter, "promise_left_ns", _short_promise),
     Plant("lease counted from receipt", Lease, "credit", _from_receipt),
     Plant("RELEASE before off", Handover, "resign", _early_release),
@@ -477,16 +485,16 @@ PLANTS: Final = (
     ),
     Plant("own weight while another's promise is held", Candidacy, "may_start", _own_weight),
     Plant("blank node skips its sit-out", Voter, "is_sitting_out", _blank_skips),
-    Plant("blank node grants beacons", Formation, "__init__", _blank_grants),
+    Plant("blank node grants beacons", Bootstrap, "__init__", _blank_grants),
     Plant("members digest ignored", Voter, "_is_own_list", _always, "edit met by an old member"),
     Plant(
-        "newly accepted membership obeyed at once", Formation, "_accept_if_moved", _obeyed_at_once
+        "newly accepted membership obeyed at once", Bootstrap, "_accept_if_moved", _obeyed_at_once
     ),
     Plant("EXTEND of a round that was not opened", Rounds, "fault", _unopened, "unopened rounds"),
     Plant("promise renewed by an older round", Voter, "_last_granted", _older_round),
-    Plant("stale OFF read as an answer", Guard, "went_off", _stale_off, "stale off"),
-    Plant("the guardian has no deadline", Holding, "expire", _no_deadline),
-    Plant("the end of the database server is forgotten", GoingOff, "begin", _server_forgotten),
+    Plant("stale OFF read as an answer", GuardianState, "went_off", _stale_off, "stale off"),
+    Plant("the guardian has no deadline", ClaimState, "expire", _no_deadline),
+    Plant("the end of the database server is forgotten", Teardown, "begin", _server_forgotten),
     Plant(
         "a promise too short for `hard`",
         voter_module,
@@ -495,17 +503,17 @@ PLANTS: Final = (
         "a vote for too long",
     ),
     Plant("a slower holder gets a short promise", Voter, "length_ms", _own_length),
-    Plant("a longer promise is not saved", Ledger, "holds_promise", _length_not_saved),
+    Plant("a longer promise is not saved", StableStore, "holds_promise", _length_not_saved),
     Plant(
         "a longer promise is forgotten at once",
-        Ledger,
+        StableStore,
         "forget_longer_promises",
         _length_forgotten,
         "a slower holder, restart",
     ),
     Plant(
         "a blank node may have promised no longer than it would now",
-        Formation,
+        Bootstrap,
         "_has_outlived_promises",
         _no_long_promises,
         "a slower holder forgotten",
@@ -517,8 +525,8 @@ PLANTS: Final = (
         _deaf_to_the_survivor,
         "a quorum lost for good",
     ),
-    Plant("a verdict ends a promise", Health, "reported", _verdict_ends_promise),
-    Plant("a sick coordinator just stops leading", Health, "_leave", _sick_is_off),
+    Plant("a verdict ends a promise", LocalHealth, "reported", _verdict_ends_promise),
+    Plant("a sick coordinator just stops leading", LocalHealth, "_leave", _sick_is_off),
     Plant("promise counted by the faster clock", voter_module, "elapsed_lo", _other_clock),
     Plant(
         "a release forgotten when a connection comes back",
@@ -529,14 +537,14 @@ PLANTS: Final = (
     ),
     Plant(
         "a ticket that was put ahead opens its round at any age",
-        Gating,
+        GateState,
         "_opens",
         _opens_at_once,
         "round right after a renewal",
     ),
     Plant(
         "self-fencing at `hard`, not before it",
-        GoingOff,
+        Teardown,
         "has_failed",
         _fenced_at_hard,
         "a VIP that stays",

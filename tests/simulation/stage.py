@@ -1,7 +1,7 @@
 """Stage: what all parts of one simulation share, such as time, network, checkers and counters.
 
-Checkers register in `Watch` for the kinds of messages and events that they need. A process calls
-them just before it sends or does something of that kind.
+Checkers register in `ProcessWatcher` for the kinds of messages and events that they need. A process
+calls them just before it sends or does something of that kind.
 """
 
 from collections import Counter

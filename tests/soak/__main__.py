@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 from tests.soak.load import LEAST, Load
 from tests.system.cluster import SystemCluster, run_cluster
 from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.timeline import Change
+from watchdog.cli.demo.timeline import HolderChange
 
 SETTLE_S: Final = 5.0
 PATIENCE_S: Final = 120.0
@@ -101,7 +101,7 @@ def judge(
     }
 
 
-def real_changes(cluster: SystemCluster) -> Iterator[Change]:
+def real_changes(cluster: SystemCluster) -> Iterator[HolderChange]:
     """Every time a VIP came or went; a kernel also tells of each renewed lifetime."""
     held: set[tuple[str, str]] = set()
     for change in cluster.changes():

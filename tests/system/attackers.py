@@ -23,7 +23,7 @@ from watchdog.core.messages import PROTOCOL, Hello
 from watchdog.shell import identity
 from watchdog.shell.identity import ALPN
 from watchdog.shell.secret import Secret
-from watchdog.shell.tls import Channel, TlsEndedError, TlsFaultError
+from watchdog.shell.tls import TlsChannel, TlsClosedError, TlsError
 from watchdog.wire import codec, frames
 
 _ETH_ALL: Final = 0x0003
@@ -189,7 +189,7 @@ class Insider:
         self._sock = sock
         key, number = Secret(authkey.read_bytes()), numbers.cluster_id(cluster)
         who = identity.from_authkey(key, cluster, number, node, frozenset({node}))
-        self._channel = Channel(who.client_context, is_server=False)
+        self._channel = TlsChannel(who.client_context, is_server=False)
         sock.setblocking(True)
         sock.settimeout(CONNECT_S)
         self._channel.start()
@@ -229,7 +229,7 @@ class Insider:
                 self._channel.feed(data)
             except TimeoutError:
                 return False
-            except (OSError, TlsEndedError, TlsFaultError):
+            except (OSError, TlsClosedError, TlsError):
                 return True
         return False
 

@@ -18,13 +18,13 @@ from typing import Any, Final
 from tests.system.deadlines import daemon_logs
 from tests.system.safety import SafetyViolation, check_too, watched
 from watchdog.cli.demo import timeline
-from watchdog.cli.demo.cluster import Cluster, Layout
+from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.journal import Journal, read
 from watchdog.cli.demo.lab import VIP, VIP6, Lab
 from watchdog.cli.demo.namespaces import laboratory, observed
-from watchdog.cli.demo.processes import Running
-from watchdog.cli.demo.services import Services
+from watchdog.cli.demo.processes import RunningNode
+from watchdog.cli.demo.services import DemoServices
 from watchdog.cli.privileges import best_scheduling
 from watchdog.guardian import history_process
 from watchdog.guardian.programs import predecessor
@@ -45,18 +45,18 @@ _count = itertools.count()
 class SystemCluster:
     """A running cluster, its faults, and the observations from outside."""
 
-    def __init__(self, cluster: Cluster, lab: Lab, journal: Journal) -> None:
+    def __init__(self, cluster: DemoCluster, lab: Lab, journal: Journal) -> None:
         self.cluster = cluster
         self.lab = lab
         self.journal = journal
         self.names = cluster.names
         self.may_hold: int | None = 1
         """How many nodes may hold at the same time; None: a test breaks this on purpose."""
-        self.services = Services(cluster, (VIP,) if cluster.layout.vips else ())
+        self.services = DemoServices(cluster, (VIP,) if cluster.layout.vips else ())
 
     # --- processes
 
-    def start(self, name: str, *options: str, **env: str) -> Running:
+    def start(self, name: str, *options: str, **env: str) -> RunningNode:
         """Start a node (again), with options of `run`."""
         return self.cluster.start(name, *options, env=env)
 
@@ -78,7 +78,7 @@ class SystemCluster:
         """The sentinel of a node."""
         home = self.cluster.folder / name
         note = Path(predecessor.file_of(str(home / "run"), str(home / "data")))
-        return predecessor.Note(*map(int, note.read_text(encoding="ascii").split())).sentinel
+        return predecessor.RunRecord(*map(int, note.read_text(encoding="ascii").split())).sentinel
 
     def signal(self, name: str, what: str, number: int) -> None:
         """Signal `guardian`, `node` or `sentinel` of a node.
@@ -177,7 +177,7 @@ class SystemCluster:
         """All observations so far."""
         return read(self.journal.path)
 
-    def changes(self) -> list[timeline.Change]:
+    def changes(self) -> list[timeline.HolderChange]:
         """Each time a VIP was added or removed, in the kernels' order."""
         return list(timeline.changes(self.observations()))
 
@@ -245,8 +245,8 @@ def run_cluster(
     """Run `count` nodes in their own namespaces, observed. Everything is removed at the end.
 
     `watched`: addresses that hooks hold, so they are in no [vip] table. `nodes`, `cluster` and
-    `tables`: more lines of the configuration, as in `Layout`; `{home}` in them stands for the
-    node's folder. `has_service`: each node watches a process of its own that answers on the VIP
+    `tables`: more lines of the configuration, as in `ClusterLayout`; `{home}` in them stands for
+    the node's folder. `has_service`: each node watches a process of its own that answers on the VIP
     (`services`), instead of the observer's.
     """
     folder = Path(tempfile.mkdtemp(prefix="quorumdog-test-"))
@@ -255,7 +255,7 @@ def run_cluster(
     addresses = (*(vip.partition("/")[0] for vip in vips), *watched)
     try:
         with laboratory(prefix, names_of(count)) as lab:
-            plan = Layout(
+            plan = ClusterLayout(
                 {name: place.address for name, place in lab.places.items()},
                 vips=vips,
                 scheduling=scheduling or best_scheduling(),
@@ -265,7 +265,7 @@ def run_cluster(
                 tables=tables,
                 has_service=has_service,
             )
-            made = Cluster(folder, plan, lab, Interrupt(()))
+            made = DemoCluster(folder, plan, lab, Interrupt(()))
             journal = Journal(folder / "observations.jsonl")
             outside = observed(lab, journal.path, addresses, serves=not has_service)
             with outside if addresses else nullcontext():

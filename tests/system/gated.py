@@ -22,13 +22,13 @@ from watchdog.guardian.network import arp
 from watchdog.guardian.network.gate import Gate
 from watchdog.guardian.rules import actions as act
 from watchdog.instant import MS
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 VIP: Final = "10.77.0.100"
 VIP6: Final = "fd77::100"
 PACKED: Final = socket.inet_pton(socket.AF_INET, VIP)
 PACKED6: Final = socket.inet_pton(socket.AF_INET6, VIP6)
-VIPS: Final = (Vip("a", VIP, 24, 4, "v0"), Vip("b", VIP6, 64, 6, "v0"))
+VIPS: Final = (VipPlan("a", VIP, 24, 4, "v0"), VipPlan("b", VIP6, 64, 6, "v0"))
 KINDS: Final = frozenset({"udp4", "udp6", "arp", "garp", "na", "una"})
 PORT: Final = 9999
 PAUSE_S: Final = 0.003
@@ -148,7 +148,7 @@ class Stage:
         words = ip("-n", namespace, "link", "show", "dev", device).split()
         return words[words.index("link/ether") + 1]
 
-    def gate(self, vips: tuple[Vip, ...] = VIPS, tag: str = "") -> Hand:
+    def gate(self, vips: tuple[VipPlan, ...] = VIPS, tag: str = "") -> Hand:
         """Create a gate inside."""
         with in_namespace(self.inside):
             hand = Hand(Gate(vips, tag or self.tag, "normal"))

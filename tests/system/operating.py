@@ -4,7 +4,7 @@ import subprocess
 from dataclasses import replace
 
 from tests.system.cluster import SystemCluster
-from watchdog.cli.demo.cluster import Layout
+from watchdog.cli.demo.cluster import ClusterLayout
 
 VERB_S = 40.0
 
@@ -22,14 +22,14 @@ def quorumdog(cluster: SystemCluster, name: str, *words: str) -> subprocess.Comp
     )
 
 
-def configure(cluster: SystemCluster, name: str, layout: Layout) -> None:
+def configure(cluster: SystemCluster, name: str, layout: ClusterLayout) -> None:
     """Give one node another file. It is read at the next start."""
     folder = cluster.cluster.folder
     text = layout.text(folder / "authkey", folder / name)
     cluster.cluster.config(name).write_text(text, encoding="utf-8")
 
 
-def members_only(layout: Layout, names: tuple[str, ...]) -> Layout:
+def members_only(layout: ClusterLayout, names: tuple[str, ...]) -> ClusterLayout:
     """The same file with fewer nodes."""
     return replace(layout, addresses={name: layout.addresses[name] for name in names})
 

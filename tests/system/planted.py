@@ -19,17 +19,17 @@ THIS: Final = str(Path(__file__).resolve())
 
 def plant() -> None:
     """Let the voter forget its promise at each request."""
-    from watchdog.core.from_peers import FromPeers
+    from watchdog.core.from_peers import PeerHandler
     from watchdog.core.messages import Beacon, PreVote, Vote
 
-    right = FromPeers._dispatch
+    right = PeerHandler._dispatch
 
-    def dispatch(talk: FromPeers, peer: str, message: Any, now: Any) -> None:
+    def dispatch(talk: PeerHandler, peer: str, message: Any, now: Any) -> None:
         if isinstance(message, PreVote | Vote | Beacon):
             talk._ctx.voter.promise = None
         right(talk, peer, message, now)
 
-    setattr(FromPeers, "_dispatch", dispatch)  # noqa: B010 - a patch is what this is
+    setattr(PeerHandler, "_dispatch", dispatch)  # noqa: B010 - a patch is what this is
 
 
 def become_guardian(plan: Mapping[str, Any]) -> None:

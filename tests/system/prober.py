@@ -22,7 +22,7 @@ from tests.system.safety import SafetyViolation, check_too
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import INTERFACE, VIP
 from watchdog.cli.demo.outside import inside
-from watchdog.cli.demo.timeline import Change, changes
+from watchdog.cli.demo.timeline import HolderChange, changes
 from watchdog.config.timing import timing_for
 from watchdog.core.settings import Timing
 from watchdog.wire.session import is_round
@@ -56,7 +56,7 @@ class Seen:
         self._rest = b""
         self._kept: list[dict[str, Any]] = []
 
-    def changes(self) -> list[Change]:
+    def changes(self) -> list[HolderChange]:
         """Each time a VIP was added or removed, in the kernels' order."""
         lines = (self._rest + self._file.read()).split(b"\n")
         self._rest = lines.pop()
@@ -72,7 +72,7 @@ class Seen:
         self._file.close()
 
 
-def _first(found: Iterator[Change]) -> list[Change]:
+def _first(found: Iterator[HolderChange]) -> list[HolderChange]:
     """Drop events without a change: the kernel also reports renewals."""
     held: set[tuple[str, str]] = set()
     kept = []
@@ -99,25 +99,25 @@ class Story:
         """The nodes that did not lead at the beginning."""
         return [name for name in self.cluster.names if name != self.leader]
 
-    def changes(self, since: int | None = None) -> list[Change]:
+    def changes(self, since: int | None = None) -> list[HolderChange]:
         """The changes since the beginning of the story, or since `since`."""
         return [c for c in self.seen.changes() if c.t >= (since or self.begin)]
 
-    def gone(self, node: str, since: int) -> Change | None:
+    def gone(self, node: str, since: int) -> HolderChange | None:
         """When `node` gave up its last VIP; None if it has not, or has one again."""
         mine = [c for c in self.seen.changes() if c.node == node]
         held = {c.what for c in mine if c.is_up} - _down(mine)
         last = [c for c in mine if not c.is_up and c.t >= since]
         return None if held or not last else last[-1]
 
-    def wait_gone(self, node: str, since: int) -> Change:
+    def wait_gone(self, node: str, since: int) -> HolderChange:
         """Wait until `node` has given up every VIP. Returns the last change."""
         self.wait(f"{node} gave up every VIP", lambda: self.gone(node, since) is not None)
         found = self.gone(node, since)
         assert found is not None
         return found
 
-    def came(self, node: str, since: int) -> Change:
+    def came(self, node: str, since: int) -> HolderChange:
         """When `node` got its first VIP since then."""
         return next(c for c in self.changes(since) if c.node == node and c.is_up)
 
@@ -165,7 +165,7 @@ class Story:
         assert self.holding() == {holder}
 
 
-def _down(mine: list[Change]) -> set[str]:
+def _down(mine: list[HolderChange]) -> set[str]:
     return {c.what for c in mine if not [d for d in mine if d.what == c.what][-1].is_up}
 
 

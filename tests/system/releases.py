@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.support import REPOSITORY
-from watchdog.cli.demo.cluster import Cluster
+from watchdog.cli.demo.cluster import DemoCluster
 
 V0_2_0: Final = "9795431b"
 PACKAGES: Final = ("watchdog", "ipc", "lifecheck")
@@ -31,7 +31,7 @@ def export(commit: str, directory: Path) -> None:
 class ReleasedNodes:
     """Makes a cluster that has not started yet run daemons and commands of `commit`."""
 
-    def __init__(self, cluster: Cluster, commit: str) -> None:
+    def __init__(self, cluster: DemoCluster, commit: str) -> None:
         self._directory = cluster.folder
         self.source = cluster.folder / "release"
         export(commit, self.source)

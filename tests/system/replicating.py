@@ -14,8 +14,8 @@ from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.replication import Replication
 from watchdog.keeper.route_finder import RouteFinder
 from watchdog.keeper.rules import conninfo
-from watchdog.keeper.session import Session
-from watchdog.keeper.tending import Tending
+from watchdog.keeper.session import PgSession
+from watchdog.keeper.tending import SettingsReconciler
 
 USER: Final = "postgres"
 VIP: Final = "127.0.0.100"
@@ -31,7 +31,9 @@ class SteppedKeeper:
         self.replication = Replication(name, {one: servers.address(one) for one in "ab"})
         self.state = self.replication.state
         log = SimpleNamespace(warning=lambda *_, **__: None)
-        self.tending = Tending(str(self._data), USER, self.replication, KEEP_MIB, None, log)
+        self.tending = SettingsReconciler(
+            str(self._data), USER, self.replication, KEEP_MIB, None, log
+        )
         finder = RouteFinder(self.replication, hosts, [VIP])
         self.probe = LoginProbe(str(self._data), USER, self.replication, finder, rejoin)
 
@@ -45,11 +47,11 @@ class SteppedKeeper:
         """The codes of its problems."""
         return [problem.code for problem in self.state.problems]
 
-    async def in_session(self, action: Callable[[Session, Postmaster], Awaitable[Any]]) -> Any:
+    async def in_session(self, action: Callable[[PgSession, Postmaster], Awaitable[Any]]) -> Any:
         """Run `action` as an order of the keeper does."""
         server = self.server
         assert server is not None
-        with contextlib.closing(await Session.log_in(server, USER)) as session:
+        with contextlib.closing(await PgSession.log_in(server, USER)) as session:
             return await action(session, server)
 
     def follow(self, node: str) -> bool:

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import pytest
 
-from lifecheck.probes import Outcome, Probe
+from lifecheck.probes import Probe, ProbeOutcome
 from tests.shell.probing import look, probe
 from tests.system.deadlines import expect_in_time
 
@@ -71,16 +71,16 @@ def _tell_all(program: subprocess.Popen[bytes], number: signal.Signals) -> None:
         os.killpg(program.pid, number)
 
 
-def _once(make: Make, timeout_s: float = 2.0) -> Outcome:
+def _once(make: Make, timeout_s: float = 2.0) -> ProbeOutcome:
     """Run the probe as lifecheck does: cancelled at its timeout, which counts as a failure."""
     subject = make()
 
-    async def story() -> Outcome:
+    async def story() -> ProbeOutcome:
         try:
             async with asyncio.timeout(timeout_s):
                 return await look(subject)
         except TimeoutError:
-            return Outcome(False, f"timed out: {subject.doing}")
+            return ProbeOutcome(False, f"timed out: {subject.doing}")
 
     try:
         return asyncio.run(story())

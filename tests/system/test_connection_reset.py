@@ -15,12 +15,12 @@ from watchdog import tcp_sockets
 from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6
 from watchdog.cli.demo.outside import inside
 from watchdog.guardian.network import tcp_reset
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 from watchdog.shell.connection_reset import BATCH, REPEAT_S
 
 pytestmark = pytest.mark.root
 PATIENCE_S: Final = 30
-VIPS: Final = (Vip("four", VIP, 24, 4, INTERFACE), Vip("six", VIP6, 64, 6, INTERFACE))
+VIPS: Final = (VipPlan("four", VIP, 24, 4, INTERFACE), VipPlan("six", VIP6, 64, 6, INTERFACE))
 
 Pair = tuple[socket.socket, socket.socket]
 """The client's end and the server's end."""

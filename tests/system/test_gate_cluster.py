@@ -23,7 +23,7 @@ from tests.system.prober import MS, Story, story, timing
 from tests.system.safety import SafetyViolation
 from watchdog.cli.demo.lab import VIP, VIP6
 from watchdog.guardian.network.nft import listing
-from watchdog.guardian.network.nft.kernel import Kernel
+from watchdog.guardian.network.nft.kernel import NftSocket
 from watchdog.instant import SECOND
 
 pytestmark = pytest.mark.root
@@ -141,7 +141,7 @@ def test_every_node_has_a_gate_and_only_the_one_that_is_on_a_lease(three: System
 def generation(cluster: SystemCluster, name: str) -> int:
     """The number of nf_tables transactions on the machine of a node."""
     with in_namespace(cluster.lab.places[name].namespace):
-        kernel = Kernel()
+        kernel = NftSocket()
         try:
             return listing.generation(kernel.ask(listing.GENERATION))
         finally:

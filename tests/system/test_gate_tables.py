@@ -10,7 +10,7 @@ from tests.system.gated import KINDS, PACKED6, VIP, VIP6, Ears, Stage, Talk, sta
 from tests.system.guardian.bench import in_namespace, ip, wait_for
 from watchdog.guardian.network import gate
 from watchdog.guardian.rules import actions as act
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 pytestmark = pytest.mark.root
 FOREIGN = """
@@ -182,7 +182,7 @@ def test_an_interface_that_returns_between_two_checks_is_guarded_again(stage: St
 
 def test_an_interface_that_is_not_there_yet_is_guarded_once_it_is(stage: Stage) -> None:
     """The other VIPs need not wait for it."""
-    hand = stage.gate((Vip("a", VIP, 24, 4, "v0"), Vip("b", VIP6, 64, 6, "late0")))
+    hand = stage.gate((VipPlan("a", VIP, 24, 4, "v0"), VipPlan("b", VIP6, 64, 6, "late0")))
     assert hand.renew(1000).ok
     assert "late0" not in stage.nft("list", "ruleset")
     ip("-n", stage.inside, "link", "add", "late0", "type", "veth", "peer", "name", "late1")
@@ -196,8 +196,8 @@ def test_an_interface_that_is_not_there_yet_is_guarded_once_it_is(stage: Stage) 
 
 def test_many_vips_on_one_machine_are_one_lease(stage: Stage) -> None:
     """The size of a renewal does not depend on their number."""
-    many = [Vip(f"v{n}", f"10.77.1.{n}", 24, 4, "v0") for n in range(1, 65)]
-    many += [Vip(f"w{n}", f"fd77::1:{n}", 64, 6, "v0") for n in range(1, 65)]
+    many = [VipPlan(f"v{n}", f"10.77.1.{n}", 24, 4, "v0") for n in range(1, 65)]
+    many += [VipPlan(f"w{n}", f"fd77::1:{n}", 64, 6, "v0") for n in range(1, 65)]
     hand = stage.gate(tuple(many))
     assert hand.renew(1000).ok
     assert stage.nft("list", "ruleset").count(" != @lease drop") == 64 * (2 + 1 + 3) + 64 * (3 + 3)
@@ -240,7 +240,10 @@ def test_a_trial_leaves_nothing_and_disturbs_no_other_gate(stage: Stage) -> None
     assert hand.renew(30_000).ok
     before = stage.nft("list", "tables")
     with in_namespace(stage.inside):
-        assert gate.trial((Vip("a", VIP, 24, 4, "v0"), Vip("b", VIP6, 64, 6, "none0")), "x") == ""
-        assert gate.trial((Vip("a", VIP, 24, 4, "v0"),), stage.tag) == ""
+        assert (
+            gate.trial((VipPlan("a", VIP, 24, 4, "v0"), VipPlan("b", VIP6, 64, 6, "none0")), "x")
+            == ""
+        )
+        assert gate.trial((VipPlan("a", VIP, 24, 4, "v0"),), stage.tag) == ""
     assert stage.nft("list", "tables") == before
     assert "expires" in stage.nft("list", "table", "inet", stage.table)

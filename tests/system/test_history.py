@@ -16,7 +16,7 @@ from tests.system.operating import quorumdog
 from tests.system.prober import story
 from watchdog.cli.demo.lab import run
 from watchdog.history.file import HistoryFile
-from watchdog.history.page import Query
+from watchdog.history.page import HistoryQuery
 
 pytestmark = pytest.mark.root
 OUTAGE_S = 1.0
@@ -46,7 +46,7 @@ def data(cluster: SystemCluster, name: str) -> Path:
 
 def stored(cluster: SystemCluster, name: str) -> str:
     """The newest part of the history of a node, as it is on the disk."""
-    return HistoryFile(str(data(cluster, name))).page(Query()).lines.decode()
+    return HistoryFile(str(data(cluster, name))).page(HistoryQuery()).lines.decode()
 
 
 def explained(cluster: SystemCluster, at: str) -> dict[str, object]:

@@ -21,8 +21,8 @@ from watchdog.keeper import files, postmaster, sampler
 from watchdog.keeper.cluster_state import ClusterState
 from watchdog.keeper.outside.owner import owner_of
 from watchdog.keeper.rules.requirements import rejoin_problems
-from watchdog.keeper.rules.survey import Limits
-from watchdog.keeper.survey import Survey
+from watchdog.keeper.rules.survey import LeaseTimes
+from watchdog.keeper.survey import ReplicationStats
 from watchdog.log.writer import LogWriter
 from watchdog.plan import PostgresqlPlan
 
@@ -35,7 +35,7 @@ class SurveyedPair:
     def __init__(self, servers: Servers, runner: asyncio.Runner, log: LogWriter) -> None:
         self.servers = servers
         self.facts: dict[str, dict[str, Any]] = {}
-        self.surveys: dict[str, Survey] = {}
+        self.surveys: dict[str, ReplicationStats] = {}
         self._runner = runner
         self._now_ms = 0
         members = {name: servers.address(name) for name in "ab"}
@@ -44,8 +44,8 @@ class SurveyedPair:
             state.primary = "a"
             state.peers = {other: states[other].published for other in states if other != name}
             plan = PostgresqlPlan(str(servers.data(name)), None, takes_over=True, lag_max_mib=1)
-            limits = Limits(900, 100, 1200)
-            self.surveys[name] = Survey(plan, "keeper", name, members, limits, state, log)
+            limits = LeaseTimes(900, 100, 1200)
+            self.surveys[name] = ReplicationStats(plan, "keeper", name, members, limits, state, log)
 
     def poll(self) -> set[str]:
         """Return node and code of each problem."""

@@ -12,7 +12,7 @@ import pytest
 from tests.system.programs import postgresql
 from tests.system.servers import PATIENCE_S, Servers
 from watchdog.keeper import postmaster
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.session import PgRefusedError, PgSession
 
 pytestmark = pytest.mark.root
 LOGGING = "log_statement = 'all'\nlog_min_duration_statement = 0\ndebug_print_parse = on"
@@ -36,7 +36,7 @@ def query(data: Path, sql: str, user: str = "postgres", idle_s: float = 0) -> st
     async def run() -> str | None:
         server = postmaster.find(data)
         assert server is not None
-        session = await Session.log_in(server, user)
+        session = await PgSession.log_in(server, user)
         try:
             await asyncio.sleep(idle_s)
             return next(iter(await session.ask(sql)), None)
@@ -78,7 +78,7 @@ def test_the_defaults_of_the_role_do_not_reach_the_session(servers: Servers) -> 
 def test_no_statement_reaches_the_server_log(servers: Servers) -> None:
     """Not even one that fails: it may contain the replication password."""
     query(servers.data("a"), "alter system set primary_conninfo = 'password=hunter2'")
-    with pytest.raises(RefusedError):
+    with pytest.raises(PgRefusedError):
         query(servers.data("a"), "alter system set no_such_setting = 'password=hunter2'")
     log = (servers.folder / "a" / "log").read_text(encoding="utf-8")
     assert "no_such_setting" in log

@@ -17,7 +17,7 @@ from tests.system.managed import AGENT, FENCE, Managed, table
 from tests.system.operating import quorumdog
 from tests.system.programs import put_script
 from watchdog.cli.demo.lab import VIP, LabError, run
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.processes import RunningNode
 from watchdog.guardian.programs import service_groups
 
 pytestmark = pytest.mark.root
@@ -105,7 +105,7 @@ def boot(lab: Managed, name: str) -> None:
         (home / file).chmod(0o644)
     daemon = [sys.executable, "-I", "-m", "watchdog", "run", "--config", str(config)]
     private = ["unshare", "--mount", "sh", "-ec", MACHINE, str(home), *daemon]
-    cluster.running[name] = Running(cluster.lab.command(name, private), cluster.log(name), {})
+    cluster.running[name] = RunningNode(cluster.lab.command(name, private), cluster.log(name), {})
 
 
 def seen_by(lab: Managed, node: str, path: object) -> Path:

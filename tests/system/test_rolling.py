@@ -13,7 +13,7 @@ import pytest
 from tests.system.cluster import SystemCluster, run_cluster
 from tests.system.operating import configure, is_back, members_only, restart
 from tests.system.prober import Story, story
-from watchdog.cli.demo.cluster import Layout
+from watchdog.cli.demo.cluster import ClusterLayout
 
 pytestmark = pytest.mark.root
 LONGER = '[timing]\nsoft = "1100ms"'
@@ -36,7 +36,7 @@ def _moves(told: Story) -> list[str]:
     return [name for giver, name in pairwise(holders) if giver != name]
 
 
-def _roll(told: Story, names: list[str], layout: Layout) -> None:
+def _roll(told: Story, names: list[str], layout: ClusterLayout) -> None:
     for name in names:
         configure(told.cluster, name, layout)
         restart(told.cluster, name)

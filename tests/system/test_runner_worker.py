@@ -11,18 +11,18 @@ import pytest
 from tests.system.programs import put_script
 from watchdog import clock
 from watchdog.agents import running
-from watchdog.agents.calls import ENVIRONMENT, Call, Site
+from watchdog.agents.calls import ENVIRONMENT, AgentCall, AgentContext
 from watchdog.guardian.programs import service_groups
 from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
 from watchdog.log.writer import LogWriter
 from watchdog.runner import escaped
-from watchdog.runner.rules.life import Job
-from watchdog.runner.units import Units
-from watchdog.runner.worker import Worker
+from watchdog.runner.rules.life import AgentJob
+from watchdog.runner.units import UnitDropIns
+from watchdog.runner.worker import ServiceWorker
 from watchdog.service_plan import ServicePlan
 
 pytestmark = pytest.mark.root
-START, STOP, LATE_STOP = Job("start", 1), Job("stop", 1), Job("stop")
+START, STOP, LATE_STOP = AgentJob("start", 1), AgentJob("stop", 1), AgentJob("stop")
 DAEMON = "setsid sleep 600 > /dev/null 2>&1 & echo $! > pid"
 
 
@@ -45,13 +45,17 @@ class Bench:
         service_groups.make(f"{self.groups.root}/elsewhere")
         return f"{self.groups.root}/elsewhere/cgroup.procs"
 
-    def worker(self, tasks: asyncio.TaskGroup, died: Callable[[str], None], **more: Any) -> Worker:
+    def worker(
+        self, tasks: asyncio.TaskGroup, died: Callable[[str], None], **more: Any
+    ) -> ServiceWorker:
         """A new worker. `more`: options of the service."""
         plan = ServicePlan("app", "app", "ocf", str(self.file), **more)
-        site, groups = Site("a", {}, str(self.folder)), self.groups
-        return Worker(plan, site, groups, Units(groups), LogWriter("a", "runner"), tasks, died)
+        site, groups = AgentContext("a", {}, str(self.folder)), self.groups
+        return ServiceWorker(
+            plan, site, groups, UnitDropIns(groups), LogWriter("a", "runner"), tasks, died
+        )
 
-    def run(self, *jobs: Job, **options: Any) -> list[str]:
+    def run(self, *jobs: AgentJob, **options: Any) -> list[str]:
         """The state after each job of a new worker."""
         states: list[str] = []
 
@@ -122,7 +126,7 @@ def test_a_stop_is_owed_when_a_service_outlives_its_processes(bench: Bench) -> N
     assert bench.run(START) == ["running"]
     assert not bench.groups.owed()
     bench.kill()
-    assert bench.run(Job("monitor")) == ["running"]
+    assert bench.run(AgentJob("monitor")) == ["running"]
     assert bench.groups.owed() == ["app"]
 
 
@@ -179,11 +183,11 @@ def test_a_new_main_process_in_another_cgroup_is_moved_back_or_owed(
             if has_restarted:
                 worker._unwatch()
                 worker = bench.worker(tasks, print, pid_file=str(file))
-                await worker.carry_out(Job("monitor"), is_up=False)
+                await worker.carry_out(AgentJob("monitor"), is_up=False)
             assert not bench.groups.owed()
             old = worker.pid
             upgrade = f"cd {bench.folder}; {DAEMON}; cat pid > {bench.elsewhere()}; kill -9 {old}"
-            await running.run(Call(("sh", "-c", upgrade), ENVIRONMENT, 60_000))
+            await running.run(AgentCall(("sh", "-c", upgrade), ENVIRONMENT, 60_000))
             new = int(file.read_text())
             while not is_handled(new):  # noqa: ASYNC110 the worker has no event for this
                 await asyncio.sleep(0.01)
@@ -198,6 +202,6 @@ def test_no_stop_is_owed_after_a_demotion(bench: Bench) -> None:
     bench.file = bench.folder / "drbd"
     cases = f"promote) {DAEMON}; touch up;; demote) rm up;; monitor) [ ! -e up ] || exit 8;;"
     put_script(bench.file, f"cd {bench.folder}\ncase $1 in {cases} esac")
-    jobs = Job("start"), Job("promote", 1), Job("demote", 1), Job("monitor")
+    jobs = AgentJob("start"), AgentJob("promote", 1), AgentJob("demote", 1), AgentJob("monitor")
     assert bench.run(*jobs, where="promoted") == ["running", "promoted", "running", "running"]
     assert not bench.groups.owed()

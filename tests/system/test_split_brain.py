@@ -16,7 +16,7 @@ from tests.system import planted
 from tests.system.cluster import SystemCluster, run_cluster
 from tests.system.prober import story
 from tests.system.test_loss import UDP, weather
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.processes import RunningNode
 
 pytestmark = pytest.mark.root
 LEADERS = ("alpha", "beta")
@@ -27,7 +27,7 @@ def start_with_the_bug(cluster: SystemCluster, name: str) -> None:
     """Start the product with this bug in the voter."""
     run = ["run", "--config", str(cluster.cluster.config(name)), "--node", name]
     command = cluster.lab.command(name, [sys.executable, "-I", planted.THIS, *run])
-    cluster.cluster.running[name] = Running(command, cluster.cluster.log(name), {})
+    cluster.cluster.running[name] = RunningNode(command, cluster.cluster.log(name), {})
 
 
 def _are_both_on(cluster: SystemCluster) -> bool:

@@ -23,7 +23,7 @@ from tests.system.deadlines import daemon_logs, expect_in_time
 from tests.system.safety import SafetyViolation, check_too, watched
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.lab import INTERFACE, VIP, Lab
-from watchdog.cli.demo.processes import Running, stop_all
+from watchdog.cli.demo.processes import RunningNode, stop_all
 from watchdog.cli.privileges import best_scheduling
 
 CLUSTER: Final = "security-yard"
@@ -68,7 +68,7 @@ class Yard:
         self.shape = shape
         self.lab = Lab(f"qs{os.getpid()}-{next(_NUMBERS)}", names)
         self.authkey = make_key(root / "authkey")
-        self._running: dict[str, Running] = {}
+        self._running: dict[str, RunningNode] = {}
         for name in names:
             self.home(name).mkdir()
 
@@ -128,12 +128,12 @@ class Yard:
         *words: str,
         shape: Shape | None = None,
         env: Mapping[str, str] | None = None,
-    ) -> Running:
+    ) -> RunningNode:
         """Write its file again, and start its daemon."""
         assert name not in self._running, f"{name} runs already"
         self.write(name, shape)
         run = self.command(name, "run", "--node", name, *words)
-        self._running[name] = Running(run, self.home(name) / "log", env or {})
+        self._running[name] = RunningNode(run, self.home(name) / "log", env or {})
         return self._running[name]
 
     def form(self, names: Sequence[str]) -> str:
@@ -185,7 +185,7 @@ class Yard:
         done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
         return done.returncode, done.stdout + done.stderr
 
-    def running(self, name: str) -> Running:
+    def running(self, name: str) -> RunningNode:
         """The process of its daemon."""
         return self._running[name]
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final, cast
 
 from watchdog.core.effects import HardState
-from watchdog.core.membership import Membership, Seat
+from watchdog.core.membership import MemberEntry, Membership
 from watchdog.core.messages import (
     GONE_NO,
     Beacon,
@@ -19,6 +19,7 @@ from watchdog.core.messages import (
     HistoryRequest,
     KeyOffer,
     KeyState,
+    MaintenanceEntry,
     MembersRequest,
     Message,
     Nack,
@@ -35,7 +36,6 @@ from watchdog.core.messages import (
     TickleRequest,
     Transfer,
     Vote,
-    Work,
     WorkRequest,
 )
 from watchdog.instant import Instant
@@ -49,14 +49,16 @@ NONCE: Final = bytes(range(12))
 TERM: Final = 1_770_000_000_123
 TENURE: Final = Tenure("alpha", INC, 7)
 SENT: Final = Instant(123_456_789_012_345, 123_456_700_000_000)
-DRAIN: Final = Work("drain", "beta", TERM, "alpha", 7_200_000, 60_000, "root", "new disk")
+DRAIN: Final = MaintenanceEntry(
+    "drain", "beta", TERM, "alpha", 7_200_000, 60_000, "root", "new disk"
+)
 
 SEATS: Final = (
-    Seat("alpha", "10.0.0.11", 9000, 3),
-    Seat("beta", "10.0.0.12", 9000, 2, witness=True),
+    MemberEntry("alpha", "10.0.0.11", 9000, 3),
+    MemberEntry("beta", "10.0.0.12", 9000, 2, witness=True),
 )
 JOINT: Final = Membership(
-    1, TERM, 4, (SEATS[0], Seat("beta", "fd00::2", 9001, 2, joining=True)), SEATS
+    1, TERM, 4, (SEATS[0], MemberEntry("beta", "fd00::2", 9001, 2, joining=True)), SEATS
 )
 
 FULL: Final[tuple[Message, ...]] = (
@@ -145,7 +147,7 @@ GROWN: Final[dict[str, Message]] = {
     "Hello-history": replace(cast("Hello", FULL[0]), history=True),
     "Hello-work": replace(
         cast("Hello", FULL[0]),
-        work=(DRAIN, Work("pause", None, TERM + 1, "beta", 0, 0, "alice", "")),
+        work=(DRAIN, MaintenanceEntry("pause", None, TERM + 1, "beta", 0, 0, "alice", "")),
     ),
     "Hello-rotates": replace(cast("Hello", FULL[0]), rotates=True),
     "Hello-note": replace(cast("Hello", FULL[0]), note="1 7f3a 2 alpha"),

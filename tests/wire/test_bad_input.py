@@ -20,7 +20,7 @@ from watchdog import slots
 from watchdog.core.messages import Message
 from watchdog.wire.codec import decode, encode
 from watchdog.wire.errors import ProtocolError
-from watchdog.wire.frames import FRAME_SIZE_MAX, Splitter, pack
+from watchdog.wire.frames import FRAME_SIZE_MAX, FrameSplitter, pack
 from watchdog.wire.record import RecordError, pack_record, unpack_record
 from watchdog.wire.seal import open_will, seal_will
 
@@ -48,7 +48,7 @@ def decoded(payload: bytes) -> Message | None:
 
 def split(chunks: Iterator[bytes]) -> tuple[list[bytes], bool]:
     """The payloads of a stream, and whether the splitter accepted all of it."""
-    splitter, payloads = Splitter("beta"), list[bytes]()
+    splitter, payloads = FrameSplitter("beta"), list[bytes]()
     for chunk in chunks:
         try:
             payloads += splitter.feed(chunk)
@@ -242,7 +242,7 @@ def test_bad_input_leaves_no_memory_behind() -> None:
 def test_a_stream_of_tiny_pieces_is_kept_once() -> None:
     """A frame in small pieces needs its own size, and the rest of the stream nothing."""
     frame = pack(b"x" * FRAME_SIZE_MAX)
-    splitter = Splitter("beta")
+    splitter = FrameSplitter("beta")
 
     def trickle() -> None:
         for _ in range(3):

@@ -12,7 +12,7 @@ from watchdog.core.messages import INC_SIZE, PROTOCOL
 from watchdog.instant import MS
 from watchdog.shell import datagrams
 from watchdog.wire import codec, fields, frames, limits, seal, session, ways, window
-from watchdog.wire.layouts import LAYOUTS, REQUIRED, Layout
+from watchdog.wire.layouts import LAYOUTS, REQUIRED, MessageLayout
 
 PAGE: Final = (REPOSITORY / "docs/protocol.md").read_text(encoding="utf-8")
 SECTION: Final = re.compile(r"^### (\d+) (\w+)\n(.*?)(?=^##)", re.MULTILINE | re.DOTALL)
@@ -28,7 +28,7 @@ def test_the_page_has_every_message_and_no_other() -> None:
 
 
 @pytest.mark.parametrize("layout", LAYOUTS, ids=lambda layout: layout.name)
-def test_the_table_of_a_message_is_its_layout(layout: Layout) -> None:
+def test_the_table_of_a_message_is_its_layout(layout: MessageLayout) -> None:
     """The same keys and kinds, and the same fields that may be missing."""
     rows = ROW.findall(SECTIONS[layout.name][1])
     written = [(key, kind, "may be missing" in meaning) for key, kind, meaning in rows]

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from watchdog.agents import pid_files, running
-from watchdog.agents.calls import Action, Site, call_for, systemctl
-from watchdog.agents.results import Result, result_of, unit_cgroup, unit_facts
+from watchdog.agents.calls import Action, AgentContext, call_for, systemctl
+from watchdog.agents.results import AgentResult, result_of, unit_cgroup, unit_facts
 from watchdog.agents.status_text import StatusText
 from watchdog.service_plan import MonitorPlan, ServicePlan
 
@@ -33,7 +33,7 @@ SYSTEMD: Final = Path("/run/systemd/system")
 """It exists if systemd is the service manager (sd_booted(3))."""
 
 
-class Processes(NamedTuple):
+class ServiceProcesses(NamedTuple):
     """Where the processes of a service are."""
 
     pid: int
@@ -45,7 +45,9 @@ class Processes(NamedTuple):
 class Agent:
     """Runs the actions of `service` with `run`."""
 
-    def __init__(self, service: ServicePlan, site: Site, run: running.Run = running.run) -> None:
+    def __init__(
+        self, service: ServicePlan, site: AgentContext, run: running.Run = running.run
+    ) -> None:
         self.service = service
         self.site = site
         self._run = run
@@ -54,13 +56,13 @@ class Agent:
         if service.kind in {"lsb", "program"}:
             self._text = StatusText(service.status, pid_files.text_of(service.target))
 
-    async def start(self) -> Result:
+    async def start(self) -> AgentResult:
         """Start the service; one that can be promoted is not promoted afterwards."""
         if self.unit:  # `restarts` is the limit, not the start limit of systemd
             await self._run(systemctl("reset-failed", self.unit, self.service.start_timeout_ms))
         return await self._act("start")
 
-    async def stop(self) -> Result:
+    async def stop(self) -> AgentResult:
         """Stop the service. It is demoted first if its agent insists on that."""
         result = await self._act("stop")
         may_be_promoted = not result.ok and self.service.where == "promoted"
@@ -69,41 +71,43 @@ class Agent:
             return await self._act("stop")
         return result
 
-    async def promote(self) -> Result:
+    async def promote(self) -> AgentResult:
         """Promote the running service."""
         return await self._act("promote")
 
-    async def demote(self) -> Result:
+    async def demote(self) -> AgentResult:
         """Demote the service; it goes on running."""
         return await self._act("demote")
 
-    async def follow(self, node: str) -> Result:
+    async def follow(self, node: str) -> AgentResult:
         """Tell the agent that the service is promoted on another node. It may wait for that one."""
         if not self.service.notify_timeout_ms:
-            return Result(True, "running", "the agent has no notify action")
+            return AgentResult(True, "running", "the agent has no notify action")
         return await self._act("notify", promoted_on=node)
 
-    async def monitor(self, monitor: MonitorPlan | None = None) -> Result:
+    async def monitor(self, monitor: MonitorPlan | None = None) -> AgentResult:
         """Ask if the service runs; without `monitor`, also where it is not expected to."""
         return await self._act("monitor", monitor)
 
-    async def processes(self) -> Processes:
+    async def processes(self) -> ServiceProcesses:
         """Return the main process, and the cgroup of a unit, which is known before its start."""
         facts: dict[str, str] = {}
         if self.unit:
             call = systemctl("show", self.unit, self.service.monitors[0].timeout_ms)
             facts = unit_facts((await self._run(call)).output)
         pid = int(facts.get("MainPID", 0)) or pid_files.pid_in(self.service.pid_file)
-        return Processes(pid, unit_cgroup(facts))
+        return ServiceProcesses(pid, unit_cgroup(facts))
 
     async def _act(
         self, action: Action, monitor: MonitorPlan | None = None, promoted_on: str = ""
-    ) -> Result:
+    ) -> AgentResult:
         if self.service.kind == "ocf":
             try:
                 _provide_tools(Path(self.site.folder))
             except OSError as error:
-                return Result(False, "failed", f"cannot create {error.filename}: {error.strerror}")
+                return AgentResult(
+                    False, "failed", f"cannot create {error.filename}: {error.strerror}"
+                )
         ended = await self._run(call_for(self.service, self.site, action, monitor, promoted_on))
         result = result_of(self.service, action, ended)
         if action != "monitor":

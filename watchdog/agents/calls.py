@@ -20,7 +20,7 @@ META_DATA_MS: Final = 20_000
 UNIT_FACTS: Final = "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState"
 
 
-class Site(NamedTuple):
+class AgentContext(NamedTuple):
     """The node on which agents run."""
 
     node: str
@@ -31,7 +31,7 @@ class Site(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Call:
+class AgentCall:
     """One run of a program."""
 
     argv: tuple[str, ...]
@@ -44,11 +44,11 @@ class Call:
 
 def call_for(
     service: ServicePlan,
-    site: Site,
+    site: AgentContext,
     action: Action,
     monitor: MonitorPlan | None = None,
     promoted_on: str = "",
-) -> Call:
+) -> AgentCall:
     """Return the call for an action.
 
     A `monitor` action without `monitor` is a single question, which OCF calls a probe.
@@ -80,18 +80,18 @@ def call_for(
         env |= {f"OCF_RESKEY_{key}": value for key, value in service.params.items()}
     else:
         env |= service.params
-    return Call((service.target, word), env, timeout_ms, leaves_daemons=action != "monitor")
+    return AgentCall((service.target, word), env, timeout_ms, leaves_daemons=action != "monitor")
 
 
-def meta_data_call(name: str, file: str) -> Call:
+def meta_data_call(name: str, file: str) -> AgentCall:
     """Return the call that makes an OCF agent describe itself, for the service `name`."""
-    return Call((file, "meta-data"), ENVIRONMENT | _ocf(name, file), META_DATA_MS)
+    return AgentCall((file, "meta-data"), ENVIRONMENT | _ocf(name, file), META_DATA_MS)
 
 
-def systemctl(verb: str, unit: str, timeout_ms: int) -> Call:
+def systemctl(verb: str, unit: str, timeout_ms: int) -> AgentCall:
     """Return a call of systemctl; `show` asks for `UNIT_FACTS`."""
     option = f"--property={UNIT_FACTS}" if verb == "show" else "--no-ask-password"
-    return Call(("systemctl", verb, option, "--", unit), ENVIRONMENT, timeout_ms)
+    return AgentCall(("systemctl", verb, option, "--", unit), ENVIRONMENT, timeout_ms)
 
 
 def _ocf(name: str, file: str) -> dict[str, str]:
@@ -108,7 +108,7 @@ def _ocf(name: str, file: str) -> dict[str, str]:
     }
 
 
-def _tools(site: Site) -> dict[str, str]:
+def _tools(site: AgentContext) -> dict[str, str]:
     """Return the variables that lead an agent to the stand-ins, also if Pacemaker is installed."""
     return {
         "HA_SBIN_DIR": f"{site.folder}/tools",
@@ -117,7 +117,7 @@ def _tools(site: Site) -> dict[str, str]:
     }
 
 
-def _roles(service: ServicePlan, site: Site) -> dict[str, object]:
+def _roles(service: ServicePlan, site: AgentContext) -> dict[str, object]:
     """Return what tells an agent that it runs on several nodes, in old and new spelling."""
     if service.where != "promoted":
         return {}
@@ -132,7 +132,7 @@ def _roles(service: ServicePlan, site: Site) -> dict[str, object]:
     }
 
 
-def _promotion(site: Site, node: str) -> dict[str, object]:
+def _promotion(site: AgentContext, node: str) -> dict[str, object]:
     others = " ".join(name for name in site.addresses if name != node)
     return {
         "notify_type": "post",

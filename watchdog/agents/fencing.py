@@ -10,19 +10,21 @@ from itertools import pairwise
 from typing import Final
 
 from watchdog.agents import running
-from watchdog.agents.calls import ENVIRONMENT, Call, Site
-from watchdog.agents.results import Result, described, is_secret
+from watchdog.agents.calls import ENVIRONMENT, AgentCall, AgentContext
+from watchdog.agents.results import AgentResult, described, is_secret
 from watchdog.service_plan import FencePlan
 
 _is_plain: Final = re.compile(r"[a-z0-9:][a-z0-9_.:-]*").fullmatch
 """Other nodes report the target. It must add no line to the input, and no option."""
 
 
-async def fence(plan: FencePlan, target: str, site: Site, run: running.Run = running.run) -> Result:
+async def fence(
+    plan: FencePlan, target: str, site: AgentContext, run: running.Run = running.run
+) -> AgentResult:
     """Fence the node `target`."""
     address = site.addresses.get(target, "")
     if not _is_plain(target) or (address and not _is_plain(address)):
-        return Result(False, "failed", "its name or its address is invalid")
+        return AgentResult(False, "failed", "its name or its address is invalid")
     argv = tuple(word.replace("{node}", target).replace("{address}", address) for word in plan.argv)
     params = {
         "action": "off",
@@ -36,10 +38,10 @@ async def fence(plan: FencePlan, target: str, site: Site, run: running.Run = run
         "QUORUMDOG_FENCE_ADDRESS": address,
     }
     lines = "".join(f"{name}={value}\n" for name, value in params.items())
-    ended = await run(Call(argv, env, plan.timeout_ms, lines.encode()))
+    ended = await run(AgentCall(argv, env, plan.timeout_ms, lines.encode()))
     ok = ended.code == 0 and not ended.fault
     text = described(ended, _secrets(argv, params))
-    return Result(ok, "stopped" if ok else "failed", text, ended.took_ms)
+    return AgentResult(ok, "stopped" if ok else "failed", text, ended.took_ms)
 
 
 def _secrets(argv: tuple[str, ...], params: dict[str, str]) -> Iterator[str]:

@@ -12,7 +12,7 @@ END: Final = "</resource-agent>"
 _time: Final = re.compile(r"\s*(\d{1,9})\s*([a-z]*)").match
 
 
-class Parameter(NamedTuple):
+class AgentParameter(NamedTuple):
     """One parameter of an agent."""
 
     is_required: bool
@@ -20,17 +20,17 @@ class Parameter(NamedTuple):
     summary: str
 
 
-class MetaData(NamedTuple):
+class AgentMetadata(NamedTuple):
     """The description of an agent. A time that it does not give is 0."""
 
-    parameters: Mapping[str, Parameter]
+    parameters: Mapping[str, AgentParameter]
     timeouts_ms: Mapping[str, int]
     """Of each action that it knows."""
     monitors: Mapping[int, MonitorPlan]
     """By level; of several for one level, the most frequent."""
 
 
-def read(output: str) -> MetaData:
+def read(output: str) -> AgentMetadata:
     """Read the XML in the output of an agent. Raises ValueError."""
     begin, end = output.find("<resource-agent"), output.rfind(END)
     if not 0 <= begin < end:
@@ -46,16 +46,16 @@ def read(output: str) -> MetaData:
         if row.get("name") == "monitor"
     ]
     monitors.sort(key=lambda monitor: (monitor.every_ms > 0, -monitor.every_ms))
-    return MetaData(
+    return AgentMetadata(
         {row.get("name", ""): _parameter(row) for row in root.findall("parameters/parameter")},
         {row.get("name", ""): _ms(row, "timeout") for row in actions},
         {monitor.level: monitor for monitor in monitors},
     )
 
 
-def _parameter(row: ET.Element) -> Parameter:
+def _parameter(row: ET.Element) -> AgentParameter:
     content = row.find("content")
-    return Parameter(
+    return AgentParameter(
         is_required=row.get("required") in {"1", "true"},
         default="" if content is None else content.get("default", ""),
         summary=" ".join(row.findtext("shortdesc", "").split()),

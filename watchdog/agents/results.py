@@ -40,7 +40,7 @@ _ASSIGNED_SECRET: Final = re.compile(r"(pass(?:word|wd)?|secret|token)=[^\s,]+",
 _REASONS: Final = (re.compile(r"ocf-exit-reason:(.+)"), re.compile(r"ERROR: (.+)"))
 
 
-class Ended(NamedTuple):
+class CallExit(NamedTuple):
     """The end of a call."""
 
     code: int
@@ -51,7 +51,7 @@ class Ended(NamedTuple):
     """Why it has no exit code: it could not be started, or its time was over."""
 
 
-class Result(NamedTuple):
+class AgentResult(NamedTuple):
     """What an action has achieved, or what `monitor` has found."""
 
     ok: bool
@@ -64,21 +64,21 @@ class Result(NamedTuple):
     """What to change in the agent; given once."""
 
 
-def result_of(service: ServicePlan, action: Action, ended: Ended) -> Result:
+def result_of(service: ServicePlan, action: Action, ended: CallExit) -> AgentResult:
     """Return the result by the exit code; of a unit, by its state."""
     code, is_ocf = ended.code, service.kind == "ocf"
     meaning = styles.CODES["ocf"][code].meaning if is_ocf and 0 < code < 10 else ""
     text = described(ended, (service.params[name] for name in service.secrets), meaning)
     state: State = "failed"
     if ended.fault:
-        return Result(False, state, text, ended.took_ms)
+        return AgentResult(False, state, text, ended.took_ms)
     if action != "monitor":
         if code == 0:
             state = GOALS.get(action, "running")
         elif is_ocf and (action, code) in ALSO_GOOD:
             state = OCF_STATES[code]
         is_hard = service.kind != "program" and code in HARD_CODES
-        return Result(state != "failed", state, text, ended.took_ms, is_hard)
+        return AgentResult(state != "failed", state, text, ended.took_ms, is_hard)
     if service.kind != "systemd":
         state = (OCF_STATES if is_ocf else LSB_STATES).get(code, state)
     elif code == 0:
@@ -86,10 +86,10 @@ def result_of(service: ServicePlan, action: Action, ended: Ended) -> Result:
         state = UNIT_STATES.get(facts.get("ActiveState", ""), state)
         text = f"{service.target} is {facts.get('ActiveState')} ({facts.get('SubState')})"
     is_hard = is_ocf and code in HARD_CODES
-    return Result(state in {"running", "promoted"}, state, text, ended.took_ms, is_hard)
+    return AgentResult(state in {"running", "promoted"}, state, text, ended.took_ms, is_hard)
 
 
-def described(ended: Ended, secrets: Iterable[str], meaning: str = "") -> str:
+def described(ended: CallExit, secrets: Iterable[str], meaning: str = "") -> str:
     """Return one line: how the call ended, and the line of its output that best says why."""
     output = ended.output
     parts = {line.strip() for secret in secrets for line in secret.splitlines()} - {""}

@@ -14,11 +14,11 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
-from watchdog.agents.calls import ENVIRONMENT, Call
-from watchdog.agents.results import Ended
+from watchdog.agents.calls import ENVIRONMENT, AgentCall
+from watchdog.agents.results import CallExit
 from watchdog.duration import format_ms
 
-Run = Callable[[Call], Awaitable[Ended]]
+Run = Callable[[AgentCall], Awaitable[CallExit]]
 HEAD_MAX: Final = 256 << 10
 """Enough for the longest meta-data."""
 TAIL_MAX: Final = 16 << 10
@@ -29,7 +29,7 @@ _CALLS: Final[set[int]] = set()
 """The children of this process whose exit code a call still needs."""
 
 
-async def run(call: Call, cgroup: str = "", readers: str = "") -> Ended:
+async def run(call: AgentCall, cgroup: str = "", readers: str = "") -> CallExit:
     """Run the call, in the directory `cgroup` of the cgroup file system if one is given.
 
     `readers`: the cgroup for the `cat` that takes the output of its daemons.
@@ -39,9 +39,9 @@ async def run(call: Call, cgroup: str = "", readers: str = "") -> Ended:
     try:
         child = _Child(call, cgroup, readers)
     except OSError as error:
-        return Ended(NO_CODE, "", 0, f"cannot run {call.argv[0]}: {error.strerror}")
+        return CallExit(NO_CODE, "", 0, f"cannot run {call.argv[0]}: {error.strerror}")
     except subprocess.SubprocessError:
-        return Ended(NO_CODE, "", 0, f"cannot run {call.argv[0]} in the cgroup {cgroup}")
+        return CallExit(NO_CODE, "", 0, f"cannot run {call.argv[0]} in the cgroup {cgroup}")
     fault = ""
     try:
         async with asyncio.timeout(call.timeout_ms / 1000):
@@ -50,7 +50,7 @@ async def run(call: Call, cgroup: str = "", readers: str = "") -> Ended:
         fault = f"timed out after {format_ms(call.timeout_ms)}"
     finally:
         output = child.finish(leaves_daemons=call.leaves_daemons)
-    return Ended(child.code, output, round((loop.time() - began) * 1000), fault)
+    return CallExit(child.code, output, round((loop.time() - began) * 1000), fault)
 
 
 def reap_orphans() -> None:
@@ -68,7 +68,7 @@ def reap_orphans() -> None:
 class _Child:
     """The first process of a call, with the beginning and the end of its output."""
 
-    def __init__(self, call: Call, cgroup: str, readers: str) -> None:
+    def __init__(self, call: AgentCall, cgroup: str, readers: str) -> None:
         self._loop = asyncio.get_running_loop()
         self._readers = readers
         self._head = self._tail = b""

@@ -9,7 +9,7 @@ and whose exit code has never said "stopped".  If in doubt, the service runs.
 import re
 from typing import Final
 
-from watchdog.agents.results import Ended, Result, State
+from watchdog.agents.results import AgentResult, CallExit, State
 
 TEXT_MAX: Final = 4096
 LSB_STOPPED: Final = 3
@@ -42,7 +42,7 @@ class StatusText:
         self._has_exit_codes = False
         self._has_advised = False
 
-    def read(self, ended: Ended, result: Result) -> Result:
+    def read(self, ended: CallExit, result: AgentResult) -> AgentResult:
         """Correct the `result` of the exit code by the text."""
         text = ended.output[:TEXT_MAX]
         is_of_systemd = " Loaded: " in text  # it quotes the journal, with words of earlier runs
@@ -63,6 +63,6 @@ class StatusText:
             return self._mismatch(result, "stopped", EXIT_WITH_3)
         return result
 
-    def _mismatch(self, result: Result, state: State, advice: str) -> Result:
+    def _mismatch(self, result: AgentResult, state: State, advice: str) -> AgentResult:
         advice, self._has_advised = "" if self._has_advised else advice, True
         return result._replace(ok=False, state=state, advice=advice)

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from watchdog.agents.agent import Agent
-from watchdog.agents.results import Result, State
+from watchdog.agents.results import AgentResult, State
 
 NOT_STOPPED: Final = (
     "the service runs here, or the agent does not report that it is stopped. Stop it and test "
@@ -35,19 +35,19 @@ STOPPED: Final = (
 )
 
 
-class Step(NamedTuple):
+class TrialStep(NamedTuple):
     """One action of the trial."""
 
     title: str
-    result: Result
+    result: AgentResult
     breach: str
     """The convention that it broke; "" if none."""
 
 
-class Trial:
+class AgentTrial:
     """Tests `agent`, and gives each step to `tell` at once."""
 
-    def __init__(self, agent: Agent, tell: Callable[[Step], None]) -> None:
+    def __init__(self, agent: Agent, tell: Callable[[TrialStep], None]) -> None:
         self._agent = agent
         self._tell = tell
         self._status, self._code = ("monitor", 7) if agent.service.kind == "ocf" else ("status", 3)
@@ -91,9 +91,9 @@ class Trial:
             self._expect(title, await agent.demote(), "running", ROLE)
         self._expect("monitor", await agent.monitor(lowest), "running", DEMOTED)
 
-    def _expect(self, title: str, result: Result, state: State, rule: str) -> bool:
+    def _expect(self, title: str, result: AgentResult, state: State, rule: str) -> bool:
         broken = "" if result.state == state else rule.format(status=self._status, code=self._code)
-        step = Step(title, result, ". ".join(filter(None, (broken, result.advice))))
+        step = TrialStep(title, result, ". ".join(filter(None, (broken, result.advice))))
         self.breaches += bool(step.breach)
         self._tell(step)
         return not broken

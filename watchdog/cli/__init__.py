@@ -70,7 +70,7 @@ ENDS_WITH_READER: Final = ("demo",)
 """Long-running verbs that may end when their reader does: no script needs their exit code."""
 
 
-class Verbs(click.Group):
+class MainGroup(click.Group):
     """The main group; it imports the module of a verb when the verb is used."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -160,7 +160,7 @@ def _use(ctx: click.Context, name: str) -> None:
         }
 
 
-@click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=MainGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="quorumdog", message="%(prog)s %(version)s")
 @click.option(CLUSTER, metavar="NAME", help="Which cluster, on a machine that has several.")
 @click.pass_context

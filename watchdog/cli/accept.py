@@ -15,7 +15,7 @@ from watchdog.cli.configured import FILE_HELP, NODE_HELP, SET_HELP, loaded_or_ex
 from watchdog.cli.local import fail
 from watchdog.cli.resolved import local_node
 from watchdog.cli.stored import memory_of
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 from watchdog.config import membership
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import DEFAULT_FILE
@@ -29,7 +29,7 @@ NEVER_AGAIN: Final = (
 NEXT: Final = "on every node the same; then `systemctl restart quorumdog` on all of them"
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option("--config", "file", default=DEFAULT_FILE, show_default=True, help=FILE_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)

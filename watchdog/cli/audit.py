@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from watchdog import netlink
-from watchdog.config.errors import Problem
+from watchdog.config.errors import OptionProblem
 from watchdog.config.numbers import timing_of
 from watchdog.config.schema import Config
 from watchdog.config.timing import in_ms
@@ -36,7 +36,7 @@ _STATUS: Final = struct.Struct("=II")
 _RULE: Final = struct.Struct(f"=III64I{FIELDS_MAX}I{FIELDS_MAX}I{FIELDS_MAX}I")
 
 
-class Rule(NamedTuple):
+class AuditRule(NamedTuple):
     """One audit rule: its list, and its conditions as (field, operator, value)."""
 
     kernel_list: int
@@ -49,13 +49,13 @@ class Rule(NamedTuple):
         return self.kernel_list == EXCLUDE_LIST and wanted in self.conditions
 
 
-def rule_of(body: bytes) -> Rule:
+def rule_of(body: bytes) -> AuditRule:
     """Parse a rule as the kernel sends it."""
     kernel_list, _, count, *words = _RULE.unpack_from(body)
     fields, values, operators = (
         words[FIELDS_MAX * part : FIELDS_MAX * part + min(count, FIELDS_MAX)] for part in (1, 2, 3)
     )
-    return Rule(kernel_list, tuple(zip(fields, operators, values, strict=True)))
+    return AuditRule(kernel_list, tuple(zip(fields, operators, values, strict=True)))
 
 
 def is_recorded() -> bool:
@@ -83,7 +83,7 @@ def _is_on(kernel: socket.socket) -> bool:
     return False
 
 
-def _rules(kernel: socket.socket) -> Iterator[Rule]:
+def _rules(kernel: socket.socket) -> Iterator[AuditRule]:
     kernel.send(netlink.request(LIST_RULES, 0, 2, b""))
     while True:
         for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE)):
@@ -100,13 +100,13 @@ def _has_daemon() -> bool:
     return False
 
 
-def audit_problem(config: Config) -> Problem:
+def audit_problem(config: Config) -> OptionProblem:
     """Return the warning for an audited machine, with the audit rule to add."""
     beacon_ms = in_ms(timing_of(config.cluster, config.hooks, config.timing))["beacon"]
     a_day = 86_400_000 / beacon_ms * BYTES_OF_A_RENEWAL / 1e9
     program = os.path.realpath(sys.executable)
     rule = f"-a always,exclude -F msgtype=NETFILTER_CFG -F auid=unset -F exe={program}"
-    return Problem(
+    return OptionProblem(
         ("cluster", "gate"),
         f"this machine is audited: while it is coordinator, its log grows by {a_day:.1f} GB a day",
         "each renewal of the kernel gate is recorded, and pushes older records out",

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from watchdog.cli.local import CONFIG_FILE, SOCKET_HELP, Daemon, find
+from watchdog.cli.local import CONFIG_FILE, SOCKET_HELP, DaemonSocket, find
 from watchdog.cli.typed import is_file
 
 NODE_HELP: Final = "Which node this is; otherwise found by its address."
@@ -135,7 +135,7 @@ def restore(
     reset_check(_daemon(ctx, file, socket), name, is_all=is_all)
 
 
-def _daemon(ctx: click.Context, file: str | None, socket: str | None) -> Daemon:
+def _daemon(ctx: click.Context, file: str | None, socket: str | None) -> DaemonSocket:
     """Return the daemon; ends the program if it belongs to another node than --node."""
     above = _above(ctx)
     daemon = find(file or above["file"], above["node"], above["settings"], socket)

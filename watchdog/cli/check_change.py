@@ -10,7 +10,7 @@ from typing import Any, Final, NoReturn
 import click
 
 from lifecheck.settings import ALL_KEYS, DAY_MS, FOR, TIMEOUT_MIN_MS, SettingError, read
-from watchdog.cli.local import REFUSED_CODE, Daemon, fail, printable
+from watchdog.cli.local import REFUSED_CODE, DaemonSocket, fail, printable
 from watchdog.cli.status import rough_duration
 from watchdog.plan import ProbePlan
 
@@ -22,7 +22,7 @@ _ANY: Final = ProbePlan("", DAY_MS, TIMEOUT_MIN_MS, 1, 1, 0, 0, {})
 """A probe for which every single setting is valid; lifecheck compares with the real one."""
 
 
-def set_check(daemon: Daemon, name: str, changes: tuple[str, ...], *, is_all: bool) -> None:
+def set_check(daemon: DaemonSocket, name: str, changes: tuple[str, ...], *, is_all: bool) -> None:
     """Request the changes; ends the program if one is invalid (2) or refused (1)."""
     settings = settings_of(changes)
     if is_all:
@@ -44,7 +44,7 @@ def _said(settings: Mapping[str, str], answer: Mapping[str, Any]) -> str:
     return f"{shown or answer['changed']} for {rough_duration(left_s)}, then as configured again"
 
 
-def reset_check(daemon: Daemon, name: str, *, is_all: bool) -> None:
+def reset_check(daemon: DaemonSocket, name: str, *, is_all: bool) -> None:
     """Request a return to the configured settings."""
     if is_all:
         _everywhere(daemon, name, {})
@@ -53,7 +53,7 @@ def reset_check(daemon: Daemon, name: str, *, is_all: bool) -> None:
     click.echo(printable(f"{name}: {RESET}"))
 
 
-def _everywhere(daemon: Daemon, name: str, settings: Mapping[str, str]) -> None:
+def _everywhere(daemon: DaemonSocket, name: str, settings: Mapping[str, str]) -> None:
     """Print the outcome of each node; ends the program (1) if one has not confirmed the change."""
     if settings:
         fields: dict[str, object] = {"name": name, "settings": settings}

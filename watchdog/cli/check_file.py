@@ -32,7 +32,7 @@ from watchdog.cli.stored import memory_of
 from watchdog.cli.stored_key import keys_of
 from watchdog.config.addresses import find_node, interface_addresses, is_local, machine_addresses
 from watchdog.config.budget import budget
-from watchdog.config.errors import EXIT_FAULTS, ConfigError, Fault, Problem
+from watchdog.config.errors import EXIT_FAULTS, ConfigDiagnostic, ConfigError, OptionProblem
 from watchdog.config.files import (
     check_warnings,
     hook_warnings,
@@ -44,7 +44,7 @@ from watchdog.config.files import (
     pki_warnings,
 )
 from watchdog.config.interfaces import interface_problems
-from watchdog.config.load import Loaded, examine
+from watchdog.config.load import LoadedConfig, examine
 from watchdog.config.membership import is_accepted, read_addresses, reconcile
 from watchdog.config.numbers import final_weights, socket_path
 from watchdog.config.plan import resolve, timing_ms
@@ -60,10 +60,10 @@ ASK_S: Final = 1.0
 
 
 @dataclass(slots=True)
-class Findings:
+class ConfigReport:
     """The valid file, the local node, and everything found so far."""
 
-    loaded: Loaded
+    loaded: LoadedConfig
     name: str | None
     """The name of the local node, if it is known."""
     is_here: bool
@@ -72,8 +72,8 @@ class Findings:
     """Judge as `run --accept-membership` would."""
     is_reload: bool = False
     """A reload changes no membership, so other nodes in the file are no fault."""
-    faults: list[Fault] = field(default_factory=list)
-    warnings: list[Fault] = field(default_factory=list)
+    faults: list[ConfigDiagnostic] = field(default_factory=list)
+    warnings: list[ConfigDiagnostic] = field(default_factory=list)
     unread: list[str] = field(default_factory=list)
     """What could not be checked, and why."""
 
@@ -91,15 +91,15 @@ class Findings:
             and self.config.nodes[self.name].role != "witness"
         )
 
-    def refuse(self, problems: Iterable[Problem | None]) -> None:
+    def refuse(self, problems: Iterable[OptionProblem | None]) -> None:
         """Add faults."""
         self.faults += [self.loaded.fault(problem) for problem in problems if problem is not None]
 
-    def warn(self, problems: Iterable[Problem | None]) -> None:
+    def warn(self, problems: Iterable[OptionProblem | None]) -> None:
         """Add warnings."""
         self.warnings += [self.loaded.fault(problem) for problem in problems if problem is not None]
 
-    def refuse_as_root(self, problems: Iterable[Problem | None]) -> None:
+    def refuse_as_root(self, problems: Iterable[OptionProblem | None]) -> None:
         """Add missing permissions: faults for root, otherwise warnings, as `run` may be by root."""
         (self.refuse if self.is_here and os.geteuid() == 0 else self.warn)(problems)
 
@@ -130,7 +130,9 @@ def check_file(
     sys.exit(STRICT_CODE if strict and found.warnings else 0)
 
 
-def _begin(file: str, node: str | None, settings: tuple[str, ...], *, accepts: bool) -> Findings:
+def _begin(
+    file: str, node: str | None, settings: tuple[str, ...], *, accepts: bool
+) -> ConfigReport:
     """Read the file and find the local node; ends the program if the file has faults."""
     try:
         examined = examine(file, env=os.environ, flags=flags_of(settings))
@@ -142,20 +144,20 @@ def _begin(file: str, node: str | None, settings: tuple[str, ...], *, accepts: b
     machine = machine_addresses()
     name, finding = find_node(loaded.config.nodes, node, machine)
     is_here = name is not None and is_local(loaded.config.nodes[name].address, machine)
-    found = Findings(loaded, name, is_here, accepts, warnings=[*loaded.warnings])
+    found = ConfigReport(loaded, name, is_here, accepts, warnings=[*loaded.warnings])
     is_misspelt = node is not None and name is None
     (found.refuse if is_misspelt else found.warn)([finding])
     return found
 
 
-def _end(faults: Sequence[Fault], code: int) -> NoReturn:
+def _end(faults: Sequence[ConfigDiagnostic], code: int) -> NoReturn:
     for fault in faults:
         click.echo(str(fault))
     click.echo(f"{len(faults)} fault{'s' if len(faults) != 1 else ''}")
     sys.exit(code)
 
 
-def _headline(loaded: Loaded, name: str | None) -> str:
+def _headline(loaded: LoadedConfig, name: str | None) -> str:
     weights = final_weights(loaded.config.cluster, loaded.config.nodes)
     total = sum(weights.values())
     here = f"this is {name}" if name else "this node is not known"
@@ -167,7 +169,7 @@ def _headline(loaded: Loaded, name: str | None) -> str:
 # --- the tests
 
 
-def _key(found: Findings) -> None:
+def _key(found: ConfigReport) -> None:
     if _is_key_hidden(found.config):
         found.unread.append("the authkey, which this user may not read; run it as root")
         return
@@ -178,7 +180,7 @@ def _key(found: Findings) -> None:
         _rotated_key(found)
 
 
-def _rotated_key(found: Findings) -> None:
+def _rotated_key(found: ConfigReport) -> None:
     path, file = ("cluster", "authkey_file"), found.config.cluster.authkey_file
     try:
         keys = keys_of(found.config)
@@ -186,12 +188,12 @@ def _rotated_key(found: Findings) -> None:
         return  # the daemon starts with the key file then, and `status` warns
     except RetiredKeyError:
         why = "the cluster has a newer key, and the node would not start"
-        found.refuse([Problem(path, f"the authkey {file} was retired", why, authkey.FETCH)])
+        found.refuse([OptionProblem(path, f"the authkey {file} was retired", why, authkey.FETCH)])
         return
     if keys.used != keys.configured:
         what = f"the authkey {file} is old: this node uses {authkey.fingerprint(keys.used)}"
         why = "a node that has only this file cannot join"
-        found.warn([Problem(path, what, why, "run `quorumdog key save`")])
+        found.warn([OptionProblem(path, what, why, "run `quorumdog key save`")])
 
 
 def _is_key_hidden(config: Config) -> bool:
@@ -207,21 +209,21 @@ def _is_key_hidden(config: Config) -> bool:
     return False
 
 
-def _certificates(found: Findings) -> None:
+def _certificates(found: ConfigReport) -> None:
     problems = list(pki_problems(found.config))
     found.refuse(problems)
     if not problems:
         found.warn(pki_warnings(found.config))
 
 
-def _rights(found: Findings) -> None:
+def _rights(found: ConfigReport) -> None:
     found.refuse_as_root([vip_problem(found.config, found.name)])
     found.refuse_as_root([cgroup_problem(found.config, found.name)])
     if found.is_here and os.geteuid() == 0:
         found.refuse([scheduling_problem(found.config)])
 
 
-def _programs(found: Findings) -> None:
+def _programs(found: ConfigReport) -> None:
     found.warn(hook_warnings(found.config, found.name))
     found.warn(check_warnings(found.config, found.name))
     found.warn(postgresql_warnings(found.config, found.name))
@@ -229,29 +231,29 @@ def _programs(found: Findings) -> None:
     found.warn(service_warnings(found.config, found.name))
 
 
-def _interfaces(found: Findings) -> None:
+def _interfaces(found: ConfigReport) -> None:
     if found.may_lead_here and found.name is not None:
         found.warn(interface_problems(found.config, found.name, interface_addresses()))
 
 
-def _neighbours(found: Findings) -> None:
+def _neighbours(found: ConfigReport) -> None:
     if found.is_here:
         file = Path(found.loaded.file).absolute()
         found.warn(shared(found.config, file, clusters.known()))
 
 
-def _audit(found: Findings) -> None:
+def _audit(found: ConfigReport) -> None:
     has_gate = found.config.cluster.gate != "none" and found.config.vip
     if found.may_lead_here and has_gate and is_recorded():
         found.warn([audit_problem(found.config)])
 
 
-def _resets(found: Findings) -> None:
+def _resets(found: ConfigReport) -> None:
     if found.may_lead_here:
         found.refuse_as_root(reset_problems(found.config))
 
 
-def _folders(found: Findings) -> None:
+def _folders(found: ConfigReport) -> None:
     """Find paths that should be directories but are not."""
     if not found.is_here:
         return
@@ -260,10 +262,10 @@ def _folders(found: Findings) -> None:
         if os.access(directory, os.F_OK) and not Path(directory).is_dir():
             what = f"{directory} is no directory"
             hint = f"move away what is there, or set another {option}"
-            found.refuse([Problem(("cluster", option), what, "", hint)])
+            found.refuse([OptionProblem(("cluster", option), what, "", hint)])
 
 
-def _socket_group(found: Findings) -> None:
+def _socket_group(found: ConfigReport) -> None:
     group = found.config.ipc.group
     if group is None or not found.is_here:
         return
@@ -272,10 +274,10 @@ def _socket_group(found: Findings) -> None:
     except KeyError:
         what = f"no group is called {group} on this machine"
         hint = f"make it (`groupadd --system {group}`), or name another one"
-        found.refuse([Problem(("ipc", "group"), what, "the daemon would not start", hint)])
+        found.refuse([OptionProblem(("ipc", "group"), what, "the daemon would not start", hint)])
 
 
-def _measured(found: Findings) -> None:
+def _measured(found: ConfigReport) -> None:
     """Warn of what only the running daemon knows: distances, and its database server."""
     if not found.is_here:
         return
@@ -286,18 +288,18 @@ def _measured(found: Findings) -> None:
         return
     measured = {row["name"]: row["rtt_ms"] for row in body["nodes"]}
     what = too_long(measured, timing_ms(found.config)["rtt_max"])
-    found.warn([Problem(("cluster", "timing"), what)] if what else [])
+    found.warn([OptionProblem(("cluster", "timing"), what)] if what else [])
     said = (text for text in body.get("warnings", []) if "PostgreSQL" in text)
-    found.warn(Problem(("postgresql",), text) for text in said)
+    found.warn(OptionProblem(("postgresql",), text) for text in said)
     server = body.get("postgresql") or {}  # earlier versions do not have this field
-    found.warn(Problem(("postgresql",), text) for text in server.get("advice", []))
+    found.warn(OptionProblem(("postgresql",), text) for text in server.get("advice", []))
     found.warn(
-        Problem(("postgresql",), f"PostgreSQL on {one.node}: {one.cause}", "", one.remedy)
+        OptionProblem(("postgresql",), f"PostgreSQL on {one.node}: {one.cause}", "", one.remedy)
         for one in postgresql_problems.in_status(body)
     )
 
 
-def _membership(found: Findings) -> None:
+def _membership(found: ConfigReport) -> None:
     """Compare the members in the file with those that this node has stored and uses."""
     if not found.is_here or found.name is None:
         return
@@ -311,7 +313,9 @@ def _membership(found: Findings) -> None:
             "correct [cluster] name, data_dir or --node; or, if this machine now belongs here for "
             "good, move the file away"
         )
-        found.faults.append(Fault(file, memory.foreign, "the daemon would not start", hint))
+        found.faults.append(
+            ConfigDiagnostic(file, memory.foreign, "the daemon would not start", hint)
+        )
     if found.is_reload:
         return
     if is_accepted(plan, memory.members, memory.term, memory.listed):
@@ -323,10 +327,10 @@ def _membership(found: Findings) -> None:
         found.faults += error.faults
         return
     if alarm is not None:
-        found.warnings.append(Fault(file, alarm))
+        found.warnings.append(ConfigDiagnostic(file, alarm))
 
 
-LOOKS: Final[tuple[Callable[[Findings], None], ...]] = (
+LOOKS: Final[tuple[Callable[[ConfigReport], None], ...]] = (
     _key,
     _certificates,
     _rights,
@@ -345,7 +349,7 @@ RELOAD_LOOKS: Final = tuple(look for look in LOOKS if look is not _measured)
 """Those for a reload, whose reader must not wait for the daemon."""
 
 
-def _print_budget(loaded: Loaded) -> None:
+def _print_budget(loaded: LoadedConfig) -> None:
     head, *lines = budget(loaded.config)
     click.echo(f"time budget ({head}):")
     for line in lines:

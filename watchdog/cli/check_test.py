@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, NoReturn
 
 import click
 
-from lifecheck.probes import Outcome, PingSockets, Probe, make
+from lifecheck.probes import PingSockets, Probe, ProbeOutcome, make
 from lifecheck.processes import matching, procfs
 from watchdog.cli.configured import loaded_or_exit
 from watchdog.cli.local import fail, printable
@@ -24,7 +24,7 @@ from watchdog.cli.privileges import become, unreadable
 from watchdog.config.addresses import find_node, machine_addresses
 from watchdog.config.check_plan import check_row
 from watchdog.config.files import USER
-from watchdog.config.load import Loaded
+from watchdog.config.load import LoadedConfig
 from watchdog.config.options import did_you_mean
 from watchdog.plan import CheckPlan, ProbePlan, check_from
 
@@ -42,7 +42,7 @@ LET_GO_S: Final = 0.5
 """Time in which a run that timed out must close its sockets and files."""
 
 
-class Finding(NamedTuple):
+class ProbeResult(NamedTuple):
     """The result of one probe."""
 
     kind: str
@@ -69,14 +69,14 @@ def run_check(name: str, file: str, settings: tuple[str, ...], user: str | None)
         looking_as = _become(user)
         outcomes = asyncio.run(_run({p: (probes[p], plan.probes[p].timeout_ms) for p in probes}))
     findings = [
-        Finding(probe.kind, *outcomes[index]) if index in outcomes else _processes(probe)
+        ProbeResult(probe.kind, *outcomes[index]) if index in outcomes else _processes(probe)
         for index, probe in enumerate(plan.probes)
     ]
     _print(plan, findings, looking_as)
     sys.exit(0 if all(finding.ok for finding in findings) else DOWN_CODE)
 
 
-def _plan(loaded: Loaded, name: str) -> CheckPlan:
+def _plan(loaded: LoadedConfig, name: str) -> CheckPlan:
     checks = loaded.config.check
     if name not in checks:
         there = f"there are: {', '.join(checks)}" if checks else "the file has none"
@@ -122,14 +122,14 @@ def _become(wanted: str | None) -> str:
     return user
 
 
-async def _run(probes: Mapping[int, tuple[Probe, int]]) -> dict[int, Outcome]:
+async def _run(probes: Mapping[int, tuple[Probe, int]]) -> dict[int, ProbeOutcome]:
     """Run all probes at the same time, each with its own timeout."""
     async with asyncio.TaskGroup() as group:
         runs = {p: group.create_task(_within(group, *probes[p])) for p in probes}
     return {index: run.result() for index, run in runs.items()}
 
 
-async def _within(group: asyncio.TaskGroup, probe: Probe, timeout_ms: int) -> Outcome:
+async def _within(group: asyncio.TaskGroup, probe: Probe, timeout_ms: int) -> ProbeOutcome:
     run = group.create_task(probe.run())
     try:
         await asyncio.wait((run,), timeout=timeout_ms / 1000)
@@ -138,14 +138,14 @@ async def _within(group: asyncio.TaskGroup, probe: Probe, timeout_ms: int) -> Ou
         text = f"timed out after {timeout_ms} ms: {probe.doing}"
         run.cancel()
         await asyncio.wait((run,), timeout=LET_GO_S)
-        return Outcome(ok=False, detail=text)
+        return ProbeOutcome(ok=False, detail=text)
     finally:
         probe.close()
 
 
-def _processes(probe: ProbePlan) -> Finding:
+def _processes(probe: ProbePlan) -> ProbeResult:
     """Look at all processes once; each prefix must match enough processes, as in the daemon."""
-    rule = matching.Rule.of(probe.options)
+    rule = matching.ProcessRule.of(probe.options)
     lines: list[str] = []
     said: list[str] = []
     counts = []
@@ -161,7 +161,7 @@ def _processes(probe: ProbePlan) -> Finding:
     said.append(f"at least {rule.min_count} wanted")
     if os.geteuid() != 0 and not procfs.read("/proc/1/stat", 16):
         said.append(BLIND)
-    return Finding("process", min(counts) >= rule.min_count, "; ".join(said), tuple(lines))
+    return ProbeResult("process", min(counts) >= rule.min_count, "; ".join(said), tuple(lines))
 
 
 def _alike(prefix: str) -> list[str]:
@@ -173,7 +173,7 @@ def _alike(prefix: str) -> list[str]:
     return lines + [f"{match.pid:>7} {match.command}" for match in found[:ALIKE_MAX]]
 
 
-def _print(plan: CheckPlan, findings: Sequence[Finding], looking_as: str) -> None:
+def _print(plan: CheckPlan, findings: Sequence[ProbeResult], looking_as: str) -> None:
     verdict = "UP" if all(finding.ok for finding in findings) else "DOWN"
     user = f", looking as {looking_as}" if looking_as else ""
     action = plan.on_fail.kind + (f":-{plan.on_fail.by}" if plan.on_fail.kind == "priority" else "")

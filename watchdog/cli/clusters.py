@@ -25,7 +25,7 @@ SOCKET: Final = ".s.PGPOOLWD_CMD."
 LISTED_MAX: Final = 1000
 
 
-class Cluster(NamedTuple):
+class LocalCluster(NamedTuple):
     """The ports, directories and VIPs that a configuration file uses on this machine."""
 
     file: Path
@@ -35,14 +35,14 @@ class Cluster(NamedTuple):
     vips: frozenset[str] = frozenset()
 
 
-class Resources(NamedTuple):
+class ClusterDefaults(NamedTuple):
     """Ports and directories for a new cluster: the defaults, unless another cluster has them."""
 
     port: int = PORT
     http_port: int = HTTP_PORT
     data_dir: str = DATA_DIR
     run_dir: str = RUN_DIR
-    beside: tuple[Cluster, ...] = ()
+    beside: tuple[LocalCluster, ...] = ()
     """The other clusters on this machine."""
 
 
@@ -86,7 +86,7 @@ def find(name: str, directory: Path = DIRECTORY) -> Path | None:
     return further
 
 
-def known(directory: Path = DIRECTORY, others: Iterable[Path] = ()) -> Iterator[Cluster]:
+def known(directory: Path = DIRECTORY, others: Iterable[Path] = ()) -> Iterator[LocalCluster]:
     """Yield every cluster with a file in `directory`, in one of its subdirectories, or in `others`.
 
     Directories with a similar name, such as /etc/quorumdog2, are included.
@@ -104,7 +104,7 @@ def siblings(folder: Path) -> list[Path]:
     return [file for file in _below(folder.parent) if file.parent != folder]
 
 
-def free_resources(name: str, folder: Path, found: Iterable[Cluster]) -> Resources:
+def free_resources(name: str, folder: Path, found: Iterable[LocalCluster]) -> ClusterDefaults:
     """Return ports and directories for a new cluster in `folder` that no other cluster uses."""
     others = [cluster for cluster in found if cluster.file.parent != folder]
     ports = {port for cluster in others for port in cluster.ports}
@@ -125,7 +125,7 @@ def free_resources(name: str, folder: Path, found: Iterable[Cluster]) -> Resourc
         names += [f"{default}-{name}-{number}" for number in range(2, len(others) + 3)]
         return next(directory for directory in names if directory not in folders)
 
-    return Resources(
+    return ClusterDefaults(
         free(PORT),
         free(HTTP_PORT + len(others)),  # keep the default ports of the others free too
         unused(DATA_DIR),
@@ -148,7 +148,7 @@ def _is_file(file: Path) -> bool:
     return os.path.isfile(file)  # noqa: PTH113 Path.is_file can raise, this cannot
 
 
-def _read(file: Path) -> Cluster | None:
+def _read(file: Path) -> LocalCluster | None:
     try:
         data = tomllib.loads(decode(file.read_bytes()))
     except (OSError, ValueError, RecursionError):
@@ -157,7 +157,7 @@ def _read(file: Path) -> Cluster | None:
     return _cluster(file, data)
 
 
-def _cluster(file: Path, data: dict[str, Any]) -> Cluster:
+def _cluster(file: Path, data: dict[str, Any]) -> LocalCluster:
     cluster, http = _table(data, "cluster"), _table(data, "http")
     ports = [cluster.get("port", PORT)]
     if "http" in data:
@@ -165,7 +165,7 @@ def _cluster(file: Path, data: dict[str, Any]) -> Cluster:
         ports += [_port(str(http["agent_check"]))] if "agent_check" in http else []
     folders = [cluster.get("data_dir", DATA_DIR), cluster.get("run_dir", RUN_DIR)]
     vips = (_table(_table(data, "vip"), name) for name in _table(data, "vip"))
-    return Cluster(
+    return LocalCluster(
         file,
         str(cluster.get("name", "")),
         frozenset(port for port in ports if isinstance(port, int)),

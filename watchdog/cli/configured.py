@@ -11,8 +11,8 @@ from typing import Final, NoReturn
 
 import click
 
-from watchdog.config.errors import ConfigError, Fault
-from watchdog.config.load import Loaded, load
+from watchdog.config.errors import ConfigDiagnostic, ConfigError
+from watchdog.config.load import LoadedConfig, load
 from watchdog.config.options import OPTIONS
 
 FILE_HELP: Final = "The configuration file."
@@ -33,7 +33,7 @@ def flags_of(settings: Iterable[str]) -> dict[str, str]:
     return found
 
 
-def loaded_or_exit(file: str, settings: Iterable[str] = ()) -> Loaded:
+def loaded_or_exit(file: str, settings: Iterable[str] = ()) -> LoadedConfig:
     """Return the valid configuration; otherwise print all faults and end the program."""
     try:
         return load(file, env=os.environ, flags=flags_of(settings))
@@ -50,13 +50,13 @@ def refuse(error: ConfigError) -> NoReturn:
     sys.exit(error.exit_code)
 
 
-def warn(warnings: Iterable[Fault], *, err: bool = True) -> None:
+def warn(warnings: Iterable[ConfigDiagnostic], *, err: bool = True) -> None:
     """Print warnings."""
     for warning in warnings:
         click.echo(f"warning: {warning}", err=err)
 
 
-def note(notices: Iterable[Fault]) -> None:
+def note(notices: Iterable[ConfigDiagnostic]) -> None:
     """Print notices."""
     for notice in notices:
         click.echo(f"notice: {notice}")

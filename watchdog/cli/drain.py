@@ -16,18 +16,18 @@ from watchdog.cli.local import (
     REFUSED_CODE,
     SET_HELP,
     SOCKET_HELP,
-    Daemon,
+    DaemonSocket,
     fail,
     find,
     printable,
 )
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 
 POLL_S: Final = 0.05
 WAIT_S: Final = 30.0
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.argument("name", metavar="NODE")
 @click.option("--for", "span", metavar="TIME", help=planned.FOR_HELP)
 @click.option("--forever", is_flag=True, help=planned.FOREVER_HELP)
@@ -76,7 +76,7 @@ def command(
         _wait(daemon, name)
 
 
-def _wait(daemon: Daemon, name: str) -> None:
+def _wait(daemon: DaemonSocket, name: str) -> None:
     """Wait until another node than `name` leads."""
     body = daemon.status()
     bound_s = WAIT_S + body.get("handover_timeout_s", 0.0)  # services stop first

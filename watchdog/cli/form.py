@@ -15,12 +15,12 @@ from watchdog.cli.local import (
     NODE_HELP,
     SET_HELP,
     SOCKET_HELP,
-    Daemon,
+    DaemonSocket,
     fail,
     find,
     printable,
 )
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 
 REFUSED: Final = 1
 TIMEOUT_S: Final = 35
@@ -37,7 +37,7 @@ no program can see it:
 """
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option("--without", metavar="NAMES", help=WITHOUT_HELP)
 @click.option("--yes", is_flag=True, help=YES_HELP)
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
@@ -75,7 +75,7 @@ def command(
     click.echo(printable(body.get("MESSAGE") or "accepted"))
 
 
-def _leave_out(daemon: Daemon, names: list[str], *, is_sure: bool) -> dict[str, object]:
+def _leave_out(daemon: DaemonSocket, names: list[str], *, is_sure: bool) -> dict[str, object]:
     listed = ", ".join(names)
     if not is_sure:
         click.echo(CONDITIONS.format(names=listed))

@@ -12,22 +12,22 @@ from typing import Any, Final
 import click
 
 from ipc.client import UnreachableError
-from watchdog.cli.local import Daemon, find, printable
+from watchdog.cli.local import DaemonSocket, find, printable
 from watchdog.history.file import NAME, HistoryFile
-from watchdog.history.page import LOCAL_SIZE, Query, packed
+from watchdog.history.page import LOCAL_SIZE, HistoryQuery, packed
 from watchdog.history.reading import Fields
 
 NOT_ASKED: Final = "not asked, because the daemon on this machine does not answer"
 
 
-class Asker:
+class HistoryFetcher:
     """Call it with the fields of a request; it returns the body of the reply."""
 
     def __init__(
         self, config: str, node: str | None, settings: tuple[str, ...], socket: str | None
     ) -> None:
         """The options of the command line. With a `socket`, no files are read."""
-        self._daemon: Daemon = find(config, node, settings, socket)
+        self._daemon: DaemonSocket = find(config, node, settings, socket)
         self._options = None if socket else (config, node, settings)
         self._nodes: list[str] = []
         """This node and the others, if only the files of this one can be read."""
@@ -65,7 +65,7 @@ class Asker:
     def _stored(self, file: HistoryFile, fields: Fields) -> Mapping[str, Any]:
         """The same body as the daemon would return."""
         name, *others = self._nodes
-        query = Query(
+        query = HistoryQuery(
             LOCAL_SIZE,
             int(str(fields.get("before", 0))),
             int(str(fields.get("until_ms", 0))),

@@ -9,7 +9,7 @@ from typing import Final
 
 import click
 
-from watchdog.cli.histories import Asker
+from watchdog.cli.histories import HistoryFetcher
 from watchdog.cli.local import (
     CONFIG_FILE,
     CONFIG_HELP,
@@ -20,10 +20,10 @@ from watchdog.cli.local import (
 )
 from watchdog.cli.moments import moment, read_moment
 from watchdog.cli.stdout import has_reader
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 from watchdog.history.answers import event_json, histories_in, move_json
 from watchdog.history.causes import explain
-from watchdog.history.moves import Event, NodeHistory, find, in_order
+from watchdog.history.moves import NodeEvent, NodeHistory, find, in_order
 from watchdog.history.reading import everything, near, run
 
 DEFAULT_SINCE: Final = "24h"
@@ -33,7 +33,7 @@ TOGETHER: Final = 1000
 STDOUT: Final = 1
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
@@ -68,7 +68,7 @@ def command(
     if only_moves and follow:
         raise click.UsageError("--follow shows events; leave --moves out")
     since_ms = read_moment(since, datetime.now().astimezone())
-    asker = Asker(config, node, settings, socket)
+    asker = HistoryFetcher(config, node, settings, socket)
     histories = run(everything(since_ms), asker)
     for one in histories:
         if one.fault:
@@ -95,14 +95,14 @@ def _print_moves(histories: list[NodeHistory], since_ms: int, *, as_json: bool) 
         click.echo(printable(line))
 
 
-def _print_events(events: list[Event], *, as_json: bool) -> None:
+def _print_events(events: list[NodeEvent], *, as_json: bool) -> None:
     for start in range(0, len(events), TOGETHER):
         part = events[start : start + TOGETHER]
         texts = (json.dumps(event_json(e)) if as_json else " ".join(_words(e)) for e in part)
         click.echo("\n".join(map(printable, texts)))
 
 
-def _words(event: Event) -> Iterator[str]:
+def _words(event: NodeEvent) -> Iterator[str]:
     entry = event.entry
     yield f"{moment(event.at_ms)}  {event.history.name}  {entry.part}  {entry.event}"
     for name, value in entry.fields.items():
@@ -110,7 +110,7 @@ def _words(event: Event) -> Iterator[str]:
         yield f"{name}={json.dumps(text, ensure_ascii=False) if ' ' in text or not text else text}"
 
 
-def _follow(asker: Asker, histories: list[NodeHistory], *, as_json: bool) -> None:
+def _follow(asker: HistoryFetcher, histories: list[NodeHistory], *, as_json: bool) -> None:
     """Print new entries until the reader is gone. Each poll reads one page of each node."""
     last = {one.name: one.entries[-1].no if one.entries else 0 for one in histories}
     while has_reader(STDOUT):

@@ -21,7 +21,7 @@ from watchdog.cli.local import fail
 from watchdog.cli.resolved import local_node
 from watchdog.cli.typed import HintingGroup
 from watchdog.config.errors import ConfigError
-from watchdog.config.load import DEFAULT_FILE, Loaded
+from watchdog.config.load import DEFAULT_FILE, LoadedConfig
 from watchdog.config.plan import resolve
 from watchdog.guardian.programs import hook_start
 from watchdog.plan import Plan, parse_plan
@@ -32,7 +32,7 @@ FAILED_CODE: Final = 1
 UMASK: Final = 0o077
 
 
-class Test(click.Command):
+class HookTestCommand(click.Command):
     """The command; it also accepts spellings such as `de-escalation` and `Escalation`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -50,7 +50,7 @@ def command() -> None:
     """Try a hook with a made-up event."""
 
 
-@command.command(cls=Test)
+@command.command(cls=HookTestCommand)
 @click.argument("kind", type=click.Choice(KINDS))
 @click.option("--config", "file", default=DEFAULT_FILE, show_default=True, help=FILE_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
@@ -78,7 +78,7 @@ def test(*, kind: str, file: str, node: str | None, dry_run: bool, here: bool) -
         return
     words = _words(plan, argv, kind)
     _feed(event)
-    if isinstance(unit, under_unit.Unit):
+    if isinstance(unit, under_unit.InstalledUnit):
         click.echo(f"(with the restrictions of {unit.name}; --here runs it without)", err=True)
         sys.exit(under_unit.run(unit, _bounded(words, environment)))
     if not here:
@@ -87,7 +87,7 @@ def test(*, kind: str, file: str, node: str | None, dry_run: bool, here: bool) -
     _become(words, environment)
 
 
-def _plan(loaded: Loaded, node: str | None) -> dict[str, Any]:
+def _plan(loaded: LoadedConfig, node: str | None) -> dict[str, Any]:
     try:
         return resolve(loaded, local_node(loaded, node), env=os.environ)
     except ConfigError as error:
@@ -101,7 +101,7 @@ def _parsed(plan: Mapping[str, Any]) -> Plan:
 def event_of(plan: Mapping[str, Any], kind: str) -> dict[str, str | int]:
     """Return an example event, which the hook gets as JSON; only state_change has states."""
     old, new = ("STANDBY", "COORDINATOR") if kind == "state_change" else ("", "")
-    facts = hook_start.Facts(
+    facts = hook_start.HookData(
         event=kind,
         epoch=1,
         deadline_ms=_bound_ms(plan, kind),
@@ -129,11 +129,11 @@ def _print(
     environment: Mapping[str, str],
     event: str,
     user: str | None,
-    unit: under_unit.Unit | str,
+    unit: under_unit.InstalledUnit | str,
 ) -> None:
     click.echo(f"argv: {' '.join(argv)}")
     click.echo(f"user: {user or 'as the guardian'}")
-    bound_by = unit.name if isinstance(unit, under_unit.Unit) else f"none ({unit})"
+    bound_by = unit.name if isinstance(unit, under_unit.InstalledUnit) else f"none ({unit})"
     click.echo(f"restrictions of a unit: {bound_by}")
     click.echo("environment:")
     for name, value in environment.items():

@@ -15,10 +15,10 @@ from watchdog.cli.local import (
     find,
     printable,
 )
-from watchdog.cli.typed import Verb, text
+from watchdog.cli.typed import HintingCommand, text
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.argument("name", metavar="NODE")
 @click.argument("verdict", type=click.Choice(["dead", "alive"], case_sensitive=False))
 @click.option("-m", "--message", default="", callback=text, help="Why, for the log and `status`.")

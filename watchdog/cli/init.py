@@ -25,11 +25,11 @@ from watchdog.cli.configured import note, refuse, warn
 from watchdog.cli.key import write_key
 from watchdog.cli.local import fail
 from watchdog.cli.privileges import best_scheduling
-from watchdog.cli.repeating import Repeating, once
+from watchdog.cli.repeating import RepeatedOptionsCommand, once
 from watchdog.cli.unit import starting
 from watchdog.config.addresses import interface_addresses, is_local, machine_addresses
-from watchdog.config.errors import ConfigError, Fault
-from watchdog.config.load import Loaded, examine
+from watchdog.config.errors import ConfigDiagnostic, ConfigError
+from watchdog.config.load import LoadedConfig, examine
 from watchdog.config.timing import PROFILES
 from watchdog.config.values import is_name
 
@@ -46,7 +46,7 @@ NODES_FORM: Final = "NAME=ADDRESS,..."
 VIP_FORM: Final = "ADDRESS/PREFIX@INTERFACE"
 
 
-@click.command(cls=Repeating)
+@click.command(cls=RepeatedOptionsCommand)
 @click.option(
     "--nodes", required=True, multiple=True, metavar=NODES_FORM, help="Every node, best first."
 )
@@ -126,8 +126,8 @@ def command(
     _refuse_unwritable(folder)
     _write(file, key, text)
     click.echo(f"wrote {file} and {key}")
-    warn(Fault(str(file), w.what, w.why, w.hint) for w in loaded.warnings)
-    note(Fault(str(file), n.what, n.why, n.hint) for n in loaded.notices)
+    warn(ConfigDiagnostic(str(file), w.what, w.why, w.hint) for w in loaded.warnings)
+    note(ConfigDiagnostic(str(file), n.what, n.why, n.hint) for n in loaded.notices)
     _print_resources(resources)
     _print_rest(members, file, key)
 
@@ -140,7 +140,7 @@ def render(
     members: dict[str, str],
     witnesses: Iterable[str],
     vips: Iterable[tuple[str, str]],
-    resources: clusters.Resources,
+    resources: clusters.ClusterDefaults,
     check: Iterable[str],
 ) -> str:
     """Return the text of the configuration; the first node gets the highest priority."""
@@ -152,7 +152,7 @@ def render(
         f'timing = "{timing}"',
         f'scheduling = "{scheduling}"',
     ]
-    own = clusters.Resources()
+    own = clusters.ClusterDefaults()
     for option in ("port", "data_dir", "run_dir"):
         value = getattr(resources, option)
         if value != getattr(own, option):
@@ -302,7 +302,7 @@ def _refuse_existing(file: Path, *, is_named: bool) -> None:
     fail(FAILED_CODE, f"{file} exists already and is not overwritten", *advice)
 
 
-def _refuse_taken(vips: Iterable[tuple[str, str]], resources: clusters.Resources) -> None:
+def _refuse_taken(vips: Iterable[tuple[str, str]], resources: clusters.ClusterDefaults) -> None:
     """Refuse a VIP of another cluster: it would have two holders."""
     for cluster in resources.beside:
         for address, _ in vips:
@@ -314,7 +314,7 @@ def _refuse_taken(vips: Iterable[tuple[str, str]], resources: clusters.Resources
                 )
 
 
-def _examined(text: str) -> Loaded:
+def _examined(text: str) -> LoadedConfig:
     """Validate the text before it is written; with faults the program ends (2)."""
     with tempfile.TemporaryDirectory() as folder:
         draft = Path(folder, clusters.FILE_NAME)
@@ -328,9 +328,11 @@ def _examined(text: str) -> Loaded:
     return found.loaded
 
 
-def _unplaced(faults: Iterable[Fault]) -> ConfigError:
+def _unplaced(faults: Iterable[ConfigDiagnostic]) -> ConfigError:
     """Remove the line numbers from faults: the user has never seen this text."""
-    return ConfigError(Fault("init", fault.what, fault.why, fault.hint) for fault in faults)
+    return ConfigError(
+        ConfigDiagnostic("init", fault.what, fault.why, fault.hint) for fault in faults
+    )
 
 
 def _write(file: Path, key: Path, text: str) -> None:
@@ -351,7 +353,7 @@ def _write(file: Path, key: Path, text: str) -> None:
         undo.pop_all()
 
 
-def _print_resources(resources: clusters.Resources) -> None:
+def _print_resources(resources: clusters.ClusterDefaults) -> None:
     if resources.beside:
         names = ", ".join(cluster.name or str(cluster.file) for cluster in resources.beside)
         click.echo(

@@ -18,7 +18,7 @@ from watchdog.cli.local import (
     REFUSED_CODE,
     SET_HELP,
     SOCKET_HELP,
-    Daemon,
+    DaemonSocket,
     fail,
     find,
     printable,
@@ -124,7 +124,7 @@ def retire(
         click.echo(f"Next: `quorumdog key save` on {', '.join(key['unsaved'])}.", err=as_json)
 
 
-def _daemon(daemon: Daemon) -> Daemon:
+def _daemon(daemon: DaemonSocket) -> DaemonSocket:
     """Return the daemon; ends the program if it cannot rotate."""
     if "key" not in daemon.status():
         advice = "upgrade and restart it, one node after the other, standbys first"
@@ -137,7 +137,7 @@ def _is_rotated(key: dict[str, Any]) -> bool:
 
 
 def _watch(
-    daemon: Daemon, timeout_s: float, is_done: Callable[[dict[str, Any]], bool]
+    daemon: DaemonSocket, timeout_s: float, is_done: Callable[[dict[str, Any]], bool]
 ) -> dict[str, Any]:
     """Return `key` of the status when it is done, or when the time is over."""
     end_s = time.monotonic() + timeout_s

@@ -9,11 +9,11 @@ import click
 from ipc import client
 from watchdog import authkey, private_file, remedies
 from watchdog.cli.configured import FILE_HELP, SET_HELP, loaded_or_exit, refuse
-from watchdog.cli.local import CONFIG_FILE, REFUSED_CODE, Daemon, fail, find
-from watchdog.cli.stored_key import Keys, keys_of
+from watchdog.cli.local import CONFIG_FILE, REFUSED_CODE, DaemonSocket, fail, find
+from watchdog.cli.stored_key import LocalKeys, keys_of
 from watchdog.config.errors import ConfigError
 from watchdog.config.files import CREDENTIAL, CREDENTIALS_ENV, key_problems
-from watchdog.config.load import Loaded
+from watchdog.config.load import LoadedConfig
 from watchdog.wire import keyring
 
 
@@ -58,7 +58,7 @@ def save(*, file: str | None, config: str, settings: tuple[str, ...]) -> None:
             client.call(daemon.socket, "key_saved", {"fingerprint": fingerprint}, key=daemon.key)
 
 
-def _compare(daemon: Daemon, fingerprint: str) -> None:
+def _compare(daemon: DaemonSocket, fingerprint: str) -> None:
     """End the program if a running daemon uses another key than the files give."""
     try:
         key = client.call(daemon.socket, "status", key=daemon.key).get("key")
@@ -73,7 +73,7 @@ def _compare(daemon: Daemon, fingerprint: str) -> None:
         )
 
 
-def _keys(loaded: Loaded) -> Keys:
+def _keys(loaded: LoadedConfig) -> LocalKeys:
     cluster = loaded.config.cluster
     if problems := list(key_problems(loaded.config, os.environ)):
         refuse(ConfigError([loaded.fault(problem) for problem in problems]))

@@ -34,7 +34,7 @@ REFUSED_CODE: Final = 1
 
 
 @dataclass(frozen=True, slots=True)
-class Daemon:
+class DaemonSocket:
     """The control socket of the daemon, and the key that it needs, if any."""
 
     socket: Path
@@ -142,7 +142,9 @@ def _first(nodes: Mapping[str, Any]) -> object:
     return nodes["WatchdogNodes"][0]["NodeName"]
 
 
-def find(config: str, node: str | None, settings: tuple[str, ...], socket: str | None) -> Daemon:
+def find(
+    config: str, node: str | None, settings: tuple[str, ...], socket: str | None
+) -> DaemonSocket:
     """Return the daemon for these options; ends the program (3) if the file cannot be read.
 
     The file is not needed if a socket is given. It is also not needed if only the socket is
@@ -151,13 +153,13 @@ def find(config: str, node: str | None, settings: tuple[str, ...], socket: str |
     for setting in settings:
         _given(setting)
     if socket is not None and not os.access(config, os.R_OK):
-        return Daemon(Path(socket), None, config, node)
+        return DaemonSocket(Path(socket), None, config, node)
     tables = {} if _is_for_others(config) else _read(config)
     ipc = _table(tables, "ipc")
     path = Path(socket) if socket else socket_in(tables, config, settings)
     if not tables and not os.access(path, os.R_OK | os.W_OK):
         tables = _read(config)
-    return Daemon(path, _key(ipc.get("authkey_file")), config, node)
+    return DaemonSocket(path, _key(ipc.get("authkey_file")), config, node)
 
 
 def socket_in(tables: dict[str, Any], config: str, settings: tuple[str, ...]) -> Path:

@@ -6,13 +6,13 @@ Rule: the files are compared, so that `check` can warn before the second daemon 
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from watchdog.cli.clusters import Cluster
+from watchdog.cli.clusters import LocalCluster
+from watchdog.config.errors import OptionProblem
 from watchdog.config.errors import Path as ConfigPath
-from watchdog.config.errors import Problem
 from watchdog.config.schema import Config
 
 
-def shared(config: Config, file: Path, found: Iterable[Cluster]) -> Iterator[Problem]:
+def shared(config: Config, file: Path, found: Iterable[LocalCluster]) -> Iterator[OptionProblem]:
     """Find everything in this configuration that another cluster of this machine uses too.
 
     Files with the same cluster name are skipped: they are copies of this one.
@@ -35,7 +35,7 @@ def shared(config: Config, file: Path, found: Iterable[Cluster]) -> Iterator[Pro
             continue
         for path, value in own:
             if value in other.ports | other.folders | other.vips:
-                yield Problem(
+                yield OptionProblem(
                     path,
                     f"`{'.'.join(path)}` {value} is also that of the cluster {other.name} "
                     f"({other.file})",

@@ -20,7 +20,7 @@ from watchdog.cli.local import (
     fail,
     find,
 )
-from watchdog.cli.node_change import Change
+from watchdog.cli.node_change import MemberOperation
 from watchdog.cli.typed import HintingGroup
 from watchdog.config.addresses import broadcasts, interface_addresses
 
@@ -127,7 +127,7 @@ def _carry_out(
     status = daemon.status()
     if "remove" in fields:
         fields["remove"] = [typed.node(word, status["nodes"]) for word in fields["remove"]]
-    change = Change(daemon, status, {**fields, "tie_breaker": tie_breaker}, timeout)
+    change = MemberOperation(daemon, status, {**fields, "tie_breaker": tie_breaker}, timeout)
     if dry_run:
         change.foresee()
     else:

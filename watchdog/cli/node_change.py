@@ -11,7 +11,7 @@ from typing import Any, Final
 import click
 
 from watchdog.cli import planned, switchover
-from watchdog.cli.local import REFUSED_CODE, Daemon, fail, printable
+from watchdog.cli.local import REFUSED_CODE, DaemonSocket, fail, printable
 from watchdog.cli.status import SETTLED
 
 VERB: Final = "change_members"
@@ -23,11 +23,11 @@ DIAL_S: Final = 1.0
 Body = Mapping[str, Any]
 
 
-class Change:
+class MemberOperation:
     """One change. `fields`: those of the request. `status`: from before the change."""
 
     def __init__(
-        self, daemon: Daemon, status: Body, fields: dict[str, Any], timeout_s: float
+        self, daemon: DaemonSocket, status: Body, fields: dict[str, Any], timeout_s: float
     ) -> None:
         if "membership" not in status:
             advice = "upgrade and restart the nodes one after the other, standbys first"

@@ -18,14 +18,14 @@ from watchdog.cli.local import (
     printable,
 )
 from watchdog.cli.table import table
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 
 SCHEMA: Final = 1
 QUORUM: Final = {1: "yes", -1: "no", -2: "yes, but nobody leads"}
 HEADINGS: Final = ("ID", "NODE", "ADDRESS", "PGPOOL", "STATE", "NAME OF STATE", "PRI")
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)

@@ -9,7 +9,7 @@ import click
 
 from watchdog.cli import planned
 from watchdog.cli.local import CONFIG_FILE, CONFIG_HELP, NODE_HELP, SET_HELP, SOCKET_HELP, find
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 
 STILL: Final = """\
 Checks, verdicts, priorities and failback move nothing now. Elections go on: a coordinator that dies
@@ -17,7 +17,7 @@ or loses its lease still gives up the VIPs, and another node takes them, one wit
 first. `quorumdog resume` ends the pause."""
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option("--for", "span", metavar="TIME", help=planned.FOR_HELP)
 @click.option("--forever", is_flag=True, help=planned.FOREVER_HELP)
 @click.option("--reason", default="", callback=planned.reason, help=planned.REASON_HELP)

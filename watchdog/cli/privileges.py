@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from watchdog.config.errors import Problem
+from watchdog.config.errors import OptionProblem
 from watchdog.config.schema import Config
 
 CAP_NET_ADMIN: Final = 12
@@ -87,13 +87,13 @@ def best_scheduling() -> str:
     return next(kind for kind in ORDER if scheduling_refusal(kind) is None)
 
 
-def scheduling_problem(config: Config) -> Problem | None:
+def scheduling_problem(config: Config) -> OptionProblem | None:
     """Return a problem if the configured scheduling class is not allowed here."""
     kind = config.cluster.scheduling
     refusal = scheduling_refusal(kind)
     if refusal is None:
         return None
-    return Problem(
+    return OptionProblem(
         ("cluster", "scheduling"),
         f'scheduling = "{kind}" is not permitted to this process ({refusal})',
         "all nodes reckon with how late this one can be, and the file says how late",
@@ -102,14 +102,14 @@ def scheduling_problem(config: Config) -> Problem | None:
     )
 
 
-def vip_problem(config: Config, node: str | None) -> Problem | None:
+def vip_problem(config: Config, node: str | None) -> OptionProblem | None:
     """Return a problem if there are VIPs and this process may not add addresses."""
     if not config.vip or (node is not None and config.nodes[node].role == "witness"):
         return None
     if has_capability(CAP_NET_ADMIN) and has_capability(CAP_NET_RAW):
         return None
     name = next(iter(config.vip))
-    return Problem(
+    return OptionProblem(
         ("vip", name),
         f"[vip.{name}] needs the right to add addresses, which this process does not have",
         "adding an address takes CAP_NET_ADMIN, announcing it takes CAP_NET_RAW",
@@ -117,19 +117,19 @@ def vip_problem(config: Config, node: str | None) -> Problem | None:
     )
 
 
-def reset_problems(config: Config, trigger: str = SYSRQ_TRIGGER) -> Iterator[Problem]:
+def reset_problems(config: Config, trigger: str = SYSRQ_TRIGGER) -> Iterator[OptionProblem]:
     """Find configured ways to reset this machine that cannot work."""
     device = config.cluster.watchdog_device
     fault = _device_fault(device) if device else ""
     if fault:
-        yield Problem(
+        yield OptionProblem(
             ("cluster", "watchdog_device"),
             f"{device} {fault}",
             "this node would refuse to start",
             "load the driver of the machine's watchdog; `wdctl` shows what there is",
         )
     if config.cluster.self_fence == "sysrq" and not os.access(trigger, os.W_OK):
-        yield Problem(
+        yield OptionProblem(
             ("cluster", "self_fence"),
             f"{trigger} is not there, or may not be written to by this process",
             "this node would refuse to start",

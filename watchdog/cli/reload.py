@@ -21,8 +21,8 @@ import click
 from ipc import client
 from ipc.key import clean
 from watchdog.cli import clusters, local
-from watchdog.cli.local import REFUSED_CODE, Daemon, fail, printable
-from watchdog.cli.typed import Verb
+from watchdog.cli.local import REFUSED_CODE, DaemonSocket, fail, printable
+from watchdog.cli.typed import HintingCommand
 from watchdog.config.text import decode
 
 ANSWER_S: Final = 35.0
@@ -33,7 +33,7 @@ START_PAUSE_S: Final = 0.1
 _PLACE: Final = re.compile(r"^\s*(?:run_dir|port)\s*=.*$", re.MULTILINE)
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option("--config", default=local.CONFIG_FILE, show_default=True, help=local.CONFIG_HELP)
 @click.option("--node", metavar="NAME", help=local.NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=local.SET_HELP)
@@ -101,7 +101,7 @@ def lines(body: Mapping[str, Any], unit: str) -> Iterator[str]:
         yield "dry run: nothing was changed"
 
 
-def _ask(daemon: Daemon, fields: dict[str, object]) -> dict[str, Any]:
+def _ask(daemon: DaemonSocket, fields: dict[str, object]) -> dict[str, Any]:
     try:
         return client.call(daemon.socket, "reload", fields, key=daemon.key, timeout_s=ANSWER_S)
     except client.UnreachableError as error:
@@ -137,7 +137,7 @@ def _socket_of(pid: int | None) -> str | None:
         fail(local.UNREACHABLE_CODE, f"process {pid} is no running quorumdog", advice)
 
 
-def _find(config: str, settings: tuple[str, ...], socket: str | None) -> Daemon:
+def _find(config: str, settings: tuple[str, ...], socket: str | None) -> DaemonSocket:
     tables = _tables(config)
     path = Path(socket) if socket else local.socket_in(tables, config, settings)
     if not socket and not os.access(path, os.F_OK):
@@ -147,7 +147,7 @@ def _find(config: str, settings: tuple[str, ...], socket: str | None) -> Daemon:
             if os.access(other, os.F_OK):
                 path = other
                 break
-    daemon = Daemon(path, None, config)
+    daemon = DaemonSocket(path, None, config)
     with contextlib.suppress(OSError, ValueError, LookupError, TypeError):  # root needs no key
         return replace(daemon, key=clean(Path(tables["ipc"]["authkey_file"]).read_bytes()).decode())
     return daemon

@@ -13,7 +13,7 @@ SPREADING: Final = frozenset({"--nodes", "--vip", "--witness"})
 """Options that also take all following words, until the next option."""
 
 
-class Repeating(click.Command):
+class RepeatedOptionsCommand(click.Command):
     """A command without arguments; all its options have values."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

@@ -14,10 +14,10 @@ import click
 
 from watchdog import __version__, clock, packets
 from watchdog.cli.local import UNREACHABLE_CODE, fail, printable
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 from watchdog.core import effects, events, messages
 from watchdog.instant import MS, Instant
-from watchdog.recording import Recording, RecordingError, Replayed, Start
+from watchdog.recording import RecordedStart, Recording, RecordingError, ReplayedStep, recorded_name
 
 DIFFERS_CODE: Final = 1
 REFUSED_CODE: Final = 2
@@ -37,7 +37,7 @@ HELLO: Final = ("state", "leader", "term", "unfit", "alarms")
 BYTES_SHOWN: Final = 4
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option("--all", "shows_all", is_flag=True, help="Also steps that only renew the lease.")
 def command(*, file: Path, shows_all: bool) -> None:
@@ -75,7 +75,7 @@ def _replay(recording: Recording, *, shows_all: bool) -> None:
         click.echo("the recording ends too early: the disk was full or too slow", err=True)
 
 
-def _is_news(step: Replayed) -> bool:
+def _is_news(step: ReplayedStep) -> bool:
     match step.event:
         case events.MessageReceived(message=message):
             is_routine = _is_chatter(message)
@@ -95,7 +95,7 @@ def _is_chatter(message: messages.Message) -> bool:
     return is_renewal or isinstance(message, CHATTER)
 
 
-def _differs(recording: Recording, step: Replayed) -> None:
+def _differs(recording: Recording, step: ReplayedStep) -> None:
     when = f"{_time(recording.start, step.now)} {_words(step.event)}"
     made_by = f"the recording is of version {recording.version}, this is {__version__}"
     recorded = "; ".join(_words(effect) for effect in step.recorded) or "nothing"
@@ -104,14 +104,14 @@ def _differs(recording: Recording, step: Replayed) -> None:
     fail(DIFFERS_CODE, what, f"recorded: {recorded}", f"now: {now}", made_by)
 
 
-def _time(start: Start, now: Instant) -> str:
+def _time(start: RecordedStart, now: Instant) -> str:
     """Return the date and time, as in the log."""
     return clock.timestamp(start.wall_ms + (now.boot_ns - start.now.boot_ns) // MS)
 
 
 def _words(value: object) -> str:
     """Return an event, effect or message as one line: its name and its fields."""
-    return printable(" ".join([type(value).__name__, *_fields(value)]))
+    return printable(" ".join([recorded_name(type(value)), *_fields(value)]))
 
 
 def _fields(value: object) -> Iterator[str]:
@@ -136,8 +136,8 @@ def _value(value: object) -> str:
         case tuple() if not hasattr(value, "_fields"):
             return f"[{','.join(_value(item) for item in value)}]"
         case tuple():
-            return f"{type(value).__name__}({', '.join(_fields(value))})"
+            return f"{recorded_name(type(value))}({', '.join(_fields(value))})"
         case _ if is_dataclass(value):
-            return f"{type(value).__name__}({', '.join(_fields(value))})"
+            return f"{recorded_name(type(value))}({', '.join(_fields(value))})"
         case _:
             return str(value)

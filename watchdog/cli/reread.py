@@ -18,11 +18,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.cli.check_file import RELOAD_LOOKS, Findings
+from watchdog.cli.check_file import RELOAD_LOOKS, ConfigReport
 from watchdog.cli.configured import flags_of
 from watchdog.cli.resolved import source_of
 from watchdog.config import reloading
-from watchdog.config.errors import EXIT_FAULTS, ConfigError, Problem
+from watchdog.config.errors import EXIT_FAULTS, ConfigError, OptionProblem
 from watchdog.config.files import (
     USER,
     hook_marks,
@@ -77,15 +77,15 @@ def _refusal(error: ConfigError) -> dict[str, Any]:
     return report
 
 
-def _checked(running: Mapping[str, Any]) -> Findings:
+def _checked(running: Mapping[str, Any]) -> ConfigReport:
     source = running["source"]
     loaded = load(source["file"], env=os.environ, flags=flags_of(source["settings"]))
     name = running["node"]
     if name not in loaded.config.nodes:
         what = f"this daemon is the node {name}, which is not in [nodes]"
         hint = "put it back; if it has left the cluster, stop this daemon"
-        raise ConfigError([loaded.fault(Problem(("nodes",), what, hint=hint))])
-    found = Findings(loaded, name, is_here=True, is_reload=True, warnings=[*loaded.warnings])
+        raise ConfigError([loaded.fault(OptionProblem(("nodes",), what, hint=hint))])
+    found = ConfigReport(loaded, name, is_here=True, is_reload=True, warnings=[*loaded.warnings])
     for look in RELOAD_LOOKS:
         look(found)
     if not found.faults:
@@ -96,7 +96,7 @@ def _checked(running: Mapping[str, Any]) -> Findings:
     return found
 
 
-def _next(running: Mapping[str, Any], found: Findings) -> reloading.Reloaded:
+def _next(running: Mapping[str, Any], found: ConfigReport) -> reloading.ReloadResult:
     wanted = resolve(found.loaded, running["node"], env=os.environ)
     wanted["source"] = source_of(found.loaded, ())
     wanted["node_process"]["hook_marks"] = hook_marks(found.config)
@@ -108,14 +108,16 @@ def _next(running: Mapping[str, Any], found: Findings) -> reloading.Reloaded:
         raise ConfigError(found.faults, EXIT_REFUSED)
     made = reloading.reloaded(running, wanted, found.config)
     if len(json.dumps(made.plan)) > PLAN_SIZE_MAX:
-        problem = Problem((), "is too large for the daemon", hint="use fewer or shorter checks")
+        problem = OptionProblem(
+            (), "is too large for the daemon", hint="use fewer or shorter checks"
+        )
         raise ConfigError([found.loaded.fault(problem)], EXIT_FAULTS)
     return made
 
 
 def _broken_checks(
     running: Mapping[str, Any], wanted: Mapping[str, Any], config: Config
-) -> Iterator[Problem]:
+) -> Iterator[OptionProblem]:
     """Find new or changed checks with a program that cannot run."""
     old, new = ((plan["lifecheck"] or {}).get("checks", []) for plan in (running, wanted))
     why = "a check that cannot work could move the VIPs"
@@ -126,7 +128,7 @@ def _broken_checks(
                 yield replace(problem, why=problem.why or why)
 
 
-def _dead_links(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[Problem]:
+def _dead_links(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[OptionProblem]:
     """Find new VIPs on an interface without a link."""
     known = {(vip["address"], vip["interface"]) for vip in running["vips"]}
     for vip in () if running["witness"] else wanted["vips"]:
@@ -135,7 +137,7 @@ def _dead_links(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterat
             what = f"{name} is down or has no carrier"
             why = "all VIPs would move away from this node because of the new one"
             hint = f"bring the link up (`ip link show {name}`), and reload again"
-            yield Problem(("vip", vip["name"], "interface"), what, why, hint)
+            yield OptionProblem(("vip", vip["name"], "interface"), what, why, hint)
 
 
 def _is_dead(interface: str) -> bool:
@@ -147,17 +149,19 @@ def _is_dead(interface: str) -> bool:
     return not IFREQ.unpack(answer)[1] & IFF_RUNNING
 
 
-def _bad_ports(old: Mapping[str, Any] | None, new: Mapping[str, Any] | None) -> Iterator[Problem]:
+def _bad_ports(
+    old: Mapping[str, Any] | None, new: Mapping[str, Any] | None
+) -> Iterator[OptionProblem]:
     """Find new ports of [http] that cannot be opened: the old ones would close for nothing."""
     ours = {port for _, port in _places(old).values()}
     for option, (address, port) in _places(new).items():
         if port not in ours and _is_taken(address, port):
             what = f"another program listens on {address} port {port}"
             hint = f"choose another port, or see which program it is: `ss -ltnp sport = {port}`"
-            yield Problem(("http", option), what, hint=hint)
+            yield OptionProblem(("http", option), what, hint=hint)
         elif port not in ours and port < (least := _least_port()):
             what = f"the health port has no privileges, so it cannot listen on port {port}"
-            yield Problem(("http", option), what, hint=f"choose a port from {least} on")
+            yield OptionProblem(("http", option), what, hint=f"choose a port from {least} on")
 
 
 def _least_port() -> int:
@@ -197,7 +201,7 @@ def _restore_owners(node: NodePlan) -> None:
     """`systemctl reload` gives the RuntimeDirectory= and StateDirectory= of a drop-in to root."""
     if os.environ.keys() & {"RUNTIME_DIRECTORY", "STATE_DIRECTORY"}:
         # The node process reports a folder that it cannot use, and this reload may correct it.
-        with contextlib.suppress(OSError, folders.FolderError):
+        with contextlib.suppress(OSError, folders.DirectoryError):
             folders.take_back(node, account_for(node.user)[0])
 
 

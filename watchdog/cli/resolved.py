@@ -12,7 +12,7 @@ from watchdog.cli.configured import loaded_or_exit, refuse, warn
 from watchdog.cli.privileges import scheduling_problem, vip_problem
 from watchdog.cli.stored import memory_of
 from watchdog.config.addresses import find_node, machine_addresses
-from watchdog.config.errors import ConfigError, Problem
+from watchdog.config.errors import ConfigError, OptionProblem
 from watchdog.config.files import (
     check_warnings,
     hook_marks,
@@ -23,7 +23,7 @@ from watchdog.config.files import (
     pki_problems,
     socket_key,
 )
-from watchdog.config.load import Loaded
+from watchdog.config.load import LoadedConfig
 from watchdog.config.membership import is_accepted, read_addresses, reconcile, version_of
 from watchdog.config.plan import digest_of, resolve
 from watchdog.config.postgresql import owner_of, postgresql_warnings
@@ -74,7 +74,7 @@ def plan_or_exit(
         refuse(error)
 
 
-def source_of(loaded: Loaded, settings: Iterable[str]) -> dict[str, Any]:
+def source_of(loaded: LoadedConfig, settings: Iterable[str]) -> dict[str, Any]:
     """Return what a reload needs to read the file again, and to name the differences."""
     options = options_of(loaded.config)
     if (key := socket_key(loaded.config, os.environ)) is not None:
@@ -83,7 +83,7 @@ def source_of(loaded: Loaded, settings: Iterable[str]) -> dict[str, Any]:
     return {"file": file, "settings": list(settings), "options": options, "number": 0}
 
 
-def local_node(loaded: Loaded, wanted: str | None) -> str:
+def local_node(loaded: LoadedConfig, wanted: str | None) -> str:
     """Return the name of the local node. Raises ConfigError if it is unknown."""
     name, problem = find_node(loaded.config.nodes, wanted, machine_addresses())
     if name is None:
@@ -94,13 +94,13 @@ def local_node(loaded: Loaded, wanted: str | None) -> str:
     return name
 
 
-def _refuse_unfit(loaded: Loaded, node: str) -> None:
+def _refuse_unfit(loaded: LoadedConfig, node: str) -> None:
     found = [loaded.fault(problem) for problem in _unfit(loaded, node)]
     if found:
         raise ConfigError(found)
 
 
-def _unfit(loaded: Loaded, node: str) -> Iterator[Problem]:
+def _unfit(loaded: LoadedConfig, node: str) -> Iterator[OptionProblem]:
     yield from key_problems(loaded.config, os.environ)
     yield from pki_problems(loaded.config)
     yield from service_problems(loaded.config, node)

@@ -4,10 +4,10 @@ import click
 
 from watchdog.cli import planned
 from watchdog.cli.local import CONFIG_FILE, CONFIG_HELP, NODE_HELP, SET_HELP, SOCKET_HELP, find
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)

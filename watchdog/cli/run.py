@@ -19,7 +19,7 @@ from watchdog.cli.configured import FILE_HELP, NODE_HELP, SET_HELP
 from watchdog.cli.local import fail
 from watchdog.cli.resolved import plan_or_exit
 from watchdog.cli.stderr import nonblocking_stderr
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 from watchdog.config import membership
 from watchdog.config.load import DEFAULT_FILE
 from watchdog.guardian import locks
@@ -29,7 +29,7 @@ EXIT_FAULT: Final = 1
 PARTS: Final = ("guardian", "shell", "core", "wire")
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option("--config", "file", default=DEFAULT_FILE, show_default=True, help=FILE_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)

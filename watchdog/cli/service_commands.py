@@ -17,9 +17,9 @@ import click
 
 from watchdog import service_view
 from watchdog.cli import local, planned, service_lines, typed
-from watchdog.cli.local import REFUSED_CODE, Daemon, fail, printable
+from watchdog.cli.local import REFUSED_CODE, DaemonSocket, fail, printable
 from watchdog.cli.table import columns, cut
-from watchdog.service_view import UP, Service
+from watchdog.service_view import UP, ServiceStatus
 
 WIDTH: Final = 100
 POLL_S: Final = 0.05
@@ -137,7 +137,7 @@ def test(name: str, *, force: bool, **where: Any) -> None:
     sys.exit(try_agent(name, force=force, **where))
 
 
-def _known(body: Mapping[str, Any]) -> list[Service]:
+def _known(body: Mapping[str, Any]) -> list[ServiceStatus]:
     """Return the services; ends the program if the node knows none."""
     found = service_view.services(body)
     if not found:
@@ -150,14 +150,14 @@ def _known(body: Mapping[str, Any]) -> list[Service]:
     return found
 
 
-def _named(body: Mapping[str, Any], name: str) -> Service:
+def _named(body: Mapping[str, Any], name: str) -> ServiceStatus:
     known = {service.name: service for service in _known(body)}
     if name not in known:
         fail(REFUSED_CODE, f"there is no service {name!r}", f"there are: {', '.join(known)}")
     return known[name]
 
 
-def _order(daemon: Daemon, action: str, name: str, reason: str = "") -> str:
+def _order(daemon: DaemonSocket, action: str, name: str, reason: str = "") -> str:
     fields: dict[str, object] = {"action": action, "by": planned.user(), "reason": reason}
     return daemon.order("service", fields | ({"name": name} if name else {}), f"service {action}")
 
@@ -190,7 +190,7 @@ def _carry_out(action: str, *, name: str, reason: str, no_wait: bool, **where: A
     fail(REFUSED_CODE, f"the {action} of {name} has not finished within {bound_s:g} s", advice)
 
 
-def _is_done(action: str, before: Service, now: Service) -> bool:
+def _is_done(action: str, before: ServiceStatus, now: ServiceStatus) -> bool:
     if action == "stop":
         return all(place.state in {"stopped", "failed"} for place in now.places.values())
     starts = {node: place.starts for node, place in before.places.items()}
@@ -198,7 +198,7 @@ def _is_done(action: str, before: Service, now: Service) -> bool:
     return now.is_up and (action == "start" or is_new)
 
 
-def _hindrance(body: Mapping[str, Any], now: Service) -> str:
+def _hindrance(body: Mapping[str, Any], now: ServiceStatus) -> str:
     """Return why a start does not begin, if waiting would not help; otherwise ""."""
     place = now.places.get(body["local" if now.where == "everywhere" else "coordinator"])
     if place is None:
@@ -213,7 +213,7 @@ def _hindrance(body: Mapping[str, Any], now: Service) -> str:
     )
 
 
-def _failure(action: str, before: Service, now: Service) -> str:
+def _failure(action: str, before: ServiceStatus, now: ServiceStatus) -> str:
     """Return what has gone wrong since the order; "" if it may still succeed."""
     for node, place in now.places.items():
         if place.state == "stop_failed":

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from watchdog import service_view
 from watchdog.cli.table import fitted
-from watchdog.service_view import UP, Service
+from watchdog.service_view import UP, ServiceStatus
 
 HEADINGS: Final = ("SERVICE", "STATE", "NODE", "FAILED", "PROBE HERE", "AGENT")
 SPARE: Final = ("AGENT", "PROBE HERE")
@@ -44,7 +44,7 @@ def lines(body: Mapping[str, Any]) -> Iterator[str]:
                 yield f"service {name} on {node}: {'; '.join(said)}"
 
 
-def nodes_of(service: Service) -> str:
+def nodes_of(service: ServiceStatus) -> str:
     """Return where it runs; for one that is promoted, the other nodes follow in brackets."""
     up = [node for node, place in service.places.items() if place.state in UP]
     if service.where == "everywhere" or not service.node or service.state == "stopped":
@@ -53,7 +53,7 @@ def nodes_of(service: Service) -> str:
     return f"{service.node} (also runs on {others})" if others else service.node
 
 
-def _row(service: Service) -> tuple[str, ...]:
+def _row(service: ServiceStatus) -> tuple[str, ...]:
     probe = "-"
     if service.probe_ms is not None and service.probe_timeout_ms is not None:
         probe = f"{service.probe_ms:.0f} ms of {service.probe_timeout_ms / 1000:g} s"
@@ -61,7 +61,7 @@ def _row(service: Service) -> tuple[str, ...]:
     return service.name, state, nodes, _failures(service), probe, service.agent
 
 
-def _failures(service: Service) -> str:
+def _failures(service: ServiceStatus) -> str:
     counts = ((node, place.fail_count) for node, place in service.places.items())
     return ", ".join(f"{count} on {node}" for node, count in counts if count) or "0"
 

@@ -17,10 +17,10 @@ import click
 from ipc.client import RefusedError, UnreachableError, call
 from watchdog import service_view
 from watchdog.agents.agent import Agent, unit_of
-from watchdog.agents.calls import Site
-from watchdog.agents.trial import Step, Trial
+from watchdog.agents.calls import AgentContext
+from watchdog.agents.trial import AgentTrial, TrialStep
 from watchdog.cli.configured import loaded_or_exit, refuse
-from watchdog.cli.local import REFUSED_CODE, Daemon, fail, find
+from watchdog.cli.local import REFUSED_CODE, DaemonSocket, fail, find
 from watchdog.config.addresses import find_node, machine_addresses
 from watchdog.config.errors import ConfigError
 from watchdog.config.services import agent_problems, service_plan
@@ -61,8 +61,8 @@ def try_agent(
         click.echo(f"  the test does not start what it needs: {', '.join(service.after)}")
     addresses = {key: row.address for key, row in nodes.items() if row.role != "witness"}
     with tempfile.TemporaryDirectory(prefix="quorumdog-service-") as folder:
-        site = Site(here or next(iter(addresses)), addresses, folder)
-        trial = Trial(Agent(service, site), _print)
+        site = AgentContext(here or next(iter(addresses)), addresses, folder)
+        trial = AgentTrial(Agent(service, site), _print)
         with _unit_allowed(name, loaded.config.cluster.data_dir):
             asyncio.run(trial.run())
     if trial.breaches:
@@ -87,7 +87,7 @@ def _unit_allowed(name: str, data_dir: str) -> Iterator[None]:
         yield
 
 
-def _refuse_if_in_use(service: ServicePlan, daemon: Daemon, data_dir: str) -> None:
+def _refuse_if_in_use(service: ServicePlan, daemon: DaemonSocket, data_dir: str) -> None:
     name = service.name
     try:
         body: dict[str, Any] = call(daemon.socket, "status", key=daemon.key)
@@ -117,7 +117,7 @@ def _refuse_if_in_use(service: ServicePlan, daemon: Daemon, data_dir: str) -> No
         )
 
 
-def _print(step: Step) -> None:
+def _print(step: TrialStep) -> None:
     result, verdict = step.result, "WRONG" if step.breach else "ok"
     click.echo(f"  {verdict:6}{step.title:14}{result.took_ms:6} ms  {result.state:9} {result.text}")
     for line in textwrap.wrap(step.breach, 92):

@@ -26,7 +26,7 @@ from watchdog.cli.local import (
 )
 from watchdog.cli.stdout import has_reader
 from watchdog.cli.table import columns, cut, fitted
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 from watchdog.history.causes import DATABASE
 
 WIDTH: Final = 100
@@ -69,7 +69,7 @@ HOUR_S: Final = 60 * MINUTE_S
 DAY_S: Final = 24 * HOUR_S
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)

@@ -16,7 +16,7 @@ FILE_NAME: Final = "state"
 
 
 @dataclass(frozen=True, slots=True)
-class Memory:
+class StoredState:
     """Content of the state file; all fields are empty if nothing was stored yet."""
 
     members: Stored | None = None
@@ -30,7 +30,7 @@ class Memory:
     """The whole list, from the first `quorumdog node` command on."""
 
 
-def memory_of(plan: Mapping[str, Any]) -> Memory:
+def memory_of(plan: Mapping[str, Any]) -> StoredState:
     """Read the state file of this plan.
 
     A damaged file counts as empty: the node process will then ask its peers.
@@ -39,17 +39,17 @@ def memory_of(plan: Mapping[str, Any]) -> Memory:
     try:
         raw = _read(file)
     except PermissionError:
-        return Memory(hidden=f"uid {os.geteuid()} may not read {file}")
+        return StoredState(hidden=f"uid {os.geteuid()} may not read {file}")
     loaded = slots.choose(raw, bytes.fromhex(plan["cluster_id"]), plan["node"])
-    if loaded.fault is slots.Fault.FOREIGN:
-        return Memory(foreign=f"{file} is not this node's: {loaded.detail}")
+    if loaded.fault is slots.SlotDamage.FOREIGN:
+        return StoredState(foreign=f"{file} is not this node's: {loaded.detail}")
     if loaded.payload is None or loaded.fault is not None:
-        return Memory()
+        return StoredState()
     try:
         record = unpack_record(loaded.payload)
-        return Memory(record.members or None, record.term, listed=record.membership)
+        return StoredState(record.members or None, record.term, listed=record.membership)
     except RecordError:
-        return Memory()
+        return StoredState()
 
 
 def _read(file: Path) -> bytes:

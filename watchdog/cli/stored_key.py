@@ -14,7 +14,7 @@ from watchdog.config.schema import Config
 from watchdog.wire import keyring
 
 
-class Keys(NamedTuple):
+class LocalKeys(NamedTuple):
     """The key in `authkey_file`, and the key that the daemon uses with that file."""
 
     configured: bytes
@@ -23,7 +23,7 @@ class Keys(NamedTuple):
     """There is a newer key, which is not in use yet."""
 
 
-def keys_of(config: Config) -> Keys:
+def keys_of(config: Config) -> LocalKeys:
     """Read both files. Raises OSError, KeyringError, RetiredKeyError.
 
     Call it only if `key_problems` has found nothing.
@@ -33,9 +33,9 @@ def keys_of(config: Config) -> Keys:
     try:
         data = private_file.read(Path(cluster.data_dir, keyring.FILE_NAME), keyring.SIZE_MAX)
     except FileNotFoundError:
-        return Keys(secret, secret)
+        return LocalKeys(secret, secret)
     cluster_id = numbers.cluster_id(cluster.name)
     ring = keyring.unpack_ring(data, keyring.key_of(secret, cluster_id), cluster_id)
     if ring is None:
-        return Keys(secret, secret)
-    return Keys(secret, ring.used.secret, ring.new is not None)
+        return LocalKeys(secret, secret)
+    return LocalKeys(secret, ring.used.secret, ring.new is not None)

@@ -20,13 +20,13 @@ from watchdog.cli.local import (
     REFUSED_CODE,
     SET_HELP,
     SOCKET_HELP,
-    Daemon,
+    DaemonSocket,
     fail,
     find,
     printable,
 )
 from watchdog.cli.moments import read_coming, short_moment
-from watchdog.cli.typed import Verb, text
+from watchdog.cli.typed import HintingCommand, text
 
 ANSWER_S: Final = 35.0
 POLL_S: Final = 0.05
@@ -36,7 +36,7 @@ SETTLED_S: Final = 0.5
 HANDOVER_FAILED: Final = "HANDOVER_FAILED"
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.argument("node_to", metavar="[TO]", required=False)
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
@@ -129,7 +129,7 @@ def _shown(at_ms: int) -> str:
     return f"at {short_moment(datetime.fromtimestamp(at_ms / 1000, UTC), datetime.now(UTC))}"
 
 
-def _plan(daemon: Daemon, to: str | None, at_ms: int, reason: str) -> None:
+def _plan(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> None:
     fields: dict[str, object] = {
         "to": to,
         "in_ms": at_ms - time.time_ns() // 1_000_000,
@@ -140,7 +140,7 @@ def _plan(daemon: Daemon, to: str | None, at_ms: int, reason: str) -> None:
     click.echo(f"{answer} {_shown(at_ms)}; `{planned.ENDS['switchover']}` takes it back")
 
 
-def wait_for_taker(daemon: Daemon, before: str | None) -> str:
+def wait_for_taker(daemon: DaemonSocket, before: str | None) -> str:
     """Wait for another coordinator. The old one may have to end a database server first."""
     started_s = time.monotonic()
     while True:
@@ -167,7 +167,7 @@ def _failure(body: Mapping[str, Any], before: str | None) -> str:
     return next(texts, f"{before} leads on: `quorumdog status` there says why")
 
 
-def wait_for_hook(daemon: Daemon, taker: str) -> None:
+def wait_for_hook(daemon: DaemonSocket, taker: str) -> None:
     """Wait until `taker` has the VIPs and its hook has succeeded; ends the program on a failure.
 
     The guardian ends a hook that takes too long. Daemons of earlier versions do not report hooks.

@@ -17,12 +17,12 @@ from watchdog.cli.local import (
     find,
     printable,
 )
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 
 ANSWER_S = 10.0
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)

@@ -38,7 +38,7 @@ class HintingGroup(click.Group):
         return super().resolve_command(ctx, args)
 
 
-class Verb(click.Command):
+class HintingCommand(click.Command):
     """A command that explains what to type instead of an extra word."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

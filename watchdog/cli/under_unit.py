@@ -42,7 +42,7 @@ MEANT_EMPTY: Final = ("CapabilityBoundingSet",)
 OUTPUTS: Final = {1: "Output", 2: "Error"}
 
 
-class Unit(NamedTuple):
+class InstalledUnit(NamedTuple):
     """An installed unit, and the properties that restrict its programs."""
 
     name: str
@@ -58,7 +58,7 @@ def unit_of(file: str) -> str:
     return f"quorumdog@{match[1]}.service" if match else ""
 
 
-def installed(file: str) -> Unit | str:
+def installed(file: str) -> InstalledUnit | str:
     """Return the unit with its restrictions, or the reason why that is not possible."""
     name = unit_of(file)
     if not name:
@@ -75,7 +75,7 @@ def installed(file: str) -> Unit | str:
         return f"{name} is not installed"
     if os.geteuid() != 0:
         return f"only root can have those of {name}"
-    return Unit(name, tuple(_properties(said)))
+    return InstalledUnit(name, tuple(_properties(said)))
 
 
 def _properties(said: Mapping[str, str]) -> Iterator[str]:
@@ -88,7 +88,7 @@ def _properties(said: Mapping[str, str]) -> Iterator[str]:
             yield f"ReadWritePaths=-{root}/{folder.partition(':')[0]}"
 
 
-def run(unit: Unit, words: Sequence[str]) -> int:
+def run(unit: InstalledUnit, words: Sequence[str]) -> int:
     """Run `words` under the restrictions, with our input and output. Return the exit code.
 
     It uses files and a oneshot service, because systemd-run's --pipe and --wait need D-Bus, which a

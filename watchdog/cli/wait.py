@@ -20,12 +20,12 @@ from watchdog.cli.local import (
     REFUSED_CODE,
     SET_HELP,
     SOCKET_HELP,
-    Daemon,
+    DaemonSocket,
     fail,
     find,
     printable,
 )
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 
 NAME: Final = "wait"
 USAGE_CODE: Final = 2
@@ -54,7 +54,7 @@ def seconds(_: click.Context, __: click.Parameter, text: str) -> float:
     return ms / 1000
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option(
     "--state",
     type=click.Choice(list(STATES), case_sensitive=False),
@@ -136,7 +136,10 @@ def command(
 
 
 def wait(
-    daemon: Daemon, subscription: Subscription, conditions: Sequence[Condition], deadline_s: float
+    daemon: DaemonSocket,
+    subscription: Subscription,
+    conditions: Sequence[Condition],
+    deadline_s: float,
 ) -> Nodes:
     """Return the node list that meets all conditions, or the last one at `deadline_s`."""
     while True:
@@ -148,7 +151,7 @@ def wait(
         subscription = _reconnect(daemon, gone, deadline_s)
 
 
-def _reconnect(daemon: Daemon, gone: UnreachableError, deadline_s: float) -> Subscription:
+def _reconnect(daemon: DaemonSocket, gone: UnreachableError, deadline_s: float) -> Subscription:
     """Connect to the daemon again; ends the program (3) if that fails until the deadline."""
     while (left_s := deadline_s - time.monotonic()) > 0:
         time.sleep(min(AGAIN_S, left_s))

@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from watchdog.cli.histories import Asker
+from watchdog.cli.histories import HistoryFetcher
 from watchdog.cli.local import (
     CONFIG_FILE,
     CONFIG_HELP,
@@ -22,7 +22,7 @@ from watchdog.cli.local import (
     printable,
 )
 from watchdog.cli.moments import moment, read_moment
-from watchdog.cli.typed import Verb
+from watchdog.cli.typed import HintingCommand
 from watchdog.history.answers import why_json
 from watchdog.history.causes import Explanation, explain
 from watchdog.history.reading import last_move, nearest_move, run
@@ -30,7 +30,7 @@ from watchdog.history.reading import last_move, nearest_move, run
 LAST_MAX: Final = 1000
 
 
-@click.command(cls=Verb)
+@click.command(cls=HintingCommand)
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
@@ -63,7 +63,7 @@ def command(
     """
     at_ms = None if at is None else read_moment(at, datetime.now().astimezone())
     steps = last_move(last) if at_ms is None else nearest_move(at_ms)
-    move, known, is_first, histories = run(steps, Asker(config, node, settings, socket))
+    move, known, is_first, histories = run(steps, HistoryFetcher(config, node, settings, socket))
     if move is None:
         text = f"the histories of all nodes have {known} moves"
         silent = [f"{one.name}: {one.fault}" for one in histories if one.fault]

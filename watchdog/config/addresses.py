@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from watchdog import netlink
-from watchdog.config.errors import Problem
+from watchdog.config.errors import OptionProblem
 from watchdog.config.options import did_you_mean
-from watchdog.config.schema import Node
+from watchdog.config.schema import NodeConfig
 from watchdog.netlink import (
     ADDRESS,
     IFA_ADDRESS,
@@ -107,8 +107,8 @@ def is_local(address: str, machine: Iterable[str]) -> bool:
 
 
 def find_node(
-    nodes: Mapping[str, Node], wanted: str | None, machine: frozenset[str]
-) -> tuple[str | None, Problem | None]:
+    nodes: Mapping[str, NodeConfig], wanted: str | None, machine: frozenset[str]
+) -> tuple[str | None, OptionProblem | None]:
     """Return the local node's name or a problem; with --node possibly both: then a warning."""
     if wanted is not None:
         return _named(nodes, wanted, machine)
@@ -117,14 +117,14 @@ def find_node(
         return here[0], None
     listed = ", ".join(f"{name} {node.address}" for name, node in nodes.items())
     if here:
-        return None, Problem(
+        return None, OptionProblem(
             ("nodes",),
             f"several nodes have addresses of this machine: {', '.join(here)}",
             "the local node is found by its address",
             f"say which one this is: --node {here[0]}",
         )
     have = ", ".join(sorted(a for a in machine if not ipaddress.ip_address(a).is_link_local))
-    return None, Problem(
+    return None, OptionProblem(
         ("nodes",),
         f"no node has an address of this machine ({listed}; this machine has {have})",
         "the local node is found by its address",
@@ -133,15 +133,15 @@ def find_node(
 
 
 def _named(
-    nodes: Mapping[str, Node], wanted: str, machine: frozenset[str]
-) -> tuple[str | None, Problem | None]:
+    nodes: Mapping[str, NodeConfig], wanted: str, machine: frozenset[str]
+) -> tuple[str | None, OptionProblem | None]:
     if wanted not in nodes:
         hint = did_you_mean(wanted, nodes) or f"there are: {', '.join(nodes)}"
-        return None, Problem(("nodes",), f"there is no node `{wanted}` (--node)", "", hint)
+        return None, OptionProblem(("nodes",), f"there is no node `{wanted}` (--node)", "", hint)
     address = nodes[wanted].address
     if is_local(address, machine):
         return wanted, None
-    return wanted, Problem(
+    return wanted, OptionProblem(
         ("nodes", wanted, "address"),
         f"`{wanted}` has the address {address}, which this machine does not have now",
         "the node stays in IN_NW_TROUBLE until the address is there",

@@ -5,9 +5,9 @@ one vote. docs/configuration.md explains them.
 """
 
 from watchdog.config.check_rules import AGAIN_MS
-from watchdog.config.check_schema import Check, LogGrowthProbe, Probe, ProcessProbe
+from watchdog.config.check_schema import CheckConfig, LogGrowthOptions, ProbeConfig, ProcessOptions
 from watchdog.config.numbers import counts_gate, timing_of
-from watchdog.config.schema import Cluster, Config
+from watchdog.config.schema import ClusterConfig, Config
 from watchdog.config.timing import in_ms, outage_ms
 from watchdog.duration import format_ms
 
@@ -41,7 +41,7 @@ def budget(config: Config) -> list[str]:
     return [f"timing {kind}, scheduling {config.cluster.scheduling}", *lines]
 
 
-def _gate(cluster: Cluster, ticket_ms: int) -> str:
+def _gate(cluster: ClusterConfig, ticket_ms: int) -> str:
     if not counts_gate(cluster):
         return "kernel gate: none; a frozen machine's VIP may answer beyond hard"
     where = "on every node, or it refuses to start" if cluster.gate == "nft" else "where it works"
@@ -50,7 +50,7 @@ def _gate(cluster: Cluster, ticket_ms: int) -> str:
     )
 
 
-def _watchdog(cluster: Cluster) -> str:
+def _watchdog(cluster: ClusterConfig) -> str:
     fence = {
         "off": "",
         "watchdog": "; it also resets a node that cannot go off",
@@ -65,20 +65,20 @@ def _watchdog(cluster: Cluster) -> str:
     )
 
 
-def _check(name: str, check: Check) -> str:
+def _check(name: str, check: CheckConfig) -> str:
     """Return how long after a failure the check is DOWN at the latest, for each probe."""
     kind, by = check.reaction()
     times = ", ".join(f"{probe.kind} {_seen_after(probe)}" for probe in check.probes)
     return f"check {name}: DOWN by {times}; then {kind}{f':-{by}' if by else ''}"
 
 
-def _seen_after(probe: Probe) -> str:
+def _seen_after(probe: ProbeConfig) -> str:
     rhythm = probe.rhythm()
-    if isinstance(probe.options, ProcessProbe) and rhythm.fails == 1:
+    if isinstance(probe.options, ProcessOptions) and rhythm.fails == 1:
         absent_for = probe.options.absent_for
         return f"after {format_ms(absent_for)}" if absent_for else "at once"
     again = max(min(rhythm.every, AGAIN_MS), rhythm.timeout)
     worst = rhythm.every + rhythm.fails * again
-    if isinstance(probe.options, LogGrowthProbe):
+    if isinstance(probe.options, LogGrowthOptions):
         worst += probe.options.within
     return f"within {worst / 1000:g} s"

@@ -44,23 +44,23 @@ def visible(text: str) -> str:
     return "".join(map(_seen, text))
 
 
-class Odd(NamedTuple):
+class SuspiciousCharacter(NamedTuple):
     """One odd character: its name and position, and how to correct it."""
 
     what: str
     hint: str
 
 
-def first_odd(text: str, mended: str) -> Odd | None:
+def first_odd(text: str, mended: str) -> SuspiciousCharacter | None:
     """Return the first character that `plain` or `visible` changed in `mended`, or None."""
     for place, char in enumerate(text):
         if not char.isascii() and not mended.startswith(text[: place + 1]):
             what = f"{named(char)} as character {place + 1}"
             typed = LOOK_ALIKES.get(char) or mended[place : place + 1]
             if not _seen(char) or not typed:
-                return Odd(what, "remove it")
+                return SuspiciousCharacter(what, "remove it")
             blank = "type an ordinary space there"
-            return Odd(what, blank if typed == " " else f"type {typed} there")
+            return SuspiciousCharacter(what, blank if typed == " " else f"type {typed} there")
     return None
 
 

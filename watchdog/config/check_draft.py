@@ -15,13 +15,13 @@ from watchdog.config.check_schema import (
     KINDS,
     PROBES_MAX,
     PROCESS_KEYS,
-    Check,
+    CheckConfig,
     CheckOptions,
-    Pace,
-    Probe,
+    ProbeConfig,
     ProbeKind,
+    ProbeTimingOptions,
 )
-from watchdog.config.errors import Path, Problem, dotted
+from watchdog.config.errors import OptionProblem, Path, dotted
 from watchdog.config.options import did_you_mean
 from watchdog.config.suggestions import with_suggestions
 from watchdog.config.translate import problems, unknown, wrong_type
@@ -29,16 +29,16 @@ from watchdog.config.translate import problems, unknown, wrong_type
 Model = TypeVar("Model", bound=BaseModel)
 
 _OWN = frozenset(CheckOptions.model_fields)
-_PACE = frozenset(Pace.model_fields)
+_PACE = frozenset(ProbeTimingOptions.model_fields)
 _WHY_ONE = "each probe has its own pace, so two of them need a table each"
 _EXAMPLE = 'write for example process = "/usr/bin/postgres -D" or tcp = "127.0.0.1:5432"'
 
 
 @dataclass
-class _Reading:
+class _CheckParser:
     """Collects the faults."""
 
-    faults: list[Problem] = field(default_factory=list)
+    faults: list[OptionProblem] = field(default_factory=list)
 
     def validated(self, model: type[Model], path: Path, value: object) -> Model | None:
         """Return the validated model; None if it has faults, which are recorded."""
@@ -50,12 +50,12 @@ class _Reading:
 
     def fault(self, path: Path, what: str, why: str = "", hint: str = "") -> None:
         """Record a fault."""
-        self.faults.append(Problem(path, what, why, hint))
+        self.faults.append(OptionProblem(path, what, why, hint))
 
 
-def read_check(name: str, raw: Mapping[str, Any]) -> tuple[Check | None, list[Problem]]:
+def read_check(name: str, raw: Mapping[str, Any]) -> tuple[CheckConfig | None, list[OptionProblem]]:
     """Read `[check.NAME]` with its probes. The check is None if there are faults."""
-    reading, path = _Reading(), ("check", name)
+    reading, path = _CheckParser(), ("check", name)
     own = {key: value for key, value in raw.items() if key in _OWN}
     options = reading.validated(CheckOptions, path, own)
     rest = {key: value for key, value in raw.items() if key not in _OWN}
@@ -67,10 +67,10 @@ def read_check(name: str, raw: Mapping[str, Any]) -> tuple[Check | None, list[Pr
         _refuse_mixture(reading, path, rest)
     if options is None or reading.faults:
         return None, reading.faults
-    return Check(options, tuple(probe for probe in probes if probe is not None)), []
+    return CheckConfig(options, tuple(probe for probe in probes if probe is not None)), []
 
 
-def _inline(reading: _Reading, path: Path, raw: Mapping[str, Any]) -> Probe | None:
+def _inline(reading: _CheckParser, path: Path, raw: Mapping[str, Any]) -> ProbeConfig | None:
     keys = [key for key in raw if key in KIND_KEYS]
     kinds = list(dict.fromkeys(KIND_KEYS[key] for key in keys))
     if len(kinds) == 1:
@@ -84,9 +84,11 @@ def _inline(reading: _Reading, path: Path, raw: Mapping[str, Any]) -> Probe | No
     return None
 
 
-def _of_no_kind(reading: _Reading, path: Path, raw: Mapping[str, Any], *, told: bool) -> None:
+def _of_no_kind(reading: _CheckParser, path: Path, raw: Mapping[str, Any], *, told: bool) -> None:
     """Report the faults that can be found although the kind of the probe is unknown."""
-    reading.validated(Pace, path, {key: value for key, value in raw.items() if key in _PACE})
+    reading.validated(
+        ProbeTimingOptions, path, {key: value for key, value in raw.items() if key in _PACE}
+    )
     for key in raw:
         if key not in _PACE and not _kinds_with(key):
             reading.faults.append(unknown((*path, key)))
@@ -95,7 +97,7 @@ def _of_no_kind(reading: _Reading, path: Path, raw: Mapping[str, Any], *, told: 
         reading.fault(path, what, "a check without a probe would always be UP", _EXAMPLE)
 
 
-def _tables(reading: _Reading, path: Path, several: object) -> list[Probe | None]:
+def _tables(reading: _CheckParser, path: Path, several: object) -> list[ProbeConfig | None]:
     name = dotted(path)
     if isinstance(several, dict):
         hint = f"write it with two brackets: [[{name}.probe]]"
@@ -117,7 +119,7 @@ def _tables(reading: _Reading, path: Path, several: object) -> list[Probe | None
     return found
 
 
-def _with_kind(reading: _Reading, path: Path, raw: Mapping[str, Any]) -> Probe | None:
+def _with_kind(reading: _CheckParser, path: Path, raw: Mapping[str, Any]) -> ProbeConfig | None:
     rest = dict(raw)
     if "kind" not in rest:
         known = [KIND_KEYS[key] for key in rest if key in KIND_KEYS]
@@ -133,10 +135,12 @@ def _with_kind(reading: _Reading, path: Path, raw: Mapping[str, Any]) -> Probe |
     return _probe(reading, path, kind.kind, rest)
 
 
-def _probe(reading: _Reading, path: Path, kind: str, raw: Mapping[str, Any]) -> Probe | None:
+def _probe(
+    reading: _CheckParser, path: Path, kind: str, raw: Mapping[str, Any]
+) -> ProbeConfig | None:
     before = len(reading.faults)
     known = KINDS[kind].model_fields
-    pace = reading.validated(Pace, path, {k: v for k, v in raw.items() if k in _PACE})
+    pace = reading.validated(ProbeTimingOptions, path, {k: v for k, v in raw.items() if k in _PACE})
     options = reading.validated(KINDS[kind], path, {k: v for k, v in raw.items() if k in known})
     for key in raw:
         if key not in _PACE and key not in known:
@@ -146,10 +150,10 @@ def _probe(reading: _Reading, path: Path, kind: str, raw: Mapping[str, Any]) -> 
         reading.fault(path, f"[{dotted(path)}] names no process", "", hint)
     if pace is None or options is None or len(reading.faults) > before:
         return None
-    return Probe(kind, pace, options, path)
+    return ProbeConfig(kind, pace, options, path)
 
 
-def _foreign_key(path: Path, kind: str, key: str) -> Problem:
+def _foreign_key(path: Path, kind: str, key: str) -> OptionProblem:
     """Return the fault for a key that this kind of probe does not have."""
     owners = _kinds_with(key)
     known = [*KINDS[kind].model_fields, *_PACE]
@@ -158,14 +162,14 @@ def _foreign_key(path: Path, kind: str, key: str) -> Problem:
     what = f"`{key}` does not belong to the {kind} probe of [{dotted(path)}]"
     why = f"it belongs to {', '.join(owners)} probes"
     hint = did_you_mean(key, known) or f"{kind} probes have: {', '.join(KINDS[kind].model_fields)}"
-    return Problem((*path, key), what, why, hint)
+    return OptionProblem((*path, key), what, why, hint)
 
 
 def _kinds_with(key: str) -> list[str]:
     return [kind for kind, model in KINDS.items() if key in model.model_fields]
 
 
-def _refuse_mixture(reading: _Reading, path: Path, rest: Mapping[str, Any]) -> None:
+def _refuse_mixture(reading: _CheckParser, path: Path, rest: Mapping[str, Any]) -> None:
     """Report keys of a probe in [check.NAME] itself if there is a [[check.NAME.probe]] too."""
     name = dotted(path)
     for key in rest:

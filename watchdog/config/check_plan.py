@@ -10,19 +10,19 @@ from pydantic import BaseModel
 
 from watchdog.config.check_rules import default_clear
 from watchdog.config.check_schema import (
-    Check,
-    CommandProbe,
-    DiskProbe,
-    FileProbe,
-    HttpProbe,
-    LoadProbe,
-    LogGrowthProbe,
-    LogMatchProbe,
-    MemoryProbe,
-    PingProbe,
-    Probe,
-    ProcessProbe,
-    TcpProbe,
+    CheckConfig,
+    CommandOptions,
+    DiskOptions,
+    FileOptions,
+    HttpProbeOptions,
+    LoadOptions,
+    LogGrowthOptions,
+    LogMatchOptions,
+    MemoryOptions,
+    PingOptions,
+    ProbeConfig,
+    ProcessOptions,
+    TcpOptions,
 )
 from watchdog.config.schema import Config
 
@@ -64,7 +64,7 @@ def http_part(config: Config) -> dict[str, Any] | None:
     return {"address": listen.host, "port": listen.port, **own}
 
 
-def check_row(name: str, check: Check) -> dict[str, Any]:
+def check_row(name: str, check: CheckConfig) -> dict[str, Any]:
     """Return one check with its probes."""
     return {
         "name": name,
@@ -74,7 +74,7 @@ def check_row(name: str, check: Check) -> dict[str, Any]:
     }
 
 
-def shared_row(name: str, check: Check) -> dict[str, Any]:
+def shared_row(name: str, check: CheckConfig) -> dict[str, Any]:
     """Return the part of a check that all nodes share; the path of a pidfile may differ."""
     row = check_row(name, check)
     for probe in row["probes"]:
@@ -83,7 +83,7 @@ def shared_row(name: str, check: Check) -> dict[str, Any]:
     return row
 
 
-def _on_fail(check: Check) -> dict[str, Any]:
+def _on_fail(check: CheckConfig) -> dict[str, Any]:
     kind, by = check.reaction()
     options = check.options
     if kind == "priority":
@@ -100,7 +100,7 @@ def _on_fail(check: Check) -> dict[str, Any]:
     return {"kind": kind}
 
 
-def _probe_row(probe: Probe) -> dict[str, Any]:
+def _probe_row(probe: ProbeConfig) -> dict[str, Any]:
     rhythm = probe.rhythm()
     return {
         "kind": probe.kind,
@@ -116,32 +116,32 @@ def _probe_row(probe: Probe) -> dict[str, Any]:
 
 def _options(given: BaseModel) -> dict[str, Any]:
     match given:
-        case ProcessProbe():
+        case ProcessOptions():
             return _process(given)
-        case TcpProbe(tcp=(host, port)):
+        case TcpOptions(tcp=(host, port)):
             return {"host": host, "port": port, "send": given.send, "expect": given.expect}
-        case HttpProbe():
+        case HttpProbeOptions():
             return {"url": given.http, "status": list(given.status), "body": given.body}
-        case CommandProbe():
+        case CommandOptions():
             return {"argv": list(given.command), "style": given.style, "output": given.output}
-        case LogGrowthProbe():
+        case LogGrowthOptions():
             return {"path": given.log_growth, "within_ms": given.within}
-        case LogMatchProbe():
+        case LogMatchOptions():
             return {"path": given.log_match, "pattern": given.pattern, "hold_ms": given.hold}
-        case FileProbe():
+        case FileOptions():
             return {"path": given.file, "age_max_ms": given.age_max}
-        case PingProbe():
+        case PingOptions():
             return {"addresses": list(given.ping)}
-        case LoadProbe():
+        case LoadOptions():
             return {"max": given.load, "clear": given.clear or default_clear(given.load)}
-        case MemoryProbe():
+        case MemoryOptions():
             return _percents(given.memory, given.clear)
-        case DiskProbe():
+        case DiskOptions():
             return {"path": given.disk, **_percents(given.used_max, given.clear)}
     raise AssertionError(f"a probe without a row: {given!r}")
 
 
-def _process(given: ProcessProbe) -> dict[str, Any]:
+def _process(given: ProcessOptions) -> dict[str, Any]:
     return {
         "prefixes": list(given.process or ()),
         "pidfile": given.pidfile,

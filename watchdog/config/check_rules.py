@@ -10,16 +10,22 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from watchdog.config.check_schema import (
-    Check,
+    CheckConfig,
     CheckOptions,
-    HttpProbe,
-    PingProbe,
-    Probe,
-    TcpProbe,
+    HttpProbeOptions,
+    PingOptions,
+    ProbeConfig,
+    TcpOptions,
 )
-from watchdog.config.check_values import AGENT_PORT, HTTP_PORT, Endpoint, is_of_one_link
-from watchdog.config.errors import Path, Problem, dotted
-from watchdog.config.schema import Cluster, Hooks, Http, Lifecheck, Node
+from watchdog.config.check_values import AGENT_PORT, HTTP_PORT, HostPort, is_of_one_link
+from watchdog.config.errors import OptionProblem, Path, dotted
+from watchdog.config.schema import (
+    ClusterConfig,
+    HooksConfig,
+    HttpConfig,
+    LifecheckConfig,
+    NodeConfig,
+)
 from watchdog.duration import format_ms
 
 RETIRED: Final = ("heartbeat_port", "interval")
@@ -35,7 +41,7 @@ AGAIN_MS: Final = 1_000
 _RESTART_KEYS: Final = ("restart", "restarts", "restart_within", "restart_timeout")
 
 
-def check_faults(checks: Mapping[str, Check]) -> Iterator[Problem]:
+def check_faults(checks: Mapping[str, CheckConfig]) -> Iterator[OptionProblem]:
     """Find contradictions within one check."""
     for name, check in checks.items():
         yield from _restart(("check", name), check.options)
@@ -45,10 +51,10 @@ def check_faults(checks: Mapping[str, Check]) -> Iterator[Problem]:
             yield from _options(probe)
 
 
-def _restart(path: Path, options: CheckOptions) -> Iterator[Problem]:
+def _restart(path: Path, options: CheckOptions) -> Iterator[OptionProblem]:
     name, wanted = dotted(path), options.on_fail is not None and options.on_fail.kind == "restart"
     if wanted and options.restart is None:
-        yield Problem(
+        yield OptionProblem(
             (*path, "on_fail"),
             f'[{name}] has on_fail = "restart", but not what to run',
             "nothing would be restarted",
@@ -56,7 +62,7 @@ def _restart(path: Path, options: CheckOptions) -> Iterator[Problem]:
         )
     given = [key for key in _RESTART_KEYS if key in options.model_fields_set]
     if given and not wanted:
-        yield Problem(
+        yield OptionProblem(
             (*path, given[0]),
             f'`{given[0]}` has no effect in [{name}] without on_fail = "restart"',
             "its owner expects something to be restarted, and nothing would be",
@@ -66,9 +72,9 @@ def _restart(path: Path, options: CheckOptions) -> Iterator[Problem]:
         )
 
 
-def _elsewhere(path: Path, check: Check) -> Iterator[Problem]:
+def _elsewhere(path: Path, check: CheckConfig) -> Iterator[OptionProblem]:
     if check.options.when == "escalated" and check.reaction()[0] == "elsewhere":
-        yield Problem(
+        yield OptionProblem(
             (*path, "when"),
             f'[{dotted(path)}] has on_fail = "elsewhere" and when = "escalated"',
             "it says which node may lead, so it must be looked at before a node leads",
@@ -76,11 +82,11 @@ def _elsewhere(path: Path, check: Check) -> Iterator[Problem]:
         )
 
 
-def _pace(probe: Probe) -> Iterator[Problem]:
+def _pace(probe: ProbeConfig) -> Iterator[OptionProblem]:
     name, rhythm = dotted(probe.path), probe.rhythm()
     if rhythm.timeout > rhythm.every:
         every, timeout = format_ms(rhythm.every), format_ms(rhythm.timeout)
-        yield Problem(
+        yield OptionProblem(
             (*probe.path, "timeout"),
             f"`{name}.timeout` = {timeout} is longer than `every` = {every}",
             "a probe would still run when its next one is due",
@@ -88,7 +94,7 @@ def _pace(probe: Probe) -> Iterator[Problem]:
         )
     least = min(rhythm.every, AGAIN_MS) * (rhythm.fails - 1)
     if 0 < probe.pace.window < least:
-        yield Problem(
+        yield OptionProblem(
             (*probe.path, "window"),
             f"`{name}.window` = {format_ms(probe.pace.window)} is too short:"
             f" {rhythm.fails} failures take {format_ms(least)} at least",
@@ -97,11 +103,11 @@ def _pace(probe: Probe) -> Iterator[Problem]:
         )
 
 
-def _options(probe: Probe) -> Iterator[Problem]:
+def _options(probe: ProbeConfig) -> Iterator[OptionProblem]:
     options, path = probe.options, probe.path
     clear, most = getattr(options, "clear", None), threshold(probe)
     if clear is not None and most is not None and clear >= most:
-        yield Problem(
+        yield OptionProblem(
             (*path, "clear"),
             f"`{dotted(path)}.clear` = {clear:g} is not below the threshold of {most:g}",
             "between the two nothing changes; without a gap the verdict could flap",
@@ -109,7 +115,7 @@ def _options(probe: Probe) -> Iterator[Problem]:
         )
     within, every = getattr(options, "within", None), probe.rhythm().every
     if within is not None and within < every:
-        yield Problem(
+        yield OptionProblem(
             (*path, "within"),
             f"`{dotted(path)}.within` = {format_ms(within)} is shorter than"
             f" `every` = {format_ms(every)}",
@@ -118,7 +124,7 @@ def _options(probe: Probe) -> Iterator[Problem]:
         )
 
 
-def threshold(probe: Probe) -> float | None:
+def threshold(probe: ProbeConfig) -> float | None:
     """Return the limit of a load, memory or disk probe; None for other probes."""
     key = {"load": "load", "memory": "memory", "disk": "used_max"}.get(probe.kind)
     return None if key is None else float(getattr(probe.options, key))
@@ -129,7 +135,7 @@ def default_clear(most: float) -> float:
     return round(most * 0.9, 2)
 
 
-def table_faults(cluster: Cluster, http: Http | None) -> Iterator[Problem]:
+def table_faults(cluster: ClusterConfig, http: HttpConfig | None) -> Iterator[OptionProblem]:
     """Find a port that is used twice."""
     if http is None:
         return
@@ -137,7 +143,7 @@ def table_faults(cluster: Cluster, http: Http | None) -> Iterator[Problem]:
     for key, listen, usual in _http_ports(http):
         if listen.port in taken:
             free = next(port for port in range(usual, usual + 3) if port not in taken)
-            yield Problem(
+            yield OptionProblem(
                 ("http", key),
                 f"`http.{key}` has port {listen.port}, which is {taken[listen.port]}",
                 "only one of the two could listen there",
@@ -146,7 +152,7 @@ def table_faults(cluster: Cluster, http: Http | None) -> Iterator[Problem]:
         taken[listen.port] = f"that of the health port (`http.{key}`)"
 
 
-def _http_ports(http: Http) -> Iterator[tuple[str, Endpoint, int]]:
+def _http_ports(http: HttpConfig) -> Iterator[tuple[str, HostPort, int]]:
     """Yield key, value and usual port of the options that open a port."""
     yield "listen", http.listen, HTTP_PORT
     if http.agent_check is not None:
@@ -157,12 +163,14 @@ def _with_port(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def lifecheck_warnings(lifecheck: Lifecheck, checks: Mapping[str, Check]) -> Iterator[Problem]:
+def lifecheck_warnings(
+    lifecheck: LifecheckConfig, checks: Mapping[str, CheckConfig]
+) -> Iterator[OptionProblem]:
     """Find options of [lifecheck] without effect."""
     if checks or lifecheck.method == "heartbeat":
         return
     for key in sorted(OF_CHECKS & lifecheck.model_fields_set):
-        yield Problem(
+        yield OptionProblem(
             ("lifecheck", key),
             f'`lifecheck.{key}` has no effect with method = "{lifecheck.method}"',
             "and there is no [check.NAME]",
@@ -171,17 +179,19 @@ def lifecheck_warnings(lifecheck: Lifecheck, checks: Mapping[str, Check]) -> Ite
 
 
 def lifecheck_notices(
-    lifecheck: Lifecheck, checks: Mapping[str, Check], *, is_watched: bool
-) -> Iterator[Problem]:
+    lifecheck: LifecheckConfig, checks: Mapping[str, CheckConfig], *, is_watched: bool
+) -> Iterator[OptionProblem]:
     """Find options without effect that earlier versions had, and a missing check."""
     idle = set(RETIRED)
     if lifecheck.on_loss == "ignore":
         idle.add("deadtime")
     if not checks and lifecheck.method == "heartbeat":
         idle |= OF_CHECKS
-    if keys := [key for key in Lifecheck.model_fields if key in idle & lifecheck.model_fields_set]:
+    if keys := [
+        key for key in LifecheckConfig.model_fields if key in idle & lifecheck.model_fields_set
+    ]:
         names = ", ".join(f"`{key}`" for key in keys)
-        yield Problem(
+        yield OptionProblem(
             ("lifecheck", keys[0]),
             f"{names} in [lifecheck] {'has' if len(keys) == 1 else 'have'} no effect",
             "the nodes hear each other by what the election sends, and only on_loss of a lifecheck "
@@ -189,7 +199,7 @@ def lifecheck_notices(
             "nothing; leave them out when the files of all nodes are edited next",
         )
     if not is_watched and lifecheck.method != "external":
-        yield Problem(
+        yield OptionProblem(
             (),
             "there is no [check.NAME], so nothing watches the service",
             "the VIP moves when its node is lost, and not when only the service there ends",
@@ -197,14 +207,14 @@ def lifecheck_notices(
         )
 
 
-def http_warnings(http: Http | None) -> Iterator[Problem]:
+def http_warnings(http: HttpConfig | None) -> Iterator[OptionProblem]:
     """Warn of a port on an address that only one node has: all nodes use the same file."""
     for key, listen, _ in () if http is None else _http_ports(http):
         host = ipaddress.ip_address(listen.host)
         if host.is_unspecified or host.is_loopback:
             continue
         everywhere = "0.0.0.0" if host.version == 4 else "[::]"  # noqa: S104 only text in a message
-        yield Problem(
+        yield OptionProblem(
             ("http", key),
             f"only one machine has {host}, and this file is the same on every node",
             "on the others the health port could not be opened"
@@ -215,8 +225,8 @@ def http_warnings(http: Http | None) -> Iterator[Problem]:
 
 
 def check_warnings(
-    checks: Mapping[str, Check], hooks: Hooks, nodes: Mapping[str, Node]
-) -> Iterator[Problem]:
+    checks: Mapping[str, CheckConfig], hooks: HooksConfig, nodes: Mapping[str, NodeConfig]
+) -> Iterator[OptionProblem]:
     """Find checks that will not do what the user expects, in a draft without faults."""
     for name, check in checks.items():
         yield from _escalated(("check", name), check, hooks)
@@ -226,16 +236,16 @@ def check_warnings(
             yield from _link_without_interface(probe)
 
 
-def _escalated(path: Path, check: Check, hooks: Hooks) -> Iterator[Problem]:
+def _escalated(path: Path, check: CheckConfig, hooks: HooksConfig) -> Iterator[OptionProblem]:
     if check.options.when == "escalated" and hooks.escalation is None:
-        yield Problem(
+        yield OptionProblem(
             (*path, "when"),
             f'[{dotted(path)}] has when = "escalated", but there is no escalation hook',
             "it begins to count when the hook has succeeded, so it counts at once",
             "remove it, or add `escalation` to [hooks]: it starts what is checked",
         )
     if check.options.when == "escalated" and check.reaction()[0] == "priority":
-        yield Problem(
+        yield OptionProblem(
             (*path, "on_fail"),
             f"[{dotted(path)}] lowers the priority only while this node leads",
             "afterwards the node has its priority back, and may take the place back",
@@ -243,7 +253,9 @@ def _escalated(path: Path, check: Check, hooks: Hooks) -> Iterator[Problem]:
         )
 
 
-def _handicap(path: Path, check: Check, nodes: Mapping[str, Node]) -> Iterator[Problem]:
+def _handicap(
+    path: Path, check: CheckConfig, nodes: Mapping[str, NodeConfig]
+) -> Iterator[OptionProblem]:
     kind, by = check.reaction()
     ranks = sorted((n.priority for n in nodes.values() if n.role == "member"), reverse=True)
     if kind != "priority" or len(ranks) < 2 or max(0, ranks[0] - by) < ranks[1]:
@@ -252,7 +264,7 @@ def _handicap(path: Path, check: Check, nodes: Mapping[str, Node]) -> Iterator[P
     hint = f'write on_fail = "priority:-{need}" or more'
     if need > ranks[0]:
         hint = "give the nodes priorities above 0"
-    yield Problem(
+    yield OptionProblem(
         (*path, "on_fail"),
         f"[{dotted(path)}]: priority:-{by} is too little to move the VIP from the best node",
         f"the best has {ranks[0]}, the next one {ranks[1]}; equal is not better",
@@ -260,11 +272,11 @@ def _handicap(path: Path, check: Check, nodes: Mapping[str, Node]) -> Iterator[P
     )
 
 
-def _host_name(probe: Probe) -> Iterator[Problem]:
+def _host_name(probe: ProbeConfig) -> Iterator[OptionProblem]:
     host = _host_of(probe)
     if host is None or host == "localhost" or ":" in host or host.replace(".", "").isdigit():
         return
-    yield Problem(
+    yield OptionProblem(
         (*probe.path, probe.kind),
         f"`{dotted(probe.path)}.{probe.kind}` names the host {host}, which every run looks up",
         "a name service that fails would count as a service that fails",
@@ -272,11 +284,11 @@ def _host_name(probe: Probe) -> Iterator[Problem]:
     )
 
 
-def _link_without_interface(probe: Probe) -> Iterator[Problem]:
+def _link_without_interface(probe: ProbeConfig) -> Iterator[OptionProblem]:
     """Warn of a link-local address without an interface; IPv6 gateways usually have one."""
-    for address in probe.options.ping if isinstance(probe.options, PingProbe) else ():
+    for address in probe.options.ping if isinstance(probe.options, PingOptions) else ():
         if "%" not in address and is_of_one_link(address):
-            yield Problem(
+            yield OptionProblem(
                 (*probe.path, probe.kind),
                 f"`{dotted(probe.path)}.{probe.kind}` asks {address} without saying where",
                 "each interface may have a router of that address, and the kernel asks one of them",
@@ -284,9 +296,9 @@ def _link_without_interface(probe: Probe) -> Iterator[Problem]:
             )
 
 
-def _host_of(probe: Probe) -> str | None:
-    if isinstance(probe.options, TcpProbe):
+def _host_of(probe: ProbeConfig) -> str | None:
+    if isinstance(probe.options, TcpOptions):
         return probe.options.tcp.host
-    if isinstance(probe.options, HttpProbe):
+    if isinstance(probe.options, HttpProbeOptions):
         return urlsplit(probe.options.http).hostname
     return None

@@ -26,7 +26,7 @@ from watchdog.config.check_values import (
     Url,
 )
 from watchdog.config.errors import Path
-from watchdog.config.values import STRICT, Command, Duration, FilePath, Kind
+from watchdog.config.values import STRICT, Command, Duration, FilePath, ValueKind
 
 CHECKS_MAX: Final = 64
 PROBES_MAX: Final = 16
@@ -44,7 +44,7 @@ class CheckOptions(BaseModel):
     restart_timeout: Every = 30_000
 
 
-class Pace(BaseModel):
+class ProbeTimingOptions(BaseModel):
     """How often a probe runs, and how many results it needs; None: the default of its kind."""
 
     model_config = STRICT
@@ -56,7 +56,7 @@ class Pace(BaseModel):
     start_delay: Duration = 0
 
 
-class ProcessProbe(BaseModel):
+class ProcessOptions(BaseModel):
     """Processes are running. They must match all options that are given."""
 
     model_config = STRICT
@@ -65,10 +65,10 @@ class ProcessProbe(BaseModel):
     exe: FilePath | None = None
     unit: Unit | None = None
     absent_for: Duration = 0
-    min_count: Annotated[int, Kind("integer 1-10000"), Field(ge=1, le=10_000)] = 1
+    min_count: Annotated[int, ValueKind("integer 1-10000"), Field(ge=1, le=10_000)] = 1
 
 
-class TcpProbe(BaseModel):
+class TcpOptions(BaseModel):
     """A port accepts connections and, if `expect` is given, sends that text."""
 
     model_config = STRICT
@@ -77,7 +77,7 @@ class TcpProbe(BaseModel):
     expect: Regex | None = None
 
 
-class HttpProbe(BaseModel):
+class HttpProbeOptions(BaseModel):
     """A page has the expected status and text."""
 
     model_config = STRICT
@@ -86,7 +86,7 @@ class HttpProbe(BaseModel):
     body: Regex | None = None
 
 
-class CommandProbe(BaseModel):
+class CommandOptions(BaseModel):
     """A program ends with success."""
 
     model_config = STRICT
@@ -95,7 +95,7 @@ class CommandProbe(BaseModel):
     output: Regex | None = None
 
 
-class LogGrowthProbe(BaseModel):
+class LogGrowthOptions(BaseModel):
     """A file grows."""
 
     model_config = STRICT
@@ -103,7 +103,7 @@ class LogGrowthProbe(BaseModel):
     within: Every = 60_000
 
 
-class LogMatchProbe(BaseModel):
+class LogMatchOptions(BaseModel):
     """A pattern does not appear in a log."""
 
     model_config = STRICT
@@ -112,7 +112,7 @@ class LogMatchProbe(BaseModel):
     hold: Every = 60_000
 
 
-class FileProbe(BaseModel):
+class FileOptions(BaseModel):
     """A file exists and, with `age_max`, was written to recently."""
 
     model_config = STRICT
@@ -120,14 +120,14 @@ class FileProbe(BaseModel):
     age_max: Every | None = None
 
 
-class PingProbe(BaseModel):
+class PingOptions(BaseModel):
     """At least one of several addresses answers."""
 
     model_config = STRICT
     ping: Targets
 
 
-class LoadProbe(BaseModel):
+class LoadOptions(BaseModel):
     """The load average of one minute is below a limit."""
 
     model_config = STRICT
@@ -135,7 +135,7 @@ class LoadProbe(BaseModel):
     clear: Load | None = None
 
 
-class MemoryProbe(BaseModel):
+class MemoryOptions(BaseModel):
     """The used memory is below a limit."""
 
     model_config = STRICT
@@ -143,7 +143,7 @@ class MemoryProbe(BaseModel):
     clear: Percent | None = None
 
 
-class DiskProbe(BaseModel):
+class DiskOptions(BaseModel):
     """The used space of a file system is below a limit."""
 
     model_config = STRICT
@@ -153,17 +153,17 @@ class DiskProbe(BaseModel):
 
 
 KINDS: Final[dict[str, type[BaseModel]]] = {
-    "process": ProcessProbe,
-    "tcp": TcpProbe,
-    "http": HttpProbe,
-    "command": CommandProbe,
-    "log_growth": LogGrowthProbe,
-    "log_match": LogMatchProbe,
-    "file": FileProbe,
-    "ping": PingProbe,
-    "load": LoadProbe,
-    "memory": MemoryProbe,
-    "disk": DiskProbe,
+    "process": ProcessOptions,
+    "tcp": TcpOptions,
+    "http": HttpProbeOptions,
+    "command": CommandOptions,
+    "log_growth": LogGrowthOptions,
+    "log_match": LogMatchOptions,
+    "file": FileOptions,
+    "ping": PingOptions,
+    "load": LoadOptions,
+    "memory": MemoryOptions,
+    "disk": DiskOptions,
 }
 PROCESS_KEYS: Final = ("process", "pidfile", "exe", "unit")
 KIND_KEYS: Final[dict[str, str]] = {
@@ -184,7 +184,7 @@ class ProbeKind(BaseModel):
 
 
 @dataclass(frozen=True, slots=True)
-class Rhythm:
+class ProbeTiming:
     """The resulting pace of a probe, in ms."""
 
     every: int
@@ -193,31 +193,31 @@ class Rhythm:
     rises: int
 
 
-_RHYTHM: Final = Rhythm(every=5_000, timeout=2_000, fails=3, rises=2)
-RHYTHMS: Final[dict[str, Rhythm]] = {
+_RHYTHM: Final = ProbeTiming(every=5_000, timeout=2_000, fails=3, rises=2)
+RHYTHMS: Final[dict[str, ProbeTiming]] = {
     **dict.fromkeys(KINDS, _RHYTHM),
-    "process": Rhythm(every=2_000, timeout=2_000, fails=1, rises=1),
-    "log_match": Rhythm(every=5_000, timeout=2_000, fails=1, rises=1),
-    "ping": Rhythm(every=1_000, timeout=1_000, fails=2, rises=2),
-    **dict.fromkeys(("load", "memory", "disk"), Rhythm(10_000, 2_000, 3, 2)),
+    "process": ProbeTiming(every=2_000, timeout=2_000, fails=1, rises=1),
+    "log_match": ProbeTiming(every=5_000, timeout=2_000, fails=1, rises=1),
+    "ping": ProbeTiming(every=1_000, timeout=1_000, fails=2, rises=2),
+    **dict.fromkeys(("load", "memory", "disk"), ProbeTiming(10_000, 2_000, 3, 2)),
 }
 """The default pace of each kind; a default timeout is never longer than `every`."""
 
 
 @dataclass(frozen=True, slots=True)
-class Probe:
+class ProbeConfig:
     """One valid probe, and its path in the file."""
 
     kind: str
-    pace: Pace
+    pace: ProbeTimingOptions
     options: BaseModel
     path: Path
 
-    def rhythm(self) -> Rhythm:
+    def rhythm(self) -> ProbeTiming:
         """Return the configured pace, completed with the defaults of the kind."""
         default, given = RHYTHMS[self.kind], self.pace
         every = default.every if given.every is None else given.every
-        return Rhythm(
+        return ProbeTiming(
             every=every,
             timeout=min(default.timeout, every) if given.timeout is None else given.timeout,
             fails=default.fails if given.fails is None else given.fails,
@@ -226,11 +226,11 @@ class Probe:
 
 
 @dataclass(frozen=True, slots=True)
-class Check:
+class CheckConfig:
     """One valid check; it is DOWN as soon as one of its probes is."""
 
     options: CheckOptions
-    probes: tuple[Probe, ...]
+    probes: tuple[ProbeConfig, ...]
 
     def reaction(self) -> tuple[str, int]:
         """Return (kind, by); `by` is N of `priority:-N`. The default depends on the probes."""

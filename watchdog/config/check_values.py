@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from pydantic import AfterValidator, BeforeValidator, Field
 
 from watchdog.config.values import (
-    Kind,
+    ValueKind,
     need_text,
     read_address,
     read_duration,
@@ -45,21 +45,21 @@ _handicap: Final = re.compile(r"priority:-(\d{1,4})").fullmatch
 _REACTIONS: Final = ("release", "elsewhere", "veto", "restart", "report")
 
 
-class Endpoint(NamedTuple):
+class HostPort(NamedTuple):
     """Where to connect or to listen."""
 
     host: str
     port: int
 
 
-class Reaction(NamedTuple):
+class FailureAction(NamedTuple):
     """What happens while a check is DOWN; `by` is N of `priority:-N`."""
 
     kind: str
     by: int = 0
 
 
-def read_endpoint(value: object) -> Endpoint:
+def read_endpoint(value: object) -> HostPort:
     """Read `host:port`, with an IPv6 address in brackets."""
     text = need_text(value)
     match = _endpoint(text)
@@ -68,7 +68,7 @@ def read_endpoint(value: object) -> Endpoint:
     host, port = match[1] or match[2], int(match[3])
     if not 1 <= port <= PORT_MAX:
         refuse(f"has no port between 1 and {PORT_MAX}: {text!r}")
-    return Endpoint(_host(host, text, in_brackets=match[1] is not None), port)
+    return HostPort(_host(host, text, in_brackets=match[1] is not None), port)
 
 
 def _about_endpoint(text: str) -> tuple[str, str]:
@@ -99,17 +99,17 @@ def _looks_like_ipv4(host: str) -> bool:
     return all(part.isdigit() for part in host.split("."))
 
 
-def read_listen(value: object, usual: int = HTTP_PORT) -> Endpoint:
+def read_listen(value: object, usual: int = HTTP_PORT) -> HostPort:
     """Read `address:port` of a listening socket. `usual`: the port to suggest."""
     if isinstance(value, int) or (isinstance(value, str) and ":" not in value):
         port, host = (value, "127.0.0.1") if str(value).isdigit() else (usual, value)
         hint = f'write "{host or "127.0.0.1"}:{port}"'
         refuse(f"is no address:port: {value!r}", "it needs both", hint)
     endpoint = read_endpoint(value)
-    return Endpoint(read_address(endpoint.host), endpoint.port)
+    return HostPort(read_address(endpoint.host), endpoint.port)
 
 
-def read_agent(value: object) -> Endpoint:
+def read_agent(value: object) -> HostPort:
     """Read `address:port` for the agent check."""
     return read_listen(value, AGENT_PORT)
 
@@ -257,18 +257,18 @@ def read_unit(value: object) -> str:
     return text
 
 
-def read_reaction(value: object) -> Reaction:
+def read_reaction(value: object) -> FailureAction:
     """Read `release`, `elsewhere`, `veto`, `priority:-N`, `restart` or `report`."""
     text = need_text(value)
     if text in _REACTIONS:
-        return Reaction(text)
+        return FailureAction(text)
     match = _handicap(text)
     if match is None or not 1 <= int(match[1]) <= HANDICAP_MAX:
         hint = f"choose one of {', '.join(_REACTIONS)}, priority:-N"
         if text.startswith("priority"):
             hint = f"write for example priority:-2; N is 1 to {HANDICAP_MAX}"
         refuse(f"is nothing that a check can do: {text!r}", "", hint)
-    return Reaction("priority", int(match[1]))
+    return FailureAction("priority", int(match[1]))
 
 
 def read_accelerators(value: object) -> tuple[str, ...]:
@@ -290,36 +290,36 @@ def _at_least(least_ms: int, why: str) -> Callable[[int], int]:
     return check
 
 
-Endpoints = Annotated[Endpoint, Kind("host:port"), BeforeValidator(read_endpoint)]
-Listen = Annotated[Endpoint, Kind("address:port"), BeforeValidator(read_listen)]
-Agent = Annotated[Endpoint, Kind("address:port"), BeforeValidator(read_agent)]
-Url = Annotated[str, Kind("URL"), BeforeValidator(read_url)]
-Regex = Annotated[str, Kind("regular expression"), BeforeValidator(read_regex)]
-Sent = Annotated[str, Kind("text"), BeforeValidator(read_send)]
-Prefixes = Annotated[tuple[str, ...], Kind("string or array"), BeforeValidator(read_prefixes)]
-Targets = Annotated[tuple[str, ...], Kind("address or array"), BeforeValidator(read_addresses)]
-Statuses = Annotated[tuple[int, ...], Kind("integer or array"), BeforeValidator(read_statuses)]
-Percent = Annotated[float, Kind("percentage"), BeforeValidator(read_percent)]
-Load = Annotated[float, Kind("number"), BeforeValidator(read_load)]
-Unit = Annotated[str, Kind("unit"), BeforeValidator(read_unit)]
+Endpoints = Annotated[HostPort, ValueKind("host:port"), BeforeValidator(read_endpoint)]
+Listen = Annotated[HostPort, ValueKind("address:port"), BeforeValidator(read_listen)]
+Agent = Annotated[HostPort, ValueKind("address:port"), BeforeValidator(read_agent)]
+Url = Annotated[str, ValueKind("URL"), BeforeValidator(read_url)]
+Regex = Annotated[str, ValueKind("regular expression"), BeforeValidator(read_regex)]
+Sent = Annotated[str, ValueKind("text"), BeforeValidator(read_send)]
+Prefixes = Annotated[tuple[str, ...], ValueKind("string or array"), BeforeValidator(read_prefixes)]
+Targets = Annotated[tuple[str, ...], ValueKind("address or array"), BeforeValidator(read_addresses)]
+Statuses = Annotated[tuple[int, ...], ValueKind("integer or array"), BeforeValidator(read_statuses)]
+Percent = Annotated[float, ValueKind("percentage"), BeforeValidator(read_percent)]
+Load = Annotated[float, ValueKind("number"), BeforeValidator(read_load)]
+Unit = Annotated[str, ValueKind("unit"), BeforeValidator(read_unit)]
 OnFail = Annotated[
-    Reaction,
-    Kind("release | elsewhere | veto | priority:-N | restart | report"),
+    FailureAction,
+    ValueKind("release | elsewhere | veto | priority:-N | restart | report"),
     BeforeValidator(read_reaction),
 ]
 Accelerators = Annotated[
-    tuple[str, ...], Kind("array of accelerators"), BeforeValidator(read_accelerators)
+    tuple[str, ...], ValueKind("array of accelerators"), BeforeValidator(read_accelerators)
 ]
-Count = Annotated[int, Kind("integer 1-100"), Field(ge=1, le=100)]
+Count = Annotated[int, ValueKind("integer 1-100"), Field(ge=1, le=100)]
 Every = Annotated[
     int,
-    Kind("duration"),
+    ValueKind("duration"),
     BeforeValidator(read_duration),
     AfterValidator(_at_least(EVERY_MIN_MS, "a check must not become the machine's load itself")),
 ]
 Bound = Annotated[
     int,
-    Kind("duration"),
+    ValueKind("duration"),
     BeforeValidator(read_duration),
     AfterValidator(_at_least(BOUND_MIN_MS, "nothing could ever answer within it")),
 ]

@@ -1,7 +1,7 @@
 """Validates each table separately, so that a fault in one table does not hide those in others.
 
-Rule: valid tables, nodes and VIPs are collected in a `Draft`.  The rules between tables then check
-as much of it as possible.
+Rule: valid tables, nodes and VIPs are collected in a `PartialConfig`.  The rules between tables
+then check as much of it as possible.
 """
 
 from collections.abc import Iterator, Mapping
@@ -14,24 +14,24 @@ from pydantic import BaseModel, ValidationError
 
 from watchdog.config.characters import plain
 from watchdog.config.check_draft import read_check
-from watchdog.config.check_schema import CHECKS_MAX, Check
-from watchdog.config.errors import Path, Problem
+from watchdog.config.check_schema import CHECKS_MAX, CheckConfig
+from watchdog.config.errors import OptionProblem, Path
 from watchdog.config.options import siblings
 from watchdog.config.schema import (
     NAMED,
     TABLES,
-    Cluster,
+    ClusterConfig,
     Config,
-    Hooks,
-    Http,
-    Ipc,
-    Lifecheck,
-    Node,
-    Postgresql,
-    Timing,
-    Vip,
+    HooksConfig,
+    HttpConfig,
+    IpcConfig,
+    LifecheckConfig,
+    NodeConfig,
+    PostgresqlConfig,
+    TimingConfig,
+    VipConfig,
 )
-from watchdog.config.service_schema import SERVICES_MAX, Service
+from watchdog.config.service_schema import SERVICES_MAX, ServiceConfig
 from watchdog.config.suggestions import guesses, with_suggestions, written
 from watchdog.config.translate import problems, unknown, wrong_type
 from watchdog.config.values import check_name, is_name, read_node_address, read_vip
@@ -44,24 +44,24 @@ Model = TypeVar("Model", bound=BaseModel)
 
 
 @dataclass
-class Draft:
+class PartialConfig:
     """The valid parts of the file; invalid ones are None or missing."""
 
-    cluster: Cluster | None = None
-    nodes: dict[str, Node] = field(default_factory=dict)
+    cluster: ClusterConfig | None = None
+    nodes: dict[str, NodeConfig] = field(default_factory=dict)
     nodes_are_valid: bool = False
-    vip: dict[str, Vip] = field(default_factory=dict)
-    hooks: Hooks | None = None
-    timing: Timing | None = None
-    ipc: Ipc | None = None
-    lifecheck: Lifecheck | None = None
-    check: dict[str, Check] = field(default_factory=dict)
-    http: Http | None = None
-    postgresql: Postgresql | None = None
-    service: dict[str, Service] = field(default_factory=dict)
+    vip: dict[str, VipConfig] = field(default_factory=dict)
+    hooks: HooksConfig | None = None
+    timing: TimingConfig | None = None
+    ipc: IpcConfig | None = None
+    lifecheck: LifecheckConfig | None = None
+    check: dict[str, CheckConfig] = field(default_factory=dict)
+    http: HttpConfig | None = None
+    postgresql: PostgresqlConfig | None = None
+    service: dict[str, ServiceConfig] = field(default_factory=dict)
     service_names: tuple[str, ...] = ()
     """Also those of invalid services."""
-    faults: list[Problem] = field(default_factory=list)
+    faults: list[OptionProblem] = field(default_factory=list)
 
     def config(self) -> Config:
         """Return the whole configuration; only for a draft without faults."""
@@ -81,38 +81,40 @@ class Draft:
         )
 
 
-def draft(data: Mapping[str, Any]) -> Draft:
+def draft(data: Mapping[str, Any]) -> PartialConfig:
     """Validate all tables of the raw data."""
-    made = Draft()
+    made = PartialConfig()
     made.faults += [] if data else [_empty_file()]
     made.faults += [_unknown_table(t, data[t]) for t in data if t not in TABLES and t not in NAMED]
-    made.cluster = _table(made, Cluster, "cluster", data)
-    made.hooks = _table(made, Hooks, "hooks", data)
-    made.timing = _table(made, Timing, "timing", data)
-    made.ipc = _table(made, Ipc, "ipc", data)
-    made.lifecheck = _table(made, Lifecheck, "lifecheck", data)
-    made.http = _table(made, Http, "http", data) if "http" in data else None
+    made.cluster = _table(made, ClusterConfig, "cluster", data)
+    made.hooks = _table(made, HooksConfig, "hooks", data)
+    made.timing = _table(made, TimingConfig, "timing", data)
+    made.ipc = _table(made, IpcConfig, "ipc", data)
+    made.lifecheck = _table(made, LifecheckConfig, "lifecheck", data)
+    made.http = _table(made, HttpConfig, "http", data) if "http" in data else None
     if "postgresql" in data:
-        made.postgresql = _table(made, Postgresql, "postgresql", data)
+        made.postgresql = _table(made, PostgresqlConfig, "postgresql", data)
     made.check = _checks(made, data)
-    made.vip = _named(made, Vip, "vip", data, VIPS_MAX)
-    made.service = _named(made, Service, "service", data, SERVICES_MAX)
+    made.vip = _named(made, VipConfig, "vip", data, VIPS_MAX)
+    made.service = _named(made, ServiceConfig, "service", data, SERVICES_MAX)
     if made.service:
         made.service_names = tuple(data["service"])
     before = len(made.faults)
     if not data.get("nodes"):
         made.faults.append(_no_nodes())
-    made.nodes = _named(made, Node, "nodes", data, NODES_MAX)
+    made.nodes = _named(made, NodeConfig, "nodes", data, NODES_MAX)
     made.nodes_are_valid = len(made.faults) == before
     return made
 
 
-def _empty_file() -> Problem:
+def _empty_file() -> OptionProblem:
     """Report an empty file, as an editor leaves behind when the disk is full."""
-    return Problem((), "has no options in it", "", "`quorumdog init` writes a file to start from")
+    return OptionProblem(
+        (), "has no options in it", "", "`quorumdog init` writes a file to start from"
+    )
 
 
-def _unknown_table(name: str, value: object) -> Problem:
+def _unknown_table(name: str, value: object) -> OptionProblem:
     """Report an unknown table, or a key before the first table."""
     problem = unknown((name,))
     if isinstance(value, dict | list):
@@ -120,8 +122,8 @@ def _unknown_table(name: str, value: object) -> Problem:
     return replace(problem, what=f"`{name}` stands before the first [table], where no option does")
 
 
-def _no_nodes() -> Problem:
-    return Problem(
+def _no_nodes() -> OptionProblem:
+    return OptionProblem(
         ("nodes",),
         "[nodes] is missing or empty",
         "every member must be known, or nobody could tell what a majority is",
@@ -129,7 +131,9 @@ def _no_nodes() -> Problem:
     )
 
 
-def _table(made: Draft, model: type[Model], name: str, data: Mapping[str, Any]) -> Model | None:
+def _table(
+    made: PartialConfig, model: type[Model], name: str, data: Mapping[str, Any]
+) -> Model | None:
     value = data.get(name, {})
     if not isinstance(value, dict):
         made.faults.append(wrong_type((name,), "a table", value))
@@ -137,7 +141,7 @@ def _table(made: Draft, model: type[Model], name: str, data: Mapping[str, Any]) 
     return _validated(made, model, (name,), value)
 
 
-def _validated(made: Draft, model: type[Model], path: Path, value: object) -> Model | None:
+def _validated(made: PartialConfig, model: type[Model], path: Path, value: object) -> Model | None:
     try:
         return model.model_validate(value)
     except ValidationError as error:
@@ -146,14 +150,16 @@ def _validated(made: Draft, model: type[Model], path: Path, value: object) -> Mo
 
 
 def _named(
-    made: Draft, model: type[Model], table: str, data: Mapping[str, Any], most: int
+    made: PartialConfig, model: type[Model], table: str, data: Mapping[str, Any], most: int
 ) -> dict[str, Model]:
     found: dict[str, Model] = {}
     for name, value in _entries(made, table, data, most):
         if rest := _rest_of_name(model, value):
             path, whole = (table, name, rest), f"{name}.{rest}"
             hint = f'write the name in quotes: "{whole}" = {{ ... }} or [{table}."{whole}"]'
-            made.faults.append(Problem(path, unknown(path).what, "a dot begins a new table", hint))
+            made.faults.append(
+                OptionProblem(path, unknown(path).what, "a dot begins a new table", hint)
+            )
             continue
         entry = _validated(made, model, (table, name), value)
         if entry is not None:
@@ -172,8 +178,8 @@ def _rest_of_name(model: type[BaseModel], value: Mapping[str, Any]) -> str:
     return ".".join(rest) if rest and value.keys() & model.model_fields.keys() else ""
 
 
-def _checks(made: Draft, data: Mapping[str, Any]) -> dict[str, Check]:
-    found: dict[str, Check] = {}
+def _checks(made: PartialConfig, data: Mapping[str, Any]) -> dict[str, CheckConfig]:
+    found: dict[str, CheckConfig] = {}
     for name, value in _entries(made, "check", data, CHECKS_MAX):
         check, faults = read_check(name, value)
         made.faults += faults
@@ -183,7 +189,7 @@ def _checks(made: Draft, data: Mapping[str, Any]) -> dict[str, Check]:
 
 
 def _entries(
-    made: Draft, table: str, data: Mapping[str, Any], most: int
+    made: PartialConfig, table: str, data: Mapping[str, Any], most: int
 ) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield each named table. Report entries that are no tables, wrong names, and too many entries.
 
@@ -197,7 +203,9 @@ def _entries(
         return
     if len(entries) > most:
         what = f"[{table}] has {len(entries)} entries; there may be at most {most}"
-        made.faults.append(Problem((table,), what, "messages and records have a bounded size"))
+        made.faults.append(
+            OptionProblem((table,), what, "messages and records have a bounded size")
+        )
     for name, value in islice(entries.items(), most):
         made.faults += _bad_name(table, name)
         if isinstance(value, dict):
@@ -206,16 +214,16 @@ def _entries(
             made.faults.append(_no_table(table, name, value))
 
 
-def _no_table(table: str, name: str, value: object) -> Problem:
+def _no_table(table: str, name: str, value: object) -> OptionProblem:
     problem = wrong_type((table, name), "a table", value)
     example = f"{table}.{_EXAMPLES[table]}"
     if table == "nodes":
-        hint = f"write `{name} = {{ address = {_address(Node, value)} }}`"
-    elif table == "vip" and name not in Vip.model_fields:
-        hint = f'write `{name} = {{ address = {_address(Vip, value)}, interface = "eth0" }}`'
+        hint = f"write `{name} = {{ address = {_address(NodeConfig, value)} }}`"
+    elif table == "vip" and name not in VipConfig.model_fields:
+        hint = f'write `{name} = {{ address = {_address(VipConfig, value)}, interface = "eth0" }}`'
     elif table == "check" and name not in siblings((table, name, "")):
         hint = f'write `{name} = {{ tcp = "127.0.0.1:5432" }}`, or another kind of probe'
-    elif table == "service" and name not in Service.model_fields:
+    elif table == "service" and name not in ServiceConfig.model_fields:
         hint = f'write `{name} = {{ agent = "systemd:{name}.service" }}`, or another agent'
     else:
         what = {"vip": "a virtual address", "check": "a check", "service": "a service"}[table]
@@ -226,16 +234,16 @@ def _no_table(table: str, name: str, value: object) -> Problem:
 def _address(model: type[BaseModel], value: object) -> str:
     """Return the address in `value` as it should be written; if there is none, an example."""
     kind, example = (
-        ("address", "10.0.0.11") if model is Node else ("address/prefix", "10.0.0.100/24")
+        ("address", "10.0.0.11") if model is NodeConfig else ("address/prefix", "10.0.0.100/24")
     )
-    read = read_node_address if model is Node else read_vip
+    read = read_node_address if model is NodeConfig else read_vip
     for guess in (value, *guesses(kind, value)):
         with suppress(ValueError):
             return written(read(guess))
     return written(example)
 
 
-def _bad_name(table: str, name: str) -> list[Problem]:
+def _bad_name(table: str, name: str) -> list[OptionProblem]:
     try:
         check_name(name)
     except ValueError as error:
@@ -244,5 +252,5 @@ def _bad_name(table: str, name: str) -> list[Problem]:
         what = f"the name of [{table}.{name}] {context.get('what', error)}"
         likely = "-".join(plain(name).lower().split())
         hint = f"write {likely}" if is_name(likely) else context.get("hint", "")
-        return [Problem(path, what, context.get("why", ""), hint)]
+        return [OptionProblem(path, what, context.get("why", ""), hint)]
     return []

@@ -16,7 +16,7 @@ EXIT_UNREADABLE: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
+class ConfigDiagnostic:
     """One fault; `where` is file:line, or the flag or environment variable that set the value."""
 
     where: str
@@ -35,14 +35,14 @@ class Fault:
 class ConfigError(Exception):
     """The configuration cannot be used; `faults` lists everything that is wrong."""
 
-    def __init__(self, faults: Iterable[Fault], exit_code: int = EXIT_FAULTS) -> None:
+    def __init__(self, faults: Iterable[ConfigDiagnostic], exit_code: int = EXIT_FAULTS) -> None:
         self.faults = tuple(faults)
         self.exit_code = exit_code
         super().__init__("\n".join(str(fault) for fault in self.faults))
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
+class OptionProblem:
     """A fault or warning with the path of its option; `load` adds the line of the file."""
 
     path: Path

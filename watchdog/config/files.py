@@ -14,13 +14,13 @@ from typing import Final
 from ipc.key import clean
 from watchdog import authkey, programs
 from watchdog.config.check_schema import (
-    CommandProbe,
-    DiskProbe,
-    LogGrowthProbe,
-    LogMatchProbe,
-    Probe,
+    CommandOptions,
+    DiskOptions,
+    LogGrowthOptions,
+    LogMatchOptions,
+    ProbeConfig,
 )
-from watchdog.config.errors import Path, Problem, dotted
+from watchdog.config.errors import OptionProblem, Path, dotted
 from watchdog.config.schema import Config
 from watchdog.guardian.programs import hook_files, users
 
@@ -40,12 +40,12 @@ def key_file(value: str, env: Mapping[str, str]) -> str:
     return f"{env.get(CREDENTIALS_ENV, '')}/{value.removeprefix(CREDENTIAL)}"
 
 
-def key_problems(config: Config, env: Mapping[str, str]) -> Iterator[Problem]:
+def key_problems(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
     """Find what makes the authkey unusable."""
     path: Path = ("cluster", "authkey_file")
     value = config.cluster.authkey_file
     if value.startswith(CREDENTIAL) and not env.get(CREDENTIALS_ENV):
-        yield Problem(
+        yield OptionProblem(
             path,
             f"`cluster.authkey_file` is {value}, but systemd has handed over no credentials",
             f"{CREDENTIALS_ENV} is not set",
@@ -58,26 +58,26 @@ def key_problems(config: Config, env: Mapping[str, str]) -> Iterator[Problem]:
     yield from _socket_key_problems(config, env)
 
 
-def _key_file_problems(path: Path, file: str, loose: int) -> Iterator[Problem]:
+def _key_file_problems(path: Path, file: str, loose: int) -> Iterator[OptionProblem]:
     try:
         found = os.stat(file)  # noqa: PTH116 the message needs the errno
     except OSError as error:
         what = f"the authkey {file} cannot be read: {error.strerror}"
-        yield Problem(path, what, "nodes know each other by this key alone", _MAKE_KEY)
+        yield OptionProblem(path, what, "nodes know each other by this key alone", _MAKE_KEY)
         return
     if not stat.S_ISREG(found.st_mode):
-        yield Problem(path, f"the authkey {file} is no regular file", "", _MAKE_KEY)
+        yield OptionProblem(path, f"the authkey {file} is no regular file", "", _MAKE_KEY)
         return
     mode = stat.S_IMODE(found.st_mode)
     if mode & loose:
-        yield Problem(
+        yield OptionProblem(
             path,
             f"the authkey {file} has mode {mode:04o}, which lets others read or replace it",
             "whoever has the key is a node of the cluster",
             f"chmod 600 {shlex.quote(file)}",
         )
     if found.st_uid not in {0, os.geteuid()}:
-        yield Problem(
+        yield OptionProblem(
             path,
             f"the authkey {file} belongs to user id {found.st_uid}",
             "its owner could exchange it",
@@ -86,31 +86,33 @@ def _key_file_problems(path: Path, file: str, loose: int) -> Iterator[Problem]:
     yield from _key_content(path, file)
 
 
-def _key_content(path: Path, file: str) -> Iterator[Problem]:
+def _key_content(path: Path, file: str) -> Iterator[OptionProblem]:
     try:
         content = _key_bytes(file)
     except OSError as error:
         what = f"the authkey {file} cannot be read: {error.strerror}"
-        yield Problem(path, what, "", "run this as root, or as the user of the daemon")
+        yield OptionProblem(path, what, "", "run this as root, or as the user of the daemon")
         return
     if fault := authkey.read(content).fault:
         name = shlex.quote(file)
         hint = f"`mv {name} {name}.old`, then `quorumdog key gen {name}`; copy it to every node"
-        yield Problem(path, f"the authkey {file} {fault}", _GUESSES, hint)
+        yield OptionProblem(path, f"the authkey {file} {fault}", _GUESSES, hint)
 
 
-def key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[Problem]:
+def key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
     """Find keys that work but have a weakness; call it after `key_problems`."""
     yield from socket_key_warnings(config, env)
     file = key_file(config.cluster.authkey_file, env)
     notice = authkey.read(_key_bytes(file)).notice
     if notice == authkey.GUESSABLE:
         hint = "`quorumdog key rotate` replaces it with a random one"
-        yield Problem(("cluster", "authkey_file"), f"the authkey {file} {notice}", _GUESSES, hint)
+        yield OptionProblem(
+            ("cluster", "authkey_file"), f"the authkey {file} {notice}", _GUESSES, hint
+        )
     elif notice:
         why = "a node whose copy of the file lacks it has another key, and stays out"
         hint = "copy the file to the nodes as it is, and compare the fingerprints of `check`"
-        yield Problem(("cluster", "authkey_file"), f"the authkey {file} {notice}", why, hint)
+        yield OptionProblem(("cluster", "authkey_file"), f"the authkey {file} {notice}", why, hint)
 
 
 def key_fingerprint(config: Config, env: Mapping[str, str]) -> str:
@@ -119,7 +121,7 @@ def key_fingerprint(config: Config, env: Mapping[str, str]) -> str:
     return authkey.fingerprint(authkey.of(content))
 
 
-def _socket_key_problems(config: Config, env: Mapping[str, str]) -> Iterator[Problem]:
+def _socket_key_problems(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
     """Report a missing key of the control socket: the daemon could not start."""
     if config.ipc.authkey_file is None:
         return
@@ -129,7 +131,7 @@ def _socket_key_problems(config: Config, env: Mapping[str, str]) -> Iterator[Pro
     except OSError as error:
         what = f"the key {file} of the control socket cannot be read: {error.strerror}"
         hint = f"{_make_socket_key(file)}; or remove the option"
-        yield Problem(("ipc", "authkey_file"), what, "every request must hold it", hint)
+        yield OptionProblem(("ipc", "authkey_file"), what, "every request must hold it", hint)
 
 
 def socket_key(config: Config, env: Mapping[str, str]) -> bytes | None:
@@ -138,7 +140,7 @@ def socket_key(config: Config, env: Mapping[str, str]) -> bytes | None:
     return None if file is None else clean(_key_bytes(key_file(file, env)))
 
 
-def socket_key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[Problem]:
+def socket_key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
     """Warn of a key of the control socket that clients cannot send."""
     if config.ipc.authkey_file is None:
         return
@@ -147,7 +149,7 @@ def socket_key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[Prob
     if account and users.unreadable(account, [file]):
         what = f"the key {file} of the control socket cannot be read by the user {USER}"
         hint = f"chown {USER} {shlex.quote(file)}"
-        yield Problem(("ipc", "authkey_file"), what, "the node would not start", hint)
+        yield OptionProblem(("ipc", "authkey_file"), what, "the node would not start", hint)
     try:
         fault = "" if clean(_key_bytes(file)).decode() else "is empty"
     except UnicodeDecodeError:
@@ -155,7 +157,7 @@ def socket_key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[Prob
     if fault:
         what = f"the key {file} of the control socket {fault}"
         why = "a request holds the key as text, so `quorumdog status` and all others are refused"
-        yield Problem(("ipc", "authkey_file"), what, why, _make_socket_key(file))
+        yield OptionProblem(("ipc", "authkey_file"), what, why, _make_socket_key(file))
 
 
 def _make_socket_key(file: str) -> str:
@@ -167,7 +169,7 @@ def _key_bytes(file: str) -> bytes:
         return opened.read(authkey.SIZE_MAX + 1)
 
 
-def pki_problems(config: Config) -> Iterator[Problem]:
+def pki_problems(config: Config) -> Iterator[OptionProblem]:
     """Find missing certificate files, and a private key that others can read."""
     pki = config.cluster.pki
     if pki is None:
@@ -178,16 +180,18 @@ def pki_problems(config: Config) -> Iterator[Problem]:
         try:
             mode = stat.S_IMODE(FilePath(file).stat().st_mode)
         except OSError as error:
-            yield Problem(path, f"`cluster.pki.{name}` {file} cannot be read: {error.strerror}")
+            yield OptionProblem(
+                path, f"`cluster.pki.{name}` {file} cannot be read: {error.strerror}"
+            )
             continue
         if name == "key" and mode & 0o077:
             what = f"the private key {file} has mode {mode:04o}, which lets others use it"
-            yield Problem(
+            yield OptionProblem(
                 path, what, "whoever has it is this node", f"chmod 600 {shlex.quote(file)}"
             )
 
 
-def pki_warnings(config: Config) -> Iterator[Problem]:
+def pki_warnings(config: Config) -> Iterator[OptionProblem]:
     """Find certificate files that the node process cannot read; call it after `pki_problems`."""
     account = users.find(USER) if os.geteuid() == 0 else None
     if config.cluster.pki is None or account is None:
@@ -198,7 +202,7 @@ def pki_warnings(config: Config) -> Iterator[Problem]:
             hint = f"chown {USER} {shlex.quote(file)}"
             if FilePath(place).is_dir():
                 hint = f"that user may not enter {place}: move the file to /etc/quorumdog"
-            yield Problem(("cluster", "pki", name), what, "the node would not start", hint)
+            yield OptionProblem(("cluster", "pki", name), what, "the node would not start", hint)
 
 
 def hook_marks(config: Config) -> dict[str, str]:
@@ -208,7 +212,7 @@ def hook_marks(config: Config) -> dict[str, str]:
     return {name: mark.hex() for name, mark in marks.items() if mark}
 
 
-def hook_warnings(config: Config, node: str | None = None) -> Iterator[Problem]:
+def hook_warnings(config: Config, node: str | None = None) -> Iterator[OptionProblem]:
     """Find hooks that cannot run on this machine, or that other users could replace.
 
     On a witness only the state_change hook is checked: the others never run there.
@@ -221,7 +225,7 @@ def hook_warnings(config: Config, node: str | None = None) -> Iterator[Problem]:
             yield from _run_by_guardian(path, f"the {name} hook {argv[0]}", argv, config.hooks.user)
 
 
-def check_warnings(config: Config, node: str | None) -> Iterator[Problem]:
+def check_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
     """Find programs of checks that cannot run on this machine; a witness runs no checks."""
     if node is not None and config.nodes[node].role == "witness":
         return
@@ -234,7 +238,7 @@ def check_warnings(config: Config, node: str | None) -> Iterator[Problem]:
 
 def program_problems(
     config: Config, name: str, account: users.Account | None, *, only_fatal: bool
-) -> Iterator[Problem]:
+) -> Iterator[OptionProblem]:
     """Find faults in the programs of one check, whose probes run as `account`.
 
     `only_fatal`: only the faults with which a program cannot start.
@@ -245,7 +249,7 @@ def program_problems(
         path, what = ("check", name, "restart"), f"[check.{name}] restart {argv[0]}"
         yield from _run_by_guardian(path, what, argv, user, only_fatal=only_fatal)
     for probe in check.probes:
-        if isinstance(probe.options, CommandProbe):
+        if isinstance(probe.options, CommandOptions):
             argv = probe.options.command
             what = f"[{dotted(probe.path)}] command {argv[0]}"
             yield from _run_by_lifecheck(
@@ -253,12 +257,12 @@ def program_problems(
             )
 
 
-def _missing_files(probe: Probe) -> Iterator[Problem]:
+def _missing_files(probe: ProbeConfig) -> Iterator[OptionProblem]:
     """Find files that must exist for a probe to succeed, except those of a `file` probe."""
     match probe.options:
-        case DiskProbe(disk=place) | LogGrowthProbe(log_growth=place):
+        case DiskOptions(disk=place) | LogGrowthOptions(log_growth=place):
             pass
-        case LogMatchProbe(log_match=place):
+        case LogMatchOptions(log_match=place):
             pass
         case _:
             return
@@ -268,17 +272,17 @@ def _missing_files(probe: Probe) -> Iterator[Problem]:
     except OSError as error:
         why = "the probe fails on this machine until it is there"
         hint = "correct the path, or make it before the daemon starts"
-        yield Problem(path, f"{what}: {error.strerror}", why, hint)
+        yield OptionProblem(path, f"{what}: {error.strerror}", why, hint)
         return
     if probe.kind == "disk" and stat.S_ISBLK(mode):
         why = "the file system in which it is would be looked at, which is that of /dev"
         hint = f"write where it is mounted: `findmnt {shlex.quote(place)}`"
-        yield Problem(path, f"{what} is a device", why, hint)
+        yield OptionProblem(path, f"{what} is a device", why, hint)
 
 
 def _run_by_guardian(
     path: Path, what: str, argv: tuple[str, ...], user: str | None, *, only_fatal: bool = False
-) -> Iterator[Problem]:
+) -> Iterator[OptionProblem]:
     """Find reasons why the guardian would refuse the program or fail to start it."""
     found = list(_program(path, what, argv[0], as_root=True))
     yield from found
@@ -287,19 +291,19 @@ def _run_by_guardian(
     account = users.find(user) if user else None
     if user and account is None:
         hint = "correct `user` in [hooks], or add the user"
-        yield Problem(path, f"{what}: there is no user {user}", "", hint)
+        yield OptionProblem(path, f"{what}: there is no user {user}", "", hint)
         return
     owners = {0, os.geteuid()} | ({account.uid} if account else set())
     if refusal := hook_files.refusal(argv, owners, account):
         why = "the guardian refuses to run it, so this node could not lead"
-        yield Problem(path, f"{what}: {refusal.what}", why, refusal.command or refusal.advice)
+        yield OptionProblem(path, f"{what}: {refusal.what}", why, refusal.command or refusal.advice)
         return
     yield from _program_flaws(path, what, argv, through_shell=True, only_fatal=only_fatal)
 
 
 def _run_by_lifecheck(
     path: Path, what: str, argv: tuple[str, ...], account: users.Account | None, *, only_fatal: bool
-) -> Iterator[Problem]:
+) -> Iterator[OptionProblem]:
     """Find reasons why a check's program fails. It runs as the daemon's user, without a shell."""
     found = list(_program(path, what, argv[0], as_root=False))
     yield from found
@@ -309,29 +313,31 @@ def _run_by_lifecheck(
     if barrier:
         why = "checks run as that user, so this one would be DOWN"
         hint = f"see `ls -ld {barrier}`, or move the program"
-        yield Problem(path, f"{what}: the user {USER} may not use {barrier}", why, hint)
+        yield OptionProblem(path, f"{what}: the user {USER} may not use {barrier}", why, hint)
     yield from _program_flaws(path, what, argv, through_shell=False, only_fatal=only_fatal)
 
 
 def _program_flaws(
     path: Path, what: str, argv: tuple[str, ...], *, through_shell: bool, only_fatal: bool
-) -> Iterator[Problem]:
+) -> Iterator[OptionProblem]:
     """Find programs and scripts that cannot run, or run with another interpreter than expected."""
     flaw = programs.flaw(argv[0], through_shell=through_shell, size=programs.WHOLE_SIZE)
     if flaw and (flaw.is_fatal or not only_fatal):
-        yield Problem(path, f"{what} {flaw.what}", "", flaw.hint)
+        yield OptionProblem(path, f"{what} {flaw.what}", "", flaw.hint)
     script = programs.script_of(argv)
     if not script:
         return
     if not FilePath(script).is_file():
-        yield Problem(path, f"{what}: its script {script} is not there", "", "correct the path")
+        yield OptionProblem(
+            path, f"{what}: its script {script} is not there", "", "correct the path"
+        )
     elif not only_fatal and (
         flaw := programs.flaw(script, through_shell=True, size=programs.WHOLE_SIZE)
     ):
-        yield Problem(path, f"{what}: its script {script} {flaw.what}", "", flaw.hint)
+        yield OptionProblem(path, f"{what}: its script {script} {flaw.what}", "", flaw.hint)
 
 
-def _program(path: Path, what: str, file: str, *, as_root: bool) -> Iterator[Problem]:
+def _program(path: Path, what: str, file: str, *, as_root: bool) -> Iterator[OptionProblem]:
     try:
         found = FilePath(file).stat()
     except OSError as error:
@@ -340,15 +346,15 @@ def _program(path: Path, what: str, file: str, *, as_root: bool) -> Iterator[Pro
         if rest and FilePath(program).is_file():
             words = ", ".join(f'"{word}"' for word in (program, *rest))
             hint = f"write each word by itself: [{words}, ...]"
-        yield Problem(path, f"{what} cannot be run: {error.strerror}", "", hint)
+        yield OptionProblem(path, f"{what} cannot be run: {error.strerror}", "", hint)
         return
     if not stat.S_ISREG(found.st_mode):
-        yield Problem(path, f"{what} is no regular file", "", "name an executable file")
+        yield OptionProblem(path, f"{what} is no regular file", "", "name an executable file")
     elif not found.st_mode & 0o111:
-        yield Problem(path, f"{what} is not executable", "", f"chmod 755 {shlex.quote(file)}")
+        yield OptionProblem(path, f"{what} is not executable", "", f"chmod 755 {shlex.quote(file)}")
     writable = _writable(FilePath(file)) if as_root else None
     if writable is not None:
-        yield Problem(
+        yield OptionProblem(
             path,
             f"{what}: {writable} can be written by every user",
             "the guardian runs it as root, so it refuses to",

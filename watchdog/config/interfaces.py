@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.config.addresses import InterfaceAddress
-from watchdog.config.errors import Problem
+from watchdog.config.errors import OptionProblem
 from watchdog.config.schema import Config
 from watchdog.guardian.network import ipv6
 
@@ -23,7 +23,7 @@ ROUTES: Final = Path("/proc/thread-self/net")
 
 def interface_problems(
     config: Config, node: str, held: Sequence[InterfaceAddress]
-) -> Iterator[Problem]:
+) -> Iterator[OptionProblem]:
     """Find VIPs that this machine, as `node` with the addresses `held`, could not serve."""
     vips = {options.address.partition("/")[0] for options in config.vip.values()}
     routers = gateways()
@@ -66,8 +66,8 @@ def gateways() -> set[str]:
     return found
 
 
-def _router(vip: str, address: str) -> Problem:
-    return Problem(
+def _router(vip: str, address: str) -> OptionProblem:
+    return OptionProblem(
         ("vip", vip, "address"),
         f"{address} is the gateway of a route of this machine",
         "if a router has that address, no node may take it; if not, the node that leads would "
@@ -76,9 +76,9 @@ def _router(vip: str, address: str) -> Problem:
     )
 
 
-def _missing(vip: str, name: str, node: str) -> Problem:
+def _missing(vip: str, name: str, node: str) -> OptionProblem:
     there = sorted(interface for _, interface in socket.if_nameindex())
-    return Problem(
+    return OptionProblem(
         ("vip", vip, "interface"),
         f"this machine has no interface {name}",
         f"{node} could not hold the VIP when it is elected",
@@ -87,8 +87,8 @@ def _missing(vip: str, name: str, node: str) -> Problem:
     )
 
 
-def _without_ipv6(vip: str, name: str, address: str, fault: str) -> Problem:
-    return Problem(
+def _without_ipv6(vip: str, name: str, address: str, fault: str) -> OptionProblem:
+    return OptionProblem(
         ("vip", vip, "interface"),
         f"{name} has no IPv6: {fault}",
         f"{address} cannot be there; this node could hold the other VIPs only",
@@ -96,12 +96,12 @@ def _without_ipv6(vip: str, name: str, address: str, fault: str) -> Problem:
     )
 
 
-def _port(vip: str, name: str) -> Iterator[Problem]:
+def _port(vip: str, name: str) -> Iterator[OptionProblem]:
     """Warn of a port of a bridge or bond: the bridge gets its traffic, so the VIP would not."""
     for link in (LINKS / name).glob("upper_*"):
         upper = link.name.removeprefix("upper_")
         if any((LINKS / upper / kind).is_dir() for kind in ("bridge", "bonding")):
-            yield Problem(
+            yield OptionProblem(
                 ("vip", vip, "interface"),
                 f"{name} is a port of {upper}",
                 f"what comes in at {name} goes to {upper}, so nobody would reach the VIP",
@@ -114,7 +114,7 @@ def _network(
     name: str,
     wanted: ipaddress.IPv4Interface | ipaddress.IPv6Interface,
     own: Sequence[InterfaceAddress],
-) -> Iterator[Problem]:
+) -> Iterator[OptionProblem]:
     """Compare the network of the VIP with the other networks of the interface."""
     networks = {held.network for held in own if held.network.version == wanted.version}
     networks = {network for network in networks if not network.is_link_local}
@@ -124,14 +124,14 @@ def _network(
     path, there = ("vip", vip, "address"), ", ".join(sorted(map(str, networks)))
     around = [network for network in networks if wanted.ip in network]
     if around:
-        yield Problem(
+        yield OptionProblem(
             path,
             f"{wanted} has another prefix length than the network of {name}, {there}",
             "while it is here, this machine would speak to a part of that network as the VIP",
             f"write {wanted.ip}/{around[0].prefixlen}",
         )
         return
-    yield Problem(
+    yield OptionProblem(
         path,
         f"{wanted} is in no network that {name} has here ({there})",
         "machines there ask for it only if they have an address of its network, too",
@@ -144,13 +144,13 @@ def _lasting(
     vip: str,
     wanted: ipaddress.IPv4Interface | ipaddress.IPv6Interface,
     held: Sequence[InterfaceAddress],
-) -> Iterator[Problem]:
+) -> Iterator[OptionProblem]:
     """Warn if the address is here already and was not added by quorumdog."""
     if wanted.ip.is_link_local:
         return  # the same link-local address may exist on other interfaces
     for at in held:
         if at.address == wanted.ip.compressed and at.is_lasting:
-            yield Problem(
+            yield OptionProblem(
                 ("vip", vip, "address"),
                 f"{wanted.ip} is on this machine already, and not by quorumdog",
                 "the daemon removes it when it starts, and each time that it comes back",

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.config.errors import ConfigError, Fault
+from watchdog.config.errors import ConfigDiagnostic, ConfigError
 from watchdog.config.numbers import members_digest
 from watchdog.core.membership import Membership
 from watchdog.core.settings import is_before_left_out
@@ -46,7 +46,7 @@ ADDRESSES_SIZE_MAX: Final = 65_536
 
 
 @dataclass(frozen=True, slots=True)
-class Difference:
+class MembershipDiff:
     """Differences between the file and the stored list."""
 
     added: tuple[str, ...]
@@ -80,11 +80,11 @@ class Difference:
 
 def compare(
     members: Sequence[Mapping[str, Any]], stored: Stored, addresses: Mapping[str, str]
-) -> Difference:
+) -> MembershipDiff:
     """Compare the members of the plan with the stored ones; `addresses` may be incomplete."""
     file = {str(member["name"]): member for member in members}
     known = dict(stored)
-    return Difference(
+    return MembershipDiff(
         added=tuple(name for name in file if name not in known),
         dropped=tuple(name for name in known if name not in file),
         moved=tuple(
@@ -100,7 +100,7 @@ def compare(
     )
 
 
-def compare_list(members: Sequence[Mapping[str, Any]], listed: Membership) -> Difference:
+def compare_list(members: Sequence[Mapping[str, Any]], listed: Membership) -> MembershipDiff:
     """Compare the members of the plan with a whole stored list."""
     seats = {seat.name: seat for seat in listed.seats}
     weights = [(name, seat.weight) for name, seat in seats.items()]
@@ -146,7 +146,11 @@ def reconcile(
     if difference.dropped or difference.moved:
         what = "the file's membership is not the stored one: " + "; ".join(difference.lines())
         raise ConfigError(
-            [Fault(str(plan["config_file"]), what, _WHY, f"{MISSED}. Otherwise, {WAY_OUT}")]
+            [
+                ConfigDiagnostic(
+                    str(plan["config_file"]), what, _WHY, f"{MISSED}. Otherwise, {WAY_OUT}"
+                )
+            ]
         )
     made["node_process"] = _with_stored(plan, dict(stored))
     text = STORED_NOTICE + "; ".join(difference.lines())
@@ -166,12 +170,14 @@ def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -
                 "start without --accept-membership: the nodes finish the change; if its quorum is "
                 "lost for good, `quorumdog form --without` ends it"
             )
-            raise ConfigError([Fault(file, what, _WHY, way)])
+            raise ConfigError([ConfigDiagnostic(file, what, _WHY, way)])
         _refuse_too_many_dropped(plan, stored)
         return None
     if plan["port"] != listed.seats[0].port:
         way = "write the stored port, or on every node `quorumdog accept` and a restart"
-        raise ConfigError([Fault(file, difference.others[-1], "no member could reach it", way)])
+        raise ConfigError(
+            [ConfigDiagnostic(file, difference.others[-1], "no member could reach it", way)]
+        )
     return f"{STORED_NOTICE}{'; '.join(difference.lines())}; {CORRECT_IT}"
 
 
@@ -192,7 +198,7 @@ def _refuse_too_many_dropped(plan: Mapping[str, Any], stored: Stored) -> None:
             "good: keep them in the file, start the daemon, and "
             f"`quorumdog form --without {','.join(dropped)}`; after that this file is accepted"
         )
-        raise ConfigError([Fault(str(plan["config_file"]), what, why, way)])
+        raise ConfigError([ConfigDiagnostic(str(plan["config_file"]), what, why, way)])
 
 
 def _with_stored(plan: Mapping[str, Any], stored: Mapping[str, int]) -> dict[str, Any]:

@@ -8,8 +8,7 @@ import hashlib
 from collections.abc import Mapping
 from typing import Final
 
-from watchdog.config.schema import Cluster, Hooks, Node
-from watchdog.config.schema import Timing as TimingTable
+from watchdog.config.schema import ClusterConfig, HooksConfig, NodeConfig, TimingConfig
 from watchdog.config.timing import timing_for
 from watchdog.core.membership import members_digest
 from watchdog.timing import Timing
@@ -34,14 +33,14 @@ def cluster_id(name: str) -> bytes:
     return hashlib.sha256(b"quorumdog\0" + name.encode()).digest()
 
 
-def final_weights(cluster: Cluster, nodes: Mapping[str, Node]) -> dict[str, int]:
+def final_weights(cluster: ClusterConfig, nodes: Mapping[str, NodeConfig]) -> dict[str, int]:
     """Return the final weight of each node, including the tie-breaker."""
     if cluster.tie_breaker is None:
         return {name: node.weight for name, node in nodes.items()}
     return {name: 2 * node.weight + (name == cluster.tie_breaker) for name, node in nodes.items()}
 
 
-def overrides_ms(cluster: Cluster, hooks: Hooks, table: TimingTable) -> dict[str, int]:
+def overrides_ms(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig) -> dict[str, int]:
     """Return the numbers in the file that replace those of the profile, by name."""
     given: dict[str, int] = {}
     for name in table.model_fields_set - {"retry"}:
@@ -57,17 +56,17 @@ def overrides_ms(cluster: Cluster, hooks: Hooks, table: TimingTable) -> dict[str
     return given
 
 
-def counts_gate(cluster: Cluster) -> bool:
+def counts_gate(cluster: ClusterConfig) -> bool:
     """True if the timing must allow for a kernel gate; with `auto`, some machine may have one."""
     return cluster.gate != "none"
 
 
-def watchdog_ms(cluster: Cluster) -> int:
+def watchdog_ms(cluster: ClusterConfig) -> int:
     """Return the timeout of the hardware watchdog in ms; 0 if there is none."""
     return cluster.watchdog_timeout if cluster.watchdog_device else 0
 
 
-def timing_of(cluster: Cluster, hooks: Hooks, table: TimingTable) -> Timing:
+def timing_of(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig) -> Timing:
     """Return all timing numbers of the election. They do not depend on the machine."""
     return timing_for(
         cluster.timing,
@@ -79,6 +78,6 @@ def timing_of(cluster: Cluster, hooks: Hooks, table: TimingTable) -> Timing:
     )
 
 
-def socket_path(cluster: Cluster) -> str:
+def socket_path(cluster: ClusterConfig) -> str:
     """Return the path of the control socket."""
     return f"{cluster.run_dir.rstrip('/')}/.s.PGPOOLWD_CMD.{cluster.port}"

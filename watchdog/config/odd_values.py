@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from watchdog.config import characters
-from watchdog.config.errors import Path, Problem, dotted
+from watchdog.config.errors import OptionProblem, Path, dotted
 from watchdog.config.options import PROSE, lookup
 
 SHELL_WORDS: Final = frozenset({"&&", "||", "|", ";", "&", ">", ">>", "<", "2>&1", "2>", "&>"})
@@ -18,7 +18,7 @@ TRIMMED: Final = ("path", "device", "string", "command")
 """Types of values in which a blank at either end is a mistake."""
 
 
-def odd_values(data: Mapping[str, Any]) -> Iterator[Problem]:
+def odd_values(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
     """Find values with an invisible or look-alike character, or with a blank at either end."""
     yield from _shell_words(data)
     for path, text, is_first in _texts(data, ()):
@@ -29,20 +29,20 @@ def odd_values(data: Mapping[str, Any]) -> Iterator[Problem]:
         mended = characters.visible(text) if kind in PROSE else characters.plain(text)
         if odd := characters.first_odd(text, mended):
             why = "it cannot be seen or looks like another, and is taken as it is"
-            yield Problem(path, f"`{dotted(path)}` has {odd.what}", why, odd.hint)
+            yield OptionProblem(path, f"`{dotted(path)}` has {odd.what}", why, odd.hint)
         elif kind in TRIMMED and is_first and text != text.strip():
             what = f"`{dotted(path)}` begins or ends with a blank"
-            yield Problem(path, what, "the blank is a part of the name", "remove it")
+            yield OptionProblem(path, what, "the blank is a part of the name", "remove it")
 
 
-def _shell_words(data: Mapping[str, Any]) -> Iterator[Problem]:
+def _shell_words(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
     """Find shell syntax such as `&&` or `$HOME` as an argument: the program gets it as text."""
     for path, text, _ in _texts(data, ()):
         option = lookup(path)
         if option and option.kind == "command" and (text in SHELL_WORDS or _is_variable(text)):
             what = f"`{dotted(path)}` has {text} as an argument"
             why = "no shell reads it, so the program gets it as a word"
-            yield Problem(path, what, why, f'write ["/bin/sh", "-c", "... {text} ..."]')
+            yield OptionProblem(path, what, why, f'write ["/bin/sh", "-c", "... {text} ..."]')
 
 
 def _texts(value: object, path: Path) -> Iterator[tuple[Path, str, bool]]:

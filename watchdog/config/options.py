@@ -15,11 +15,11 @@ from typing import Annotated, Final, Literal, Union, get_args, get_origin
 from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
-from watchdog.config.check_schema import KINDS, CheckOptions, Pace, ProbeKind
-from watchdog.config.check_values import Endpoint
+from watchdog.config.check_schema import KINDS, CheckOptions, ProbeKind, ProbeTimingOptions
+from watchdog.config.check_values import HostPort
 from watchdog.config.errors import Path
 from watchdog.config.schema import NAMED, TABLES
-from watchdog.config.values import Kind
+from watchdog.config.values import ValueKind
 from watchdog.duration import format_ms
 
 ANY: Final = "*"
@@ -70,7 +70,7 @@ def _kind(field: FieldInfo) -> str:
 
 def _word(item: object) -> str | None:
     """Return the word for one part of a type annotation, also inside unions and Annotated."""
-    if isinstance(item, Kind):
+    if isinstance(item, ValueKind):
         return item.word
     if get_origin(item) is Literal:
         return " | ".join(get_args(item))
@@ -87,7 +87,7 @@ def _written(value: object, kind: str) -> str | None:
     if kind == "duration":
         assert isinstance(value, int)
         return f'"{format_ms(value)}"'
-    if isinstance(value, Endpoint):
+    if isinstance(value, HostPort):
         return f'"{value.host}:{value.port}"'
     if kind == "percentage":
         return f'"{value:g}%"'
@@ -99,7 +99,7 @@ def _all() -> Iterator[Option]:
         yield from _walk(model, (table,))
     for table, model in NAMED.items():
         yield from _walk(model, (table, ANY))
-    yield from _walk(Pace, ("check", ANY))
+    yield from _walk(ProbeTimingOptions, ("check", ANY))
     yield from _walk(ProbeKind, ("check", ANY, "probe"))
     for kind, model in KINDS.items():
         yield from _walk(model, ("check", ANY, kind))
@@ -226,7 +226,9 @@ def siblings(path: Path) -> list[str]:
 def _keys_of_a_check(*, inside_probe: bool) -> list[str]:
     own = ProbeKind if inside_probe else CheckOptions
     kinds = [name for model in KINDS.values() for name in model.model_fields]
-    return list(dict.fromkeys([*own.model_fields, *kinds, *Pace.model_fields, "probe"]))
+    return list(
+        dict.fromkeys([*own.model_fields, *kinds, *ProbeTimingOptions.model_fields, "probe"])
+    )
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:

@@ -14,7 +14,7 @@ from typing import Any, Final
 from watchdog import packets
 from watchdog.config.check_plan import expectation, http_part, lifecheck_part, shared_row
 from watchdog.config.files import USER, key_file
-from watchdog.config.load import Loaded
+from watchdog.config.load import LoadedConfig
 from watchdog.config.numbers import (
     cluster_id,
     final_weights,
@@ -47,7 +47,7 @@ _FENCE: Final = ("fence", "fence_params", "fence_timeout")
 
 
 def resolve(
-    loaded: Loaded,
+    loaded: LoadedConfig,
     node: str,
     *,
     env: Mapping[str, str] | None = None,

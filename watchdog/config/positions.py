@@ -24,7 +24,7 @@ _CLOSING: Final = "]}"
 
 
 @dataclass
-class Positions:
+class KeyPositions:
     """Lines by key."""
 
     lines: dict[Path, int] = field(default_factory=dict)
@@ -45,9 +45,9 @@ def _whole(path: Path) -> Path:
     return (*path[:-1], path[-1].partition("[")[0])
 
 
-def positions(text: str) -> Positions:
+def positions(text: str) -> KeyPositions:
     """Go through a valid TOML text once."""
-    found = Positions()
+    found = KeyPositions()
     table: Path = ()
     counts: dict[Path, int] = {}
     at = 0

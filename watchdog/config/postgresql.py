@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path as FilePath
 from typing import Any, Final
 
-from watchdog.config.errors import Problem
+from watchdog.config.errors import OptionProblem
 from watchdog.config.schema import ANY_LOSS, Config
 from watchdog.keeper import binaries
 from watchdog.keeper.files import control_of, has_tablespaces
@@ -56,13 +56,13 @@ def owner_of(data: str) -> int | None:
         return None
 
 
-def postgresql_warnings(config: Config, node: str | None) -> Iterator[Problem]:
+def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
     """Find a data directory that is missing on this machine, or that has no server for us."""
     table = config.postgresql
     if table is None or (node is not None and config.nodes[node].role == "witness"):
         return
     for name in sorted((table.hosts or {}).keys() - config.nodes.keys()):
-        yield Problem(
+        yield OptionProblem(
             ("postgresql", "hosts"), f"{name} is not in [nodes]", "", "correct or remove it"
         )
     place = shlex.quote(table.data)
@@ -72,7 +72,7 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[Problem]:
     except PermissionError:
         return  # only root and the owner can look inside
     except FileNotFoundError:
-        yield Problem(
+        yield OptionProblem(
             _WHERE,
             f"{table.data} is no data directory of PostgreSQL: it has no file PG_VERSION",
             "this node cannot lead until it is one",
@@ -80,11 +80,15 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[Problem]:
         )
         return
     except (OSError, ValueError) as error:
-        yield Problem(_WHERE, f"{table.data} cannot be read: {error}", "", f"see `ls -l {place}`")
+        yield OptionProblem(
+            _WHERE, f"{table.data} cannot be read: {error}", "", f"see `ls -l {place}`"
+        )
         return
     major = requirements.number(version.partition(".")[0])
     if not major:
-        yield Problem(_WHERE, f"{table.data}/PG_VERSION is damaged", "", "restore the directory")
+        yield OptionProblem(
+            _WHERE, f"{table.data}/PG_VERSION is damaged", "", "restore the directory"
+        )
         return
     unmet = list(requirements.version_problems(major))
     if table.failover == "auto" and not unmet:
@@ -95,7 +99,9 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[Problem]:
             unmet += requirements.setting_problems(_configured(data, version), servers)
         yield from _takeover_warnings(data, version, table.rejoin)
     for problem in unmet:
-        yield Problem(_WHERE, problem.cause, "a failover or a rejoin may fail", problem.remedy)
+        yield OptionProblem(
+            _WHERE, problem.cause, "a failover or a rejoin may fail", problem.remedy
+        )
 
 
 def _configured(data: FilePath, version: str) -> dict[str, str]:
@@ -126,10 +132,10 @@ def _with_includes(file: FilePath, seen: set[FilePath]) -> dict[str, str]:
     return found
 
 
-def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Problem]:
+def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[OptionProblem]:
     """Find what changes with `failover = "auto"`, and what would prevent a rejoin."""
     if data.stat().st_uid == 0:
-        yield Problem(
+        yield OptionProblem(
             _WHERE,
             f"{data} belongs to root, and PostgreSQL refuses to run as root",
             "the keeper does everything as the owner of the data",
@@ -137,7 +143,7 @@ def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Pr
         )
     for file in DEBIAN.glob(f"{version}/*/start.conf"):
         if _starts_itself(file, data):
-            yield Problem(
+            yield OptionProblem(
                 ("postgresql", "failover"),
                 f'{file} will be changed from "auto" to "manual"',
                 "only quorumdog may start the server: after a failure it has old data",
@@ -150,7 +156,7 @@ def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Pr
         why_no_copy = "it has tablespaces" if has_tablespaces(data) else ""
         why_no_copy = why_no_copy if rejoin == "copy" else 'rejoin = "rewind"'
         if not can_rewind:
-            yield Problem(
+            yield OptionProblem(
                 ("postgresql", "rejoin"),
                 "pg_rewind cannot work: neither checksums nor wal_log_hints are on",
                 "an old primary must be copied as a whole before it can follow"
@@ -158,7 +164,7 @@ def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Pr
                 "set wal_log_hints = on, and restart the servers one after the other",
             )
         elif why_no_copy and rejoin == "copy":
-            yield Problem(
+            yield OptionProblem(
                 ("postgresql", "rejoin"),
                 f"an old primary cannot be copied anew: {why_no_copy}",
                 "if pg_rewind fails, it stays out until an operator copies it",

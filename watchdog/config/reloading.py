@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from watchdog.config.check_plan import check_row, http_part
-from watchdog.config.errors import Problem
+from watchdog.config.errors import OptionProblem
 from watchdog.config.plan import digest_of, group_digests
 from watchdog.config.schema import Config
 
@@ -27,7 +27,7 @@ _LIVE_MEMBER_KEYS: Final = ("priority", "pgpool_port")
 _DURATIONS: Final = ("_timeout", "_delay", ".deadtime", ".interval")
 
 
-class Reloaded(NamedTuple):
+class ReloadResult(NamedTuple):
     """The next plan, and one line for each difference from the running one."""
 
     plan: dict[str, Any]
@@ -54,31 +54,31 @@ def options_of(config: Config) -> Options:
     return dict(json.loads(json.dumps(found)))  # as the plan gives them back: lists, not tuples
 
 
-def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[Problem]:
+def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[OptionProblem]:
     """Find changes that need a restart, and without which the rest of the file would be unsafe."""
     if wanted["witness"] != running["witness"]:
-        yield Problem(
+        yield OptionProblem(
             ("nodes", running["node"], "role"),
             "the role of this node cannot change while it runs",
             "the role decides which VIPs, hooks and checks the node has",
             RESTART,
         )
     if (wanted["postgresql"] is None) != (running["postgresql"] is None):
-        yield Problem(
+        yield OptionProblem(
             ("postgresql",),
             "[postgresql] cannot be added or removed while the daemon runs",
             "the hooks and checks of the file may rely on that change",
             RESTART,
         )
     if bool(wanted.get("services")) != bool(running.get("services")):
-        yield Problem(
+        yield OptionProblem(
             ("service",),
             "the first service cannot be added, nor the last one removed, while the daemon runs",
             "the hooks and checks of the file may rely on that change",
             RESTART,
         )
     if bool(wanted["hooks"]["de_escalation"]) != bool(running["hooks"]["de_escalation"]):
-        yield Problem(
+        yield OptionProblem(
             ("hooks", "de_escalation"),
             "the de-escalation hook cannot be added or removed while the daemon runs",
             "its time limit is a part of every lease",
@@ -86,7 +86,7 @@ def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator
         )
 
 
-def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Config) -> Reloaded:
+def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Config) -> ReloadResult:
     """Return the next plan. `wanted` is the plan with which `config` would start."""
     old, new = running["source"]["options"], wanted["source"]["options"]
     differing = [name for name in {**old, **new} if _differs(name, old, new)]
@@ -109,7 +109,7 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
         member |= {key: in_file.get(member["name"], member)[key] for key in _LIVE_MEMBER_KEYS}
     restart = [_line(name, old, new) for name in kept]
     changes = [_line(name, old, new) for name in differing if name not in kept]
-    return Reloaded(plan, changes, restart)
+    return ReloadResult(plan, changes, restart)
 
 
 def _differs(name: str, old: Options, new: Options) -> bool:

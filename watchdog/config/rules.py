@@ -17,8 +17,8 @@ from watchdog.config.check_rules import (
     lifecheck_warnings,
     table_faults,
 )
-from watchdog.config.draft import Draft
-from watchdog.config.errors import Path, Problem
+from watchdog.config.draft import PartialConfig
+from watchdog.config.errors import OptionProblem, Path
 from watchdog.config.numbers import (
     SOCKET_PATH_MAX,
     counts_gate,
@@ -28,7 +28,7 @@ from watchdog.config.numbers import (
     watchdog_ms,
 )
 from watchdog.config.options import did_you_mean
-from watchdog.config.schema import Cluster, Hooks, Node, Timing, Vip
+from watchdog.config.schema import ClusterConfig, HooksConfig, NodeConfig, TimingConfig, VipConfig
 from watchdog.config.service_rules import fence_faults, service_faults
 from watchdog.config.timing import violations
 
@@ -42,13 +42,13 @@ WIDEST_IPV6: Final = 32
 _MOVED_BY_DEESC: Final = {"deesc", "ticket", "hard", "promise"}
 
 
-def faults(made: Draft) -> Iterator[Problem]:
+def faults(made: PartialConfig) -> Iterator[OptionProblem]:
     """Find contradictions between valid tables; each prevents the start."""
     yield from _addresses(made)
     yield from check_faults(made.check)
     yield from service_faults(made.service, made.service_names)
     if made.postgresql is not None and (made.service or (made.cluster and made.cluster.fence)):
-        yield Problem(
+        yield OptionProblem(
             ("postgresql",),
             "[postgresql] cannot be used together with [service.NAME] or `fence`",
             "each of them decides on which node the VIPs belong",
@@ -69,7 +69,7 @@ def faults(made: Draft) -> Iterator[Problem]:
             yield from _timing(made.cluster, made.hooks, made.timing)
 
 
-def warnings(made: Draft) -> Iterator[Problem]:
+def warnings(made: PartialConfig) -> Iterator[OptionProblem]:
     """Find what is safe but probably not intended, in a draft without faults."""
     assert made.cluster is not None
     assert made.hooks is not None
@@ -79,13 +79,13 @@ def warnings(made: Draft) -> Iterator[Problem]:
     if made.lifecheck is not None:
         yield from lifecheck_warnings(made.lifecheck, made.check)
     if not made.vip and not made.service and made.hooks.escalation is None:
-        yield Problem(
+        yield OptionProblem(
             (),
             "there is neither a [vip.NAME] nor an escalation hook",
             "a coordinator will be elected, but it has nothing to do",
         )
     if made.hooks.de_escalation_timeout is not None and made.hooks.de_escalation is None:
-        yield Problem(
+        yield OptionProblem(
             ("hooks", "de_escalation_timeout"),
             "`hooks.de_escalation_timeout` has no effect without `hooks.de_escalation`",
         )
@@ -94,13 +94,15 @@ def warnings(made: Draft) -> Iterator[Problem]:
     yield from _address_families(made.cluster, made.nodes)
 
 
-def _address_families(cluster: Cluster, nodes: dict[str, Node]) -> Iterator[Problem]:
+def _address_families(
+    cluster: ClusterConfig, nodes: dict[str, NodeConfig]
+) -> Iterator[OptionProblem]:
     """Find nodes with another address family: nodes connect from their own address."""
     first, *others = nodes
     family = _family(nodes[first].address)
     for name in others:
         if _family(nodes[name].address) != family:
-            yield Problem(
+            yield OptionProblem(
                 ("nodes", name, "address"),
                 f"`{name}` has {nodes[name].address}, and `{first}` has an {family} address",
                 "each node dials the others from its own address, so these two cannot talk",
@@ -108,7 +110,7 @@ def _address_families(cluster: Cluster, nodes: dict[str, Node]) -> Iterator[Prob
             )
     listen = cluster.listen
     if listen and not ipaddress.ip_address(listen).is_unspecified and _family(listen) != family:
-        yield Problem(
+        yield OptionProblem(
             ("cluster", "listen"),
             f"`cluster.listen` is {listen}, and the nodes dial addresses of {family}",
             "nobody would reach this node there",
@@ -120,7 +122,7 @@ def _family(address: str) -> str:
     return "IPv6" if ":" in address else "IPv4"
 
 
-def notices(made: Draft) -> Iterator[Problem]:
+def notices(made: PartialConfig) -> Iterator[OptionProblem]:
     """Find remarks that need no change of the file."""
     if made.lifecheck is not None:
         is_watched = bool(made.check or made.service) or made.postgresql is not None
@@ -128,7 +130,7 @@ def notices(made: Draft) -> Iterator[Problem]:
     server, cluster = made.postgresql, made.cluster
     is_ended = server is not None and server.failover == "auto"
     if is_ended and cluster is not None and not cluster.watchdog_device:
-        yield Problem(
+        yield OptionProblem(
             ("postgresql", "failover"),
             "a server process that waits for a disk that does not answer cannot be killed",
             "only a reset ends it with the lease; the same holds if all of quorumdog hangs",
@@ -136,12 +138,12 @@ def notices(made: Draft) -> Iterator[Problem]:
         )
 
 
-def _wide_networks(vips: dict[str, Vip]) -> Iterator[Problem]:
+def _wide_networks(vips: dict[str, VipConfig]) -> Iterator[OptionProblem]:
     for name, vip in vips.items():
         address, _, prefix = vip.address.partition("/")
         usual = "/64" if ":" in address else "/24"
         if int(prefix) < (WIDEST_IPV6 if ":" in address else WIDEST_IPV4):
-            yield Problem(
+            yield OptionProblem(
                 ("vip", name, "address"),
                 f"/{prefix} is the prefix length of a network as large as a continent",
                 f"while a node holds {address}, it would look for all these addresses on that LAN",
@@ -149,18 +151,18 @@ def _wide_networks(vips: dict[str, Vip]) -> Iterator[Problem]:
             )
 
 
-def _unused_watchdog(cluster: Cluster) -> Iterator[Problem]:
+def _unused_watchdog(cluster: ClusterConfig) -> Iterator[OptionProblem]:
     if cluster.watchdog_device:
         return
     if cluster.timing == "watchdog":
-        yield Problem(
+        yield OptionProblem(
             ("cluster", "timing"),
             "timing `watchdog` leaves time for a hardware watchdog, and there is none",
             "a failover takes 2.6 s instead of 1.4 s for nothing",
             'add watchdog_device = "/dev/watchdog", or write timing = "default"',
         )
     elif "watchdog_timeout" in cluster.model_fields_set:
-        yield Problem(
+        yield OptionProblem(
             ("cluster", "watchdog_timeout"),
             "`cluster.watchdog_timeout` has no effect without `watchdog_device`",
             "",
@@ -168,7 +170,7 @@ def _unused_watchdog(cluster: Cluster) -> Iterator[Problem]:
         )
 
 
-def _addresses(made: Draft) -> Iterator[Problem]:
+def _addresses(made: PartialConfig) -> Iterator[OptionProblem]:
     seen: dict[str, Path] = {}
     for name, node in made.nodes.items():
         path = ("nodes", name, "address")
@@ -178,7 +180,7 @@ def _addresses(made: Draft) -> Iterator[Problem]:
     yield from _vip_addresses(made, seen)
     loopback = [n for n, node in made.nodes.items() if _is_loopback(node.address)]
     if loopback and len(loopback) < len(made.nodes):
-        yield Problem(
+        yield OptionProblem(
             ("nodes", loopback[0], "address"),
             f"`{loopback[0]}` has the loopback address {made.nodes[loopback[0]].address}",
             "the other nodes are on other machines and cannot dial it",
@@ -186,7 +188,7 @@ def _addresses(made: Draft) -> Iterator[Problem]:
         )
 
 
-def _vip_addresses(made: Draft, seen: dict[str, Path]) -> Iterator[Problem]:
+def _vip_addresses(made: PartialConfig, seen: dict[str, Path]) -> Iterator[OptionProblem]:
     """Find addresses used twice. A link-local one may be used once on each network."""
     on_links: dict[tuple[str, str], Path] = {}
     for name, vip in made.vip.items():
@@ -203,7 +205,9 @@ def _vip_addresses(made: Draft, seen: dict[str, Path]) -> Iterator[Problem]:
             on_links |= dict.fromkeys(places, path)
 
 
-def _interfaces(nodes: dict[str, Node], vips: dict[str, Vip]) -> Iterator[Problem]:
+def _interfaces(
+    nodes: dict[str, NodeConfig], vips: dict[str, VipConfig]
+) -> Iterator[OptionProblem]:
     """A table of interfaces must name every node that may lead, and no unknown one."""
     for name, vip in vips.items():
         if isinstance(vip.interface, str):
@@ -211,13 +215,13 @@ def _interfaces(nodes: dict[str, Node], vips: dict[str, Vip]) -> Iterator[Proble
         path = ("vip", name, "interface")
         for node in vip.interface.keys() - nodes.keys():
             hint = did_you_mean(node, nodes) or f"there are: {', '.join(nodes)}"
-            yield Problem((*path, node), f"[vip.{name}] names no node: {node!r}", "", hint)
+            yield OptionProblem((*path, node), f"[vip.{name}] names no node: {node!r}", "", hint)
         leading = [node for node, options in nodes.items() if options.role != "witness"]
         missing = [node for node in leading if node not in vip.interface]
         if missing:
             guess = next(iter(vip.interface.values()))
             row = ", ".join(f'{node} = "{vip.interface.get(node, guess)}"' for node in leading)
-            yield Problem(
+            yield OptionProblem(
                 path,
                 f"[vip.{name}] has no interface for {', '.join(f'`{node}`' for node in missing)}",
                 "such a node could not hold the VIP when it is elected",
@@ -229,8 +233,8 @@ def _is_loopback(address: str) -> bool:
     return ipaddress.ip_address(address).is_loopback
 
 
-def _duplicate(path: Path, address: str, first: Path) -> Problem:
-    return Problem(
+def _duplicate(path: Path, address: str, first: Path) -> OptionProblem:
+    return OptionProblem(
         path,
         f"{address} is already the address of [{first[0]}.{first[1]}]",
         "an address belongs to one node, or moves as one VIP, never both",
@@ -238,9 +242,9 @@ def _duplicate(path: Path, address: str, first: Path) -> Problem:
     )
 
 
-def _roles(nodes: dict[str, Node]) -> Iterator[Problem]:
+def _roles(nodes: dict[str, NodeConfig]) -> Iterator[OptionProblem]:
     if nodes and all(node.role == "witness" for node in nodes.values()):
-        yield Problem(
+        yield OptionProblem(
             ("nodes",),
             "every node is a witness",
             "a witness votes and never leads, so nobody could hold the VIP",
@@ -248,10 +252,10 @@ def _roles(nodes: dict[str, Node]) -> Iterator[Problem]:
         )
 
 
-def _names(nodes: dict[str, Node]) -> Iterator[Problem]:
+def _names(nodes: dict[str, NodeConfig]) -> Iterator[OptionProblem]:
     size = sum(len(name) + ENTRY_SIZE_MAX for name in nodes)
     if size > NAMES_SIZE_MAX:
-        yield Problem(
+        yield OptionProblem(
             ("nodes",),
             f"the names of {len(nodes)} nodes are too long altogether",
             "the list of members, old and new, has to fit the state record of every node",
@@ -259,9 +263,9 @@ def _names(nodes: dict[str, Node]) -> Iterator[Problem]:
         )
 
 
-def _tie_breaker(cluster: Cluster, nodes: dict[str, Node]) -> Iterator[Problem]:
+def _tie_breaker(cluster: ClusterConfig, nodes: dict[str, NodeConfig]) -> Iterator[OptionProblem]:
     if cluster.tie_breaker is not None and cluster.tie_breaker not in nodes:
-        yield Problem(
+        yield OptionProblem(
             ("cluster", "tie_breaker"),
             f"`cluster.tie_breaker` names no node: {cluster.tie_breaker!r}",
             "its vote decides when exactly half of the weight is present",
@@ -269,16 +273,16 @@ def _tie_breaker(cluster: Cluster, nodes: dict[str, Node]) -> Iterator[Problem]:
         )
 
 
-def _watchdog(cluster: Cluster) -> Iterator[Problem]:
+def _watchdog(cluster: ClusterConfig) -> Iterator[OptionProblem]:
     if cluster.watchdog_device and cluster.timing != "watchdog":
-        yield Problem(
+        yield OptionProblem(
             ("cluster", "watchdog_device"),
             f"timing `{cluster.timing}` leaves no time for a hardware watchdog",
             "another node would go on before this machine had been reset",
             'write timing = "watchdog", or watchdog_device = ""',
         )
     if cluster.self_fence == "watchdog" and not cluster.watchdog_device:
-        yield Problem(
+        yield OptionProblem(
             ("cluster", "self_fence"),
             'self_fence = "watchdog" needs a hardware watchdog, and there is none',
             "what cannot be switched off would stay on",
@@ -286,9 +290,9 @@ def _watchdog(cluster: Cluster) -> Iterator[Problem]:
         )
 
 
-def _directories(cluster: Cluster) -> Iterator[Problem]:
+def _directories(cluster: ClusterConfig) -> Iterator[OptionProblem]:
     if cluster.data_dir.rstrip("/") == cluster.run_dir.rstrip("/"):
-        yield Problem(
+        yield OptionProblem(
             ("cluster", "run_dir"),
             f"`cluster.run_dir` and `cluster.data_dir` are both {cluster.run_dir}",
             "run_dir is emptied by a reboot, data_dir must survive it",
@@ -296,7 +300,7 @@ def _directories(cluster: Cluster) -> Iterator[Problem]:
         )
     path = socket_path(cluster)
     if len(path.encode()) > SOCKET_PATH_MAX:
-        yield Problem(
+        yield OptionProblem(
             ("cluster", "run_dir"),
             f"`cluster.run_dir` is too long: the socket would be {path}",
             f"the kernel allows {SOCKET_PATH_MAX} bytes for the path of a socket",
@@ -304,9 +308,11 @@ def _directories(cluster: Cluster) -> Iterator[Problem]:
         )
 
 
-def _timing(cluster: Cluster, hooks: Hooks, table: Timing) -> Iterator[Problem]:
+def _timing(
+    cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig
+) -> Iterator[OptionProblem]:
     if hooks.de_escalation_timeout == 0 and hooks.de_escalation is not None:
-        yield Problem(
+        yield OptionProblem(
             ("hooks", "de_escalation_timeout"),
             "`hooks.de_escalation_timeout` is 0, which kills the hook before it has begun",
             "what the hook should have stopped would then go on",
@@ -322,7 +328,7 @@ def _timing(cluster: Cluster, hooks: Hooks, table: Timing) -> Iterator[Problem]:
         hint = "`quorumdog check` accepts every profile as it is: remove the number from [timing]"
         if not table.model_fields_set:
             hint = _profile_hint(cluster)
-        yield Problem(
+        yield OptionProblem(
             _option_to_change(text, hooks, table),
             f"timing {cluster.timing}: {text}",
             "two nodes on, or a VIP that moves for nothing, would be possible",
@@ -330,7 +336,7 @@ def _timing(cluster: Cluster, hooks: Hooks, table: Timing) -> Iterator[Problem]:
         )
 
 
-def _profile_hint(cluster: Cluster) -> str:
+def _profile_hint(cluster: ClusterConfig) -> str:
     if cluster.timing == "extreme" and cluster.scheduling != "rt":
         return 'timing `extreme` needs scheduling = "rt"; or write timing = "fast"'
     if cluster.timing == "fast" and cluster.scheduling == "normal":
@@ -338,7 +344,7 @@ def _profile_hint(cluster: Cluster) -> str:
     return "shorten `de_escalation_timeout`, or choose another timing"
 
 
-def _option_to_change(text: str, hooks: Hooks, table: Timing) -> Path:
+def _option_to_change(text: str, hooks: HooksConfig, table: TimingConfig) -> Path:
     """Return the option to change: one in the file whose name is in the text."""
     words = set(text.replace("*", " ").replace("+", " ").replace("(", " ").split())
     for name in table.model_fields_set & words:
@@ -350,18 +356,18 @@ def _option_to_change(text: str, hooks: Hooks, table: Timing) -> Path:
     return ("timing",) if table.model_fields_set else ("cluster", "timing")
 
 
-def _quorum(cluster: Cluster, nodes: dict[str, Node]) -> Iterator[Problem]:
+def _quorum(cluster: ClusterConfig, nodes: dict[str, NodeConfig]) -> Iterator[OptionProblem]:
     weights = final_weights(cluster, nodes)
     total = sum(weights.values())
     need = total // 2 + 1
     rule = f"a quorum is more than half of all weight: {need} of {total}"
     if len(nodes) == 1:
-        yield Problem(("nodes",), "there is only one node", "nothing can take over from it")
+        yield OptionProblem(("nodes",), "there is only one node", "nothing can take over from it")
         return
     if len(nodes) == 2:
         yield _two_nodes(cluster, nodes, rule)
     elif total % 2 == 0:
-        yield Problem(
+        yield OptionProblem(
             ("nodes",),
             f"the weight of all nodes is even ({total}) and there is no tie_breaker",
             f"{rule}; when exactly half of it is gone, the other half cannot go on",
@@ -370,28 +376,28 @@ def _quorum(cluster: Cluster, nodes: dict[str, Node]) -> Iterator[Problem]:
         )
     for name, weight in weights.items():
         if weight >= need and len(nodes) > 2:
-            yield Problem(
+            yield OptionProblem(
                 ("nodes", name, "weight"),
                 f"`{name}` alone is a quorum ({weight} of {total})",
                 "without it the others can never elect anybody",
                 "give the nodes equal weight",
             )
     if Counter(node.role for node in nodes.values())["member"] == 1:
-        yield Problem(
+        yield OptionProblem(
             ("nodes",), "only one node is no witness", "nothing can take over from that node"
         )
 
 
-def _two_nodes(cluster: Cluster, nodes: dict[str, Node], rule: str) -> Problem:
+def _two_nodes(cluster: ClusterConfig, nodes: dict[str, NodeConfig], rule: str) -> OptionProblem:
     hint = 'add a third node; role = "witness" makes one that votes and never holds the VIP'
     if cluster.tie_breaker is None:
-        return Problem(
+        return OptionProblem(
             ("nodes",),
             "two nodes without a witness: when either one dies, nobody holds the VIP",
             rule,
             hint + f'; tie_breaker = "{next(iter(nodes))}" lets that node at least go on alone',
         )
-    return Problem(
+    return OptionProblem(
         ("nodes",),
         f"two nodes without a witness: there is no failover from {cluster.tie_breaker}",
         f"{rule}, and {cluster.tie_breaker} alone has it; the other node alone never does",

@@ -8,17 +8,17 @@ from typing import Annotated, Final, Literal, cast
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, Field
 
-from watchdog.config.check_schema import Check, CheckOptions
+from watchdog.config.check_schema import CheckConfig, CheckOptions
 from watchdog.config.check_values import (
     ACCELERATORS,
     Accelerators,
     Agent,
     Bound,
-    Endpoint,
     Every,
+    HostPort,
     Listen,
 )
-from watchdog.config.service_schema import FenceParams, Service
+from watchdog.config.service_schema import FenceParams, ServiceConfig
 from watchdog.config.timing import PROFILES
 from watchdog.config.values import (
     STRICT,
@@ -30,12 +30,12 @@ from watchdog.config.values import (
     Hosts,
     Interfaces,
     KeyPath,
-    Kind,
     Name,
     NodeAddress,
     Port,
     Text,
     Uids,
+    ValueKind,
     VipAddress,
     need_text,
     read_duration,
@@ -77,22 +77,22 @@ def _loss(value: object) -> int | str:
 
 
 Profile = Annotated[
-    str, Kind(" | ".join(PROFILES)), BeforeValidator(need_text), AfterValidator(_known_profile)
+    str, ValueKind(" | ".join(PROFILES)), BeforeValidator(need_text), AfterValidator(_known_profile)
 ]
-Device = Annotated[str, Kind("device"), BeforeValidator(_device)]
+Device = Annotated[str, ValueKind("device"), BeforeValidator(_device)]
 Seconds = Annotated[
-    int, Kind("duration"), BeforeValidator(read_duration), AfterValidator(_whole_seconds)
+    int, ValueKind("duration"), BeforeValidator(read_duration), AfterValidator(_whole_seconds)
 ]
 WAL_MAX_MIB: Final = 1 << 20
 ANY_LOSS: Final = "any"
-Priority = Annotated[int, Kind("integer 0-1000"), Field(ge=0, le=1000)]
-Weight = Annotated[int, Kind("integer 1-100"), Field(ge=1, le=100)]
-HistorySize = Annotated[int, Kind("integer 1-1024"), Field(ge=1, le=1024)]
-WalSize = Annotated[int, Kind("integer 0-1048576"), Field(ge=0, le=WAL_MAX_MIB)]
-Loss = Annotated[int | str, Kind("integer 0-1048576 | any"), BeforeValidator(_loss)]
+Priority = Annotated[int, ValueKind("integer 0-1000"), Field(ge=0, le=1000)]
+Weight = Annotated[int, ValueKind("integer 1-100"), Field(ge=1, le=100)]
+HistorySize = Annotated[int, ValueKind("integer 1-1024"), Field(ge=1, le=1024)]
+WalSize = Annotated[int, ValueKind("integer 0-1048576"), Field(ge=0, le=WAL_MAX_MIB)]
+Loss = Annotated[int | str, ValueKind("integer 0-1048576 | any"), BeforeValidator(_loss)]
 
 
-class Pki(BaseModel):
+class PkiConfig(BaseModel):
     """Certificates from files, instead of those that are derived from the authkey."""
 
     model_config = STRICT
@@ -101,7 +101,7 @@ class Pki(BaseModel):
     key: FilePath
 
 
-class Cluster(BaseModel):
+class ClusterConfig(BaseModel):
     """`[cluster]`: options of the whole cluster."""
 
     model_config = STRICT
@@ -125,12 +125,12 @@ class Cluster(BaseModel):
     fence: Command | None = None
     fence_params: FenceParams | None = None
     fence_timeout: Bound = 60_000
-    pki: Pki | None = None
+    pki: PkiConfig | None = None
     log_format: Literal["text", "json"] = "text"
     history_mib: HistorySize = 8
 
 
-class Node(BaseModel):
+class NodeConfig(BaseModel):
     """`[nodes]`: one member."""
 
     model_config = STRICT
@@ -141,7 +141,7 @@ class Node(BaseModel):
     pgpool_port: Port = 9999
 
 
-class Vip(BaseModel):
+class VipConfig(BaseModel):
     """`[vip.NAME]`: one virtual address."""
 
     model_config = STRICT
@@ -153,7 +153,7 @@ class Vip(BaseModel):
         return self.interface if isinstance(self.interface, str) else self.interface.get(node, "")
 
 
-class Hooks(BaseModel):
+class HooksConfig(BaseModel):
     """`[hooks]`: programs that run at an escalation, a de-escalation or a change of state."""
 
     model_config = STRICT
@@ -166,7 +166,7 @@ class Hooks(BaseModel):
     user: Text | None = None
 
 
-class Timing(BaseModel):
+class TimingConfig(BaseModel):
     """`[timing]`: replaces single numbers of the timing profile."""
 
     model_config = STRICT
@@ -189,7 +189,7 @@ class Timing(BaseModel):
     standdown: Duration | None = None
 
 
-class Ipc(BaseModel):
+class IpcConfig(BaseModel):
     """`[ipc]`: who may use the control socket."""
 
     model_config = STRICT
@@ -199,7 +199,7 @@ class Ipc(BaseModel):
     admin_uids: Uids = []
 
 
-class Lifecheck(BaseModel):
+class LifecheckConfig(BaseModel):
     """`[lifecheck]`: other sources of verdicts, and what happens when the lifecheck is lost."""
 
     model_config = STRICT
@@ -212,15 +212,15 @@ class Lifecheck(BaseModel):
     accelerators: Accelerators = ACCELERATORS
 
 
-class Http(BaseModel):
+class HttpConfig(BaseModel):
     """`[http]`: the health port; it exists only if the table does."""
 
     model_config = STRICT
-    listen: Listen = Endpoint("127.0.0.1", 8780)
+    listen: Listen = HostPort("127.0.0.1", 8780)
     agent_check: Agent | None = None
 
 
-class Postgresql(BaseModel):
+class PostgresqlConfig(BaseModel):
     """`[postgresql]`: the database server that the VIP leads to; none without the table."""
 
     model_config = STRICT
@@ -237,33 +237,33 @@ class Config(BaseModel):
     """The whole file; `load` creates it table by table."""
 
     model_config = STRICT
-    cluster: Cluster
-    nodes: dict[str, Node]
-    vip: dict[str, Vip] = {}
-    hooks: Hooks = Hooks()
-    timing: Timing = Timing()
-    ipc: Ipc = Ipc()
-    lifecheck: Lifecheck = Lifecheck()
-    check: dict[str, Check] = {}
-    http: Http | None = None
-    postgresql: Postgresql | None = None
-    service: dict[str, Service] = {}
+    cluster: ClusterConfig
+    nodes: dict[str, NodeConfig]
+    vip: dict[str, VipConfig] = {}
+    hooks: HooksConfig = HooksConfig()
+    timing: TimingConfig = TimingConfig()
+    ipc: IpcConfig = IpcConfig()
+    lifecheck: LifecheckConfig = LifecheckConfig()
+    check: dict[str, CheckConfig] = {}
+    http: HttpConfig | None = None
+    postgresql: PostgresqlConfig | None = None
+    service: dict[str, ServiceConfig] = {}
 
 
 TABLES: Final[dict[str, type[BaseModel]]] = {
-    "cluster": Cluster,
-    "hooks": Hooks,
-    "timing": Timing,
-    "ipc": Ipc,
-    "lifecheck": Lifecheck,
-    "http": Http,
-    "postgresql": Postgresql,
+    "cluster": ClusterConfig,
+    "hooks": HooksConfig,
+    "timing": TimingConfig,
+    "ipc": IpcConfig,
+    "lifecheck": LifecheckConfig,
+    "http": HttpConfig,
+    "postgresql": PostgresqlConfig,
 }
 """Tables that exist once."""
 NAMED: Final[dict[str, type[BaseModel]]] = {
-    "nodes": Node,
-    "vip": Vip,
+    "nodes": NodeConfig,
+    "vip": VipConfig,
     "check": CheckOptions,
-    "service": Service,
+    "service": ServiceConfig,
 }
 """Tables that contain one table for each name."""

@@ -14,7 +14,7 @@ from watchdog.config.check_values import EVERY_MIN_MS, Bound, Every, Unit
 from watchdog.config.values import (
     STRICT,
     FilePath,
-    Kind,
+    ValueKind,
     check_name,
     need_text,
     read_duration,
@@ -127,23 +127,25 @@ def read_flag(value: object) -> bool:
     return value
 
 
-Flag = Annotated[bool, Kind("boolean"), BeforeValidator(read_flag)]
-Levels = Annotated[tuple[MonitorPlan, ...], Kind("array of levels"), BeforeValidator(read_levels)]
+Flag = Annotated[bool, ValueKind("boolean"), BeforeValidator(read_flag)]
+Levels = Annotated[
+    tuple[MonitorPlan, ...], ValueKind("array of levels"), BeforeValidator(read_levels)
+]
 FenceParams = Annotated[
-    dict[str, dict[str, str]], Kind("parameters"), BeforeValidator(read_fence_params)
+    dict[str, dict[str, str]], ValueKind("parameters"), BeforeValidator(read_fence_params)
 ]
 
 
-class Service(BaseModel):
+class ServiceConfig(BaseModel):
     """`[service.NAME]`: one service, and the agent that starts, stops and monitors it."""
 
     model_config = STRICT
-    agent: Annotated[AgentName, Kind("agent"), BeforeValidator(read_agent)]
-    params: Annotated[dict[str, str], Kind("parameters"), BeforeValidator(read_params)] = {}
+    agent: Annotated[AgentName, ValueKind("agent"), BeforeValidator(read_agent)]
+    params: Annotated[dict[str, str], ValueKind("parameters"), BeforeValidator(read_params)] = {}
     where: Literal["coordinator", "everywhere", "promoted"] | None = None
-    after: Annotated[tuple[str, ...], Kind("array of names"), BeforeValidator(read_names)] = ()
+    after: Annotated[tuple[str, ...], ValueKind("array of names"), BeforeValidator(read_names)] = ()
     before_vip: Flag = False
-    restarts: Annotated[int, Kind("integer 0-100"), Field(ge=0, le=100)] = 3
+    restarts: Annotated[int, ValueKind("integer 0-100"), Field(ge=0, le=100)] = 3
     restart_within: Every = 600_000
     failed_for: Every = 600_000
     start_timeout: Bound | None = None

@@ -17,11 +17,11 @@ from typing import Any, Final
 from watchdog import programs
 from watchdog.agents import calls, meta_data, pid_files, results, running
 from watchdog.agents.agent import SYSTEMD, unit_of
-from watchdog.agents.meta_data import MetaData
-from watchdog.config.errors import Path, Problem
+from watchdog.agents.meta_data import AgentMetadata
+from watchdog.config.errors import OptionProblem, Path
 from watchdog.config.schema import Config
 from watchdog.config.service_rules import is_on_shared_storage, start_order
-from watchdog.config.service_schema import AgentName, Service
+from watchdog.config.service_schema import AgentName, ServiceConfig
 from watchdog.guardian.programs import hook_files, service_groups
 from watchdog.service_plan import MonitorPlan, ServicePlan
 
@@ -29,7 +29,7 @@ ACTION_MS: Final = 60_000
 UNIT_ACTION_MS: Final = 100_000
 """More than the 90 s after which systemd itself gives up."""
 MONITOR: Final = MonitorPlan(0, 10_000, 20_000)
-NO_META_DATA: Final = MetaData({}, {}, {})
+NO_META_DATA: Final = AgentMetadata({}, {}, {})
 FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
 LIBRARY_PARAMETERS: Final = ("trace_ra", "trace_file")
 """The shell library of the OCF agents reads them; no agent lists them."""
@@ -57,11 +57,11 @@ def fence_part(config: Config) -> dict[str, Any] | None:
     }
 
 
-def service_plan(name: str, service: Service) -> ServicePlan:
+def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
     """Return the plan: values of the file, else those of the meta-data, else the defaults."""
     agent = service.agent
     found = _describe(name, agent)
-    meta = found if isinstance(found, MetaData) else NO_META_DATA
+    meta = found if isinstance(found, AgentMetadata) else NO_META_DATA
 
     def timeout(action: str) -> int:
         usual = UNIT_ACTION_MS if agent.kind == "systemd" else ACTION_MS
@@ -93,7 +93,7 @@ def service_plan(name: str, service: Service) -> ServicePlan:
     )
 
 
-def service_problems(config: Config, node: str | None) -> Iterator[Problem]:
+def service_problems(config: Config, node: str | None) -> Iterator[OptionProblem]:
     """Find agents that cannot run here, and parameters that do not fit their agent."""
     if not _is_witness(config, node):
         for name, service in config.service.items():
@@ -101,25 +101,25 @@ def service_problems(config: Config, node: str | None) -> Iterator[Problem]:
         yield from _fence_problems(config)
 
 
-def cgroup_problem(config: Config, node: str | None) -> Problem | None:
+def cgroup_problem(config: Config, node: str | None) -> OptionProblem | None:
     """Return why this process could not kill the services of `node`."""
     fault = service_groups.fault() if config.service and not _is_witness(config, node) else ""
     what, _, hint = fault.partition("; ")
-    return Problem(("service",), what, "", hint) if fault else None
+    return OptionProblem(("service",), what, "", hint) if fault else None
 
 
-def agent_problems(name: str, service: Service) -> Iterator[Problem]:
+def agent_problems(name: str, service: ServiceConfig) -> Iterator[OptionProblem]:
     """Find the faults of one service on this machine."""
     agent, path = service.agent, ("service", name, "params")
     meta = _describe(name, agent)
-    if isinstance(meta, Problem):
+    if isinstance(meta, OptionProblem):
         yield meta
         return
     if agent.kind == "systemd":
         yield from _unit_problems(name, agent.target)
     if service.where == "promoted" and not _can_promote(meta):
         what = f"{agent.text} has no actions `promote` and `demote`"
-        yield Problem(("service", name, "where"), what, "", "remove `where`")
+        yield OptionProblem(("service", name, "where"), what, "", "remove `where`")
     if agent.kind != "ocf":
         return
     given = [key for key in service.params if key not in LIBRARY_PARAMETERS]
@@ -128,15 +128,15 @@ def agent_problems(name: str, service: Service) -> Iterator[Problem]:
         if parameter.is_required and not parameter.default and not service.params.get(key):
             what = f"[service.{name}] lacks the parameter `{key}`, which {agent.text} requires"
             why = f"the agent describes it as: {parameter.summary}" if parameter.summary else ""
-            yield Problem(path, what, why, f'add {key} = "..." to `params`; {_listed(meta)}')
+            yield OptionProblem(path, what, why, f'add {key} = "..." to `params`; {_listed(meta)}')
 
 
-def service_warnings(config: Config, node: str | None) -> Iterator[Problem]:
+def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
     """Find a fence without a target, enabled units, and agents that need fencing or Pacemaker."""
     file, *arguments = config.cluster.fence or ("",)
     names_target = any("{node}" in word or "{address}" in word for word in arguments)
     if file.startswith(FENCE_AGENTS) and arguments and not names_target:
-        yield Problem(
+        yield OptionProblem(
             ("cluster", "fence"),
             f"{file} gets the same arguments for every node",
             "it may switch off the wrong machine, and report a success",
@@ -148,9 +148,9 @@ def service_warnings(config: Config, node: str | None) -> Iterator[Problem]:
         unit = unit_of(plan) if plan.where != "everywhere" else ""
         if unit and _unit_facts(unit).get("UnitFileState") == "enabled":
             why = "systemd starts it at each boot, also while it runs on another node"
-            yield Problem(path, f"{unit} is enabled", why, f"systemctl disable {unit}")
+            yield OptionProblem(path, f"{unit} is enabled", why, f"systemctl disable {unit}")
         if plan.beyond_kill and plan.where != "everywhere" and not has_fencing:
-            yield Problem(
+            yield OptionProblem(
                 path,
                 f"[service.{name}] can run on two nodes, because the cluster has no fencing",
                 f"{plan.agent} starts {plan.beyond_kill}, which quorumdog cannot kill; "
@@ -158,7 +158,7 @@ def service_warnings(config: Config, node: str | None) -> Iterator[Problem]:
                 "set `fence` or `watchdog_device` in [cluster]",
             )
         if plan.where == "promoted" and FilePath(plan.target).name in NEED_PACEMAKER:
-            yield Problem(
+            yield OptionProblem(
                 path,
                 f"the replication of {plan.agent} needs Pacemaker",
                 "the agent compares attributes of all nodes, and here it sees only its own",
@@ -170,11 +170,11 @@ def _is_witness(config: Config, node: str | None) -> bool:
     return node is not None and config.nodes[node].role == "witness"
 
 
-def _can_promote(meta: MetaData) -> bool:
+def _can_promote(meta: AgentMetadata) -> bool:
     return {"promote", "demote"} <= meta.timeouts_ms.keys()
 
 
-def _monitors(service: Service, meta: MetaData) -> Iterator[MonitorPlan]:
+def _monitors(service: ServiceConfig, meta: AgentMetadata) -> Iterator[MonitorPlan]:
     """Yield a monitor for each level; `every` and `timeout` of the service are for the lowest."""
     lowest = min(meta.monitors.values(), default=MONITOR)
     levels = {lowest.level, *(n for n in meta.monitors if _is_usable(n, service, meta))}
@@ -188,7 +188,7 @@ def _monitors(service: Service, meta: MetaData) -> Iterator[MonitorPlan]:
         )
 
 
-def _is_usable(level: int, service: Service, meta: MetaData) -> bool:
+def _is_usable(level: int, service: ServiceConfig, meta: AgentMetadata) -> bool:
     """True if the level has an interval, and needs no preparation.
 
     Level 10 of nginx has parameters such as `status10url`, and fails without a status page.
@@ -198,20 +198,20 @@ def _is_usable(level: int, service: Service, meta: MetaData) -> bool:
     return meta.monitors[level].every_ms > 0 and (not own or not own.isdisjoint(service.params))
 
 
-def _pid_file(service: Service, meta: MetaData) -> str:
+def _pid_file(service: ServiceConfig, meta: AgentMetadata) -> str:
     if service.agent.kind == "ocf":
         defaults = {key: parameter.default for key, parameter in meta.parameters.items()}
         return pid_files.of_ocf(service.agent.text, defaults | service.params)
     return pid_files.of_init_script(service.agent.target) if service.agent.kind == "lsb" else ""
 
 
-def _describe(name: str, agent: AgentName) -> MetaData | Problem:
+def _describe(name: str, agent: AgentName) -> AgentMetadata | OptionProblem:
     path = ("service", name, "agent")
     if agent.kind == "systemd":
         return NO_META_DATA
     if not os.access(agent.target, os.F_OK):
         what = f"unknown agent {agent.text}: there is no file {agent.target}"
-        return Problem(path, what, "every node but a witness needs it", _where_to_get(agent))
+        return OptionProblem(path, what, "every node but a witness needs it", _where_to_get(agent))
     if problem := _file_problem(path, "the agent", agent.target):
         return problem
     if agent.kind != "ocf":
@@ -222,11 +222,11 @@ def _describe(name: str, agent: AgentName) -> MetaData | Problem:
     except ValueError as error:
         what = f"the meta-data of {agent.text} cannot be read: {error}"
         hint = f"see what `OCF_ROOT={calls.OCF_ROOT} {agent.target} meta-data` prints"
-        return Problem(path, what, results.described(ended, ()), hint)
+        return OptionProblem(path, what, results.described(ended, ()), hint)
 
 
 @functools.lru_cache(maxsize=64)
-def _ask(name: str, file: str, _changed_ns: int) -> results.Ended:
+def _ask(name: str, file: str, _changed_ns: int) -> results.CallExit:
     """Ask each version of an agent once, so that the plan has what was checked."""
     return asyncio.run(running.run(calls.meta_data_call(name, file)))
 
@@ -251,29 +251,29 @@ def _similar(word: str, known: Collection[str], cutoff: float = 0.6) -> str:
     return f"did you mean `{spelt[close[0]]}`? " if close else ""
 
 
-def _file_problem(path: Path, what: str, file: str) -> Problem | None:
+def _file_problem(path: Path, what: str, file: str) -> OptionProblem | None:
     if refusal := hook_files.refusal((file,), {0, os.geteuid()}):
         hint = refusal.command or refusal.advice.replace("[hooks]", "the path")
-        return Problem(path, f"{what} {file}: {refusal.what}", "", hint)
+        return OptionProblem(path, f"{what} {file}: {refusal.what}", "", hint)
     flaw = programs.flaw(file, through_shell=False)
     return (
-        Problem(path, f"{what} {file} {flaw.what}", "", flaw.hint)
+        OptionProblem(path, f"{what} {file} {flaw.what}", "", flaw.hint)
         if flaw and flaw.is_fatal
         else None
     )
 
 
 def _unknown_parameters(
-    path: Path, agent: str, given: Collection[str], meta: MetaData
-) -> Iterator[Problem]:
+    path: Path, agent: str, given: Collection[str], meta: AgentMetadata
+) -> Iterator[OptionProblem]:
     for key in given:
         if key not in meta.parameters:
             hint = _similar(key, meta.parameters) + _listed(meta)
             why = "the agent would ignore it"
-            yield Problem((*path, key), f"{agent} has no parameter `{key}`", why, hint)
+            yield OptionProblem((*path, key), f"{agent} has no parameter `{key}`", why, hint)
 
 
-def _listed(meta: MetaData) -> str:
+def _listed(meta: AgentMetadata) -> str:
     return f"its parameters are: {', '.join(meta.parameters) or 'none'}"
 
 
@@ -282,17 +282,17 @@ def _unit_facts(unit: str) -> dict[str, str]:
     return results.unit_facts(asyncio.run(running.run(call)).output)
 
 
-def _unit_problems(name: str, unit: str) -> Iterator[Problem]:
+def _unit_problems(name: str, unit: str) -> Iterator[OptionProblem]:
     path = ("service", name, "agent")
     if not SYSTEMD.is_dir():
         what = f"{unit} cannot be started: systemd does not run on this machine"
-        yield Problem(path, what, "", "use an OCF agent, an init script or a program")
+        yield OptionProblem(path, what, "", "use an OCF agent, an init script or a program")
     elif (state := _unit_facts(unit).get("LoadState", "loaded")) != "loaded":
         what = f"systemd cannot load the unit {unit}: {state}"
-        yield Problem(path, what, "", f"correct the name, or see `systemctl status {unit}`")
+        yield OptionProblem(path, what, "", f"correct the name, or see `systemctl status {unit}`")
 
 
-def _fence_problems(config: Config) -> Iterator[Problem]:
+def _fence_problems(config: Config) -> Iterator[OptionProblem]:
     path, tables = ("cluster", "fence"), config.cluster.fence_params or {}
     if config.cluster.fence is None:
         return
@@ -301,9 +301,9 @@ def _fence_problems(config: Config) -> Iterator[Problem]:
         yield problem
     elif file.startswith(FENCE_AGENTS) and arguments and tables:
         what = f"{file} has arguments, so it would ignore `fence_params`"
-        yield Problem(path, what, "", "move the arguments into `fence_params`")
+        yield OptionProblem(path, what, "", "move the arguments into `fence_params`")
     elif file.startswith(FENCE_AGENTS) and tables:
-        call = calls.Call((file, "-o", "metadata"), calls.ENVIRONMENT, calls.META_DATA_MS)
+        call = calls.AgentCall((file, "-o", "metadata"), calls.ENVIRONMENT, calls.META_DATA_MS)
         try:
             meta = meta_data.read(asyncio.run(running.run(call)).output)
         except ValueError:

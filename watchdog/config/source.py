@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from pathlib import Path as FilePath
 from typing import Any, Final
 
-from watchdog.config.errors import EXIT_UNREADABLE, ConfigError, Fault, Path
+from watchdog.config.errors import EXIT_UNREADABLE, ConfigDiagnostic, ConfigError, Path
 from watchdog.config.options import PREFIX, PROSE, lookup, variable_for
-from watchdog.config.positions import Positions, positions
+from watchdog.config.positions import KeyPositions, positions
 from watchdog.config.syntax import explain
 from watchdog.config.text import EncodingError, decode
 
@@ -22,14 +22,14 @@ DEFAULT_FILE: Final = "/etc/quorumdog/quorumdog.conf"
 
 
 @dataclass
-class Source:
+class RawConfig:
     """The values as nested tables, and the source of each."""
 
     file: str
     data: dict[str, Any]
-    lines: Positions = field(default_factory=Positions)
+    lines: KeyPositions = field(default_factory=KeyPositions)
     origins: dict[Path, str] = field(default_factory=dict)
-    strays: tuple[Fault, ...] = ()
+    strays: tuple[ConfigDiagnostic, ...] = ()
     """Variables that look like options but are not."""
 
     def where(self, path: Path) -> str:
@@ -46,10 +46,10 @@ class Source:
         return f"{self.file}:{self.lines.line(path)}"
 
 
-def read_source(file: str, env: Mapping[str, str], flags: Mapping[str, str]) -> Source:
+def read_source(file: str, env: Mapping[str, str], flags: Mapping[str, str]) -> RawConfig:
     """Read file, environment and flags. ConfigError if the file is unreadable or not TOML."""
     text = _read(file)
-    source = Source(file, parse(file, text), positions(text))
+    source = RawConfig(file, parse(file, text), positions(text))
     for name in sorted(env):
         if name.startswith(PREFIX):
             words = name.removeprefix(PREFIX).lower().split("__")
@@ -64,13 +64,13 @@ def read_source(file: str, env: Mapping[str, str], flags: Mapping[str, str]) -> 
     return source
 
 
-def _strays(env: Mapping[str, str]) -> Iterator[Fault]:
+def _strays(env: Mapping[str, str]) -> Iterator[ConfigDiagnostic]:
     """Find ignored variables such as `QUORUMDOG_CLUSTER_PORT`, with one underscore too few."""
     for name in sorted(env):
         right = "" if name.startswith(PREFIX) else variable_for(name.upper())
         if right:
             what = "is ignored: no option has that name"
-            yield Fault(f"environment {name}", what, hint=f"write {right}")
+            yield ConfigDiagnostic(f"environment {name}", what, hint=f"write {right}")
 
 
 def _known_names(data: Mapping[str, Any], words: list[str]) -> Path:
@@ -91,13 +91,17 @@ def parse(file: str, text: str) -> dict[str, Any]:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         cause = explain(text, str(error))
-        fault = Fault(f"{file}:{cause.line}", f"is no valid TOML: {cause.what}", hint=cause.hint)
+        fault = ConfigDiagnostic(
+            f"{file}:{cause.line}", f"is no valid TOML: {cause.what}", hint=cause.hint
+        )
         raise ConfigError([fault]) from None
     except ValueError as error:  # for example an integer with thousands of digits
-        raise ConfigError([Fault(file, f"has a value that cannot be: {error}")]) from None
+        raise ConfigError(
+            [ConfigDiagnostic(file, f"has a value that cannot be: {error}")]
+        ) from None
     except RecursionError:
         what = "has hundreds of brackets inside each other"
-        raise ConfigError([Fault(file, what, hint="is this the right file?")]) from None
+        raise ConfigError([ConfigDiagnostic(file, what, hint="is this the right file?")]) from None
 
 
 def _read(file: str) -> str:
@@ -108,25 +112,27 @@ def _read(file: str) -> str:
         if isinstance(error, PermissionError):
             hint = "run this as the user that owns the file, or as root"
         what = f"cannot be read: {error.strerror}"
-        raise ConfigError([Fault(file, what, hint=hint)], EXIT_UNREADABLE) from None
+        raise ConfigError([ConfigDiagnostic(file, what, hint=hint)], EXIT_UNREADABLE) from None
     if len(raw) > FILE_SIZE_MAX:
         what = f"is {len(raw)} bytes long; a configuration has at most {FILE_SIZE_MAX}"
-        raise ConfigError([Fault(file, what, hint="is this the right file?")], EXIT_UNREADABLE)
+        raise ConfigError(
+            [ConfigDiagnostic(file, what, hint="is this the right file?")], EXIT_UNREADABLE
+        )
     try:
         return decode(raw)
     except EncodingError as error:
-        fault = Fault(f"{file}:{error.line}", error.what, hint=error.hint)
+        fault = ConfigDiagnostic(f"{file}:{error.line}", error.what, hint=error.hint)
         raise ConfigError([fault], EXIT_UNREADABLE) from None
 
 
-def _lay_over(source: Source, path: Path, raw: str, origin: str) -> None:
+def _lay_over(source: RawConfig, path: Path, raw: str, origin: str) -> None:
     if not raw.isascii() and not _is_text(raw):
-        raise ConfigError([Fault(origin, "is no UTF-8 text")])
+        raise ConfigError([ConfigDiagnostic(origin, "is no UTF-8 text")])
     table: Any = source.data
     for part in path[:-1]:
         table = table.setdefault(part, {})
         if not isinstance(table, dict):
-            fault = Fault(origin, f"`{part}` is a single value in the file, not a table")
+            fault = ConfigDiagnostic(origin, f"`{part}` is a single value in the file, not a table")
             raise ConfigError([fault])
     table[path[-1]] = _value(path, raw)
     source.origins[path] = origin

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from pydantic import BaseModel, ValidationError
 
 from watchdog.config import characters
-from watchdog.config.errors import Path, Problem
+from watchdog.config.errors import OptionProblem, Path
 from watchdog.config.options import lookup
 from watchdog.config.values import DURATION_MAX_MS, SHELL_SIGNS
 from watchdog.duration import format_ms
@@ -68,15 +68,15 @@ _home: Final = re.compile(r"(^|\s)~|\$\{?(HOME|USER|PWD)\b").search
 
 
 def with_suggestions(
-    found: list[Problem], model: type[BaseModel], prefix: Path, raw: object
-) -> list[Problem]:
+    found: list[OptionProblem], model: type[BaseModel], prefix: Path, raw: object
+) -> list[OptionProblem]:
     """Add suggestions to the faults of the table `raw`, where there are any."""
     return [_with_suggestion(problem, model, prefix, raw) for problem in found]
 
 
 def _with_suggestion(
-    problem: Problem, model: type[BaseModel], prefix: Path, raw: object
-) -> Problem:
+    problem: OptionProblem, model: type[BaseModel], prefix: Path, raw: object
+) -> OptionProblem:
     inside = problem.path[len(prefix) :]
     if not inside or not isinstance(raw, Mapping) or inside[0] not in raw:
         return problem

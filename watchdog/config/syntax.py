@@ -46,7 +46,7 @@ _is_odd_header: Final = re.compile(r"\s*\[+[\w-]+[\s:/]+[^\s\]]").match
 """Matches `[nodes:alpha]`; `tomllib` reads `[nodes]` there before it reports the colon."""
 
 
-class Cause(NamedTuple):
+class SyntaxDiagnosis(NamedTuple):
     """The line of the mistake, what is wrong there, and what to do."""
 
     line: int
@@ -54,14 +54,14 @@ class Cause(NamedTuple):
     hint: str
 
 
-class Position(NamedTuple):
+class TextPosition(NamedTuple):
     """The position at which `tomllib` stopped; both numbers start at 1."""
 
     line: int
     column: int
 
 
-class Fix(NamedTuple):
+class SyntaxFix(NamedTuple):
     """One kind of mistake: a function that corrects it, its name, and what to do."""
 
     change: Callable[[list[str], int], list[str]]
@@ -69,7 +69,7 @@ class Fix(NamedTuple):
     hint: str
 
 
-def explain(text: str, message: str) -> Cause:
+def explain(text: str, message: str) -> SyntaxDiagnosis:
     """Return the cause of the error `message` that `tomllib` raised for the text."""
     text = text.replace("\r\n", "\n")
     position = _position(text, message)
@@ -78,26 +78,28 @@ def explain(text: str, message: str) -> Cause:
         return _twice(text, position, message)
     for pattern, what, hint in OF_OTHERS:
         if re.match(pattern, text[:SIZE_MAX], re.IGNORECASE):
-            return Cause(1, what, hint)
+            return SyntaxDiagnosis(1, what, hint)
     found = _fixes(text, position) if len(text) <= SIZE_MAX else []
     if found:
         what = f"the line has {' and '.join(dict.fromkeys(fix.what for fix in found))}"
-        return Cause(position.line, what, "; ".join(dict.fromkeys(fix.hint for fix in found)))
+        return SyntaxDiagnosis(
+            position.line, what, "; ".join(dict.fromkeys(fix.hint for fix in found))
+        )
     hint = next((hint for start, hint in BY_MESSAGE.items() if message.startswith(start)), GENERAL)
-    return Cause(
+    return SyntaxDiagnosis(
         position.line, f"{message.partition(' (at ')[0]} at column {position.column}", hint
     )
 
 
-def _position(text: str, message: str) -> Position:
+def _position(text: str, message: str) -> TextPosition:
     match = re.search(r"\(at line (\d+), column (\d+)\)$", message)
     if match:
-        return Position(int(match[1]), int(match[2]))
+        return TextPosition(int(match[1]), int(match[2]))
     lines = text.splitlines() or [""]
-    return Position(len(lines), len(lines[-1]) + 1)
+    return TextPosition(len(lines), len(lines[-1]) + 1)
 
 
-def _twice(text: str, position: Position, message: str) -> Cause:
+def _twice(text: str, position: TextPosition, message: str) -> SyntaxDiagnosis:
     """Report a key or table that exists twice, and the line of the first one."""
     until = text.split("\n")[: position.line]
     walked = positions("\n".join(until) + "\n")
@@ -106,13 +108,15 @@ def _twice(text: str, position: Position, message: str) -> Cause:
         first = walked.lines[path]
         if first < position.line:
             what = f"`{dotted(path)}` is there already, in line {first}"
-            return Cause(position.line, what, "give one of the two another name, or remove it")
-    return Cause(position.line, message.partition(" (at ")[0], "remove one of the two")
+            return SyntaxDiagnosis(
+                position.line, what, "give one of the two another name, or remove it"
+            )
+    return SyntaxDiagnosis(position.line, message.partition(" (at ")[0], "remove one of the two")
 
 
-def _fixes(text: str, position: Position) -> list[Fix]:
+def _fixes(text: str, position: TextPosition) -> list[SyntaxFix]:
     """Return the corrections after which the line parses; [] if there are none."""
-    found: list[Fix] = []
+    found: list[SyntaxFix] = []
     lines, now = text.split("\n"), position
     if len(lines[position.line - 1]) > LINE_SIZE_MAX:
         return found
@@ -132,7 +136,7 @@ def _fixes(text: str, position: Position) -> list[Fix]:
     return found
 
 
-def _error(lines: list[str]) -> Position | None:
+def _error(lines: list[str]) -> TextPosition | None:
     """Return the position of the first error; None if the text is valid."""
     text = "\n".join(lines)
     try:
@@ -140,16 +144,16 @@ def _error(lines: list[str]) -> Position | None:
     except tomllib.TOMLDecodeError as error:
         return _position(text, str(error))
     except (ValueError, RecursionError):
-        return Position(1, 0)
+        return TextPosition(1, 0)
     return None
 
 
-def _odd_characters(line: str) -> list[Fix]:
+def _odd_characters(line: str) -> list[SyntaxFix]:
     typed = characters.plain(line)
     odd = characters.first_odd(line, typed)
     if odd is None:
         return []
-    return [Fix(lambda lines, at: [*lines[:at], typed, *lines[at + 1 :]], odd.what, odd.hint)]
+    return [SyntaxFix(lambda lines, at: [*lines[:at], typed, *lines[at + 1 :]], odd.what, odd.hint)]
 
 
 def _line(pattern: str, instead: str) -> Callable[[list[str], int], list[str]]:
@@ -182,119 +186,119 @@ def _without_comment(line: str) -> str:
 _KEY: Final = r"""^(\s*(?:[\w.-]|"[^"]*"|'[^']*')+)"""
 _REST: Final = r"\s*(#.*)?$"
 FIXES: Final = (
-    Fix(_line(r"^\s*(```|~~~).*", ""), "a line of Markdown", "remove the line"),
-    Fix(
+    SyntaxFix(_line(r"^\s*(```|~~~).*", ""), "a line of Markdown", "remove the line"),
+    SyntaxFix(
         _line(r"^(<{7}|={7}|>{7}|\|{7}).*", ""),
         "a mark of a merge that was not finished",
         "keep one of the two versions, and remove the lines with <<<<<<<, ======= and >>>>>>>",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"^(\s*)(;|//|--|/\*|%|'|!)", r"\1#"),
         "a comment with another sign than #",
         "begin the comment with #",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"""^(\s*\[+[\w-]+)[\s:/.]+["']?([\w.-]+)["']?\s*(\]+)""", r"\1.\2\3"),
         "a table's name with blanks or quotes in it",
         "write it with a dot between the two parts, as in [vip.db]",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"^(\s*\[+)[\w.-]+( +[\w.-]+)+\s*(\]+)", r"\1x\3"),
         "a table's name with a blank in it",
         "write - instead of the blank",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"^(\s*\[+[^\]#]+\]+)\s*[^\s#\]].*", r"\1"),
         "more than the table's name",
         "write each option on a line of its own",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"^(\s*\[[^\]#]*?)" + _REST, r"\1]"),
         "a table's name without the bracket at its end",
         "write ] after the name",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"^\s*([\w.-]+)\s*(:|\{)" + _REST, r"[\1]"),
         "a table's name without brackets",
         "write the table's name in brackets, as in [cluster]",
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"\s*(:=|==|=>|:)\s*(?=\S)", r"\1 = "),
         "another sign than = after the key",
         "write = between a key and its value",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"^\s*([+>|*$@\u2022]|-(?=\s)|\d+[:\s])\s*(?=[\[\w#])", ""),
         "a sign or a number before its text, as lists, mails, patches and listings have it",
         "remove it",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"^\s*([\w-]+[ \t]+)+([\w-]+\s*=)", r"\2"),
         "a key with a blank in it",
         "write the key as one word, with _ or - instead of the blank",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"^\s*[\w.@~-]+" + _REST, ""),
         "a word alone",
         "write key = value, or remove the line",
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"\s*=\s*(\{[{%]|<%|\$\{).*", r"\1 = ''"),
         "a placeholder of a template",
         "write the value itself, or let the template be filled in first",
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"[ \t]+(?=[^\s=])", r"\1 = "),
         "no = after the key",
         "write = between a key and its value",
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"\s*=\s*(None|null|nil)?" + _REST, ""),
         "no value",
         "write a value, or remove the line",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"\s(//|;|--|\u2013)\s.*", ""),
         "a comment with another sign than #",
         "begin the comment with #",
     ),
-    Fix(_line(r",(\s*\})", r"\1"), "a comma before }", "remove the comma before }"),
-    Fix(
+    SyntaxFix(_line(r",(\s*\})", r"\1"), "a comma before }", "remove the comma before }"),
+    SyntaxFix(
         _line(_KEY + r"\s*=\s*[\[(]\s*([\w-]+\s*=[^#]*?)\s*[\])]" + _REST, r"\1 = { \2 }"),
         "other brackets than { } around options",
         "write { } around them",
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"""\s*=\s*\{\s*("[^"]*"|'[^']*')\s*[,}].*""", r"\1 = {}"),
         "a value without its key",
         'write the key before each value, as in { address = "10.0.0.11" }',
     ),
-    Fix(
+    SyntaxFix(
         _line(r"^\s*[(<]([\w.-]+)[)>]" + _REST, r"[\1]"),
         "a table's name without [ ]",
         "write the table's name in brackets, as in [cluster]",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"(=\s*\{[^#]*?)\s*;", r"\1,"),
         "a semicolon between two options",
         "write a comma between them",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"""(=\s*\{[^#]*?=\s*("[^"]*"|'[^']*'|[\w-]+))\s+(?=[\w-]+\s*=)""", r"\1, "),
         "two options without a comma between them",
         "write a comma between them",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"([{,]\s*[\w-]+\s*=\s*)0+(?=\d+\s*[,}])", r"\1"),
         "a number that begins with 0",
         "leave out the 0 at the beginning",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"""([{,]\s*(?:[\w-]+|"[^"]*"|'[^']*')\s*)(:|=>|==)\s*""", r"\1= "),
         "another sign than = after the key",
         "write = between a key and its value",
     ),
-    Fix(
+    SyntaxFix(
         _line(
             r"""([{,]\s*[\w-]+\s*=)\s*"""
             r"""([^\s"'{}\[\],#=][^"'{}\[\],#=]*["']|["'][^"'{}\[\],#=]*)(?=[,}])""",
@@ -303,63 +307,63 @@ FIXES: Final = (
         "a value with a quote at one end only",
         "write the same quote at both ends of the value",
     ),
-    Fix(
+    SyntaxFix(
         _line(r"""([{,]\s*[\w-]+\s*=)\s*[^\s"'{}\[\],#=][^"'{}\[\],#=]*(?=[,}])""", r"\1 ''"),
         "a text without quotes",
         'write the value in double quotes: "..."',
     ),
-    Fix(
+    SyntaxFix(
         _line(r"\s*[;,]+" + _REST, r" \1"),
         "a comma or semicolon at the end",
         "remove the sign at the end of the line",
     ),
-    Fix(_joined, "an inline table { } of several lines", "write all of it on one line"),
-    Fix(
+    SyntaxFix(_joined, "an inline table { } of several lines", "write all of it on one line"),
+    SyntaxFix(
         _line(r"(=\s*)0+(\d+)" + _REST, r"\1\2 \3"),
         "a number that begins with 0",
         "leave out the 0 at the beginning",
     ),
-    Fix(
+    SyntaxFix(
         _line(r'(=\s*"[^"\']*\\[^"\']*")' + _REST, "= ''"),
         "a backslash in double quotes",
         "write the value in single quotes: there a backslash is only a backslash",
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"""\s*=\s*("[^"]*"|'[^']*')(\s+("[^"]*"|'[^']*'))+""" + _REST, r"\1 = []"),
         "several values",
         'write them in brackets with commas between, as in ["/path", "argument"]',
     ),
-    Fix(
+    SyntaxFix(
         _line(r"""(["'])\s+(["'])""", r"\1, \2"),
         "two values without a comma between them",
         "write a comma between the values",
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"""(\s*=\s*("[^"]*"|'[^']*'|[\w.-]+))\s+[\w.-]+\s*=.*""", r"\1\2"),
         "two options",
         "write each on a line of its own",
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"""\s*=\s*'.*'.*'""" + _REST, r"\1 = ''"),
         "a single quote inside of single quotes",
         'write the value in double quotes: "..."',
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"""\s*=\s*".*".*\"""" + _REST, r"\1 = ''"),
         "a double quote inside of double quotes",
         "write the value in single quotes: '...'",
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"""\s*=\s*("[^"]*|'[^']*)$""", r"\1 = ''"),
         "a value without the quote at its end",
         "write the same quote at both ends of the value",
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"""\s*=\s*[^"'\[{#\s][^#]*\\[^#]*?""" + _REST, r"\1 = ''"),
         "a text without quotes",
         "write the value in single quotes: '...'",
     ),
-    Fix(
+    SyntaxFix(
         _line(_KEY + r"""\s*=\s*[^"'\[{#\s][^#]*?""" + _REST, r"\1 = ''"),
         "a text without quotes",
         'write the value in double quotes: "..."',

@@ -29,7 +29,7 @@ VALUE_MAX_MS: Final = 600_000
 
 
 @dataclass(frozen=True, slots=True)
-class Profile:
+class TimingProfile:
     """One profile, in ms; `deesc` counts only if there is a de-escalation hook."""
 
     beacon: int
@@ -57,25 +57,25 @@ class Profile:
     """Timeout of the hardware watchdog for which the profile is made; 0: none."""
 
 
-_DEFAULT: Final = Profile(
+_DEFAULT: Final = TimingProfile(
     beacon=200, repeat=50, soft=900, deesc=500, drop=100, slack=100, ticket=200,
     slot=100, jitter=30, window=200, reach=700, vote_wait=400, retry_min=50, retry_max=150,
     min_left=360,
 )  # fmt: skip
 
-PROFILES: Final[Mapping[str, Profile]] = {
+PROFILES: Final[Mapping[str, TimingProfile]] = {
     "default": _DEFAULT,
-    "fast": Profile(
+    "fast": TimingProfile(
         beacon=100, repeat=25, soft=420, deesc=200, drop=50, slack=50, ticket=80,
         slot=60, jitter=15, window=120, reach=350, vote_wait=200, retry_min=30, retry_max=90,
         min_left=160, probe=20,
     ),
-    "extreme": Profile(
+    "extreme": TimingProfile(
         beacon=25, repeat=8, soft=130, deesc=50, drop=10, slack=20, ticket=30,
         slot=40, jitter=5, window=80, reach=100, vote_wait=100, retry_min=10, retry_max=40,
         min_left=50, probe=10,
     ),
-    "wan": Profile(
+    "wan": TimingProfile(
         beacon=1000, repeat=250, soft=5000, deesc=1800, drop=100, slack=100, ticket=1500,
         slot=750, jitter=100, window=1500, reach=4000, vote_wait=2000, retry_min=250,
         retry_max=750, min_left=2000, rtt_max=300, reserve=1000,
@@ -125,7 +125,7 @@ def _refuse_unknown(profile: str, scheduling: str, given: Mapping[str, int]) -> 
         raise ValueError(f"unknown timing {', '.join(unknown)}; there are {', '.join(FIELDS)}")
 
 
-def _derive(ms: dict[str, int], row: Profile, scheduling: str, *, gate: bool) -> None:
+def _derive(ms: dict[str, int], row: TimingProfile, scheduling: str, *, gate: bool) -> None:
     """Add the derived numbers, in order: each depends on those before it."""
     reset = ms["beacon"] + row.watchdog + WATCHDOG_MARGIN_MS if row.watchdog else 0
     ticket = row.ticket

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from pydantic import ValidationError
 
-from watchdog.config.errors import Path, Problem, dotted
+from watchdog.config.errors import OptionProblem, Path, dotted
 from watchdog.config.options import did_you_mean, hint_for_unknown
 from watchdog.config.values import ERROR, shown, type_word
 
@@ -24,7 +24,7 @@ _WANTED: Final = {
 UNKNOWN_WHY: Final = "a misspelt key would silently leave the default in force"
 
 
-def problems(error: ValidationError, prefix: Path) -> list[Problem]:
+def problems(error: ValidationError, prefix: Path) -> list[OptionProblem]:
     """Return one problem for each error in the table at `prefix`."""
     return [
         _problem(prefix + tuple(str(part) for part in item["loc"]), item)
@@ -32,35 +32,35 @@ def problems(error: ValidationError, prefix: Path) -> list[Problem]:
     ]
 
 
-def unknown(path: Path) -> Problem:
+def unknown(path: Path) -> OptionProblem:
     """Return the problem for a key or table that does not exist."""
     what = f"unknown key `{path[-1]}` in [{dotted(path[:-1])}]"
     if len(path) == 1:
         what = f"unknown table [{path[0]}]"
-    return Problem(path, what, UNKNOWN_WHY, hint_for_unknown(path))
+    return OptionProblem(path, what, UNKNOWN_WHY, hint_for_unknown(path))
 
 
-def wrong_type(path: Path, wanted: str, value: object) -> Problem:
+def wrong_type(path: Path, wanted: str, value: object) -> OptionProblem:
     """Return the problem for a value of the wrong type; the content of a table is not shown."""
     found = f"a {type_word(value)}" if isinstance(value, dict | list) else shown(value)
     found = found.replace("a array", "an array")
-    return Problem(path, f"`{dotted(path)}` needs {wanted}, found {found}")
+    return OptionProblem(path, f"`{dotted(path)}` needs {wanted}, found {found}")
 
 
-def _problem(path: Path, item: Mapping[str, Any]) -> Problem:
+def _problem(path: Path, item: Mapping[str, Any]) -> OptionProblem:
     context = item.get("ctx", {})
     match item["type"]:
         case "extra_forbidden":
             return unknown(path)
         case "missing":
-            return Problem(
+            return OptionProblem(
                 path,
                 f"`{dotted(path)}` is missing",
                 "it has no default",
                 f"add `{path[-1]} = ...` to [{dotted(path[:-1])}]",
             )
         case kind if kind == ERROR:
-            return Problem(
+            return OptionProblem(
                 path, f"`{dotted(path)}` {context['what']}", context["why"], context["hint"]
             )
         case "literal_error":
@@ -71,15 +71,15 @@ def _problem(path: Path, item: Mapping[str, Any]) -> Problem:
             return _range(path, item["input"], str(item["msg"]))
 
 
-def _choice(path: Path, value: object, expected: str) -> Problem:
+def _choice(path: Path, value: object, expected: str) -> OptionProblem:
     allowed = [word.strip("' ") for word in expected.replace(" or ", ", ").split(", ")]
     hint = did_you_mean(value, allowed) if isinstance(value, str) else ""
     quoted = ", ".join(f'"{word}"' for word in allowed)
-    return Problem(
+    return OptionProblem(
         path, f"`{dotted(path)}` must be one of {quoted}, found {shown(value)}", "", hint
     )
 
 
-def _range(path: Path, value: object, message: str) -> Problem:
+def _range(path: Path, value: object, message: str) -> OptionProblem:
     bound = message.removeprefix("Input ").replace("should be", "must be")
-    return Problem(path, f"`{dotted(path)}` {bound}, found {shown(value)}")
+    return OptionProblem(path, f"`{dotted(path)}` {bound}, found {shown(value)}")

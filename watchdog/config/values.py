@@ -28,7 +28,7 @@ _is_interface: Final = re.compile(r"[^\s/:]{1,15}").fullmatch
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class ValueKind:
     """The name of a type of value in documentation and messages."""
 
     word: str
@@ -288,19 +288,21 @@ def read_command(value: object) -> tuple[str, ...]:
     return (read_path(words[0]), *words[1:])
 
 
-Text = Annotated[str, Kind("string"), BeforeValidator(need_text)]
-Name = Annotated[str, Kind("name"), BeforeValidator(need_text), AfterValidator(check_name)]
-Duration = Annotated[int, Kind("duration"), BeforeValidator(read_duration)]
-DurationPair = Annotated[tuple[int, int], Kind("pair of durations"), BeforeValidator(read_pair)]
-Address = Annotated[str, Kind("address"), BeforeValidator(read_address)]
-NodeAddress = Annotated[str, Kind("address"), BeforeValidator(read_node_address)]
-VipAddress = Annotated[str, Kind("address/prefix"), BeforeValidator(read_vip)]
-Hosts = Annotated[dict[str, str], Kind("table"), BeforeValidator(read_hosts)]
-Interfaces = Annotated[
-    str | dict[str, str], Kind("interface or table"), BeforeValidator(read_interfaces)
+Text = Annotated[str, ValueKind("string"), BeforeValidator(need_text)]
+Name = Annotated[str, ValueKind("name"), BeforeValidator(need_text), AfterValidator(check_name)]
+Duration = Annotated[int, ValueKind("duration"), BeforeValidator(read_duration)]
+DurationPair = Annotated[
+    tuple[int, int], ValueKind("pair of durations"), BeforeValidator(read_pair)
 ]
-FilePath = Annotated[str, Kind("path"), BeforeValidator(read_path)]
-KeyPath = Annotated[str, Kind("path"), BeforeValidator(read_key_path)]
-Command = Annotated[tuple[str, ...], Kind("command"), BeforeValidator(read_command)]
-Port = Annotated[int, Kind("integer 1-65535"), Field(ge=1, le=65_535)]
-Uids = Annotated[list[Annotated[int, Field(ge=0, lt=2**32 - 1)]], Kind("array of user ids")]
+Address = Annotated[str, ValueKind("address"), BeforeValidator(read_address)]
+NodeAddress = Annotated[str, ValueKind("address"), BeforeValidator(read_node_address)]
+VipAddress = Annotated[str, ValueKind("address/prefix"), BeforeValidator(read_vip)]
+Hosts = Annotated[dict[str, str], ValueKind("table"), BeforeValidator(read_hosts)]
+Interfaces = Annotated[
+    str | dict[str, str], ValueKind("interface or table"), BeforeValidator(read_interfaces)
+]
+FilePath = Annotated[str, ValueKind("path"), BeforeValidator(read_path)]
+KeyPath = Annotated[str, ValueKind("path"), BeforeValidator(read_key_path)]
+Command = Annotated[tuple[str, ...], ValueKind("command"), BeforeValidator(read_command)]
+Port = Annotated[int, ValueKind("integer 1-65535"), Field(ge=1, le=65_535)]
+Uids = Annotated[list[Annotated[int, Field(ge=0, lt=2**32 - 1)]], ValueKind("array of user ids")]

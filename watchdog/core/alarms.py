@@ -1,4 +1,4 @@
-"""Alarms: those that stand, and the history of those that have ended.
+"""Those that stand, and the history of those that have ended.
 
 An alarm stands as long as its cause. Most alarms are ended by the part that notices the end of the
 cause. If that end cannot be noticed, the alarm stands for ten minutes. If the guardian has already
@@ -42,7 +42,7 @@ UNSEEN: Final = frozenset(
 
 
 @dataclass(slots=True)
-class Past:
+class AlarmHistory:
     """The history of one alarm. Times are BOOTTIME."""
 
     text: str = ""
@@ -74,7 +74,7 @@ class Alarms:
         self.now_ns = 0
         """BOOTTIME of the present step."""
         self.standing: dict[str, str] = {}
-        self.history: dict[str, Past] = {}
+        self.history: dict[str, AlarmHistory] = {}
         self._ends_ns: dict[str, int] = {}
 
     def raised(self, name: str, text: str) -> None:
@@ -100,7 +100,7 @@ class Alarms:
         if name not in self.history and len(self.history) >= 2 * ALARMS_MAX:
             over = [known for known in self.history if known not in self.standing]
             del self.history[min(over, key=lambda known: self.history[known].last_ns)]
-        past = self.history.setdefault(name, Past())
+        past = self.history.setdefault(name, AlarmHistory())
         past.text = text
         if is_new:
             past.again(self.now_ns)
@@ -112,7 +112,7 @@ class Alarms:
             past = self.history[name]
             self._ends_ns[name] = past.last_ns + OFTEN_NS if past.is_often else self.now_ns
 
-    def past(self) -> list[tuple[str, Past]]:
+    def past(self) -> list[tuple[str, AlarmHistory]]:
         """The alarms that have ended, the newest first."""
         over = [(name, past) for name, past in self.history.items() if name not in self.standing]
         return sorted(over, key=lambda known: known[1].last_ns, reverse=True)

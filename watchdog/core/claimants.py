@@ -1,4 +1,4 @@
-"""Claimants: machines outside of the cluster that answer for a VIP, and when it is taken anyway.
+"""Machines outside of the cluster that answer for a VIP, and when it is taken anyway.
 
 A coordinator looks now and then which other machines answer for its VIPs, and lists them in HELLO.
 The other nodes say which of those hardware addresses are not their own. So after a silent death the
@@ -9,7 +9,7 @@ next coordinator can tell such a machine from the old holder, which the probe mu
 from collections.abc import Collection
 from typing import Final
 
-from watchdog.core.context import Context
+from watchdog.core.context import NodeContext
 from watchdog.core.messages import Hello
 from watchdog.instant import SECOND, Instant
 
@@ -20,10 +20,10 @@ KEPT_NS: Final = 600 * SECOND
 """How long the list of a coordinator stays valid after its last HELLO."""
 
 
-class Claimants:
+class VipConflicts:
     """The machines that answer for a VIP, as the last coordinator and the other members report."""
 
-    def __init__(self, ctx: Context) -> None:
+    def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
         self._own: frozenset[bytes] | None = None
         """The hardware addresses of this machine; None while they are unknown."""

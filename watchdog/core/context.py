@@ -1,13 +1,13 @@
-"""Context: what every part of a node reads, and how it sends messages."""
+"""What every part of a node reads, and how it sends messages."""
 
 import random
 from dataclasses import dataclass, field
 
 from watchdog.core.effects import Send
-from watchdog.core.guard import Guard
-from watchdog.core.ledger import Ledger
+from watchdog.core.guard import GuardianState
+from watchdog.core.ledger import StableStore
 from watchdog.core.messages import Beacon, Grant, Message
-from watchdog.core.outbox import Outbox
+from watchdog.core.outbox import EffectBuffer
 from watchdog.core.roster import Roster
 from watchdog.core.settings import Settings
 from watchdog.core.voter import Voter
@@ -16,17 +16,17 @@ from watchdog.timing import Timing
 
 
 @dataclass(frozen=True, slots=True)
-class Context:
+class NodeContext:
     """The settings of the node, and the parts that all other parts use."""
 
     settings: Settings
     inc: bytes
     rng: random.Random
-    ledger: Ledger
+    ledger: StableStore
     roster: Roster
-    guard: Guard
+    guard: GuardianState
     voter: Voter
-    out: Outbox
+    out: EffectBuffer
     me: str = field(init=False)
     """The name of this node."""
     timing: Timing = field(init=False)

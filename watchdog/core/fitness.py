@@ -1,4 +1,4 @@
-"""Fitness: whether this node may lead now, and if not, why not.
+"""Whether this node may lead now, and if not, why not.
 
 Fitness never changes a promise or a lease. It only decides which node stands for election, and
 which one hands over. A node that lost its lease or was asked to resign *stands down*: it ranks
@@ -8,10 +8,10 @@ During a pause a failing check is only a veto: a node with working checks leads 
 
 from typing import Final
 
-from watchdog.core.context import Context
-from watchdog.core.membership import Standing
+from watchdog.core.context import NodeContext
+from watchdog.core.membership import MemberRole
 from watchdog.core.messages import Hello
-from watchdog.core.planned_work import PlannedWork, told_by
+from watchdog.core.planned_work import Maintenance, told_by
 from watchdog.core.roster import Order
 from watchdog.core.vip_links import VipLinks
 from watchdog.instant import SECOND, Instant
@@ -22,12 +22,12 @@ PENALTY_MAX_NS: Final = 60 * SECOND
 PENALTY_RESET_NS: Final = 60 * SECOND
 
 
-class Fitness:
+class Eligibility:
     """The reasons for and against leading."""
 
-    def __init__(self, ctx: Context) -> None:
+    def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
-        self.planned = PlannedWork(ctx.me, [ctx.me, *ctx.roster.peers])
+        self.planned = Maintenance(ctx.me, [ctx.me, *ctx.roster.peers])
         self.is_healthy = True
         self.health_reason = ""
         self.handicap = 0
@@ -88,7 +88,7 @@ class Fitness:
         ctx, elsewhere = self._ctx, self.elsewhere_prepared if is_prepared else self.elsewhere
         if ctx.roster.me.witness:
             return "witness"
-        if ctx.roster.standing is not Standing.MEMBER:
+        if ctx.roster.standing is not MemberRole.MEMBER:
             return str(ctx.roster.standing.value)
         if ctx.voter.is_amnesiac:
             return "state lost"

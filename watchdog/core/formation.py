@@ -1,4 +1,4 @@
-"""Formation: how a node with blank, lost or foreign state becomes one that may vote.
+"""How a node with blank, lost or foreign state becomes one that may vote.
 
 An empty directory looks the same in a new cluster and after a disk was replaced, so no rule depends
 on the difference. An *amnesiac* node first sits out, then asks its peers. Only answers to requests
@@ -9,7 +9,7 @@ see by itself whether its state file is an old copy (docs/election.md, "Formatio
 from enum import Enum
 from typing import Final
 
-from watchdog.core.context import Context
+from watchdog.core.context import NodeContext
 from watchdog.core.effects import BLOCKED
 from watchdog.core.membership import Seats, are_same
 from watchdog.core.messages import StateReply, StateRequest
@@ -22,7 +22,7 @@ OTHER_LIST: Final = "MEMBERS_DIFFER"
 CLOCKS: Final = "WALL_CLOCKS_DIFFER"
 
 
-class Memory(Enum):
+class RecoveryState(Enum):
     """Whether this node may rely on its own state."""
 
     INTACT = "intact"
@@ -30,16 +30,16 @@ class Memory(Enum):
     ACCEPTING = "accepting a new membership"
 
 
-class Formation:
+class Bootstrap:
     """The way from LOADING to a state that can be relied on."""
 
-    def __init__(self, ctx: Context, *, amnesiac: bool, now: Instant, wall_ms: int) -> None:
+    def __init__(self, ctx: NodeContext, *, amnesiac: bool, now: Instant, wall_ms: int) -> None:
         self._ctx = ctx
         self._started = now
         self._wall_ms = wall_ms
-        self.memory = Memory.AMNESIAC if amnesiac else Memory.INTACT
+        self.memory = RecoveryState.AMNESIAC if amnesiac else RecoveryState.INTACT
         if not amnesiac and ctx.ledger.old_members:
-            self.memory = Memory.ACCEPTING
+            self.memory = RecoveryState.ACCEPTING
         self._old_weights = Weights(dict(ctx.ledger.old_members))
         self._answers: dict[str, StateReply] = {}
         self._with_other_list: set[str] = set()
@@ -59,11 +59,11 @@ class Formation:
         self._loaded_seq = ctx.ledger.seq
         self._began_intact = not amnesiac
         self._least_term = ctx.ledger.term
-        ctx.voter.is_amnesiac = self.memory is not Memory.INTACT
+        ctx.voter.is_amnesiac = self.memory is not RecoveryState.INTACT
         if amnesiac:
             ctx.ledger.durable = None
             ctx.ledger.is_held = True
-        elif self.memory is Memory.ACCEPTING:
+        elif self.memory is RecoveryState.ACCEPTING:
             # As long as no other node relies on the change, the disk keeps the old list.
             ctx.ledger.is_held = not self._is_list_stored
             ctx.ledger.touch()
@@ -91,9 +91,9 @@ class Formation:
 
     def members_changed(self, now: Instant) -> None:
         """The node has taken over another list: the answers about the former one do not count."""
-        if self.memory is Memory.ACCEPTING:
+        if self.memory is RecoveryState.ACCEPTING:
             self._become_intact(now)
-        elif self.memory is Memory.AMNESIAC:
+        elif self.memory is RecoveryState.AMNESIAC:
             self._ask_anew()
             self._is_asked = False
 
@@ -102,7 +102,7 @@ class Formation:
         """True if the state is intact, and this very process has written it once."""
         ledger = self._ctx.ledger
         return (
-            self.memory is Memory.INTACT
+            self.memory is RecoveryState.INTACT
             and ledger.has_written
             and ledger.holds_term(self._least_term)
         )
@@ -113,21 +113,21 @@ class Formation:
 
     def force(self) -> bool:
         """`quorumdog form`: do not wait for every configured node. False if it is not needed."""
-        if self.memory is not Memory.AMNESIAC:
+        if self.memory is not RecoveryState.AMNESIAC:
             return False
         self._is_forced = True
         return True
 
     def may_form(self, now: Instant) -> bool:
         """True if `form` would work at once: a quorum has answered, all with the same members."""
-        if self.memory is not Memory.AMNESIAC or self._with_other_list:
+        if self.memory is not RecoveryState.AMNESIAC or self._with_other_list:
             return False
         has_quorum = self._ctx.roster.weights.has_quorum([self._ctx.me, *self._answers])
         return has_quorum and not self._ctx.voter.is_sitting_out(now)
 
     def waiting_for(self) -> list[str]:
         """The members whose answer is missing; [] if none is needed."""
-        if self.memory is Memory.INTACT:
+        if self.memory is RecoveryState.INTACT:
             return []
         return sorted(self._joined_peers() - set(self._answers))
 
@@ -142,7 +142,7 @@ class Formation:
     def tick(self, now: Instant) -> None:
         """Ask all peers every beacon interval: after the sit-out if amnesiac, else during it."""
         sitting_out = self._ctx.voter.is_sitting_out(now)
-        if self.memory is Memory.INTACT:
+        if self.memory is RecoveryState.INTACT:
             if not sitting_out:
                 if not self._is_written:
                     self._write_once()
@@ -174,7 +174,7 @@ class Formation:
     def next_ns(self, now: Instant) -> int | None:
         """BOOTTIME at which to ask (again); None if there is nothing to ask."""
         sitting_out = self._ctx.voter.is_sitting_out(now)
-        if self.memory is Memory.INTACT:
+        if self.memory is RecoveryState.INTACT:
             if not sitting_out:
                 return None
         elif sitting_out:
@@ -186,7 +186,7 @@ class Formation:
     def answer(self, peer: str, request: StateRequest, now: Instant) -> None:
         """Send `peer` the state of this node, and the highest seq that it remembers of `peer`."""
         ctx = self._ctx
-        if self.memory is Memory.ACCEPTING and not ctx.ledger.has_written:
+        if self.memory is RecoveryState.ACCEPTING and not ctx.ledger.has_written:
             # The change to the new list must be durable before another node counts on it.
             ctx.ledger.is_held = ctx.ledger.is_held and ctx.roster.peers[peer].hello is None
             return
@@ -198,7 +198,7 @@ class Formation:
             seq=ctx.ledger.durable_seq,
             term=ctx.ledger.term,
             max_promise_ms=max(ctx.ledger.max_promise_ms, ctx.voter.needed_ms),
-            amnesiac=self.memory is not Memory.INTACT,
+            amnesiac=self.memory is not RecoveryState.INTACT,
             digest=ctx.roster.digest,
             wall_ms=max(0, self.unix_ms(now)),
             remembered_seq=known.earlier_seq,
@@ -214,7 +214,7 @@ class Formation:
             return
         rolled_back = self._began_intact and reply.remembered_seq > self._loaded_seq
         ctx.ledger.raise_seq(reply.remembered_seq)
-        if self.memory is Memory.INTACT:
+        if self.memory is RecoveryState.INTACT:
             if ctx.voter.is_sitting_out(now):
                 ctx.voter.prolong_sitout(reply.max_promise_ms, now)
             if rolled_back:
@@ -239,13 +239,13 @@ class Formation:
         )
         self._ctx.out.alarm(ROLLED_BACK, text)
         if self._ctx.voter.is_sitting_out(now):
-            self.memory = Memory.AMNESIAC
+            self.memory = RecoveryState.AMNESIAC
             self._ctx.voter.is_amnesiac = True
             self._ctx.ledger.is_held = True
             self._is_asked = False
 
     def _note_other_list(self, peer: str, reply: StateReply) -> None:
-        if reply.amnesiac and self.memory is Memory.AMNESIAC:
+        if reply.amnesiac and self.memory is RecoveryState.AMNESIAC:
             return
         self._answers.pop(peer, None)
         if self._ctx.roster.membership.number:
@@ -262,9 +262,9 @@ class Formation:
             self._ctx.out.alarm(CLOCKS, text)
 
     def _recover_if_possible(self, now: Instant) -> None:
-        if self.memory is Memory.ACCEPTING:
+        if self.memory is RecoveryState.ACCEPTING:
             self._accept_if_moved(now)
-        elif self.memory is Memory.AMNESIAC and not self._with_other_list:
+        elif self.memory is RecoveryState.AMNESIAC and not self._with_other_list:
             self._remember_if_known(now)
 
     def _accept_if_moved(self, now: Instant) -> None:
@@ -345,7 +345,7 @@ class Formation:
         self._ctx.out.note("recovered", term=ledger.term, answers=",".join(sorted(self._answers)))
 
     def _become_intact(self, now: Instant) -> None:
-        self.memory = Memory.INTACT
+        self.memory = RecoveryState.INTACT
         voter, ledger = self._ctx.voter, self._ctx.ledger
         voter.is_amnesiac = False
         voter.free_since = now

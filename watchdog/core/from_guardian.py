@@ -1,4 +1,4 @@
-"""FromGuardian: what a node does with each packet of its guardian, one method per kind.
+"""What a node does with each packet of its guardian, one method per kind.
 
 Every packet shows that the guardian runs. If it owes an answer for too long, it is stopped, and the
 tenure ends without RELEASE (docs/election.md, "The candidate and the leader").
@@ -6,10 +6,10 @@ tenure ends without RELEASE (docs/election.md, "The candidate and the leader").
 
 from typing import Final, assert_never
 
-from watchdog.core.effects import BLOCKED, SealWill
+from watchdog.core.effects import BLOCKED, SealExitRelease
 from watchdog.core.events import GuardianLost
-from watchdog.core.lead import Phase
-from watchdog.core.parts import OFF_FAILED, Parts
+from watchdog.core.lead import LeadershipPhase
+from watchdog.core.parts import OFF_FAILED, NodeComponents
 from watchdog.core.vip_probe import CLAIMED
 from watchdog.instant import SECOND, Instant
 from watchdog.packets import (
@@ -51,10 +51,10 @@ Answer = (
 )
 
 
-class FromGuardian:
+class GuardianHandler:
     """Processes the packets of the guardian."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._has_sealed_will = False
         self._checked_ns = -SELF_CHECK_GAP_NS
@@ -157,11 +157,11 @@ class FromGuardian:
         parts.out.clear_alarm("HOOK_NOT_REPEATED")  # the next escalation runs the hook anew
         if lead is None:
             return
-        if lead.phase is Phase.RESIGNING:
+        if lead.phase is LeadershipPhase.RESIGNING:
             parts.end_tenure(now)
-        elif lead.phase is Phase.ESCALATING:
+        elif lead.phase is LeadershipPhase.ESCALATING:
             lead.refused(now)
-        elif lead.phase is Phase.ESCALATED:
+        elif lead.phase is LeadershipPhase.ESCALATED:
             why = f"guardian_went_off: {event.why}" if event.why else "guardian_went_off"
             parts.resign(why, now)
 
@@ -182,7 +182,7 @@ class FromGuardian:
         if event.ok:
             parts.lead.is_armed = True
             parts.out.clear_alarm("HOOK_FAILED")
-        elif parts.lead.phase is not Phase.RESIGNING:
+        elif parts.lead.phase is not LeadershipPhase.RESIGNING:
             parts.out.alarm("HOOK_FAILED", f"the escalation hook failed: {event.detail}")
             parts.fitness.start_penalty(now)
             parts.resign("hook_failed", now)
@@ -195,7 +195,7 @@ class FromGuardian:
         )
         if parts.lead is None or not again:
             return
-        if parts.probe.is_lost() and parts.lead.phase is Phase.ELECTED:
+        if parts.probe.is_lost() and parts.lead.phase is LeadershipPhase.ELECTED:
             parts.fitness.start_penalty(now)
             parts.resign("vip_conflict", now)
         else:
@@ -208,7 +208,7 @@ class FromGuardian:
             parts.ledger.adopt(event.last_epoch, BLOCKED)
         if not self._has_sealed_will:
             self._has_sealed_will = True
-            parts.out.put(SealWill())
+            parts.out.put(SealExitRelease())
 
     def _guardian_lost(self, now: Instant) -> None:
         parts = self._parts

@@ -1,4 +1,4 @@
-"""FromOperators: switchover, planned work, form, leave out and stop.
+"""Switchover, planned work, form, leave out and stop.
 
 Every command gets exactly one Reply. If this node does not lead, it passes a switchover or an order
 about planned work on to the coordinator, and returns the answer. So of two orders that are typed at
@@ -8,21 +8,21 @@ once on two nodes, the second is judged by what the first has changed. No wait i
 from dataclasses import dataclass
 from typing import Final, assert_never
 
-from watchdog.core.effects import KeepWork, Reply
-from watchdog.core.events import Command, CommandReceived, WorkLoaded
-from watchdog.core.formation import Memory
-from watchdog.core.handover import FAILBACK, REASON_MAX, Offer
-from watchdog.core.lead import Lead, Phase
+from watchdog.core.effects import CommandReply, SaveMaintenance
+from watchdog.core.events import Command, CommandReceived, MaintenanceLoaded
+from watchdog.core.formation import RecoveryState
+from watchdog.core.handover import FAILBACK, REASON_MAX, TransferOffer
+from watchdog.core.lead import Leadership, LeadershipPhase
 from watchdog.core.member_changes import MemberChanges
-from watchdog.core.messages import ResignReply, ResignRequest, Work, WorkRequest
-from watchdog.core.parts import Parts
+from watchdog.core.messages import MaintenanceEntry, ResignReply, ResignRequest, WorkRequest
+from watchdog.core.parts import NodeComponents
 from watchdog.core.planned_work import (
     DRAIN,
     NEVER_NS,
     PAUSE,
     SWITCHOVER,
     WORK_MAX,
-    Change,
+    MaintenanceChange,
     has_ended,
     is_known,
     lasting,
@@ -51,27 +51,29 @@ NO_LEADER: Final = "no coordinator is known here; try again"
 
 
 @dataclass(frozen=True, slots=True)
-class _Spreading:
+class _PendingReplication:
     """An order that is valid, but that not all nodes know yet. The coordinator may die now."""
 
     asker: str
     rid: int
     text: str
-    work: Work
+    work: MaintenanceEntry
     until_ns: int
 
 
-class FromOperators:
+class OperatorHandler:
     """Processes the commands of operators, on this node and on others."""
 
-    def __init__(self, parts: Parts, vote_removal: VoteRemoval, members: MemberChanges) -> None:
+    def __init__(
+        self, parts: NodeComponents, vote_removal: VoteRemoval, members: MemberChanges
+    ) -> None:
         self._parts = parts
         self._vote_removal = vote_removal
         self._members = members
         self._waiting: dict[int, int] = {}
         """rid -> BOOTTIME until which this node waits for the coordinator's answer."""
-        self._spreading: list[_Spreading] = []
-        self._due: tuple[Work, int] | None = None
+        self._spreading: list[_PendingReplication] = []
+        self._due: tuple[MaintenanceEntry, int] | None = None
         """A planned switchover whose time has come, and BOOTTIME until which it is tried."""
         self._objected = ""
         """Why it has not happened yet."""
@@ -83,7 +85,7 @@ class FromOperators:
         """The order for which the lead was offered last."""
         self._wake_ns: int | None = None
         """BOOTTIME at which planned work needs the next step; None if it needs none."""
-        self._kept: tuple[Work, ...] = ()
+        self._kept: tuple[MaintenanceEntry, ...] = ()
 
     def receive(self, command: CommandReceived, now: Instant) -> None:
         """Process a command that was given on this node."""
@@ -107,7 +109,7 @@ class FromOperators:
                 assert_never(command.command)
 
     def _reply(self, rid: int, text: str, *, ok: bool) -> None:
-        self._parts.out.put(Reply(rid, ok, text))
+        self._parts.out.put(CommandReply(rid, ok, text))
 
     # --- switchover
 
@@ -142,11 +144,13 @@ class FromOperators:
             parts.handover.answer(asker, rid, objection, now, ok=False)
             return
         is_named = target is not None
-        parts.handover.ask_ready(Offer(chosen, reason, asker, rid, is_named=is_named), lead, now)
+        parts.handover.ask_ready(
+            TransferOffer(chosen, reason, asker, rid, is_named=is_named), lead, now
+        )
 
     def _objection(self, target: str | None, now: Instant) -> str:
         parts, lead = self._parts, self._parts.lead
-        if lead is None or lead.phase is Phase.RESIGNING:
+        if lead is None or lead.phase is LeadershipPhase.RESIGNING:
             return "the coordinator is already handing over"
         if target is None:
             return "no other member is fit to lead (see `quorumdog status`)"
@@ -164,7 +168,7 @@ class FromOperators:
         if not request.by_verdict:
             self._hand_over(request.target, request.reason, peer, request.rid, now)
             return
-        if lead is None or lead.phase is Phase.RESIGNING or request.rid != lead.tenure.no:
+        if lead is None or lead.phase is LeadershipPhase.RESIGNING or request.rid != lead.tenure.no:
             return
         if parts.verdicts.resign_requested(peer, lead.tenure, now):
             parts.resign("called_dead", now)
@@ -176,7 +180,7 @@ class FromOperators:
 
     # --- planned work: an order is given out
 
-    def _plan(self, rid: int, work: Work, now: Instant) -> None:
+    def _plan(self, rid: int, work: MaintenanceEntry, now: Instant) -> None:
         """An order that was typed here. The coordinator decides.
 
         An end is obeyed without one, too, and if its version does not know planned work.
@@ -203,7 +207,7 @@ class FromOperators:
             text = "this node does not lead"
             self._parts.handover.answer(peer, request.rid, text, now, ok=False)
 
-    def _give_out(self, work: Work, asker: str, rid: int, now: Instant) -> None:
+    def _give_out(self, work: MaintenanceEntry, asker: str, rid: int, now: Instant) -> None:
         """Make the order valid in the whole cluster, or say why not."""
         handover, planned = self._parts.handover, self._parts.planned
         before = planned.find(work.kind, work.node)
@@ -221,7 +225,9 @@ class FromOperators:
             return
         work = work._replace(stamp=planned.next_stamp(work.stamp), age_ms=0)
         planned.learn(work, now)
-        self._spreading.append(_Spreading(asker, rid, text, work, now.boot_ns + SPREADS_NS))
+        self._spreading.append(
+            _PendingReplication(asker, rid, text, work, now.boot_ns + SPREADS_NS)
+        )
 
     def _answer_spread(self, now: Instant) -> None:
         """Answer the operators whose order is known to all reachable nodes."""
@@ -236,7 +242,7 @@ class FromOperators:
                 text += f"; {', '.join(missing)} did not confirm it yet"
             self._parts.handover.answer(order.asker, order.rid, text, now, ok=True)
 
-    def _knows(self, name: str, order: _Spreading) -> bool:
+    def _knows(self, name: str, order: _PendingReplication) -> bool:
         hello = self._parts.roster.peers[name].hello
         return hello is not None and is_known(order.work, hello.work)
 
@@ -251,7 +257,7 @@ class FromOperators:
             and roster.is_reachable(name, now)
         ]
 
-    def _objection_to(self, work: Work, now: Instant) -> str:
+    def _objection_to(self, work: MaintenanceEntry, now: Instant) -> str:
         """Why the order cannot be given out; "" if it can."""
         parts, lead = self._parts, self._parts.lead
         members = {seat.name: seat for seat in parts.roster.membership.present}
@@ -285,7 +291,7 @@ class FromOperators:
             if peer.hello is not None and peer.hello.work is None and roster.is_reachable(name, now)
         ]
 
-    def _accepted(self, work: Work, now: Instant) -> str:
+    def _accepted(self, work: MaintenanceEntry, now: Instant) -> str:
         """What follows from a new order."""
         parts = self._parts
         if work.kind == PAUSE:
@@ -304,7 +310,7 @@ class FromOperators:
             text += "; it is not reachable, and learns this when it is back"
         return text if able else f"{text}; then no node is left that could take over from {leader}"
 
-    def work_loaded(self, event: WorkLoaded, now: Instant) -> None:
+    def work_loaded(self, event: MaintenanceLoaded, now: Instant) -> None:
         """An earlier process has stored these orders. The log has them already."""
         for work in event.work:
             self._parts.planned.learn(work, now, is_from_disk=True)
@@ -321,11 +327,11 @@ class FromOperators:
                 self._due, self._objected = (change.before, now.boot_ns + LATE_MAX_NS), ""
         if parts.planned.stored is not self._kept:
             self._kept = parts.planned.stored
-            parts.out.put(KeepWork(self._kept))
+            parts.out.put(SaveMaintenance(self._kept))
         lead = parts.lead
         if parts.planned.drain is not None:
             parts.candidacy.abandon(now)
-            if lead is not None and lead.phase is not Phase.RESIGNING:
+            if lead is not None and lead.phase is not LeadershipPhase.RESIGNING:
                 self._leave_for_drain(lead, parts.planned.drain, now)
         if self._due is not None:
             self._switch_as_planned(lead, *self._due, now)
@@ -334,7 +340,7 @@ class FromOperators:
         if self._due is None and not is_leaving:
             self._wake_ns = None
 
-    def _log_change(self, change: Change) -> None:
+    def _log_change(self, change: MaintenanceChange) -> None:
         before, after = change
         if not has_ended(after):
             self._parts.out.note(
@@ -351,20 +357,20 @@ class FromOperators:
         why = "its time is over" if change.is_due else f"ended by {after.by} on {after.author}"
         self._parts.out.note("planned_work_over", kind=before.kind, node=before.node, why=why)
 
-    def _leave_for_drain(self, lead: Lead, drain: Work, now: Instant) -> None:
+    def _leave_for_drain(self, lead: Leadership, drain: MaintenanceEntry, now: Instant) -> None:
         """Hand over in order. The VIPs stay here until another node is ready."""
         reason = f"drained {told_by(drain)}"
-        if lead.phase is Phase.ELECTED:
+        if lead.phase is LeadershipPhase.ELECTED:
             self._parts.resign(reason, now)  # nothing is on yet
         else:
             self._offer(lead, drain, None, reason, now)
 
     def _switch_as_planned(
-        self, lead: Lead | None, work: Work, until_ns: int, now: Instant
+        self, lead: Leadership | None, work: MaintenanceEntry, until_ns: int, now: Instant
     ) -> None:
         """The time of a planned switchover has come. Only the coordinator acts."""
         parts = self._parts
-        if lead is None or lead.phase is Phase.RESIGNING or work.node == parts.ctx.me:
+        if lead is None or lead.phase is LeadershipPhase.RESIGNING or work.node == parts.ctx.me:
             self._due = None
             return
         on_ns = lead.on_since_ns
@@ -378,7 +384,14 @@ class FromOperators:
             reason = f"planned switchover {told_by(work)}"
             self._objected = self._offer(lead, work, work.node, reason, now) or self._objected
 
-    def _offer(self, lead: Lead, work: Work, target: str | None, reason: str, now: Instant) -> str:
+    def _offer(
+        self,
+        lead: Leadership,
+        work: MaintenanceEntry,
+        target: str | None,
+        reason: str,
+        now: Instant,
+    ) -> str:
         """Ask `target`, or the best node, to take over. Returns why that is not possible now.
 
         A node that was asked last, and still does not lead, was not ready: others come first. Only
@@ -386,7 +399,7 @@ class FromOperators:
         once.
         """
         parts = self._parts
-        is_early = lead.phase is not Phase.ESCALATED or now.boot_ns < self._try_ns
+        is_early = lead.phase is not LeadershipPhase.ESCALATED or now.boot_ns < self._try_ns
         if is_early or parts.handover.offer is not None:
             return ""
         self._try_ns, is_named = now.boot_ns + TRY_GAP_NS, target is not None
@@ -400,7 +413,7 @@ class FromOperators:
         self._asked = target
         tried, self._tried = self._tried, (work.stamp, work.author)
         is_first = tried != self._tried
-        offer = Offer(target, reason[:REASON_MAX], is_ordered=is_first, is_named=is_named)
+        offer = TransferOffer(target, reason[:REASON_MAX], is_ordered=is_first, is_named=is_named)
         parts.handover.ask_ready(offer, lead, now)
         return f"{target} was not ready"
 
@@ -414,7 +427,7 @@ class FromOperators:
                 text += "; but no quorum has answered yet"
             self._reply(command.rid, text, ok=True)
         else:
-            is_intact = formation.memory is Memory.INTACT
+            is_intact = formation.memory is RecoveryState.INTACT
             self._reply(command.rid, NOTHING_TO_FORM if is_intact else ACCEPTING, ok=False)
 
     def _stop(self, command: CommandReceived, now: Instant) -> None:
@@ -425,13 +438,13 @@ class FromOperators:
         parts.fitness.is_stopping = True
         parts.candidacy.abandon(now)
         lead = parts.lead
-        if lead is None or lead.phase is Phase.RESIGNING:
+        if lead is None or lead.phase is LeadershipPhase.RESIGNING:
             return
         best = parts.roster.best(now)
         if best is None or parts.handover.objection_to(best, lead, now):
             parts.leave("stop", now, must=True)
         else:
-            parts.handover.ask_ready(Offer(best, "stop", is_named=False), lead, now)
+            parts.handover.ask_ready(TransferOffer(best, "stop", is_named=False), lead, now)
 
     # --- time
 
@@ -445,15 +458,17 @@ class FromOperators:
             self._answer_spread(now)
         self._follow_plans(now)
         lead = parts.lead
-        if lead is None or lead.phase is Phase.RESIGNING:
+        if lead is None or lead.phase is LeadershipPhase.RESIGNING:
             return
         if parts.fitness.is_stopping and parts.handover.offer is None:
             parts.leave("stop", now, must=True)
             return
-        if lead.phase is Phase.ESCALATED and parts.preparation.plan is None:
+        if lead.phase is LeadershipPhase.ESCALATED and parts.preparation.plan is None:
             target = parts.handover.choose_failback(lead, now)
             if target is not None:
-                parts.handover.ask_ready(Offer(target, FAILBACK, is_pausable=True), lead, now)
+                parts.handover.ask_ready(
+                    TransferOffer(target, FAILBACK, is_pausable=True), lead, now
+                )
 
     def _end_waits(self, now: Instant) -> None:
         for rid, until_ns in list(self._waiting.items()):
@@ -478,13 +493,13 @@ def _too_old(names: list[str]) -> str:
     )
 
 
-def _named(work: Work) -> str:
+def _named(work: MaintenanceEntry) -> str:
     if work.kind == DRAIN:
         return f"the drain of {work.node}"
     return "the pause" if work.kind == PAUSE else "the planned switchover"
 
 
-def _nothing(work: Work) -> str:
+def _nothing(work: MaintenanceEntry) -> str:
     if work.kind == DRAIN:
         return f"{work.node} is not drained"
     return "the cluster is not paused" if work.kind == PAUSE else "no switchover is planned"

@@ -1,4 +1,4 @@
-"""FromPeers: what a node does with each message of a peer, one method per kind.
+"""What a node does with each message of a peer, one method per kind.
 
 `receive` checks the sender and its incarnation once, for all messages. The term of a refused
 message is never adopted, so a node that rejoins with a higher term does not disturb the others
@@ -8,10 +8,10 @@ message is never adopted, so a node that rejoins with a higher term does not dis
 from typing import Final, assert_never
 
 from watchdog.core.effects import CloseLink
-from watchdog.core.from_operators import FromOperators
-from watchdog.core.handover import Offer
-from watchdog.core.health import Health
-from watchdog.core.lead import Lead, Phase
+from watchdog.core.from_operators import OperatorHandler
+from watchdog.core.handover import TransferOffer
+from watchdog.core.health import LocalHealth
+from watchdog.core.lead import Leadership, LeadershipPhase
 from watchdog.core.member_changes import MemberChanges
 from watchdog.core.member_lists import MemberLists
 from watchdog.core.messages import (
@@ -42,7 +42,7 @@ from watchdog.core.messages import (
     Vote,
     WorkRequest,
 )
-from watchdog.core.parts import PROMISE_REFUSED, Parts
+from watchdog.core.parts import PROMISE_REFUSED, NodeComponents
 from watchdog.core.states import State
 from watchdog.core.vote_removal import VoteRemoval
 from watchdog.instant import Instant
@@ -53,14 +53,14 @@ PLAUSIBLE_MAX: Final = 2**63
 """A higher term or seq is a bug of the peer. Counting on from it would exceed 64 bits."""
 
 
-class FromPeers:
+class PeerHandler:
     """Processes the messages of peers."""
 
     def __init__(
         self,
-        parts: Parts,
-        orders: FromOperators,
-        health: Health,
+        parts: NodeComponents,
+        orders: OperatorHandler,
+        health: LocalHealth,
         vote_removal: VoteRemoval,
         lists: MemberLists,
         members: MemberChanges,
@@ -256,7 +256,7 @@ class FromPeers:
             parts.candidacy.hint(nack.term)
             return
         lead.lease.refusals[peer] = nack.reason
-        if lead.phase is Phase.RESIGNING or nack.reason == "members":
+        if lead.phase is LeadershipPhase.RESIGNING or nack.reason == "members":
             return
         if nack.reason == "promise":
             self._alarm_about_refusals(lead, now)
@@ -266,7 +266,7 @@ class FromPeers:
         elif nack.term > lead.term and nack.term != lead.pending_term():
             lead.reelect(nack, now)
 
-    def _alarm_about_refusals(self, lead: Lead, now: Instant) -> None:
+    def _alarm_about_refusals(self, lead: Leadership, now: Instant) -> None:
         """Raise an alarm while voters refuse this leader: the next fault may cost the VIP."""
         refusals, roster = lead.lease.refusals.items(), self._ctx.roster
         refusing = sorted(n for n, w in refusals if w == "promise" and roster.is_reachable(n, now))
@@ -281,7 +281,7 @@ class FromPeers:
         )
 
     @staticmethod
-    def _own_term(lead: Lead, nack: Nack) -> int:
+    def _own_term(lead: Leadership, nack: Nack) -> int:
         # SPLIT_BRAIN answers a beacon of this tenure, which may have been re-elected since.
         return lead.epoch if nack.reason == SPLIT_BRAIN else lead.term
 
@@ -299,7 +299,7 @@ class FromPeers:
             return
         target = parts.handover.target_covering_me(lead, now)
         if target is not None:
-            parts.handover.ask_ready(Offer(target, "promises_too_short"), lead, now)
+            parts.handover.ask_ready(TransferOffer(target, "promises_too_short"), lead, now)
 
     def _rival_beaconed(self, peer: str, beacon: Beacon, now: Instant) -> None:
         """Another leader has sent a BEACON. Safety does not depend on this check.
@@ -313,7 +313,7 @@ class FromPeers:
             self._ctx.send(peer, Nack(lead.term, leading=True, reason="members"), now)
         elif beacon.term < lead.term:
             self._ctx.send(peer, Nack(lead.term, leading=True, reason="term"), now)
-        elif lead.phase is not Phase.RESIGNING:
+        elif lead.phase is not LeadershipPhase.RESIGNING:
             text = f"{peer} leads term {beacon.term} while this node leads {lead.term}"
             self._ctx.out.alarm(SPLIT_BRAIN, f"{text}: both give up")
             nack = Nack(beacon.term + 1, leading=True, reason=SPLIT_BRAIN)
@@ -341,7 +341,7 @@ class FromPeers:
     def _ready(self, peer: str, ready: Ready, now: Instant) -> None:
         parts, lead = self._parts, self._parts.lead
         offer = parts.handover.ready_received(peer, ready, lead, now)
-        if offer is not None and lead is not None and lead.phase is not Phase.RESIGNING:
+        if offer is not None and lead is not None and lead.phase is not LeadershipPhase.RESIGNING:
             is_asked = offer.asker is not None or offer.is_ordered
             must = parts.fitness.is_stopping
             chosen = peer if offer.is_named or not parts.preparation.is_needed else None

@@ -1,4 +1,4 @@
-"""Handover: resignation, planned transfer and failback.
+"""Resignation, planned transfer and failback.
 
 A leader gives up the lead only by resigning: it goes off first, then ends the tenure, *then* sends
 the RELEASE to all members. A successor is named only after its READY. If OFF cannot be confirmed,
@@ -8,10 +8,10 @@ there is no RELEASE, and the others wait for their promises to expire (docs/elec
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.core.context import Context
-from watchdog.core.effects import Reply
-from watchdog.core.fitness import Fitness
-from watchdog.core.lead import Lead, Phase
+from watchdog.core.context import NodeContext
+from watchdog.core.effects import CommandReply
+from watchdog.core.fitness import Eligibility
+from watchdog.core.lead import Leadership, LeadershipPhase
 from watchdog.core.messages import Ready, Release, ResignReply, Tenure, Transfer
 from watchdog.core.settings import promise_covers
 from watchdog.instant import MS, SECOND, Instant, elapsed_hi
@@ -30,7 +30,7 @@ FAILBACK_HOLDS_NS: Final = 60 * SECOND
 
 
 @dataclass(slots=True)
-class Offer:
+class TransferOffer:
     """A question to a successor: is it ready?"""
 
     target: str
@@ -67,10 +67,10 @@ class _Repeat:
 class Handover:
     """Everything from the wish to hand over to the last RELEASE."""
 
-    def __init__(self, ctx: Context, fitness: Fitness) -> None:
+    def __init__(self, ctx: NodeContext, fitness: Eligibility) -> None:
         self._ctx = ctx
         self._fitness = fitness
-        self.offer: Offer | None = None
+        self.offer: TransferOffer | None = None
         self.resignation: Resignation | None = None
         self._repeats: list[_Repeat] = []
         self._checks: dict[int, tuple[str, Tenure]] = {}
@@ -84,7 +84,7 @@ class Handover:
 
     # --- the leader's side of a transfer
 
-    def objection_to(self, target: str, lead: Lead, now: Instant) -> str:
+    def objection_to(self, target: str, lead: Leadership, now: Instant) -> str:
         """Why `target` cannot take over; "" if it can."""
         roster = self._ctx.roster
         if target not in roster.peers:
@@ -100,14 +100,14 @@ class Handover:
             return f"{target} has not granted a beacon within two intervals"
         return ""
 
-    def ask_ready(self, offer: Offer, lead: Lead, now: Instant) -> None:
+    def ask_ready(self, offer: TransferOffer, lead: Leadership, now: Instant) -> None:
         """Ask the successor whether it is ready. It has two beacon intervals to answer."""
         self._drop(f"gave way to {offer.reason}", now)
         offer.until_ns = now.boot_ns + 2 * self._ctx.timing.beacon_ns
         self.offer = offer
         self._ctx.send(offer.target, Transfer(lead.tenure), now)
 
-    def ask_best(self, lead: Lead, reason: str, now: Instant) -> bool:
+    def ask_best(self, lead: Leadership, reason: str, now: Instant) -> bool:
         """Offer the lead to the best node, once per tenure. False if there is no answer to expect.
 
         If a handover is already in progress, its answer is waited for, whatever its reason.
@@ -120,19 +120,19 @@ class Handover:
             return False
         if self.objection_to(best, lead, now):
             return False
-        self.ask_ready(Offer(best, reason, is_named=False, is_pausable=True), lead, now)
+        self.ask_ready(TransferOffer(best, reason, is_named=False, is_pausable=True), lead, now)
         return True
 
     def answer(self, asker: str | None, rid: int, text: str, now: Instant, *, ok: bool) -> None:
         """Send the result of a handover to the operator who asked for it."""
         if asker == self._ctx.me:
-            self._ctx.out.put(Reply(rid, ok, text))
+            self._ctx.out.put(CommandReply(rid, ok, text))
         elif asker is not None:
             self._ctx.send(asker, ResignReply(rid, ok, text[:ANSWER_MAX]), now)
 
     def ready_received(
-        self, peer: str, ready: Ready, lead: Lead | None, now: Instant
-    ) -> Offer | None:
+        self, peer: str, ready: Ready, lead: Leadership | None, now: Instant
+    ) -> TransferOffer | None:
         """Process READY: the offer to act on, or None if the answer is stale or a refusal."""
         offer = self.offer
         if offer is None or lead is None or peer != offer.target:
@@ -165,7 +165,7 @@ class Handover:
         if offer is not None:
             self.answer(offer.asker, offer.rid, why, now, ok=False)
 
-    def target_covering_me(self, lead: Lead, now: Instant) -> str | None:
+    def target_covering_me(self, lead: Leadership, now: Instant) -> str | None:
         """For a leader whose hard bound is refused: a fit node that the refusing voters support.
 
         Its bound must be smaller, and their promises must cover it.
@@ -205,7 +205,7 @@ class Handover:
 
     def resign(
         self,
-        lead: Lead,
+        lead: Leadership,
         successor: str | None,
         reason: str,
         now: Instant,
@@ -213,8 +213,8 @@ class Handover:
         is_prepared: bool = False,
     ) -> None:
         """Stop leading. The command to go off comes before everything else."""
-        assert lead.phase is not Phase.RESIGNING, "resigned twice"
-        lead.phase = Phase.RESIGNING
+        assert lead.phase is not LeadershipPhase.RESIGNING, "resigned twice"
+        lead.phase = LeadershipPhase.RESIGNING
         self._drop(f"resigned meanwhile: {reason}", now)
         if reason == FAILBACK:
             self._failed_back = now
@@ -224,7 +224,7 @@ class Handover:
         if not self._ctx.guard.is_off:
             self._ctx.out.put(self._ctx.guard.deescalate(reason, now))
 
-    def release(self, lead: Lead, now: Instant) -> None:
+    def release(self, lead: Leadership, now: Instant) -> None:
         """The node is off and the tenure has ended: send its RELEASE, three times."""
         assert self._ctx.guard.is_off, "release before off"
         resignation, self.resignation = self.resignation, None
@@ -269,7 +269,7 @@ class Handover:
 
     # --- failback
 
-    def choose_failback(self, lead: Lead, now: Instant) -> str | None:
+    def choose_failback(self, lead: Leadership, now: Instant) -> str | None:
         """A better node that has been fit for long enough; None if there is none.
 
         Every choice doubles the delay before the next one, up to an hour.

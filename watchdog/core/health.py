@@ -1,4 +1,4 @@
-"""Health: what this node does about its own health. It stays away, hands over, or gives way.
+"""What this node does about its own health. It stays away, hands over, or gives way.
 
 Health decides which node *should* lead, never which one may: it ends no lease and no promise. A
 coordinator that must leave asks the best other node to take over, and resigns if that one is not
@@ -19,9 +19,9 @@ from watchdog.core.events import (
     StandingReported,
     VipLinksChanged,
 )
-from watchdog.core.handover import Offer
-from watchdog.core.lead import Lead, Phase
-from watchdog.core.parts import Parts
+from watchdog.core.handover import TransferOffer
+from watchdog.core.lead import Leadership, LeadershipPhase
+from watchdog.core.parts import NodeComponents
 from watchdog.instant import SECOND, Instant
 from watchdog.packets import Reannounce
 
@@ -42,10 +42,10 @@ LIFECHECK_START_NS: Final = 10 * SECOND
 LOST: Final = "the lifecheck is gone ([lifecheck] on_loss)"
 
 
-class Health:
+class LocalHealth:
     """The reports of this node's health sources, and their consequences."""
 
-    def __init__(self, parts: Parts, now: Instant) -> None:
+    def __init__(self, parts: NodeComponents, now: Instant) -> None:
         self._parts = parts
         self._sources = parts.sources
         self._lost: Instant | None = now if parts.ctx.settings.on_loss_release else None
@@ -168,27 +168,27 @@ class Health:
         has_no_place = bool(fitness.elsewhere) or not fitness.is_healthy
         if is_vetoed or fitness.vip_links.is_missing or (has_no_place and not is_paused):
             parts.candidacy.abandon(now)
-        if lead is None or lead.phase is Phase.RESIGNING:
+        if lead is None or lead.phase is LeadershipPhase.RESIGNING:
             return
-        if is_paused and lead.phase is not Phase.ELECTED:
+        if is_paused and lead.phase is not LeadershipPhase.ELECTED:
             return
         if reason := self._reason_to_leave(lead, now):
             self._leave(lead, reason, now)
-        elif lead.phase is Phase.ESCALATED and (is_vetoed or fitness.handicap):
+        elif lead.phase is LeadershipPhase.ESCALATED and (is_vetoed or fitness.handicap):
             self._offer(lead, now)
         else:
             self._offer_gap_ns = OFFER_GAP_NS
 
-    def _reason_to_leave(self, lead: Lead, now: Instant) -> str:
+    def _reason_to_leave(self, lead: Leadership, now: Instant) -> str:
         fitness = self._parts.fitness
         if not self._parts.planned.is_paused:
             if not fitness.is_healthy:
                 return f"unhealthy: {fitness.health_reason}"
             if fitness.elsewhere:
                 return fitness.elsewhere
-        if lead.phase is Phase.ELECTED and self._vetoed is not None:
+        if lead.phase is LeadershipPhase.ELECTED and self._vetoed is not None:
             return self._why_replaced(now)  # nothing is on yet, so nothing is interrupted
-        if lead.phase is not Phase.ESCALATED or not lead.is_armed:
+        if lead.phase is not LeadershipPhase.ESCALATED or not lead.is_armed:
             return ""
         if not self._parts.services.is_steady:
             return ""  # the service runner is at work, and decides itself whether to leave
@@ -205,12 +205,12 @@ class Health:
         is_link = self._parts.fitness.vip_links.down > 0
         return self._vetoed.boot_ns + (LINK_SETTLES_NS if is_link else VETO_SETTLES_NS)
 
-    def _leave(self, lead: Lead, reason: str, now: Instant) -> None:
-        is_on = lead.phase is Phase.ESCALATED
+    def _leave(self, lead: Leadership, reason: str, now: Instant) -> None:
+        is_on = lead.phase is LeadershipPhase.ESCALATED
         if not is_on or not self._parts.handover.ask_best(lead, reason, now):
             self._parts.leave(reason, now, is_pausable=True)
 
-    def _offer(self, lead: Lead, now: Instant) -> None:
+    def _offer(self, lead: Leadership, now: Instant) -> None:
         """Ask a better node to lead. The VIPs stay here until it is ready."""
         parts = self._parts
         is_leaving = parts.handover.offer is not None or parts.preparation.plan is not None
@@ -221,7 +221,7 @@ class Health:
             if reason and not parts.handover.objection_to(name, lead, now):
                 self._offer_ns = now.boot_ns + self._offer_gap_ns
                 self._offer_gap_ns = min(2 * self._offer_gap_ns, OFFER_GAP_MAX_NS)
-                parts.handover.ask_ready(Offer(name, reason, is_pausable=True), lead, now)
+                parts.handover.ask_ready(TransferOffer(name, reason, is_pausable=True), lead, now)
                 return
 
     def _reason_to_offer(self, name: str, now: Instant) -> str:

@@ -1,4 +1,4 @@
-"""HelloSender: sends HELLO every beacon interval, and at once when its contents change.
+"""Sends HELLO every beacon interval, and at once when its contents change.
 
 A peer that got a BEACON or GRANT within the interval gets no HELLO, except every fifth time.
 Without that exception, a peer that has stopped ranking this node would never rank it again.
@@ -8,8 +8,8 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from watchdog.core.membership import Membership
-from watchdog.core.messages import PROTOCOL, Hello, Work
-from watchdog.core.parts import Parts
+from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry
+from watchdog.core.parts import NodeComponents
 from watchdog.core.services import SHORT_NOTE_SIZE, rest_of
 from watchdog.instant import Instant
 
@@ -41,7 +41,7 @@ class Announced(NamedTuple):
     foreign: tuple[bytes, ...]
     hook_runs: bool
     note: str
-    work: tuple[Work, ...]
+    work: tuple[MaintenanceEntry, ...]
     heir: bool
     membership: Membership | None
 
@@ -63,7 +63,7 @@ Facts = tuple[
     tuple[bytes, ...],
     bool,
     str,
-    tuple[Work, ...],
+    tuple[MaintenanceEntry, ...],
     bool,
     Membership | None,
 ]
@@ -74,7 +74,7 @@ Marks = tuple[tuple[str, bytes], ...]
 class HelloSender:
     """Decides when a HELLO is sent, and to which peers."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._count = 0
         self._next_ns = 0

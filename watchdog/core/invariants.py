@@ -1,19 +1,19 @@
-"""Invariants: what must be true after every step, in the simulator and in production.
+"""What must be true after every step, in the simulator and in production.
 
 A broken one is an unknown bug of this program. The process crashes, which makes the node go off:
 that is the safe side. The simulator checks what concerns several nodes (never two on, one winner
 per term), because it sees them all.
 """
 
-from watchdog.core.lead import Phase
-from watchdog.core.parts import Parts
+from watchdog.core.lead import LeadershipPhase
+from watchdog.core.parts import NodeComponents
 from watchdog.core.states import State
 
 
 class Invariants:
     """The checks, and what they remember between steps."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._term = parts.ledger.term
 
@@ -32,7 +32,7 @@ class Invariants:
         if lead is None:
             assert not parts.guard.is_on, "on without a tenure"
             return
-        if lead.phase is Phase.RESIGNING:
+        if lead.phase is LeadershipPhase.RESIGNING:
             assert not parts.guard.is_on, "resigning without having told the guardian"
             return
         assert state is State.COORDINATOR, f"a live tenure in {state.value}"

@@ -1,4 +1,4 @@
-"""Lead: one won tenure, with its beacons, its lease and its escalation.
+"""One won tenure, with its beacons, its lease and its escalation.
 
 The leader opens a round every beacon interval, or after `repeat` while the last one has no quorum.
 Whenever the lease has moved, the leader asks the guardian for a later deadline. It goes on only
@@ -12,8 +12,8 @@ from enum import Enum
 from typing import Final
 
 from watchdog.core.candidacy import Ballot
-from watchdog.core.context import Context
-from watchdog.core.fitness import Fitness
+from watchdog.core.context import NodeContext
+from watchdog.core.fitness import Eligibility
 from watchdog.core.guard import LeaseRound
 from watchdog.core.messages import Beacon, Grant, Nack, Tenure, Vote
 from watchdog.core.vip_probe import VipProbe
@@ -24,7 +24,7 @@ PROBE_GRACE_NS: Final = 2 * SECOND
 """Extra time for an escalation while another machine answers for the VIP."""
 
 
-class Phase(Enum):
+class LeadershipPhase(Enum):
     """How far a tenure has come."""
 
     ELECTED = "elected"
@@ -43,11 +43,11 @@ class Reelection:
     is_open: bool = False
 
 
-class Lead:
+class Leadership:
     """One won tenure, from the election to its end."""
 
     def __init__(
-        self, ctx: Context, fitness: Fitness, probe: VipProbe, ballot: Ballot, now: Instant
+        self, ctx: NodeContext, fitness: Eligibility, probe: VipProbe, ballot: Ballot, now: Instant
     ) -> None:
         self._ctx = ctx
         self._fitness = fitness
@@ -56,7 +56,7 @@ class Lead:
         self.tenure: Tenure = ballot.tenure
         self.term = ballot.term
         self.epoch = ballot.term
-        self.phase = Phase.ELECTED
+        self.phase = LeadershipPhase.ELECTED
         self.was_on = False
         self.is_armed = False
         """The escalation hook has succeeded: services that run only where the VIP is should run
@@ -82,9 +82,9 @@ class Lead:
 
     def tick(self, now: Instant) -> None:
         """Start a round if one is due and the guardian has opened the one before."""
-        if self.phase is Phase.RESIGNING:
+        if self.phase is LeadershipPhase.RESIGNING:
             return
-        if self.phase is Phase.ESCALATED:
+        if self.phase is LeadershipPhase.ESCALATED:
             self._probe.look_again(now)
         if now.boot_ns >= self._round_due_ns() and not self.lease.is_opening:
             self.beacon(now)
@@ -98,7 +98,9 @@ class Lead:
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> None:
         """Send the round. The lease will count from `now`."""
-        if self.phase is Phase.RESIGNING or not self.lease.round_opened(no, round_no, now):
+        if self.phase is LeadershipPhase.RESIGNING or not self.lease.round_opened(
+            no, round_no, now
+        ):
             return
         ctx = self._ctx
         beacon = Beacon(
@@ -117,7 +119,7 @@ class Lead:
 
     def granted(self, peer: str, grant: Grant, now: Instant) -> None:
         """Count the answer to a VOTE or BEACON of this tenure."""
-        if self.phase is Phase.RESIGNING or not self.lease.credit(peer, grant, now):
+        if self.phase is LeadershipPhase.RESIGNING or not self.lease.credit(peer, grant, now):
             return
         if not grant.is_vote:
             self._beacon_voters.add(peer)
@@ -140,25 +142,25 @@ class Lead:
 
     def act_on_lease(self, now: Instant) -> None:
         """The lease may have moved: extend the deadline, or escalate if it is time."""
-        if self.phase is Phase.RESIGNING:
+        if self.phase is LeadershipPhase.RESIGNING:
             return
         moved = self.lease.recount()
         start = self.lease.start
         if start is None or self.lease.left_ns(now) <= 0:
             return
-        if self.phase is Phase.ELECTED:
+        if self.phase is LeadershipPhase.ELECTED:
             self._escalate_if_allowed(start, now)
         elif self._is_extended and (moved or self._extended_to != start):
             self._extend(start)
 
     @property
     def _is_extended(self) -> bool:
-        return self.phase is Phase.ESCALATED or self._may_be_promoting
+        return self.phase is LeadershipPhase.ESCALATED or self._may_be_promoting
 
     @property
     def _may_be_promoting(self) -> bool:
         """True if the guardian may be holding the VIPs back while a standby is promoted (G15)."""
-        return self.phase is Phase.ESCALATING and self._ctx.settings.consent_wait_ns > 0
+        return self.phase is LeadershipPhase.ESCALATING and self._ctx.settings.consent_wait_ns > 0
 
     def _extend(self, start: LeaseRound) -> None:
         self._extended_to = start
@@ -174,14 +176,14 @@ class Lead:
             return
         if not self._probe.allows_escalation(now):
             return
-        self.phase = Phase.ESCALATING
+        self.phase = LeadershipPhase.ESCALATING
         self._extended_to = start
         ctx.out.put(ctx.guard.escalate(self.tenure.no, self.epoch, start, now))
 
     def escalated(self, now: Instant) -> None:
         """The guardian has the VIPs up: from here on the lease is extended."""
-        if self.phase is Phase.ESCALATING:
-            self.phase = Phase.ESCALATED
+        if self.phase is LeadershipPhase.ESCALATING:
+            self.phase = LeadershipPhase.ESCALATED
             self.was_on = True
             self.on_since_ns = now.boot_ns
             self._ctx.out.note("escalated", epoch=self.epoch, term=self.term)
@@ -204,20 +206,20 @@ class Lead:
         The ticket of the same round may have expired. Another try with it could take until the
         ticket of the next one has expired, too.
         """
-        if self.phase is Phase.ESCALATING:
-            self.phase, self._refused = Phase.ELECTED, self._extended_to
+        if self.phase is LeadershipPhase.ESCALATING:
+            self.phase, self._refused = LeadershipPhase.ELECTED, self._extended_to
             self.act_on_lease(now)
 
     def fault(self, now: Instant) -> str:
         """Why this tenure must end now; "" if it may go on."""
         timing = self._ctx.timing
-        if self.phase is Phase.RESIGNING:
+        if self.phase is LeadershipPhase.RESIGNING:
             return ""
         if self.lease.start is not None and self.lease.left_ns(now) <= 0:
             return LEASE_LOST
         if self._ctx.guard.unanswered_ns(now) >= timing.soft_ns:
             return "guardian_silent"
-        if self.phase is not Phase.ESCALATED and now.boot_ns >= self._escalation_end_ns():
+        if self.phase is not LeadershipPhase.ESCALATED and now.boot_ns >= self._escalation_end_ns():
             return "not_escalated"
         return ""
 
@@ -287,6 +289,6 @@ class Lead:
             first_ns = min(first_ns, self._round_due_ns())
         if lease.start is not None:
             first_ns = min(first_ns, now.boot_ns + lease.left_ns(now))
-        if self.phase is not Phase.ESCALATED:
+        if self.phase is not LeadershipPhase.ESCALATED:
             first_ns = min(first_ns, self._escalation_end_ns())
         return first_ns

@@ -1,4 +1,4 @@
-"""Ledger: the facts that this node must not forget, in memory and on disk.
+"""The facts that this node must not forget, in memory and on disk.
 
 A message that relies on a fact leaves only when the record with that fact is durable. One write is
 in flight at a time; all later changes go into the next one, so a slow disk never builds up a
@@ -18,7 +18,7 @@ BAD_DISK_EXIT_NS: Final = 10 * SECOND
 again."""
 
 
-class Ledger:
+class StableStore:
     """Term, vote and longest promise, in memory and on disk."""
 
     def __init__(self, settings: Settings, loaded: HardState | None, now: Instant) -> None:

@@ -1,4 +1,4 @@
-"""MemberChanges: how the coordinator changes the members while it leads.
+"""How the coordinator changes the members while it leads.
 
 It makes one list after the other, and the next one only when a quorum of the present one has stored
 it and promises this tenure. Between two lists with different voters stands a joint list, which
@@ -9,8 +9,8 @@ voter. A new machine is first listed without a vote (docs/election.md, "Changes 
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.core.effects import Reply
-from watchdog.core.lead import Lead, Phase
+from watchdog.core.effects import CommandReply
+from watchdog.core.lead import Leadership, LeadershipPhase
 from watchdog.core.member_lists import MemberLists, listed
 from watchdog.core.membership import (
     MemberChange,
@@ -21,7 +21,7 @@ from watchdog.core.membership import (
     votes_of,
 )
 from watchdog.core.messages import MembersRequest, ResignReply
-from watchdog.core.parts import Parts
+from watchdog.core.parts import NodeComponents
 from watchdog.core.quorum import Weights
 from watchdog.instant import SECOND, Instant
 
@@ -42,7 +42,7 @@ UNCONFIRMED: Final = "it may still take effect: `quorumdog status` shows the mem
 
 
 @dataclass(slots=True)
-class _Order:
+class _PendingChange:
     """The change that an operator waits for."""
 
     asker: str
@@ -56,12 +56,12 @@ class _Order:
 class MemberChanges:
     """Processes `quorumdog node`, and finishes the changes that any coordinator has begun."""
 
-    def __init__(self, parts: Parts, lists: MemberLists) -> None:
+    def __init__(self, parts: NodeComponents, lists: MemberLists) -> None:
         self._parts = parts
         self._lists = lists
         self._wait_ns = WAIT_NS + 4 * parts.ctx.timing.soft_ns
-        self._order: _Order | None = None
-        self._passed_on: _Order | None = None
+        self._order: _PendingChange | None = None
+        self._passed_on: _PendingChange | None = None
         """An order of this node that the coordinator has not answered yet."""
 
     # --- orders
@@ -73,16 +73,18 @@ class MemberChanges:
         objection = objection_to(change.seats) or objection_to(change.base)
         objection = objection or self._objection_of_peers(now) or (BUSY if self._passed_on else "")
         if objection or leader is None:
-            parts.out.put(Reply(rid, ok=False, text=objection or NO_LEADER))
+            parts.out.put(CommandReply(rid, ok=False, text=objection or NO_LEADER))
         elif leader == parts.ctx.me:
             self.requested(leader, request, now)
         else:
-            self._passed_on = _Order(parts.ctx.me, request, now.boot_ns + self._wait_ns + SECOND)
+            self._passed_on = _PendingChange(
+                parts.ctx.me, request, now.boot_ns + self._wait_ns + SECOND
+            )
             parts.ctx.send(leader, request, now)
 
     def requested(self, asker: str, request: MembersRequest, now: Instant) -> None:
         """Take an order that was given on `asker`, or refuse it."""
-        lead, order = self._lead, _Order(asker, request, now.boot_ns + self._wait_ns)
+        lead, order = self._lead, _PendingChange(asker, request, now.boot_ns + self._wait_ns)
         if lead is None:
             self._answer(order, "the coordinator has changed; try again", now, ok=False)
         elif objection := BUSY if self._order else self._objection_to(request, lead, now):
@@ -95,14 +97,14 @@ class MemberChanges:
         if self._passed_on is not None and self._passed_on.request.rid == reply.rid:
             self._answer(self._passed_on, reply.reason, now, ok=reply.ok)
 
-    def _answer(self, order: _Order, text: str, now: Instant, *, ok: bool) -> None:
+    def _answer(self, order: _PendingChange, text: str, now: Instant, *, ok: bool) -> None:
         if order is self._order:
             self._order = None
         if order is self._passed_on:
             self._passed_on = None
         self._parts.handover.answer(order.asker, order.request.rid, text, now, ok=ok)
 
-    def _objection_to(self, request: MembersRequest, lead: Lead, now: Instant) -> str:
+    def _objection_to(self, request: MembersRequest, lead: Leadership, now: Instant) -> str:
         roster, me = self._parts.roster, self._parts.ctx.me
         if not are_same(request.base, roster.membership.seats):
             return OUTDATED
@@ -134,9 +136,9 @@ class MemberChanges:
     # --- the steps of a change
 
     @property
-    def _lead(self) -> Lead | None:
+    def _lead(self) -> Leadership | None:
         lead = self._parts.lead
-        return None if lead is None or lead.phase is Phase.RESIGNING else lead
+        return None if lead is None or lead.phase is LeadershipPhase.RESIGNING else lead
 
     def tick(self, now: Instant) -> None:
         """Make the next list if one is due. The steps for HELLO are often enough for the limits."""
@@ -160,12 +162,12 @@ class MemberChanges:
         Otherwise the unfinished change of a dead coordinator could take effect when it returns.
         """
         lead, membership = self._parts.lead, self._parts.roster.membership
-        if lead is None or lead.phase is not Phase.ESCALATED or not membership.number:
+        if lead is None or lead.phase is not LeadershipPhase.ESCALATED or not membership.number:
             return
         if not self._is_confirmed(membership, lead):
             self._lists.confirm(lead, now)
 
-    def _advance(self, lead: Lead, now: Instant) -> None:
+    def _advance(self, lead: Leadership, now: Instant) -> None:
         membership = self._parts.roster.membership
         if not self._is_confirmed(membership, lead):
             self._lists.confirm(lead, now)
@@ -183,14 +185,14 @@ class MemberChanges:
             self._give_votes(stored_by & self._knowing_the_line(lead), lead, now)
 
     @staticmethod
-    def _is_confirmed(membership: Membership, lead: Lead) -> bool:
+    def _is_confirmed(membership: Membership, lead: Leadership) -> bool:
         return membership.number > 0 and membership.term >= lead.epoch
 
     def _is_committed(self, stored_by: set[str]) -> bool:
         """True if no earlier list can have a quorum any more."""
         return self._parts.roster.weights.has_quorum(stored_by)
 
-    def _begin(self, order: _Order, lead: Lead, now: Instant) -> None:
+    def _begin(self, order: _PendingChange, lead: Leadership, now: Instant) -> None:
         request = order.request
         if objection := self._objection_to(request, lead, now):
             self._answer(order, objection, now, ok=False)
@@ -207,7 +209,7 @@ class MemberChanges:
         self._parts.out.note("members_ordered", members=members, by=request.by, on=order.asker)
         self._make(self._with_joining(request.seats), lead, now)
 
-    def _knowing_the_line(self, lead: Lead) -> set[str]:
+    def _knowing_the_line(self, lead: Leadership) -> set[str]:
         """The members whose keepers remember the primary of this node; all, without a keeper.
 
         They must be a quorum of the next voters. Otherwise those could agree to an old primary.
@@ -221,14 +223,14 @@ class MemberChanges:
         notes = {n: peer.hello.note if peer.hello else "" for n, peer in parts.roster.peers.items()}
         return {parts.ctx.me, *(n for n, note in notes.items() if line in ([], _line_in(note)))}
 
-    def _give_votes(self, stored_by: set[str], lead: Lead, now: Instant) -> None:
+    def _give_votes(self, stored_by: set[str], lead: Leadership, now: Instant) -> None:
         """Give their votes to the new machines that have stored the list and follow this node."""
         seats = self._parts.roster.membership.seats
         joined = tuple(s._replace(joining=s.joining and s.name not in stored_by) for s in seats)
         if joined != seats:
             self._make(joined, lead, now)
 
-    def _make(self, seats: Seats, lead: Lead, now: Instant) -> None:
+    def _make(self, seats: Seats, lead: Leadership, now: Instant) -> None:
         """Make the next list: a joint one if `seats` has other voters."""
         was = self._parts.roster.membership
         before = () if _voters(seats) == _voters(was.seats) else was.seats

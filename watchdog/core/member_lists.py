@@ -1,4 +1,4 @@
-"""MemberLists: how a node takes over a newer list of members, from a peer or as its author.
+"""How a node takes over a newer list of members, from a peer or as its author.
 
 The list counts at once, and is stored with the next record. The promise of this node stays as it
 is, also if its holder is no member any more (docs/election.md, "Changes without a stop").
@@ -7,13 +7,13 @@ is, also if its holder is no member any more (docs/election.md, "Changes without
 from typing import Final
 
 from watchdog.core.effects import Send, UseMembers
-from watchdog.core.formation import Memory
-from watchdog.core.health import Health
+from watchdog.core.formation import RecoveryState
+from watchdog.core.health import LocalHealth
 from watchdog.core.hello_sender import HelloSender
-from watchdog.core.lead import Lead, Phase
-from watchdog.core.membership import FILE_OUTDATED, Membership, Seats, Standing, are_same
+from watchdog.core.lead import Leadership, LeadershipPhase
+from watchdog.core.membership import FILE_OUTDATED, MemberRole, Membership, Seats, are_same
 from watchdog.core.messages import Hello
-from watchdog.core.parts import Parts
+from watchdog.core.parts import NodeComponents
 from watchdog.core.settings import is_before_left_out
 from watchdog.core.vote_removal import VoteRemoval
 from watchdog.instant import Instant
@@ -32,7 +32,11 @@ class MemberLists:
     """Brings all parts of the node to another list."""
 
     def __init__(
-        self, parts: Parts, health: Health, hello_sender: HelloSender, vote_removal: VoteRemoval
+        self,
+        parts: NodeComponents,
+        health: LocalHealth,
+        hello_sender: HelloSender,
+        vote_removal: VoteRemoval,
     ) -> None:
         self._parts = parts
         self._health = health
@@ -45,7 +49,7 @@ class MemberLists:
         parts, theirs, ours = self._parts, hello.membership, self._parts.roster.membership
         if theirs is None or not parts.roster.is_believed(peer, hello):
             return
-        if parts.formation.memory is Memory.ACCEPTING:
+        if parts.formation.memory is RecoveryState.ACCEPTING:
             if self._was_missed(theirs) and self._vote_removal.allows(theirs, now):
                 self.use(theirs, now)
         elif theirs > ours and self._vote_removal.allows(theirs, now):
@@ -80,13 +84,13 @@ class MemberLists:
             return False
         return bool(roster.me.weight) and is_before_left_out(theirs.term, self._parts.ledger.term)
 
-    def _was_abandoned(self, theirs: Membership, lead: Lead) -> bool:
+    def _was_abandoned(self, theirs: Membership, lead: Leadership) -> bool:
         """True for the last list of an earlier coordinator: the voters of this one never had it."""
         ours = self._parts.roster.membership
         is_next = theirs.era == ours.era and theirs.number <= ours.number + 1
-        return is_next and theirs.term < lead.epoch and lead.phase is not Phase.RESIGNING
+        return is_next and theirs.term < lead.epoch and lead.phase is not LeadershipPhase.RESIGNING
 
-    def confirm(self, lead: Lead, now: Instant) -> None:
+    def confirm(self, lead: Leadership, now: Instant) -> None:
         """Make the present list newer than all that earlier coordinators have begun."""
         ours = self._parts.roster.membership
         self.use(ours._replace(term=lead.term, number=max(1, ours.number)), now)
@@ -112,8 +116,8 @@ class MemberLists:
     def update_alarms(self) -> None:
         """Raise or end the alarms about this node's place in the list, and about its file."""
         parts, roster = self._parts, self._parts.roster
-        is_out = roster.standing in (Standing.LEAVING, Standing.REMOVED)
-        if roster.standing is Standing.REMOVED:
+        is_out = roster.standing in (MemberRole.LEAVING, MemberRole.REMOVED)
+        if roster.standing is MemberRole.REMOVED:
             parts.out.alarm(NOT_A_MEMBER, REMOVED_TEXT)
         else:
             parts.out.clear_alarm(NOT_A_MEMBER)

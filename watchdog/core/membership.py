@@ -1,4 +1,4 @@
-"""Membership: a list of members with their addresses, and its place in the order of all lists.
+"""A list of members with their addresses, and its place in the order of all lists.
 
 A cluster begins with the list of its files. From the first `quorumdog node` command on, the list is
 stored in the state record and sent in HELLO, and every node takes over the newest one that it sees.
@@ -15,7 +15,7 @@ SEATS_MAX: Final = 16
 FILE_OUTDATED: Final = "FILE_OUTDATED"
 
 
-class Standing(Enum):
+class MemberRole(Enum):
     """What a machine is in a list. Only a MEMBER may lead."""
 
     MEMBER = "member"
@@ -25,7 +25,7 @@ class Standing(Enum):
     REMOVED = "removed"
 
 
-class Seat(NamedTuple):
+class MemberEntry(NamedTuple):
     """One member. A machine with the same name at another address is another member."""
 
     name: str
@@ -42,7 +42,7 @@ class Seat(NamedTuple):
         return self.name, self.address, self.port
 
 
-Seats = tuple[Seat, ...]
+Seats = tuple[MemberEntry, ...]
 
 
 class MemberChange(NamedTuple):
@@ -75,13 +75,13 @@ class Membership(NamedTuple):
         """The members that take part now. A change of the voters begins no new connection."""
         return self.before or self.seats
 
-    def standing_of(self, own: Seat) -> Standing:
+    def standing_of(self, own: MemberEntry) -> MemberRole:
         """What the machine of `own` is in this list."""
         for seat in self.seats:
             if seat.machine == own.machine:
-                return Standing.JOINING if seat.joining else Standing.MEMBER
+                return MemberRole.JOINING if seat.joining else MemberRole.MEMBER
         is_leaving = any(seat.machine == own.machine for seat in self.before)
-        return Standing.LEAVING if is_leaving else Standing.REMOVED
+        return MemberRole.LEAVING if is_leaving else MemberRole.REMOVED
 
     def digest(self, cluster: bytes) -> bytes:
         """A hash of the list. Without a change by a coordinator it is that of an equal file."""

@@ -25,7 +25,7 @@ class Tenure(NamedTuple):
     no: int
 
 
-class Work(NamedTuple):
+class MaintenanceEntry(NamedTuple):
     """An order of an operator about planned work. `core.planned_work` explains it."""
 
     kind: str
@@ -88,7 +88,7 @@ class Hello:
     """The node answers HISTORY_REQUEST. Others must not be asked: they would close the link."""
     note: str = ""
     """A text from the keeper of this node for the other keepers. The election does not read it."""
-    work: tuple[Work, ...] | None = None
+    work: tuple[MaintenanceEntry, ...] | None = None
     """The planned work that the node knows; None: its version knows none."""
     heir: bool = False
     """The node is not eligible, but will be once the coordinator has prepared its resignation."""
@@ -291,7 +291,7 @@ class WorkRequest:
     """
 
     rid: int
-    work: Work
+    work: MaintenanceEntry
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Parts: the objects that make up one node, and the moves that involve several of them.
+"""The objects that make up one node, and the moves that involve several of them.
 
 A *move* is for example winning, resigning or ending a tenure. Different events can cause the same
 move. `node` (time), `from_peers`, `from_guardian` and `from_operators` decide when one is due.
@@ -7,44 +7,44 @@ move. `node` (time), `from_peers`, `from_guardian` and `from_operators` decide w
 import random
 
 from watchdog.core.candidacy import Candidacy
-from watchdog.core.claimants import Claimants
-from watchdog.core.context import Context
+from watchdog.core.claimants import VipConflicts
+from watchdog.core.context import NodeContext
 from watchdog.core.effects import Exit, HardState
 from watchdog.core.events import KEEPER, LIFECHECK
-from watchdog.core.fitness import Fitness
-from watchdog.core.formation import Formation
-from watchdog.core.guard import Guard
+from watchdog.core.fitness import Eligibility
+from watchdog.core.formation import Bootstrap
+from watchdog.core.guard import GuardianState
 from watchdog.core.handover import Handover
-from watchdog.core.lead import Lead, Phase
-from watchdog.core.ledger import Ledger
+from watchdog.core.lead import Leadership, LeadershipPhase
+from watchdog.core.ledger import StableStore
 from watchdog.core.messages import Release, Tenure
-from watchdog.core.outbox import Outbox
-from watchdog.core.preparation import Preparation
+from watchdog.core.outbox import EffectBuffer
+from watchdog.core.preparation import HandoverPreparation
 from watchdog.core.roster import Roster
-from watchdog.core.services import Services
+from watchdog.core.services import ServiceSummary
 from watchdog.core.settings import Settings
-from watchdog.core.sources import Sources
+from watchdog.core.sources import HealthSources
 from watchdog.core.states import NodeState
-from watchdog.core.verdicts import Verdicts
+from watchdog.core.verdicts import PeerHealthPolicy
 from watchdog.core.vip_probe import VipProbe
 from watchdog.core.voter import Voter
 from watchdog.instant import Instant
-from watchdog.lateness import Lateness
+from watchdog.lateness import LagAccumulator
 
 OFF_FAILED = "OFF_FAILED"
 PROMISE_REFUSED = "PROMISE_REFUSED"
 
 
-class Parts:
+class NodeComponents:
     """Everything that a node is made of."""
 
     def __init__(
         self, settings: Settings, loaded: HardState | None, rng: random.Random, inc: bytes
     ) -> None:
         self.state = NodeState()
-        self.lead: Lead | None = None
+        self.lead: Leadership | None = None
         self.has_exited = False
-        self.lateness = Lateness()
+        self.lateness = LagAccumulator()
         self.hook_marks: tuple[tuple[str, bytes], ...] = ()
         """Digests of the hook programs. HELLO carries them beside those of the configuration. They
         may change while the node runs."""
@@ -61,26 +61,30 @@ class Parts:
 
     def assemble(self, *, amnesiac: bool, now: Instant, wall_ms: int) -> None:
         """Create the parts. Each comes after those that it uses."""
-        settings, guard = self._settings, Guard()
-        ledger = Ledger(settings, self._loaded, now)
+        settings, guard = self._settings, GuardianState()
+        ledger = StableStore(settings, self._loaded, now)
         roster = Roster(settings)
         voter = Voter(settings, ledger, roster, guard, now)
-        self.out = Outbox()
-        self.ctx = Context(settings, self._inc, self._rng, ledger, roster, guard, voter, self.out)
+        self.out = EffectBuffer()
+        self.ctx = NodeContext(
+            settings, self._inc, self._rng, ledger, roster, guard, voter, self.out
+        )
         self.ledger, self.roster, self.guard, self.voter = ledger, roster, guard, voter
         deciding = {LIFECHECK: settings.follows_service, KEEPER: settings.has_keeper}
-        self.sources = Sources(self.ctx.me, [name for name, decides in deciding.items() if decides])
-        self.fitness = Fitness(self.ctx)
+        self.sources = HealthSources(
+            self.ctx.me, [name for name, decides in deciding.items() if decides]
+        )
+        self.fitness = Eligibility(self.ctx)
         self.planned = self.fitness.planned
         self.fitness.elsewhere = self.sources.elsewhere
-        self.verdicts = Verdicts(self.ctx, self.fitness)
-        self.formation = Formation(self.ctx, amnesiac=amnesiac, now=now, wall_ms=wall_ms)
+        self.verdicts = PeerHealthPolicy(self.ctx, self.fitness)
+        self.formation = Bootstrap(self.ctx, amnesiac=amnesiac, now=now, wall_ms=wall_ms)
         self.candidacy = Candidacy(self.ctx, self.fitness)
-        self.claimants = Claimants(self.ctx)
+        self.claimants = VipConflicts(self.ctx)
         self.probe = VipProbe(self.ctx, self.claimants)
         self.handover = Handover(self.ctx, self.fitness)
-        self.preparation = Preparation(self.ctx)
-        self.services = Services(self.out, is_used=settings.has_services)
+        self.preparation = HandoverPreparation(self.ctx)
+        self.services = ServiceSummary(self.out, is_used=settings.has_services)
 
     # --- moves
 
@@ -93,7 +97,7 @@ class Parts:
         ballot = self.candidacy.ballot
         assert ballot is not None, "won without a ballot"
         self.candidacy.ballot = None
-        self.lead = Lead(self.ctx, self.fitness, self.probe, ballot, now)
+        self.lead = Leadership(self.ctx, self.fitness, self.probe, ballot, now)
         self.out.note("elected", term=ballot.term, votes=",".join(sorted(ballot.votes)))
         self.lead.beacon(now)
 
@@ -112,7 +116,7 @@ class Parts:
         Call it for every resignation that can wait. `is_asked`: by an operator. `must`: this node
         resigns even if the preparation fails. `is_pausable`: a pause ends the preparation.
         """
-        is_on = self.lead is not None and self.lead.phase is Phase.ESCALATED
+        is_on = self.lead is not None and self.lead.phase is LeadershipPhase.ESCALATED
         if not is_on or not self.preparation.prepare(
             reason, successor, now, is_asked=is_asked, must=must, is_pausable=is_pausable
         ):
@@ -133,7 +137,7 @@ class Parts:
         if lead is None:
             return
         self.last_end = (self.ctx.me, reason)
-        if lead.phase is not Phase.RESIGNING:
+        if lead.phase is not LeadershipPhase.RESIGNING:
             self.out.clear_alarm(PROMISE_REFUSED)
             if reason == "not_escalated":
                 self.fitness.start_penalty(now)
@@ -183,6 +187,6 @@ class Parts:
 
     def coordinator(self) -> str | None:
         """The name of the leader; None if it is unknown."""
-        if self.lead is not None and self.lead.phase is not Phase.RESIGNING:
+        if self.lead is not None and self.lead.phase is not LeadershipPhase.RESIGNING:
             return self.ctx.me
         return self.voter.follows()

@@ -1,4 +1,4 @@
-"""PlannedWork: the drains, pauses and planned switchovers of operators, on every node alike.
+"""The drains, pauses and planned switchovers of operators, on every node alike.
 
 Every order has a stamp that rises. For each subject the newest order counts, on a tie that of the
 higher author, and an end counts more than the order that it ends. HELLO carries all orders, so a
@@ -11,18 +11,18 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from watchdog.core.messages import Work
+from watchdog.core.messages import MaintenanceEntry
 from watchdog.instant import MS, SECOND, Instant
 
 DRAIN: Final = "drain"
-"""`Work.node` votes but does not lead."""
+"""`MaintenanceEntry.node` votes but does not lead."""
 PAUSE: Final = "pause"
 """Checks, verdicts, priorities and failback do not move the VIPs."""
 SWITCHOVER: Final = "switchover"
-"""When the time is over, `Work.node` shall lead; None: the best other node."""
+"""When the time is over, `MaintenanceEntry.node` shall lead; None: the best other node."""
 KINDS: Final = (DRAIN, PAUSE, SWITCHOVER)
 FOREVER_MS: Final = 2**62
-"""`Work.for_ms` of an order without an end."""
+"""`MaintenanceEntry.for_ms` of an order without an end."""
 STAMP_MAX: Final = 2**62
 """A higher stamp is a bug of the peer. Counting on from it would exceed 64 bits."""
 WORK_MAX: Final = 16
@@ -37,11 +37,11 @@ the wall clock, which may be wrong after a boot: it must not end the order on al
 Subject = tuple[str, str | None]
 
 
-class Change(NamedTuple):
+class MaintenanceChange(NamedTuple):
     """An order has begun or ended. `before`: the one that was valid until now, or None."""
 
-    before: Work | None
-    after: Work
+    before: MaintenanceEntry | None
+    after: MaintenanceEntry
 
     @property
     def is_due(self) -> bool:
@@ -51,7 +51,7 @@ class Change(NamedTuple):
 
 @dataclass(slots=True)
 class _Known:
-    work: Work
+    work: MaintenanceEntry
     since_ns: int
     """BOOTTIME at which it was ordered. Negative if the machine has started since."""
     doubt_ns: int = 0
@@ -64,7 +64,7 @@ class _Known:
         return NEVER_NS if is_open else max(self.doubt_ns, self.since_ns + work.for_ms * MS)
 
 
-class PlannedWork:
+class Maintenance:
     """All orders that this node knows."""
 
     def __init__(self, me: str, members: Collection[str] = ()) -> None:
@@ -72,19 +72,19 @@ class PlannedWork:
         self._me = me
         self._members = members
         self._known: dict[Subject, _Known] = {}
-        self._changes: list[Change] = []
+        self._changes: list[MaintenanceChange] = []
         self._next_ns = NEVER_NS
-        self.stored: tuple[Work, ...] = ()
+        self.stored: tuple[MaintenanceEntry, ...] = ()
         """What is stored: all orders, with their ages at the last refresh. The same object as long
         as nothing has changed."""
-        self.told: tuple[Work, ...] = ()
+        self.told: tuple[MaintenanceEntry, ...] = ()
         """What HELLO carries: the same, without orders whose age is in doubt."""
         self.is_paused = False
         """Checks, verdicts, priorities and failback move nothing now."""
-        self.drain: Work | None = None
+        self.drain: MaintenanceEntry | None = None
         """The order that keeps this node from leading; None if there is none."""
 
-    def learn(self, work: Work, now: Instant, *, is_from_disk: bool = False) -> None:
+    def learn(self, work: MaintenanceEntry, now: Instant, *, is_from_disk: bool = False) -> None:
         """Store an order of an operator, a peer or the disk, if it is newer than the known one."""
         if work.kind not in KINDS or work.stamp > STAMP_MAX:
             return
@@ -109,7 +109,7 @@ class PlannedWork:
             before = None  # it was over before this process began, and does not follow now
         self._known[subject] = fresh
         if before is not None or not has_ended(fresh.work):
-            self._changes.append(Change(before, fresh.work))
+            self._changes.append(MaintenanceChange(before, fresh.work))
         self._refresh(now)
 
     def members_changed(self, members: Collection[str], now: Instant) -> None:
@@ -130,7 +130,7 @@ class PlannedWork:
                     known.work = _ended(known.work)
             if known.end_ns <= now.boot_ns:
                 before, known.work = known.work, _ended(known.work)
-                self._changes.append(Change(before, known.work))
+                self._changes.append(MaintenanceChange(before, known.work))
         self._refresh(now)
 
     def _refresh(self, now: Instant) -> None:
@@ -145,18 +145,18 @@ class PlannedWork:
         ends = [known.doubt_ns or known.end_ns for known in self._known.values()]
         self._next_ns = min([*ends, now.boot_ns + REFRESH_NS]) if valid else NEVER_NS
 
-    def take_changes(self) -> list[Change]:
+    def take_changes(self) -> list[MaintenanceChange]:
         """What has changed since the last call."""
         if not self._changes:
             return []
         changes, self._changes = self._changes, []
         return changes
 
-    def valid(self, now: Instant) -> list[Work]:
+    def valid(self, now: Instant) -> list[MaintenanceEntry]:
         """The orders that are valid, with their ages."""
         return [_aged(known, now) for known in self._known.values() if not has_ended(known.work)]
 
-    def find(self, kind: str, node: str | None = None) -> Work | None:
+    def find(self, kind: str, node: str | None = None) -> MaintenanceEntry | None:
         """The valid order of this kind, for a drain that of `node`; None if there is none."""
         known = self._known.get((kind, node if kind == DRAIN else None))
         return None if known is None or has_ended(known.work) else known.work
@@ -170,22 +170,22 @@ class PlannedWork:
         return None if self._next_ns == NEVER_NS else self._next_ns
 
 
-def has_ended(work: Work) -> bool:
+def has_ended(work: MaintenanceEntry) -> bool:
     """True if the order only says that earlier ones about its subject are over."""
     return work.for_ms == 0
 
 
-def is_known(work: Work, told: tuple[Work, ...] | None) -> bool:
+def is_known(work: MaintenanceEntry, told: tuple[MaintenanceEntry, ...] | None) -> bool:
     """True if a node whose HELLO has `told` knows this order, or a newer one about the same."""
     return any(_subject(one) == _subject(work) and _rank(one) >= _rank(work) for one in told or ())
 
 
-def told_by(work: Work) -> str:
+def told_by(work: MaintenanceEntry) -> str:
     """Who has given the order, and why."""
     return f"by {work.by}: {work.reason}" if work.reason else f"by {work.by}"
 
 
-def lasting(work: Work) -> str:
+def lasting(work: MaintenanceEntry) -> str:
     """How long the order lasts in all, as `for 1 h 30 min`."""
     if work.for_ms >= FOREVER_MS:
         return "without an end"
@@ -196,27 +196,27 @@ def lasting(work: Work) -> str:
     return "for " + " ".join(f"{number} {unit}" for number, unit in units if number)
 
 
-def _subject(work: Work) -> Subject:
+def _subject(work: MaintenanceEntry) -> Subject:
     return work.kind, work.node if work.kind == DRAIN else None
 
 
-def _rank(work: Work) -> tuple[int, str, bool]:
+def _rank(work: MaintenanceEntry) -> tuple[int, str, bool]:
     return work.stamp, work.author, has_ended(work)
 
 
-def _is_same(one: Work | None, other: Work) -> bool:
+def _is_same(one: MaintenanceEntry | None, other: MaintenanceEntry) -> bool:
     return one is not None and (one.stamp, one.author) == (other.stamp, other.author)
 
 
-def _worth(work: Work) -> tuple[bool, int]:
+def _worth(work: MaintenanceEntry) -> tuple[bool, int]:
     return not has_ended(work), work.stamp
 
 
-def _ended(work: Work) -> Work:
+def _ended(work: MaintenanceEntry) -> MaintenanceEntry:
     return work._replace(for_ms=0, age_ms=0, by="", reason="")
 
 
-def _aged(known: _Known, now: Instant) -> Work:
+def _aged(known: _Known, now: Instant) -> MaintenanceEntry:
     if has_ended(known.work):
         return known.work
     return known.work._replace(age_ms=max(0, now.boot_ns - known.since_ns) // MS)

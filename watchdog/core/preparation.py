@@ -1,4 +1,4 @@
-"""Preparation: what this node ends in order before it gives up the lead as planned.
+"""What this node ends in order before it gives up the lead as planned.
 
 Something on this node may need time for that, and may need a successor that is ready for it: today
 the keeper with its database server.  VIPs and lease stay meanwhile.  The node resigns when the
@@ -11,7 +11,7 @@ the hard bound applies as always (docs/election.md, "Preparation").
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.core.context import Context
+from watchdog.core.context import NodeContext
 from watchdog.core.events import PreparationReported
 from watchdog.instant import SECOND, Instant
 
@@ -22,7 +22,7 @@ PAUSE_MAX_NS: Final = 3600 * SECOND
 
 
 @dataclass(slots=True)
-class Plan:
+class PendingResignation:
     """A resignation that waits for the worker."""
 
     no: int
@@ -39,12 +39,12 @@ class Plan:
     """The successor has everything it needs."""
 
 
-class Preparation:
+class HandoverPreparation:
     """The preparation of this node, and what its worker has reported."""
 
-    def __init__(self, ctx: Context) -> None:
+    def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
-        self.plan: Plan | None = None
+        self.plan: PendingResignation | None = None
         self._said = PreparationReported()
         self._is_answering = False
         self._no = 0
@@ -94,12 +94,12 @@ class Preparation:
             return True
         self._no += 1
         until_ns = now.boot_ns + self._ctx.settings.preparation_ns
-        self.plan = Plan(self._no, reason, successor, must, until_ns, is_pausable)
+        self.plan = PendingResignation(self._no, reason, successor, must, until_ns, is_pausable)
         self._ctx.out.clear_alarm(HANDOVER_FAILED)
         self._ctx.out.note("prepares", reason=reason, successor=successor)
         return True
 
-    def finished(self, now: Instant) -> Plan | None:
+    def finished(self, now: Instant) -> PendingResignation | None:
         """The resignation that is due now, with its final successor; None if there is none."""
         plan, said = self.plan, self._said
         if plan is None:
@@ -125,7 +125,7 @@ class Preparation:
         self._fail(plan.reason, failure, now)
         return None
 
-    def _end(self, plan: Plan) -> Plan:
+    def _end(self, plan: PendingResignation) -> PendingResignation:
         self.plan = None
         self._paused_until_ns, self._pause_ns = 0, PAUSE_MIN_NS
         return plan

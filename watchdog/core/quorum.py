@@ -1,4 +1,4 @@
-"""Weights: the only place that defines a quorum.
+"""The only place that defines a quorum.
 
 A quorum has more than half of all *configured* weight, so two quorums always have a voter in
 common. A tie-breaker needs no rule here: the configuration doubles every weight and adds 1 to that

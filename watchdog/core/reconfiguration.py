@@ -8,13 +8,15 @@ do when a check lowers it.
 from dataclasses import replace
 
 from watchdog.core.events import LIFECHECK, Reconfigured
-from watchdog.core.health import Health
-from watchdog.core.parts import Parts
+from watchdog.core.health import LocalHealth
+from watchdog.core.parts import NodeComponents
 from watchdog.core.settings import Member
 from watchdog.instant import Instant
 
 
-def reconfigure(parts: Parts, health: Health, event: Reconfigured, now: Instant) -> None:
+def reconfigure(
+    parts: NodeComponents, health: LocalHealth, event: Reconfigured, now: Instant
+) -> None:
     """Use the new settings from this step on."""
     old, priorities = parts.ctx.settings, dict(event.priorities)
 

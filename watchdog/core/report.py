@@ -2,10 +2,10 @@
 
 from typing import Any, NamedTuple
 
-from watchdog.core.lead import Phase
+from watchdog.core.lead import LeadershipPhase
 from watchdog.core.membership import FILE_OUTDATED, votes_of
-from watchdog.core.messages import Work
-from watchdog.core.parts import Parts
+from watchdog.core.messages import MaintenanceEntry
+from watchdog.core.parts import NodeComponents
 from watchdog.core.planned_work import DRAIN, FOREVER_MS
 from watchdog.core.services import whole_note
 from watchdog.core.sources import NOT_HERE
@@ -15,7 +15,7 @@ from watchdog.instant import MS, Instant
 Report = dict[str, Any]
 
 
-class Glance(NamedTuple):
+class StatusSummary(NamedTuple):
     """The facts whose change is sent to subscribers. Cheap enough to read after every step."""
 
     state: str
@@ -31,10 +31,10 @@ class Glance(NamedTuple):
     """The coordinator, whichever node it is, has its VIPs up, and its hook has succeeded."""
 
 
-def glance(parts: Parts, now: Instant) -> Glance:
+def glance(parts: NodeComponents, now: Instant) -> StatusSummary:
     """The few facts of `report` that subscribers get."""
     roster, candidacy = parts.roster, parts.candidacy
-    return Glance(
+    return StatusSummary(
         state=parts.state.now.value,
         is_candidate=candidacy.ballot is not None,
         coordinator=parts.coordinator(),
@@ -49,7 +49,7 @@ def glance(parts: Parts, now: Instant) -> Glance:
     )
 
 
-class Delegate(NamedTuple):
+class PeerSnapshot(NamedTuple):
     """What the keeper of this node gets to know about a voter, by the voter's latest HELLO."""
 
     node: str
@@ -57,7 +57,7 @@ class Delegate(NamedTuple):
     note: str
 
 
-class Council(NamedTuple):
+class ClusterSnapshot(NamedTuple):
     """What a keeper needs for its decisions. Compared after every step, so it is small."""
 
     epoch: int
@@ -65,7 +65,7 @@ class Council(NamedTuple):
     coordinator: str | None
     need: int
     """The weight of a quorum."""
-    others: tuple[Delegate, ...]
+    others: tuple[PeerSnapshot, ...]
     """The other members that are reachable now."""
     weight: int
     """The weight of this node."""
@@ -95,17 +95,17 @@ class Council(NamedTuple):
     """Nothing but its keeper prevents this node from leading."""
 
 
-def council(parts: Parts, now: Instant) -> Council:
+def council(parts: NodeComponents, now: Instant) -> ClusterSnapshot:
     """The facts for the keeper of this node."""
     roster, lead, plan = parts.roster, parts.lead, parts.preparation.plan
-    is_leading = lead is not None and lead.phase is not Phase.RESIGNING
+    is_leading = lead is not None and lead.phase is not LeadershipPhase.RESIGNING
     peers = roster.peers if parts.ctx.settings.has_services else {}
-    return Council(
+    return ClusterSnapshot(
         epoch=lead.epoch if lead is not None and is_leading else 0,
         coordinator=parts.coordinator(),
         need=roster.weights.need,
         others=tuple(
-            Delegate(name, peer.member.weight, whole_note(peer.hello))
+            PeerSnapshot(name, peer.member.weight, whole_note(peer.hello))
             for name, peer in roster.peers.items()
             if peer.hello is not None and roster.is_reachable(name, now)
         ),
@@ -113,7 +113,7 @@ def council(parts: Parts, now: Instant) -> Council:
         preparation=0 if plan is None else plan.no,
         successor=(plan and plan.successor) or "",
         must=plan is not None and plan.must,
-        escalated=lead is not None and lead.phase is Phase.ESCALATED,
+        escalated=lead is not None and lead.phase is LeadershipPhase.ESCALATED,
         armed=lead is not None and lead.is_armed,
         released=parts.services.released,
         fit=tuple(name for name in peers if roster.is_candidate(name, now)),
@@ -126,16 +126,16 @@ def council(parts: Parts, now: Instant) -> Council:
     )
 
 
-def _armed_epoch(parts: Parts) -> int:
+def _armed_epoch(parts: NodeComponents) -> int:
     return _ready_epoch(parts) if parts.services.is_steady else 0
 
 
-def _ready_epoch(parts: Parts) -> int:
+def _ready_epoch(parts: NodeComponents) -> int:
     lead = parts.lead
     return lead.epoch if lead and parts.services.is_ready(lead) and parts.guard.is_on else 0
 
 
-def _is_ready(parts: Parts) -> bool:
+def _is_ready(parts: NodeComponents) -> bool:
     """A HELLO that does not say COORDINATOR yet is from before the election, and does not count."""
     leader = parts.coordinator()
     if leader is None or leader == parts.ctx.me:
@@ -144,15 +144,15 @@ def _is_ready(parts: Parts) -> bool:
     return hello is not None and hello.state == State.COORDINATOR.value and not hello.hook_runs
 
 
-def _hook_runs_ms(parts: Parts, now: Instant) -> int | None:
+def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
     """How long the escalation hook of this node has been running; None if it is not."""
     lead = parts.lead
-    if lead is None or lead.phase is not Phase.ESCALATED or parts.services.is_ready(lead):
+    if lead is None or lead.phase is not LeadershipPhase.ESCALATED or parts.services.is_ready(lead):
         return None
     return 0 if lead.on_since_ns is None else (now.boot_ns - lead.on_since_ns) // MS
 
 
-def report(parts: Parts, uplink_why: str, now: Instant) -> Report:
+def report(parts: NodeComponents, uplink_why: str, now: Instant) -> Report:
     """The cluster as this node sees it at `now`."""
     lead, roster = parts.lead, parts.roster
     have = roster.reachable_weight(now)
@@ -199,7 +199,7 @@ def report(parts: Parts, uplink_why: str, now: Instant) -> Report:
     }
 
 
-def _membership(parts: Parts, now: Instant) -> Report:
+def _membership(parts: NodeComponents, now: Instant) -> Report:
     roster, membership = parts.roster, parts.roster.membership
     alarms = {name: peer.hello.alarms for name, peer in roster.peers.items() if peer.hello}
     alarms[parts.ctx.me] = tuple(parts.out.alarms)
@@ -214,7 +214,7 @@ def _membership(parts: Parts, now: Instant) -> Report:
     }
 
 
-def _work(work: Work) -> Report:
+def _work(work: MaintenanceEntry) -> Report:
     """An order of an operator. `left_ms` is None if it has no end."""
     is_open = work.for_ms >= FOREVER_MS
     return {
@@ -228,14 +228,14 @@ def _work(work: Work) -> Report:
     }
 
 
-def _watchdog(parts: Parts) -> str:
+def _watchdog(parts: NodeComponents) -> str:
     """The hardware watchdog is opened when a node goes on, and closed when it is off."""
     if not parts.guard.has_watchdog:
         return "off"
     return "armed" if parts.guard.is_on else "ready"
 
 
-def _phase(parts: Parts) -> str:
+def _phase(parts: NodeComponents) -> str:
     if parts.lead is not None:
         return parts.lead.phase.value
     if parts.candidacy.poll is not None:
@@ -243,7 +243,7 @@ def _phase(parts: Parts) -> str:
     return "following" if parts.voter.follows() else "leaderless"
 
 
-def _own(parts: Parts, now: Instant) -> Report:
+def _own(parts: NodeComponents, now: Instant) -> Report:
     me = parts.roster.me
     return {
         "name": me.name,
@@ -266,7 +266,7 @@ def _own(parts: Parts, now: Instant) -> Report:
     }
 
 
-def _peer(parts: Parts, name: str, now: Instant) -> Report:
+def _peer(parts: NodeComponents, name: str, now: Instant) -> Report:
     peer = parts.roster.peers[name]
     hello = peer.hello
     lost = parts.roster.lost_reason(name, now)
@@ -293,7 +293,7 @@ def _peer(parts: Parts, name: str, now: Instant) -> Report:
     }
 
 
-def _differing(parts: Parts, name: str) -> list[str]:
+def _differing(parts: NodeComponents, name: str) -> list[str]:
     hello = parts.roster.peers[name].hello
     if hello is None:
         return []
@@ -302,7 +302,7 @@ def _differing(parts: Parts, name: str) -> list[str]:
     return sorted(k for k in ours.keys() & theirs.keys() if ours[k] != theirs[k])
 
 
-def _role(parts: Parts, name: str, *, witness: bool) -> str:
+def _role(parts: NodeComponents, name: str, *, witness: bool) -> str:
     if parts.coordinator() == name and (
         name != parts.ctx.me or parts.state.now is State.COORDINATOR
     ):

@@ -1,4 +1,4 @@
-"""Roster: the members, whether they are reachable, and whether they could lead.
+"""The members, whether they are reachable, and whether they could lead.
 
 It stores the last HELLO of each member, and when its last message arrived. Incarnations have no
 order: the current one of a node is that of its latest HELLO over TLS. One that was replaced or said
@@ -11,7 +11,7 @@ from dataclasses import replace
 from enum import Enum
 from typing import Final
 
-from watchdog.core.membership import Membership, Standing, votes_of
+from watchdog.core.membership import MemberRole, Membership, votes_of
 from watchdog.core.messages import PROTOCOL, Hello
 from watchdog.core.quorum import Weights
 from watchdog.core.settings import Member, Settings, promise_covers
@@ -33,7 +33,7 @@ class LostReason(Enum):
     GONE = "stopped"
 
 
-class Peer:
+class PeerState:
     """What is known of one other member."""
 
     __slots__ = (
@@ -105,7 +105,7 @@ class Roster:
         self.priorities = {member.name: member.priority for member in settings.members}
         """From the file. A member that is not in it says its priority in HELLO."""
         self.me = next(m for m in settings.members if m.name == settings.name)
-        self.peers: dict[str, Peer] = {}
+        self.peers: dict[str, PeerState] = {}
         self.membership, self.digest = settings.first_list()
         self._take_seats()
 
@@ -131,10 +131,10 @@ class Roster:
                 # A daemon that was started as a witness has no VIPs, whatever the list says.
                 self.me = replace(member, witness=seat.witness or own.witness)
             elif seat.name != own.name:
-                self.peers[seat.name] = known.get(seat.name) or Peer(member)
+                self.peers[seat.name] = known.get(seat.name) or PeerState(member)
                 self.peers[seat.name].member = member
         self.weights = self._weights_of(membership)
-        self.standing: Standing = membership.standing_of(own)
+        self.standing: MemberRole = membership.standing_of(own)
         self.left_out = tuple(sorted(seat.name for seat in membership.present if not seat.weight))
         """The members that have lost their vote."""
         self.is_changing = bool(membership.before) or any(s.joining for s in membership.seats)
@@ -221,7 +221,7 @@ class Roster:
         is_older = hello.membership is None or hello.membership < self.membership
         return bool(self.membership.number and hello.address) and is_older
 
-    def _same_hello(self, peer: Peer, now: Instant) -> bool:
+    def _same_hello(self, peer: PeerState, now: Instant) -> bool:
         """The same HELLO as last time: the peer is alive, and ranked again."""
         peer.is_linked = peer.is_ranked = True
         peer.refused = None
@@ -236,7 +236,7 @@ class Roster:
         if peer.hello is not None:
             self._note_alive(peer, now.boot_ns)
 
-    def _note_alive(self, peer: Peer, boot_ns: int) -> None:
+    def _note_alive(self, peer: PeerState, boot_ns: int) -> None:
         """Store the time of the message. The weights change only if the peer had been lost."""
         if peer.heard_ns is None or boot_ns - peer.heard_ns >= peer.reach_ns:
             self._weighed_until_ns = 0

@@ -28,7 +28,7 @@ class Key:
 
 
 @dataclass(frozen=True, slots=True)
-class Ring:
+class KeyRing:
     """The keys of a node. It never has both `new` and `old`."""
 
     used: Key
@@ -46,7 +46,7 @@ class Ring:
 
 
 @dataclass(frozen=True, slots=True)
-class Peer:
+class PeerKeys:
     """What is known about the keys of another member, from its present connection."""
 
     name: str
@@ -59,7 +59,7 @@ class Peer:
     """The new key that it has sent, as a successor of the key that we use."""
 
 
-def advanced(ring: Ring, peers: Sequence[Peer], seen_in_use: bytes | None = None) -> Ring:
+def advanced(ring: KeyRing, peers: Sequence[PeerKeys], seen_in_use: bytes | None = None) -> KeyRing:
     """The next stage that follows without a command; `ring` if there is none.
 
     `seen_in_use`: the mark of a key that has signed a peer's certificate. A node that was away
@@ -72,26 +72,26 @@ def advanced(ring: Ring, peers: Sequence[Peer], seen_in_use: bytes | None = None
         states = _knowing(ring.new, peers)
         in_use = {seen_in_use, *(state.used for state in states)}
         if len(states) == len(peers) or ring.new.mark in in_use:
-            return Ring(ring.new, old=ring.used, retired=ring.retired)
+            return KeyRing(ring.new, old=ring.used, retired=ring.retired)
     offers = [ring.new, *(peer.offer for peer in peers)]
     fresh = [key for key in offers if key and key not in (ring.used, *ring.retired)]
     return replace(ring, new=max(fresh, key=lambda key: key.mark, default=None))
 
 
-def retired(ring: Ring) -> Ring:
+def retired(ring: KeyRing) -> KeyRing:
     """The ring without the older one of its two keys."""
     older = ring.old or ring.used
-    return Ring(ring.new or ring.used, retired=(*ring.retired, older)[-RETIRED_MAX:])
+    return KeyRing(ring.new or ring.used, retired=(*ring.retired, older)[-RETIRED_MAX:])
 
 
-def offer_for(ring: Ring, state: KeyState | None) -> Key | None:
+def offer_for(ring: KeyRing, state: KeyState | None) -> Key | None:
     """The key to send to a peer. A key in use is never sent: the old key must not obtain it."""
     if ring.new is None or state is None or state.used != ring.used.mark:
         return None
     return ring.new if (state.new or b"") < ring.new.mark else None
 
 
-def locked_out(ring: Ring, peers: Sequence[Peer]) -> dict[str, str]:
+def locked_out(ring: KeyRing, peers: Sequence[PeerKeys]) -> dict[str, str]:
     """The members that are not known to have the newer one of two keys, each with the reason."""
     if len(ring.accepted) == 1:
         return {}
@@ -103,7 +103,7 @@ def locked_out(ring: Ring, peers: Sequence[Peer]) -> dict[str, str]:
     }
 
 
-def waiting_for(ring: Ring, peers: Sequence[Peer]) -> dict[str, str]:
+def waiting_for(ring: KeyRing, peers: Sequence[PeerKeys]) -> dict[str, str]:
     """The members that have not reached the stage of this node, each with the reason."""
     found = {}
     for peer in peers:
@@ -116,7 +116,7 @@ def waiting_for(ring: Ring, peers: Sequence[Peer]) -> dict[str, str]:
     return found | locked_out(ring, peers)
 
 
-def against_rotating(ring: Ring, peers: Sequence[Peer], *, has_quorum: bool) -> str:
+def against_rotating(ring: KeyRing, peers: Sequence[PeerKeys], *, has_quorum: bool) -> str:
     """Why no rotation may begin; "" if one may."""
     if ring.old:
         return (
@@ -153,11 +153,11 @@ def listed(reasons: Mapping[str, str]) -> str:
     return "; ".join(f"{name} {why}" for name, why in reasons.items())
 
 
-def _knowing(key: Key, peers: Sequence[Peer]) -> list[KeyState]:
+def _knowing(key: Key, peers: Sequence[PeerKeys]) -> list[KeyState]:
     return [peer.state for peer in peers if peer.state and key.mark in peer.proven]
 
 
-def _reason(peer: Peer, otherwise: str) -> str:
+def _reason(peer: PeerKeys, otherwise: str) -> str:
     if peer.state is None:
         return peer.absence
     return f"cannot store its keys ({peer.state.fault})" if peer.state.fault else otherwise

@@ -1,4 +1,4 @@
-"""Services: what the election knows of the service runner of this node, and keeps for it.
+"""What the election knows of the service runner of this node, and keeps for it.
 
 The runner takes the place of the keeper. Nothing here changes a promise or a lease.
 """
@@ -6,9 +6,9 @@ The runner takes the place of the keeper. Nothing here changes a promise or a le
 from typing import Final
 
 from watchdog.core.events import ServicesReported
-from watchdog.core.lead import Lead
+from watchdog.core.lead import Leadership
 from watchdog.core.messages import Beacon, Hello, Tenure
-from watchdog.core.outbox import Outbox
+from watchdog.core.outbox import EffectBuffer
 
 ALARMS: Final = ("SERVICE_FAILED", "SERVICE_STRAY", "SERVICE_STOP_FAILED", "FENCE_FAILED")
 SHORT_NOTE_SIZE: Final = 256
@@ -16,10 +16,10 @@ PIECE_SIZE: Final = 1024
 PIECES_MAX: Final = 16
 
 
-class Services:
+class ServiceSummary:
     """`is_used`: this node has services."""
 
-    def __init__(self, out: Outbox, *, is_used: bool) -> None:
+    def __init__(self, out: EffectBuffer, *, is_used: bool) -> None:
         self.followed: Beacon | None = None
         """The last round that this node has granted."""
         self.released = 0
@@ -43,7 +43,7 @@ class Services:
         if beacon and beacon.tenure.inc == tenure.inc and beacon.tenure.no <= tenure.no:
             self.released = beacon.epoch
 
-    def is_ready(self, lead: Lead) -> bool:
+    def is_ready(self, lead: Leadership) -> bool:
         """True if the escalation hook has succeeded, and the services have started."""
         return lead.is_armed and (not self._is_used or self._said.started == lead.epoch)
 

@@ -1,4 +1,4 @@
-"""Settings: what a node must know at its start. The members, the timing, and options of its file.
+"""What a node must know at its start. The members, the timing, and options of its file.
 
 `watchdog.config` makes them from the configuration file alone, so they do not depend on the
 machine. Durations are ints of nanoseconds (`_ns`); messages between nodes carry milliseconds
@@ -8,7 +8,7 @@ machine. Durations are ints of nanoseconds (`_ns`); messages between nodes carry
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.core.membership import Membership, Seat, Seats
+from watchdog.core.membership import MemberEntry, Membership, Seats
 from watchdog.instant import SECOND
 from watchdog.timing import Timing
 
@@ -34,9 +34,9 @@ class Member:
     port: int = 0
 
     @property
-    def seat(self) -> Seat:
+    def seat(self) -> MemberEntry:
         """The member as an entry of a list."""
-        return Seat(self.name, self.address, self.port, self.weight, self.witness)
+        return MemberEntry(self.name, self.address, self.port, self.weight, self.witness)
 
     @property
     def endpoint(self) -> str:

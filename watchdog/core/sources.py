@@ -1,4 +1,4 @@
-"""Sources: the last verdicts of each health source (built-in lifecheck, external ones, operators).
+"""The last verdicts of each health source (built-in lifecheck, external ones, operators).
 
 A source can take back only its own verdicts, and they end with the source. A member counts as dead
 if one source calls it dead. A verdict about a service that runs only where the VIP is carries the
@@ -38,7 +38,7 @@ class _Source:
     veto: str = ""
 
 
-class Sources:
+class HealthSources:
     """The present verdicts of all sources."""
 
     def __init__(self, me: str, deciding: Collection[str] = ()) -> None:

@@ -1,6 +1,6 @@
-"""NodeState: the state machine of a node, with five states and one table, run by `transitions`.
+"""The state machine of a node, with five states and one table, run by `transitions`.
 
-The state follows from four `Facts`. When they change, the machine takes the first row of the
+The state follows from four `StateInputs`. When they change, the machine takes the first row of the
 present state whose conditions hold, and repeats this until no row applies. docs/states.md is
 generated from TABLE. Standing for election is not a state: see `candidacy.Ballot`, which exists
 only in STANDBY.
@@ -36,7 +36,7 @@ class Trigger(Enum):
     NETWORK_RESTORED = "network_restored"
 
 
-class Facts(NamedTuple):
+class StateInputs(NamedTuple):
     """The inputs of the state machine."""
 
     uplink_up: bool
@@ -50,7 +50,7 @@ class Facts(NamedTuple):
     yet."""
 
 
-class Row(NamedTuple):
+class Transition(NamedTuple):
     """A change of state. All facts in `when` must be true, and all in `unless` false."""
 
     trigger: Trigger
@@ -62,22 +62,28 @@ class Row(NamedTuple):
 
 TABLE: Final = (
     # Without a network no other fact matters.
-    Row(Trigger.NETWORK_LOST, State.LOADING, State.IN_NW_TROUBLE, unless=("uplink_up",)),
-    Row(Trigger.NETWORK_LOST, State.WAITING_FOR_QUORUM, State.IN_NW_TROUBLE, unless=("uplink_up",)),
-    Row(Trigger.NETWORK_LOST, State.STANDBY, State.IN_NW_TROUBLE, unless=("uplink_up",)),
-    Row(Trigger.NETWORK_LOST, State.COORDINATOR, State.IN_NW_TROUBLE, unless=("uplink_up",)),
-    Row(Trigger.NETWORK_RESTORED, State.IN_NW_TROUBLE, State.LOADING, when=("uplink_up",)),
+    Transition(Trigger.NETWORK_LOST, State.LOADING, State.IN_NW_TROUBLE, unless=("uplink_up",)),
+    Transition(
+        Trigger.NETWORK_LOST, State.WAITING_FOR_QUORUM, State.IN_NW_TROUBLE, unless=("uplink_up",)
+    ),
+    Transition(Trigger.NETWORK_LOST, State.STANDBY, State.IN_NW_TROUBLE, unless=("uplink_up",)),
+    Transition(Trigger.NETWORK_LOST, State.COORDINATOR, State.IN_NW_TROUBLE, unless=("uplink_up",)),
+    Transition(Trigger.NETWORK_RESTORED, State.IN_NW_TROUBLE, State.LOADING, when=("uplink_up",)),
     # A node may take part only when its earlier promises are known.
-    Row(Trigger.LOADING_FINISHED, State.LOADING, State.WAITING_FOR_QUORUM, when=("loaded",)),
-    Row(Trigger.STATE_FORGOTTEN, State.WAITING_FOR_QUORUM, State.LOADING, unless=("loaded",)),
-    Row(Trigger.STATE_FORGOTTEN, State.STANDBY, State.LOADING, unless=("loaded",)),
-    Row(Trigger.STATE_FORGOTTEN, State.COORDINATOR, State.LOADING, unless=("loaded",)),
-    Row(Trigger.QUORUM_FOUND, State.WAITING_FOR_QUORUM, State.STANDBY, when=("quorum",)),
-    Row(Trigger.QUORUM_FOUND, State.WAITING_FOR_QUORUM, State.STANDBY, when=("leading",)),
-    Row(Trigger.ELECTION_WON, State.STANDBY, State.COORDINATOR, when=("leading",)),
-    Row(Trigger.QUORUM_LOST, State.STANDBY, State.WAITING_FOR_QUORUM, unless=("quorum",)),
-    Row(Trigger.STEPPED_DOWN, State.COORDINATOR, State.STANDBY, ("quorum",), ("leading",)),
-    Row(Trigger.QUORUM_LOST, State.COORDINATOR, State.WAITING_FOR_QUORUM, unless=("leading",)),
+    Transition(Trigger.LOADING_FINISHED, State.LOADING, State.WAITING_FOR_QUORUM, when=("loaded",)),
+    Transition(
+        Trigger.STATE_FORGOTTEN, State.WAITING_FOR_QUORUM, State.LOADING, unless=("loaded",)
+    ),
+    Transition(Trigger.STATE_FORGOTTEN, State.STANDBY, State.LOADING, unless=("loaded",)),
+    Transition(Trigger.STATE_FORGOTTEN, State.COORDINATOR, State.LOADING, unless=("loaded",)),
+    Transition(Trigger.QUORUM_FOUND, State.WAITING_FOR_QUORUM, State.STANDBY, when=("quorum",)),
+    Transition(Trigger.QUORUM_FOUND, State.WAITING_FOR_QUORUM, State.STANDBY, when=("leading",)),
+    Transition(Trigger.ELECTION_WON, State.STANDBY, State.COORDINATOR, when=("leading",)),
+    Transition(Trigger.QUORUM_LOST, State.STANDBY, State.WAITING_FOR_QUORUM, unless=("quorum",)),
+    Transition(Trigger.STEPPED_DOWN, State.COORDINATOR, State.STANDBY, ("quorum",), ("leading",)),
+    Transition(
+        Trigger.QUORUM_LOST, State.COORDINATOR, State.WAITING_FOR_QUORUM, unless=("leading",)
+    ),
 )
 
 ROWS_MAX: Final = 5
@@ -95,8 +101,8 @@ class NodeState:
         self.uplink_up = self.loaded = self.quorum = self.leading = False
         self.word = initial.value
         """Name of the present state, for HELLO. It is cached, because `Enum.value` costs a call."""
-        self._row: Row | None = None
-        self._settled: Facts | None = None
+        self._row: Transition | None = None
+        self._settled: StateInputs | None = None
         """The last facts for which the present state had no row."""
         self._machine = Machine(
             self, states=State, initial=initial, auto_transitions=False, model_attribute="now"
@@ -107,7 +113,7 @@ class NodeState:
                 FACTS_CHANGED, row.source, row.target, [*row.when], [*row.unless], before=took
             )
 
-    def follow(self, facts: Facts) -> Row | None:
+    def follow(self, facts: StateInputs) -> Transition | None:
         """Let the machine take one row. None if the state already matches the facts."""
         if facts == self._settled:
             return None
@@ -118,5 +124,5 @@ class NodeState:
         self.word = self.now.value
         return self._row
 
-    def _took(self, row: Row) -> None:
+    def _took(self, row: Transition) -> None:
         self._row = row

@@ -1,4 +1,4 @@
-"""Uplink: whether the interface and address of the cluster network count as usable.
+"""Whether the interface and address of the cluster network count as usable.
 
 A loss shorter than `reach` is ignored: grants count as long as they arrive, and the lease decides.
 After a loss the uplink must stay up for max(promise, 0.5 s) before it counts, so that a flapping

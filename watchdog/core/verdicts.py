@@ -1,4 +1,4 @@
-"""Verdicts: what follows when the lifechecks of members call another member dead.
+"""What follows when the lifechecks of members call another member dead.
 
 A verdict never ends a promise. A voter may only *withhold* a grant, which is always safe. It does
 so while voters of quorum weight call the leader dead and a fit node is not called dead, for at most
@@ -8,8 +8,8 @@ alarm: a filtered lifecheck port must not move the lead around.
 
 from typing import Final
 
-from watchdog.core.context import Context
-from watchdog.core.fitness import Fitness
+from watchdog.core.context import NodeContext
+from watchdog.core.fitness import Eligibility
 from watchdog.core.messages import ResignRequest, Tenure
 from watchdog.instant import SECOND, Instant
 
@@ -18,10 +18,10 @@ REQUEST_VALID_NS: Final = 2 * SECOND
 WANDERING: Final = "VERDICTS_WANDER"
 
 
-class Verdicts:
+class PeerHealthPolicy:
     """The members that this node calls dead, and what it does about a leader among them."""
 
-    def __init__(self, ctx: Context, fitness: Fitness) -> None:
+    def __init__(self, ctx: NodeContext, fitness: Eligibility) -> None:
         self._ctx = ctx
         self._fitness = fitness
         self.dead: set[str] = set()

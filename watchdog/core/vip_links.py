@@ -1,4 +1,4 @@
-"""VipLinks: whether the interfaces of the VIPs are usable on this machine.
+"""Whether the interfaces of the VIPs are usable on this machine.
 
 A loss counts at once, but only makes this node rank behind the others. An interface that comes back
 must stay up for a second before it counts, so that a flapping link attracts no VIP.

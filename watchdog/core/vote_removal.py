@@ -1,4 +1,4 @@
-"""VoteRemoval: takes the votes of nodes that are off for good, so that the others can go on.
+"""Takes the votes of nodes that are off for good, so that the others can go on.
 
 An operator orders this on one survivor, and is responsible for it: no node can tell a dead machine
 from one that is cut off. The survivor stores the list with weight 0 for those nodes, and its next
@@ -9,11 +9,11 @@ a lost node that comes back) takes the new list over before it votes (docs/elect
 from collections.abc import Collection
 from typing import Final
 
-from watchdog.core.effects import Reply
-from watchdog.core.formation import Memory
+from watchdog.core.effects import CommandReply
+from watchdog.core.formation import RecoveryState
 from watchdog.core.membership import Membership, members_digest
 from watchdog.core.messages import Beacon, Hello, Vote
-from watchdog.core.parts import Parts
+from watchdog.core.parts import NodeComponents
 from watchdog.core.settings import LEFT_OUT_STEP
 from watchdog.instant import MS, Instant
 
@@ -35,7 +35,7 @@ ANSWER_NS: Final = 200 * MS
 class VoteRemoval:
     """The change to a list in which lost nodes have no vote."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._settings = parts.ctx.settings
         self._digest: bytes | None = None
@@ -73,7 +73,7 @@ class VoteRemoval:
             return "this node has no network itself, so the others may be running"
         if not parts.roster.me.weight:
             return NO_VOTE
-        if parts.formation.memory is Memory.ACCEPTING:
+        if parts.formation.memory is RecoveryState.ACCEPTING:
             return ACCEPTING  # nodes with the old list could not follow this one
         if strange := set(names) - others:
             known = _listed(others) or "none"
@@ -114,7 +114,7 @@ class VoteRemoval:
             return
         if self._digest_without(hello.left_out) != hello.digest or self._is_old_list(hello.digest):
             return
-        is_blank = self._parts.formation.memory is Memory.AMNESIAC
+        is_blank = self._parts.formation.memory is RecoveryState.AMNESIAC
         if is_blank and self._parts.voter.is_sitting_out(now):
             return  # its earlier promises are unknown: no vote before the sit-out is over
         is_survivor = self._parts.ctx.me not in hello.left_out
@@ -168,7 +168,7 @@ class VoteRemoval:
         parts = self._parts
         parts.candidacy.abandon(now)
         parts.resign("left_out", now)
-        if parts.formation.memory is Memory.AMNESIAC:
+        if parts.formation.memory is RecoveryState.AMNESIAC:
             # The promises of this node are forgotten: its next process sits out for the longest.
             parts.ledger.promise(parts.voter.longest_ms, now)
         self._digest = self._digest_without(names)
@@ -182,7 +182,7 @@ class VoteRemoval:
         is_stored = durable is not None and durable.digest == self._digest
         if self._rid is not None and (is_stored or parts.ledger.failed_at is not None):
             text = "done: the election begins anew" if is_stored else "the list cannot be written"
-            parts.out.put(Reply(self._rid, is_stored, text))
+            parts.out.put(CommandReply(self._rid, is_stored, text))
             self._rid = None
         if is_stored and self._exit_ns is None:
             self._exit_ns = now.boot_ns + ANSWER_NS

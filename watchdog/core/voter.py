@@ -1,4 +1,4 @@
-"""Voter: the promise of this node. There is at most one, and it ends only by time or by RELEASE.
+"""The promise of this node. There is at most one, and it ends only by time or by RELEASE.
 
 A promise means: "until it ends by my clock, I support only this tenure". A vote gives it, and every
 granted beacon renews it. The proof that two nodes are never on together rests on `may_promise`
@@ -11,8 +11,8 @@ from collections import OrderedDict
 from dataclasses import dataclass
 from typing import TypeVar
 
-from watchdog.core.guard import Guard
-from watchdog.core.ledger import Ledger
+from watchdog.core.guard import GuardianState
+from watchdog.core.ledger import StableStore
 from watchdog.core.messages import GONE_NO, Beacon, Release, Tenure, Vote
 from watchdog.core.roster import INCARNATIONS_MAX, Roster
 from watchdog.core.settings import LENT_MAX_MS, Settings, covering_ms, promise_covers
@@ -32,7 +32,7 @@ class Promise:
 
 
 @dataclass(frozen=True, slots=True)
-class Reserve:
+class VoteReservation:
     """After a transfer: only `node` may get a vote until `until_ns`."""
 
     node: str
@@ -43,7 +43,12 @@ class Voter:
     """The promise of this node, and the rules for giving it."""
 
     def __init__(
-        self, settings: Settings, ledger: Ledger, roster: Roster, guard: Guard, now: Instant
+        self,
+        settings: Settings,
+        ledger: StableStore,
+        roster: Roster,
+        guard: GuardianState,
+        now: Instant,
     ) -> None:
         self._me = settings.name
         self._timing = settings.timing
@@ -52,7 +57,7 @@ class Voter:
         self._guard = guard
         self.is_amnesiac = False
         self.promise: Promise | None = None
-        self.reserve: Reserve | None = None
+        self.reserve: VoteReservation | None = None
         self.free_since = now
         """When the last promise ended (t0). The starts of candidates and the windows count
         from it."""
@@ -250,7 +255,7 @@ class Voter:
         self._unrank(tenure)
         successor = release.successor
         if successor is not None and is_first and self.promise is None:
-            self.reserve = Reserve(successor, now.boot_ns + self._timing.reserve_ns)
+            self.reserve = VoteReservation(successor, now.boot_ns + self._timing.reserve_ns)
         return hit
 
     def _unrank(self, tenure: Tenure) -> None:

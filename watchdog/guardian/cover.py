@@ -1,4 +1,4 @@
-"""Cover: which VIPs the reservations, the stored list, the sentinel and the kernel gate know.
+"""Which VIPs the reservations, the stored list, the sentinel and the kernel gate know.
 
 They must know every VIP that may be on an interface. `rules.changing` says when they get more and
 when fewer. Whatever may wait runs as an errand, or in the gate's thread.
@@ -8,25 +8,30 @@ import socket
 from collections.abc import Callable
 
 from watchdog.guardian import locks, stored_vips
-from watchdog.guardian.errands import Errands
+from watchdog.guardian.errands import BackgroundJobs
 from watchdog.guardian.folders import tag_of
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.network import gate
-from watchdog.guardian.page import Duties
+from watchdog.guardian.page import CleanupTargets
 from watchdog.guardian.rules.actions import Input
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.sentinel import Sentinel
-from watchdog.plan import Plan, Vip
+from watchdog.plan import Plan, VipPlan
 
 Done = Callable[[str], None]
 
 
-class Cover:
+class ProtectedVips:
     """Call `begin` with what the start has made for the VIPs of `plan`."""
 
     def __init__(
-        self, plan: Plan, loop: Loop, log: Log, feed: Callable[[Input], None], errands: Errands
+        self,
+        plan: Plan,
+        loop: EventLoop,
+        log: GuardianLog,
+        feed: Callable[[Input], None],
+        errands: BackgroundJobs,
     ) -> None:
         self.gate: gate.Gate | None = None
         self._node = plan.node
@@ -34,7 +39,7 @@ class Cover:
         self._log = log
         self._feed = feed
         self._errands = errands
-        self._duties = Duties(
+        self._duties = CleanupTargets(
             plan.held_vips, policy_of(plan).has_hooks, bool(plan.held_vips), plan.node.log_json
         )
         self._is_gate_tried = bool(plan.held_vips) or plan.node.gate == "none"
@@ -63,7 +68,7 @@ class Cover:
         has_hooks = self._duties.has_hooks or policy_of(plan).has_hooks
         self._tell_sentinel(self._duties._replace(has_hooks=has_hooks, log_json=plan.node.log_json))
 
-    def change(self, vips: tuple[Vip, ...], done: Done) -> None:
+    def change(self, vips: tuple[VipPlan, ...], done: Done) -> None:
         """Cover exactly these VIPs; all others must be gone. `done` gets the error text."""
         if vips == self._duties.vips and self._is_complete:
             done("")
@@ -93,7 +98,7 @@ class Cover:
             stored_vips.forget(self._node.data_dir)
         self._reserve(())
 
-    def _reserve(self, vips: tuple[Vip, ...]) -> str:
+    def _reserve(self, vips: tuple[VipPlan, ...]) -> str:
         wanted = {locks.name_of(vip): vip for vip in vips}
         missing = {name: vip for name, vip in wanted.items() if name not in self._reserved}
         try:
@@ -104,12 +109,12 @@ class Cover:
             self._reserved.pop(name).close()
         return ""
 
-    def _tell_sentinel(self, duties: Duties) -> None:
+    def _tell_sentinel(self, duties: CleanupTargets) -> None:
         self._duties = duties
         if self._sentinel:
             self._sentinel.assign(duties)
 
-    def _change_gate(self, vips: tuple[Vip, ...], done: Done) -> None:
+    def _change_gate(self, vips: tuple[VipPlan, ...], done: Done) -> None:
         if self.gate:
             self.gate.change(vips, done)
         elif vips and not self._is_gate_tried:
@@ -117,7 +122,7 @@ class Cover:
         else:
             done("")
 
-    def _make_gate(self, vips: tuple[Vip, ...], done: Done) -> None:
+    def _make_gate(self, vips: tuple[VipPlan, ...], done: Done) -> None:
         made: gate.Gate | None = None
 
         def make() -> str:

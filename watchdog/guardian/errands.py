@@ -1,4 +1,4 @@
-"""Errands: work that may wait for a disk, the user database or the kernel, in a thread of its own.
+"""Work that may wait for a disk, the user database or the kernel, in a thread of its own.
 
 The loop goes on meanwhile, and gets the outcome. The thread has the guardian's scheduling class,
 for the same reason as that of `ledger.Saver`.
@@ -10,13 +10,13 @@ from collections.abc import Callable
 
 from watchdog.guardian import scheduling
 from watchdog.guardian.ledger import STACK_SIZE
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.loop import EventLoop
 
 
-class Errands:
+class BackgroundJobs:
     """One errand runs at a time."""
 
-    def __init__(self, loop: Loop, scheduling_class: str) -> None:
+    def __init__(self, loop: EventLoop, scheduling_class: str) -> None:
         self._class = scheduling_class
         self._done: Callable[[str], None] | None = None
         self._why = ""

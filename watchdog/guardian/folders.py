@@ -25,7 +25,7 @@ KEYS: Final = "keys"
 """Without this file the node process would go back to an old authkey."""
 
 
-class FolderError(Exception):
+class DirectoryError(Exception):
     """A directory cannot be used. The text says which, why, and what to do."""
 
 
@@ -71,10 +71,10 @@ def prepare(path: str, mode: int, uid: int, gid: int) -> None:
         raise _unusable(path, error, uid) from None
 
 
-def _unusable(path: str, error: OSError, uid: int) -> FolderError:
+def _unusable(path: str, error: OSError, uid: int) -> DirectoryError:
     way = f"make it for uid {uid}, or set another one (cluster.data_dir, cluster.run_dir)"
     why = f"{error.strerror}; {remedies.remedy(error, way)}"
-    return FolderError(f"cannot use the directory {path}: {why}")
+    return DirectoryError(f"cannot use the directory {path}: {why}")
 
 
 def prepare_run(path: str, uid: int, gid: int, group: str) -> None:
@@ -86,7 +86,7 @@ def prepare_run(path: str, uid: int, gid: int, group: str) -> None:
     try:
         shared = grp.getgrnam(group).gr_gid
     except KeyError:
-        raise FolderError(
+        raise DirectoryError(
             f"no group is called {group} on this machine ([ipc] group); "
             f"make it (`groupadd --system {group}`), or name another one"
         ) from None

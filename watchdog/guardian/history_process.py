@@ -1,4 +1,4 @@
-"""HistoryProcess: writes the history of this node, so that nothing else waits for the disk.
+"""Writes the history of this node, so that nothing else waits for the disk.
 
 It is a fork of the guardian, made before there is a thread: so it has no interpreter of its own to
 start and to keep in memory. It restarts the writer if that is killed, and ends when all processes
@@ -15,7 +15,7 @@ from typing import Final, Never
 
 from watchdog import clock
 from watchdog.guardian.forks import separate
-from watchdog.guardian.log import Log
+from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.users import Account
 from watchdog.history.file import HistoryFile
@@ -82,7 +82,7 @@ class HistoryProcess:
         """No code of the guardian may run in this process."""
         try:
             separate(NAME, {self._written.fileno(), self._asked.fileno()})
-            log = Log(sys.stderr.fileno(), is_json=plan.node.log_json, node=plan.node.name)
+            log = GuardianLog(sys.stderr.fileno(), is_json=plan.node.log_json, node=plan.node.name)
             try:
                 _give_up_rights(account)
                 while code := self._run_writer(plan):

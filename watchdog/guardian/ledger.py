@@ -18,7 +18,7 @@ from typing import Final
 
 from watchdog import remedies, slots
 from watchdog.guardian import scheduling
-from watchdog.guardian.rules.actions import Ledger, LedgerSaved
+from watchdog.guardian.rules.actions import LedgerRecord, LedgerSaved
 
 FILE: Final = "guardian.ledger"
 SERVER: Final = "guardian.primary"
@@ -47,13 +47,13 @@ class LedgerFile:
         self._is_sound = False
         self._fd = -1
 
-    def load(self) -> tuple[Ledger, str]:
+    def load(self) -> tuple[LedgerRecord, str]:
         """The record, and a note for the operator if the file was damaged. Raises LedgerError."""
         ledger, note = self._load()
         self._server = read_server(self._server_path)
         return ledger._replace(server=self._server), note
 
-    def _load(self) -> tuple[Ledger, str]:
+    def _load(self) -> tuple[LedgerRecord, str]:
         try:
             self._open()
             # Read before _allocate(): a file that was cut off must be seen as damaged.
@@ -63,7 +63,7 @@ class LedgerFile:
             self._close()
             raise LedgerError(f"cannot use {self.path}: {_explain(error)}") from None
         loaded = slots.choose(raw, self._cluster_id, self._node)
-        if loaded.fault is slots.Fault.FOREIGN:
+        if loaded.fault is slots.SlotDamage.FOREIGN:
             raise LedgerError(
                 f"{self.path}: {loaded.detail}; this node is {self._node}: give it its own "
                 f"cluster.data_dir, or remove the file if that node is gone for good"
@@ -76,15 +76,15 @@ class LedgerFile:
             )
         self._seq, self._slot = loaded.seq, loaded.next_slot
         self._is_sound = loaded.fault is None
-        if loaded.fault is slots.Fault.DAMAGED:
+        if loaded.fault is slots.SlotDamage.DAMAGED:
             # The newest record may be the lost one. So the epoch found is only a lower limit, and
             # a de-escalation hook may still have to run.
             epoch = _unpack(loaded.payload).last_epoch if loaded.payload else 0
             note = f"{self.path} is damaged ({loaded.detail}); it is written anew"
-            return Ledger(epoch, dirty=True), note
-        return (_unpack(loaded.payload) if loaded.payload else Ledger(0, dirty=False)), ""
+            return LedgerRecord(epoch, dirty=True), note
+        return (_unpack(loaded.payload) if loaded.payload else LedgerRecord(0, dirty=False)), ""
 
-    def save(self, ledger: Ledger) -> None:
+    def save(self, ledger: LedgerRecord) -> None:
         """Make the record durable. Raises OSError."""
         if ledger.server != self._server:
             self._server = None
@@ -126,7 +126,7 @@ class LedgerFile:
         self._fd = -1
 
 
-class Saver:
+class LedgerWriter:
     """Saves the ledger in a thread, because a disk may take seconds and the loop cannot wait.
 
     `fd` is readable when there is an answer. One record is in progress at a time. The thread has
@@ -142,7 +142,7 @@ class Saver:
         _thread.stack_size(STACK_SIZE)
         _thread.start_new_thread(self._serve, ())
 
-    def save(self, ledger: Ledger) -> None:
+    def save(self, ledger: LedgerRecord) -> None:
         """Begin to save. The answer comes through `fd`."""
         record = _RECORD.pack(ledger.last_epoch, ledger.dirty)
         os.write(self._ask, record + ledger.server.encode())
@@ -159,7 +159,9 @@ class Saver:
             last_epoch, dirty = _RECORD.unpack_from(data)
             why = ""
             try:
-                self._file.save(Ledger(last_epoch, bool(dirty), data[_RECORD.size :].decode()))
+                self._file.save(
+                    LedgerRecord(last_epoch, bool(dirty), data[_RECORD.size :].decode())
+                )
             except OSError as error:
                 why = f"{self._file.path}: {error.strerror}"
             os.write(self._answer, (why.encode() or b"\0")[:ANSWER_SIZE])
@@ -232,6 +234,6 @@ def _explain(error: OSError) -> str:
             return f"{error.strerror}; {remedies.remedy(error, way)}"
 
 
-def _unpack(payload: bytes) -> Ledger:
+def _unpack(payload: bytes) -> LedgerRecord:
     last_epoch, dirty = _RECORD.unpack(payload)
-    return Ledger(last_epoch, bool(dirty))
+    return LedgerRecord(last_epoch, bool(dirty))

@@ -18,7 +18,7 @@ from typing import Final
 from watchdog import clock, remedies
 from watchdog.guardian.network.vip import identity_of
 from watchdog.guardian.programs import leftovers, predecessor, processes
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 GUARDIAN_LOCK: Final = "guardian.lock"
 NODE_LOCK: Final = "node.lock"
@@ -107,7 +107,7 @@ def _run_dir_taken(run_dir: str, owner: str) -> LockedError:
     )
 
 
-def reserve_vips(vips: Iterable[Vip]) -> list[socket.socket]:
+def reserve_vips(vips: Iterable[VipPlan]) -> list[socket.socket]:
     """Reserve each VIP for this guardian. Raises LockedError if another one has it.
 
     Without this, a guardian with directories of its own would take the VIP of another one for a
@@ -133,7 +133,7 @@ def reserve_vips(vips: Iterable[Vip]) -> list[socket.socket]:
     return reserved
 
 
-def vip_taken(vip: Vip) -> LockedError:
+def vip_taken(vip: VipPlan) -> LockedError:
     """The error for a VIP that another guardian has reserved."""
     return LockedError(
         f"another quorumdog on this machine has the VIP {vip.address} "
@@ -141,12 +141,12 @@ def vip_taken(vip: Vip) -> LockedError:
     )
 
 
-def name_of(vip: Vip) -> str:
+def name_of(vip: VipPlan) -> str:
     """The name of the socket that reserves a VIP."""
     return f"\0quorumdog-vip-{identity_of(vip)}"
 
 
-def is_reserved(vip: Vip) -> bool:
+def is_reserved(vip: VipPlan) -> bool:
     """True if a running guardian, also this one, has reserved the VIP."""
     return _owner_of(name_of(vip)) == os.geteuid()
 
@@ -197,7 +197,7 @@ def take_node_lock(data_dir: str, run_dir: str, inherited: int = 0) -> tuple[int
     return fd, killed
 
 
-def _wait_for(fd: int, path: str, note: predecessor.Note | None) -> list[int]:
+def _wait_for(fd: int, path: str, note: predecessor.RunRecord | None) -> list[int]:
     killed: list[int] = []
     for waits in range(WAITS_MAX):
         if _try_lock(fd):

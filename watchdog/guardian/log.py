@@ -13,19 +13,19 @@ from typing import Final
 
 from watchdog import clock
 from watchdog.log import line as lines
-from watchdog.log.line import Also, Level, Style
+from watchdog.log.line import Also, Level, LogStyle
 
 QUEUE_MAX: Final = 256
 
 
-class Log:
+class GuardianLog:
     """Writes lines `event=... key=value ...`, or JSON objects."""
 
     def __init__(self, fd: int, *, is_json: bool, node: str, also: Also | None = None) -> None:
         """`also` gets each line too. It must not wait."""
         self._fd = fd
         self._also = also
-        self._style = Style(node, "guardian", is_json)
+        self._style = LogStyle(node, "guardian", is_json)
         self._queue: deque[bytes] = deque()
         self._dropped = 0
         self._socket: socket.socket | None = None

@@ -1,8 +1,8 @@
 """The guardian's event loop: calls functions when a descriptor is ready or a time has come.
 
 It does one thing at a time. After each call, the inputs that it has produced are processed before
-the next call. It waits only in poll, and timers follow CLOCK_BOOTTIME. `Wakes` is for things that
-are due again and again.
+the next call. It waits only in poll, and timers follow CLOCK_BOOTTIME. `WakeupTimer` is for things
+that are due again and again.
 """
 
 import contextlib
@@ -23,7 +23,7 @@ CALLS_MAX: Final = 1024
 TIMER_EARLY_NS: Final = 50 * MS
 """The timer may fire this much early: a new time within this range needs no system call."""
 CALL_LATE_NS: Final = MS
-"""`Wakes` calls this much later than due. That is still in time."""
+"""`WakeupTimer` calls this much later than due. That is still in time."""
 
 Callback = Callable[[], None]
 
@@ -55,7 +55,7 @@ class Timer:
             os.read(self.fd, 8)
 
 
-class Loop:
+class EventLoop:
     """poll(2) over all descriptors, with one timer for all times."""
 
     def __init__(self) -> None:
@@ -101,13 +101,15 @@ class Loop:
                 after_each()
 
 
-class Wakes:
+class WakeupTimer:
     """Calls `look` when the earliest of `dues()` has come, or a little later.
 
     The loop cannot cancel a call. So no call is added if an earlier one will come in time.
     """
 
-    def __init__(self, loop: Loop, dues: Callable[[], list[Due]], look: Callable[[], None]) -> None:
+    def __init__(
+        self, loop: EventLoop, dues: Callable[[], list[Due]], look: Callable[[], None]
+    ) -> None:
         self._loop = loop
         self._dues = dues
         self._look = look

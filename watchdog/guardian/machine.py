@@ -1,4 +1,4 @@
-"""Machine: performs the deadline's actions on this machine, and feeds the outcomes back as inputs.
+"""Performs the deadline's actions on this machine, and feeds the outcomes back as inputs.
 
 It makes no decisions (docs/election.md, "The guardian").
 """
@@ -10,44 +10,44 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple, assert_never
 
 from watchdog.guardian import fence, hardware_watchdog, libc
-from watchdog.guardian.cover import Cover
-from watchdog.guardian.errands import Errands
+from watchdog.guardian.cover import ProtectedVips
+from watchdog.guardian.errands import BackgroundJobs
 from watchdog.guardian.folders import tag_of
 from watchdog.guardian.history_process import HistoryProcess
-from watchdog.guardian.ledger import Saver
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.ledger import LedgerWriter
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.network import tcp_reset
-from watchdog.guardian.network.changes import Changes
+from watchdog.guardian.network.changes import AddressMonitor
 from watchdog.guardian.network.gate import Gate, clear
-from watchdog.guardian.network.vip import Vips
-from watchdog.guardian.plan_change import Means, PlanChange
-from watchdog.guardian.programs.children import Handles, NodeProcess, keeper_account
-from watchdog.guardian.programs.feeds import NODE, Feeds
+from watchdog.guardian.network.vip import VipSet
+from watchdog.guardian.plan_change import PlanChange, PlanChangeContext
+from watchdog.guardian.programs.children import InheritedDescriptors, NodeProcess, keeper_account
+from watchdog.guardian.programs.feeds import NODE, PlanFeeds
 from watchdog.guardian.programs.helpers import COMMANDS, Helpers, HelperSetup, helpers_of
 from watchdog.guardian.programs.hook_start import HookStarter
-from watchdog.guardian.programs.hooks import Hooks
-from watchdog.guardian.programs.keeper_desk import KeeperDesk
+from watchdog.guardian.programs.hooks import HookRunner
+from watchdog.guardian.programs.keeper_desk import KeeperHandler
 from watchdog.guardian.programs.reaper import Reaper
-from watchdog.guardian.programs.repetition import Repetition
-from watchdog.guardian.programs.restarts import Restarts
-from watchdog.guardian.programs.server_end import ServerEnd
-from watchdog.guardian.programs.server_work import ServerWork
+from watchdog.guardian.programs.repetition import HookRepeater
+from watchdog.guardian.programs.restarts import RestartRunner
+from watchdog.guardian.programs.server_end import PostgresTerminator
+from watchdog.guardian.programs.server_work import AdminLauncher
 from watchdog.guardian.programs.service_groups import PREFIX
-from watchdog.guardian.programs.services_end import ServicesEnd
+from watchdog.guardian.programs.services_end import ServiceTerminator
 from watchdog.guardian.programs.users import Account
-from watchdog.guardian.reloads import Reloads
+from watchdog.guardian.reloads import ReloadCoordinator
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import needs_restart, policy_of
 from watchdog.guardian.sealed_plan import SealedPlan
 from watchdog.guardian.sentinel import Sentinel
-from watchdog.guardian.supervisor import Supervisor
-from watchdog.guardian.will import WillSender
+from watchdog.guardian.supervisor import SystemdNotifier
+from watchdog.guardian.will import ExitReleaseSender
 from watchdog.instant import MS
 from watchdog.packets import (
     AbortConnections,
-    ArmWill,
+    ArmExitRelease,
     PacketError,
     TickleConnections,
     ToNode,
@@ -62,14 +62,14 @@ PROBES: Final = 2
 """How often a probe asks for each VIP, because a frame may be lost."""
 
 
-class Prepared(NamedTuple):
+class StartupState(NamedTuple):
     """What the start has prepared: how to start the processes, and the backstops."""
 
     command: tuple[str, ...]
-    handles: Handles
+    handles: InheritedDescriptors
     account: Account | None
-    saver: Saver
-    supervisor: Supervisor
+    saver: LedgerWriter
+    supervisor: SystemdNotifier
     helpers: Mapping[str, Sequence[str]] = COMMANDS
     sentinel: Sentinel | None = None
     gate: Gate | None = None
@@ -82,42 +82,49 @@ class Machine:
     """Everything that the guardian acts on. `feed` takes the inputs for the deadline."""
 
     def __init__(
-        self, plan: Plan, loop: Loop, log: Log, feed: Callable[[act.Input], None], tag: str
+        self,
+        plan: Plan,
+        loop: EventLoop,
+        log: GuardianLog,
+        feed: Callable[[act.Input], None],
+        tag: str,
     ) -> None:
-        self.exit: act.Exit | None = None
+        self.exit: act.ExitGuardian | None = None
         self._plan = plan
         self._loop = loop
         self._log = log
         self._feed = feed
         self._reaper = Reaper()
-        self._wills = WillSender()
-        self._vips = Vips(plan.held_vips, loop.watch, loop.forget, self._on_claim)
-        self._errands = Errands(loop, plan.node.scheduling)
-        self._cover = Cover(plan, loop, log, feed, self._errands)
-        self._changes: Changes | None = None
+        self._wills = ExitReleaseSender()
+        self._vips = VipSet(plan.held_vips, loop.watch, loop.forget, self._on_claim)
+        self._errands = BackgroundJobs(loop, plan.node.scheduling)
+        self._cover = ProtectedVips(plan, loop, log, feed, self._errands)
+        self._changes: AddressMonitor | None = None
         self._plan_change: PlanChange | None = None
         starter = self._starter = HookStarter(plan, loop, log)
-        self._hooks = Hooks(plan, loop, self._reaper, log, feed, starter, self._is_no_hook, tag)
-        self._restarts = Restarts(plan, loop, self._reaper, log, self._hooks, starter, tag)
-        self._repetition = Repetition(plan.group.hooks.escalation, loop, self._hooks, feed)
-        self._server = ServerEnd(loop, log, feed)
-        self._server_work = ServerWork(plan, self._reaper, log, tag)
-        desk = self._desk = KeeperDesk(self._server.name, self._server_work)
+        self._hooks = HookRunner(
+            plan, loop, self._reaper, log, feed, starter, self._is_no_hook, tag
+        )
+        self._restarts = RestartRunner(plan, loop, self._reaper, log, self._hooks, starter, tag)
+        self._repetition = HookRepeater(plan.group.hooks.escalation, loop, self._hooks, feed)
+        self._server = PostgresTerminator(loop, log, feed)
+        self._server_work = AdminLauncher(plan, self._reaper, log, tag)
+        desk = self._desk = KeeperHandler(self._server.name, self._server_work)
         desk.hold_vips = lambda epoch: feed(act.PromotionAnnounced(epoch))
         desk.allow_vips = lambda epoch: feed(act.VipsAllowed(epoch))
-        self._services = ServicesEnd(plan, loop, log, feed, tag)
+        self._services = ServiceTerminator(plan, loop, log, feed, tag)
         self._helpers = Helpers(
             helpers_of(plan), loop, self._reaper, log, self._restarts, desk, tag
         )
-        self._feeds = Feeds(loop, is_used=bool(plan.node.file))
-        self.reloads = Reloads(plan, loop, self._reaper, log, self._feeds, self)
+        self._feeds = PlanFeeds(loop, is_used=bool(plan.node.file))
+        self.reloads = ReloadCoordinator(plan, loop, self._reaper, log, self._feeds, self)
         self._probes: dict[object, dict[bytes, str]] = {}
         """For each running probe: the machines that answered, with a text for each."""
         self._hardware = hardware_watchdog.HardwareWatchdog(
             plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
         )
         self._node: NodeProcess | None = None
-        self._begun_with: Prepared | None = None
+        self._begun_with: StartupState | None = None
         self._deadline: Deadline | None = None
 
     @property
@@ -144,7 +151,7 @@ class Machine:
         self._hooks.clean()
         self._helpers.clean()
 
-    def begin(self, prepared: Prepared, deadline: Deadline) -> None:
+    def begin(self, prepared: StartupState, deadline: Deadline) -> None:
         """Everything is prepared: the deadline may begin, and start a node process."""
         self._begun_with = prepared
         self._deadline = deadline
@@ -187,7 +194,7 @@ class Machine:
         self._server_work.begin()
         if node.services:
             self._server.store(self._services.name)
-            self._feed(act.ServerNamed(self._services.name))
+            self._feed(act.ServerRegistered(self._services.name))
 
     def reap(self) -> None:
         """A child has ended."""
@@ -221,7 +228,7 @@ class Machine:
     def perform(self, action: act.Action) -> None:
         """Perform one action. Its outcome is fed as an input."""
         match action:
-            case act.Tell(packet):
+            case act.SendToNode(packet):
                 self._tell(packet)
                 if isinstance(packet, Welcome):
                     self._helpers.allow()
@@ -242,7 +249,7 @@ class Machine:
                 self._repetition.run(action)
             case act.KillHooks(ticket):
                 self._hooks.kill(ticket)
-            case act.EndServer(server):
+            case act.KillServer(server):
                 (self._services if server.startswith(PREFIX) else self._server).end(server)
             case act.PermitServices(epoch):
                 self._services.permit(epoch)
@@ -261,23 +268,23 @@ class Machine:
                 self._hooks.notify(packet, event)
             case act.ProbeVips(rid, duration_ms):
                 self._probe(rid, duration_ms)
-            case act.SendWill(will):
+            case act.SendExitRelease(will):
                 self._wills.send(will)
             case act.StartNode() | act.KillNode() | act.TerminateNode():
                 self._perform_on_node(action)
             case act.WriteLog(name, text):
                 self._log.info(name, why=text)
-            case act.Alarm(name, text):
+            case act.RaiseAlarm(name, text):
                 self._log.alarm(name, why=text)
-            case act.Exit():
+            case act.ExitGuardian():
                 self.exit = self.exit or action
             case (
-                act.Cover()
+                act.ProtectVips()
                 | act.ProbeAddedVips()
                 | act.SwitchVips()
-                | act.TakePlan()
-                | act.Uncover()
-                | act.AnswerChange()
+                | act.ApplyPlan()
+                | act.UnprotectVips()
+                | act.ReplyToPlanChange()
             ):
                 assert self._plan_change, "an action of a change that was not asked for"
                 self._plan_change.perform(action)
@@ -354,7 +361,7 @@ class Machine:
                 assert_never(action)
 
     @property
-    def _prepared(self) -> Prepared:
+    def _prepared(self) -> StartupState:
         assert self._begun_with, "the machine was not begun"
         return self._begun_with
 
@@ -371,7 +378,9 @@ class Machine:
         if why:
             done(why)
             return
-        means = Means(self._vips, self._cover, self._errands, self._log, self._feed, self._follow)
+        means = PlanChangeContext(
+            self._vips, self._cover, self._errands, self._log, self._feed, self._follow
+        )
         self._plan_change = PlanChange(self._plan, plan, means, done)
         if is_dry:
             self._plan_change.try_out()
@@ -457,9 +466,9 @@ class Machine:
             self._feed(act.NodeClosed(f"bad packet: {error}"))
             return
         self._warn_if("scheduling", self._node.give_class())  # its start is over
-        if isinstance(packet, ArmWill):
+        if isinstance(packet, ArmExitRelease):
             self._server_work.peers = packet.addresses
-        if isinstance(packet, ArmWill) and self._prepared.sentinel:
+        if isinstance(packet, ArmExitRelease) and self._prepared.sentinel:
             self._prepared.sentinel.arm_will(packet)
         assert self._deadline, "the machine was not begun"
         if isinstance(packet, TickleConnections) and self._deadline.is_settled:
@@ -492,7 +501,7 @@ class Machine:
         if self._changes or not self._plan.held_vips:
             return
         try:
-            changes = self._changes = Changes(
+            changes = self._changes = AddressMonitor(
                 self._plan.held_vips,
                 lambda: self._feed(act.AddressRemoved()),
                 lambda how, was_down: self._feed(act.InterfaceChanged(how, was_down)),

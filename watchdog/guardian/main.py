@@ -30,10 +30,10 @@ from watchdog.guardian import (
     supervisor,
 )
 from watchdog.guardian.history_process import HistoryProcess
-from watchdog.guardian.ledger import Saver
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop
-from watchdog.guardian.machine import Machine, Prepared
+from watchdog.guardian.ledger import LedgerWriter
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.machine import Machine, StartupState
 from watchdog.guardian.network import gate, vip
 from watchdog.guardian.programs import (
     children,
@@ -47,7 +47,7 @@ from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.sealed_plan import seal
-from watchdog.history.outlet import Outlet
+from watchdog.history.outlet import HistorySink
 from watchdog.instant import SECOND
 from watchdog.plan import PLAN_SIZE_MAX, Plan, parse_plan
 
@@ -59,7 +59,7 @@ OOM_SCORE: Final = -1000
 STOPS: Final = (signal.SIGTERM, signal.SIGINT)
 
 
-class StartError(Exception):
+class GuardianStartError(Exception):
     """The guardian cannot start. The text says why and what to do."""
 
     def __init__(self, text: str, code: int = EXIT_REFUSED) -> None:
@@ -67,7 +67,7 @@ class StartError(Exception):
         self.code = code
 
 
-class Commands(NamedTuple):
+class ChildCommands(NamedTuple):
     """The commands that start the node process and the helpers."""
 
     node: tuple[str, ...]
@@ -77,22 +77,22 @@ class Commands(NamedTuple):
 class Guardian:
     """The running guardian, after its start."""
 
-    def __init__(self, plan: Plan, log: Log) -> None:
-        self._loop = Loop()
+    def __init__(self, plan: Plan, log: GuardianLog) -> None:
+        self._loop = EventLoop()
         self._inputs: deque[act.Input] = deque()
         self._deadline: Deadline | None = None
         self._signals = self._take_signals()
         self.tag = folders.group_tag_of(plan.node.data_dir)
         self.machine = Machine(plan, self._loop, log, self._inputs.append, self.tag)
-        self._meter = stolen.Meter(plan.group.timing.slack_ns // 2, clock.now().boot_ns)
+        self._meter = stolen.StealMeter(plan.group.timing.slack_ns // 2, clock.now().boot_ns)
         self._log = log
 
-    def run(self, deadline: Deadline, prepared: Prepared) -> act.Exit:
+    def run(self, deadline: Deadline, prepared: StartupState) -> act.ExitGuardian:
         """Run the loop until the deadline returns Exit."""
         self._deadline = deadline
         self.machine.begin(prepared, deadline)
         prepared.supervisor.arm(self._loop, lambda: deadline.in_words)
-        self._inputs.append(act.Started())
+        self._inputs.append(act.GuardianStarted())
         self._pump()
         while not self.machine.exit:
             self._loop.turn(deadline.next_deadline, self._pump)
@@ -110,9 +110,9 @@ class Guardian:
             if stall:
                 late_ms, stolen_ms = stall
                 self._log.warning("guardian_stalled", late_ms=late_ms, stolen_ms=stolen_ms)
-                self._inputs.append(act.Stalled(late_ms, stolen_ms))
+                self._inputs.append(act.TimerLate(late_ms, stolen_ms))
             elif now_ns >= due:
-                self._inputs.append(act.Ticked())
+                self._inputs.append(act.TimerFired())
         for _ in range(STEPS_MAX):
             if not self._inputs or self.machine.exit:
                 return
@@ -151,24 +151,26 @@ def run(
         return EXIT_REFUSED
     plan = parse_plan(os.pread(plan_fd, PLAN_SIZE_MAX, 0))
     history = HistoryProcess()
-    log = Log(
+    log = GuardianLog(
         sys.stderr.fileno(),
         is_json=plan.node.log_json,
         node=plan.node.name,
-        also=Outlet(history.entries, "guardian").put,
+        also=HistorySink(history.entries, "guardian").put,
     )
     try:
-        return _run(plan, log, plan_fd, Commands(tuple(node_command), helper_commands), history)
+        return _run(
+            plan, log, plan_fd, ChildCommands(tuple(node_command), helper_commands), history
+        )
     except (
-        StartError,
+        GuardianStartError,
         sentinel.SentinelError,
-        folders.FolderError,
+        folders.DirectoryError,
         ledger.LedgerError,
         locks.LockedError,
         scheduling.NotPermittedError,
     ) as error:
         log.alarm("not_started", why=str(error))
-        return error.code if isinstance(error, StartError) else _code_of(error)
+        return error.code if isinstance(error, GuardianStartError) else _code_of(error)
     finally:
         history.end()
 
@@ -179,9 +181,9 @@ def _code_of(error: Exception) -> int:
 
 def _run(
     plan: Plan,
-    log: Log,
+    log: GuardianLog,
     plan_fd: int,
-    commands: Commands,
+    commands: ChildCommands,
     history: HistoryProcess,
 ) -> int:
     os.chdir("/")
@@ -222,7 +224,7 @@ def _run(
     _leave_note(plan, mark, the_sentinel, log)
     try:
         the_gate = _make_gate(plan, folders.tag_of(plan.node.data_dir), log)
-    except StartError:
+    except GuardianStartError:
         if the_sentinel:
             the_sentinel.end()  # otherwise it reports the death of a guardian that only refused
         raise
@@ -230,9 +232,9 @@ def _run(
     policy = replace(
         policy_of(plan), has_gate=the_gate is not None, has_sentinel=the_sentinel is not None
     )
-    prepared = Prepared(
+    prepared = StartupState(
         command=commands.node,
-        handles=children.Handles(
+        handles=children.InheritedDescriptors(
             seal(os.pread(plan_fd, PLAN_SIZE_MAX, 0)),
             key,
             node_lock,
@@ -240,7 +242,7 @@ def _run(
             history.entries.fileno(),
         ),
         account=account,
-        saver=Saver(file, plan.node.scheduling),
+        saver=LedgerWriter(file, plan.node.scheduling),
         supervisor=supervisor.from_environment(),
         helpers=commands.helpers,
         sentinel=the_sentinel,
@@ -266,7 +268,9 @@ def _fork_sentinel(
     return sentinel.start(plan, tag, node_lock, guardian_lock, mark, entries)
 
 
-def _leave_note(plan: Plan, mark: int, the_sentinel: sentinel.Sentinel | None, log: Log) -> None:
+def _leave_note(
+    plan: Plan, mark: int, the_sentinel: sentinel.Sentinel | None, log: GuardianLog
+) -> None:
     """Write the note for the next guardian. Without it that one cannot kill what we leave."""
     try:
         pid = the_sentinel.pid if the_sentinel else 0
@@ -275,13 +279,13 @@ def _leave_note(plan: Plan, mark: int, the_sentinel: sentinel.Sentinel | None, l
         log.warning("record_failed", why=error.strerror or str(error))
 
 
-def _make_gate(plan: Plan, tag: str, log: Log) -> gate.Gate | None:
+def _make_gate(plan: Plan, tag: str, log: GuardianLog) -> gate.Gate | None:
     """Create the kernel gate, closed, if it is configured and possible."""
     if not plan.held_vips or plan.node.gate == "none":
         return None
     made, why = gate.attempt(plan.held_vips, tag, plan.node.scheduling)
     if not made and plan.node.gate == "nft":
-        raise StartError(gate.REQUIRED.format(why=why))
+        raise GuardianStartError(gate.REQUIRED.format(why=why))
     if not made:
         log.warning("gate_unavailable", why=gate.MISSED.format(why=why))
     return made
@@ -293,11 +297,11 @@ def _remove_former_vips(plan: Plan) -> bool:
     left = stored_vips.remove(former or (), {member.address for member in plan.node.members})
     if left:  # its gate stays, and the lifetime of the address ends within seconds
         why = f"a VIP of the previous run cannot be removed: {left}; start the daemon again"
-        raise StartError(why, EXIT_FAULT)
+        raise GuardianStartError(why, EXIT_FAULT)
     return former is not None
 
 
-def _store_vips(plan: Plan, log: Log) -> None:
+def _store_vips(plan: Plan, log: GuardianLog) -> None:
     """If this fails, a clean-up still finds the VIPs in the configuration file."""
     stored_vips.forget(plan.node.data_dir)
     why = stored_vips.write(plan.node.data_dir, plan.held_vips) if plan.held_vips else ""
@@ -327,13 +331,13 @@ def _check_last_resorts(plan: Plan) -> None:
         seconds = policy.watchdog_ns // SECOND
         why = why or hardware_watchdog.trial(plan.node.watchdog_device, seconds)
     if why:
-        raise StartError(why)
+        raise GuardianStartError(why)
 
 
 def _check_capabilities(plan: Plan) -> None:
     missing = vip.missing_capabilities() if plan.held_vips else []
     if missing:
-        raise StartError(
+        raise GuardianStartError(
             f"a [vip] table needs {' and '.join(missing)}: run it as root or grant them "
             f"(systemd: AmbientCapabilities=), or leave [vip] out and move the address by a hook "
             f"(docs/hooks.md)"
@@ -348,7 +352,7 @@ def _keep_descriptors() -> None:
                 os.set_inheritable(int(name), False)
 
 
-def _turn(guardian: Guardian, deadline: Deadline, prepared: Prepared, log: Log) -> int:
+def _turn(guardian: Guardian, deadline: Deadline, prepared: StartupState, log: GuardianLog) -> int:
     gc.collect()
     gc.freeze()
     gc.disable()
@@ -370,7 +374,7 @@ def _key_memory(path: str) -> int:
             with open(path, "rb") as file:
                 key = authkey.of(file.read(authkey.SIZE_MAX))
         except OSError as error:
-            raise StartError(
+            raise GuardianStartError(
                 f"cannot read cluster.authkey_file {path}: {error.strerror}; "
                 f"`quorumdog key gen` makes one, and every node needs the same"
             ) from None

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from watchdog.instant import Instant
 from watchdog.packets import PACKET_SIZE_MAX
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 READS_MAX: Final = 16
 """Attempts to read a record while it is being written. Each write leaves one slot alone."""
@@ -33,7 +33,7 @@ DUTIES_SIZE: Final = 16384
 """Enough for the VIPs of two plans."""
 
 
-class Watched(NamedTuple):
+class WatchedClaim(NamedTuple):
     """What may be on, counted from `s`. While off, `s` and `hard_ns` are those of the last time."""
 
     is_on: bool
@@ -52,21 +52,21 @@ class NodeRecord(NamedTuple):
     """Empty: there is none."""
 
 
-class Duties(NamedTuple):
+class CleanupTargets(NamedTuple):
     """What the sentinel has to remove, if that is not what the plan of the start says."""
 
-    vips: tuple[Vip, ...]
+    vips: tuple[VipPlan, ...]
     has_hooks: bool
     had_vips: bool
     """There may be a gate and a stored list, even if `vips` is empty now."""
     log_json: bool
 
 
-NEVER: Final = Watched(is_on=False, s=Instant(0, 0), hard_ns=0)
+NEVER: Final = WatchedClaim(is_on=False, s=Instant(0, 0), hard_ns=0)
 NOBODY: Final = NodeRecord(0, 0, b"")
 
 
-class Record:
+class SharedRecord:
     """Two slots in a piece of memory, with one writer and one reader in different processes."""
 
     def __init__(self, memory: memoryview, size_max: int) -> None:
@@ -111,7 +111,7 @@ def _sum(number: int, payload: bytes) -> int:
     return crc32(payload, crc32(number.to_bytes(8, "little") + len(payload).to_bytes(4, "little")))
 
 
-class Page:
+class SharedPage:
     """Create it before the fork: only this process and its child have this memory."""
 
     def __init__(self) -> None:
@@ -119,26 +119,26 @@ class Page:
         node_end = watched_size + record_size(NODE_SIZE)
         server_end = node_end + record_size(SERVER_SIZE)
         memory = memoryview(mmap.mmap(-1, server_end + record_size(DUTIES_SIZE)))
-        self._watched = Record(memory[:watched_size], WATCHED_SIZE)
-        self._node = Record(memory[watched_size:node_end], NODE_SIZE)
-        self._server = Record(memory[node_end:server_end], SERVER_SIZE)
-        self._duties = Record(memory[server_end:], DUTIES_SIZE)
+        self._watched = SharedRecord(memory[:watched_size], WATCHED_SIZE)
+        self._node = SharedRecord(memory[watched_size:node_end], NODE_SIZE)
+        self._server = SharedRecord(memory[node_end:server_end], SERVER_SIZE)
+        self._duties = SharedRecord(memory[server_end:], DUTIES_SIZE)
         self._duties.write(b"")
         self.write_watched(NEVER)
         self.write_node(NOBODY)
         self.write_server("")
 
-    def write_watched(self, watched: Watched) -> None:
+    def write_watched(self, watched: WatchedClaim) -> None:
         """Store what is on from now on."""
         self._watched.write(_WATCHED.pack(watched.is_on, *watched.s, watched.hard_ns))
 
-    def read_watched(self) -> Watched | None:
+    def read_watched(self) -> WatchedClaim | None:
         """What is on; None if that cannot be read at this moment."""
         payload = self._watched.read()
         if payload is None:
             return None
         is_on, boot_ns, raw_ns, hard_ns = _WATCHED.unpack(payload)
-        return Watched(is_on, Instant(boot_ns, raw_ns), hard_ns)
+        return WatchedClaim(is_on, Instant(boot_ns, raw_ns), hard_ns)
 
     def write_node(self, node: NodeRecord) -> None:
         """Store which node process is alive, and its will."""
@@ -161,14 +161,14 @@ class Page:
         payload = self._server.read()
         return None if payload is None else payload.decode()
 
-    def write_duties(self, duties: Duties) -> None:
+    def write_duties(self, duties: CleanupTargets) -> None:
         """Store what the sentinel has to remove from now on."""
         self._duties.write(json.dumps(duties).encode())
 
-    def read_duties(self) -> Duties | None:
+    def read_duties(self) -> CleanupTargets | None:
         """The duties; None if they have never changed, or cannot be read at this moment."""
         payload = self._duties.read()
         if not payload:
             return None
         vips, *flags = json.loads(payload)
-        return Duties(tuple(Vip(*row) for row in vips), *flags)
+        return CleanupTargets(tuple(VipPlan(*row) for row in vips), *flags)

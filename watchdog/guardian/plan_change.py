@@ -1,4 +1,4 @@
-"""PlanChange: performs the actions with which a running guardian takes other VIPs and hooks.
+"""Performs the actions with which a running guardian takes other VIPs and hooks.
 
 It makes no decisions: `rules.changing` has their order.
 """
@@ -7,25 +7,25 @@ from collections.abc import Callable
 from typing import NamedTuple, assert_never
 
 from watchdog.guardian import locks
-from watchdog.guardian.cover import Cover, Done
-from watchdog.guardian.errands import Errands
-from watchdog.guardian.log import Log
+from watchdog.guardian.cover import Done, ProtectedVips
+from watchdog.guardian.errands import BackgroundJobs
+from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.network import newcomers
-from watchdog.guardian.network.vip import Vips, difference
+from watchdog.guardian.network.vip import VipSet, difference
 from watchdog.guardian.programs import hook_start
 from watchdog.guardian.programs.users import Account
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import policy_of
-from watchdog.plan import Plan, Vip
+from watchdog.plan import Plan, VipPlan
 
 
-class Means(NamedTuple):
+class PlanChangeContext(NamedTuple):
     """The parts of the machine that a change uses."""
 
-    vips: Vips
-    cover: Cover
-    errands: Errands
-    log: Log
+    vips: VipSet
+    cover: ProtectedVips
+    errands: BackgroundJobs
+    log: GuardianLog
     feed: Callable[[act.Input], None]
     take: Callable[[Plan, Account | None], None]
     """Gives the new plan, and the user of its hooks, to all other parts."""
@@ -34,7 +34,7 @@ class Means(NamedTuple):
 class PlanChange:
     """One change from `old` to `new`. `done` gets why it was refused, or ""."""
 
-    def __init__(self, old: Plan, new: Plan, means: Means, done: Done) -> None:
+    def __init__(self, old: Plan, new: Plan, means: PlanChangeContext, done: Done) -> None:
         self.is_over = False
         self._valid = old
         self._new = new
@@ -47,7 +47,9 @@ class PlanChange:
         """Ask the deadline for the change."""
         added, removed = _in_words(self._difference.added), _in_words(self._difference.removed)
         new = self._new
-        self._means.feed(act.ChangeAsked(policy_of(new), added, removed, new.group.takeover))
+        self._means.feed(
+            act.PlanChangeRequested(policy_of(new), added, removed, new.group.takeover)
+        )
 
     def try_out(self) -> None:
         """Only look for what this machine has against the change. The network is not asked."""
@@ -62,18 +64,18 @@ class PlanChange:
         """Perform one action. Its outcome is fed as an input."""
         means = self._means
         match action:
-            case act.Cover():
+            case act.ProtectVips():
                 means.errands.run(self._examine, self._on_examined)
             case act.ProbeAddedVips():
                 means.errands.run(self._probe, lambda why: means.feed(act.AddedVipsProbed(why)))
             case act.SwitchVips(lifetime_s):
                 means.feed(means.vips.switch(self._new.held_vips, lifetime_s))
-            case act.TakePlan():
+            case act.ApplyPlan():
                 self._valid = self._new
                 means.take(self._new, self._account)
-            case act.Uncover():
+            case act.UnprotectVips():
                 means.errands.run(means.vips.close_retired, self._uncover)
-            case act.AnswerChange(why):
+            case act.ReplyToPlanChange(why):
                 self._done(why)
             case _:
                 assert_never(action)
@@ -108,7 +110,7 @@ class PlanChange:
         self._means.cover.change(self._valid.held_vips + self._difference.added, self._on_covered)
 
     def _on_covered(self, why: str) -> None:
-        self._means.feed(act.Covered(why, has_gate=self._means.cover.gate is not None))
+        self._means.feed(act.VipsProtected(why, has_gate=self._means.cover.gate is not None))
 
     def _probe(self) -> str:
         return newcomers.conflict(self._difference.added, self._new.group.timing.probe_ns)
@@ -121,8 +123,8 @@ class PlanChange:
             log = self._means.log
             log.warning("vips_not_released", why=why)
         self.is_over = True
-        self._means.feed(act.Uncovered())
+        self._means.feed(act.VipsUnprotected())
 
 
-def _in_words(vips: tuple[Vip, ...]) -> str:
+def _in_words(vips: tuple[VipPlan, ...]) -> str:
     return ", ".join(f"{vip.address}/{vip.prefix} on {vip.interface}" for vip in vips)

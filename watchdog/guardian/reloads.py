@@ -1,4 +1,4 @@
-"""Reloads: gets the next plan from a reader, and brings it to all processes of this node.
+"""Gets the next plan from a reader, and brings it to all processes of this node.
 
 The guardian never reads the file: a reader does (`watchdog.cli.reread`), and nothing here waits for
 it. Until the machine has taken the plan, any fault leaves everything as it was. After that each
@@ -17,10 +17,10 @@ from typing import Any, Final, Protocol
 
 from watchdog import clock, plan_feed
 from watchdog.guardian import scheduling
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop, Wakes
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop, WakeupTimer
 from watchdog.guardian.programs import children, processes
-from watchdog.guardian.programs.feeds import NODE, Feeds
+from watchdog.guardian.programs.feeds import NODE, PlanFeeds
 from watchdog.guardian.programs.helpers import LIFECHECK, RUNNER, helpers_of
 from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.rules.due import Due
@@ -39,7 +39,7 @@ LOGGED_MAX: Final = 1000
 """Characters of a list in the log."""
 
 
-class Target(Protocol):
+class ReloadTarget(Protocol):
     """The machine, as far as a reload changes it."""
 
     @property
@@ -70,11 +70,17 @@ class _Run:
     report: dict[str, Any] = field(default_factory=dict)
 
 
-class Reloads:
+class ReloadCoordinator:
     """The reloads of this daemon."""
 
     def __init__(
-        self, plan: Plan, loop: Loop, reaper: Reaper, log: Log, feeds: Feeds, target: Target
+        self,
+        plan: Plan,
+        loop: EventLoop,
+        reaper: Reaper,
+        log: GuardianLog,
+        feeds: PlanFeeds,
+        target: ReloadTarget,
     ) -> None:
         self._plan = plan
         self._sealed = SealedPlan(-1, -1)
@@ -88,7 +94,7 @@ class Reloads:
         self._pids: set[int] = set()
         self._last: dict[str, Any] = {}
         self._is_stopping = False
-        self._wakes = Wakes(loop, self._dues, self._look)
+        self._wakes = WakeupTimer(loop, self._dues, self._look)
         feeds.on_taken = self._on_taken
         feeds.on_request = self._on_request
 

@@ -1,4 +1,4 @@
-"""Sentinel: starts the sentinel process and gives it its orders through shared memory.
+"""Starts the sentinel process and gives it its orders through shared memory.
 
 If the guardian is dead, or was stopped until the end of its tenure, the sentinel removes the VIPs
 and kills the hooks. `sentinel_life` is the code that runs there. The fork is made before there is a
@@ -14,12 +14,12 @@ import socket
 from typing import Final
 
 from watchdog.guardian import scheduling
-from watchdog.guardian.page import NOBODY, Duties, NodeRecord, Page, Watched
+from watchdog.guardian.page import NOBODY, CleanupTargets, NodeRecord, SharedPage, WatchedClaim
 from watchdog.guardian.programs import processes
 from watchdog.guardian.rules.policy import policy_of
-from watchdog.guardian.sentinel_life import READY, Inherited, be_sentinel
+from watchdog.guardian.sentinel_life import READY, SentinelContext, be_sentinel
 from watchdog.instant import Instant
-from watchdog.packets import ArmWill, pack
+from watchdog.packets import ArmExitRelease, pack
 from watchdog.plan import Plan
 
 READY_WITHIN_MS: Final = 10_000
@@ -49,10 +49,10 @@ def start(
 
     `mark`: the mark of this guardian (see `marks`). `entries`: where to write to the history.
     """
-    page = Page()
+    page = SharedPage()
     wake = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
     readable, writable = os.pipe2(os.O_CLOEXEC)
-    given = Inherited(
+    given = SentinelContext(
         plan=the_plan,
         tag=tag,
         page=page,
@@ -95,7 +95,7 @@ def _wait_until_ready(readable: int) -> str:
 class Sentinel:
     """The running sentinel. No method waits for it, except `end`."""
 
-    def __init__(self, pid: int, page: Page, wake: int) -> None:
+    def __init__(self, pid: int, page: SharedPage, wake: int) -> None:
         self.pid = pid
         self.pidfd = os.pidfd_open(pid)
         self._page = page
@@ -107,7 +107,7 @@ class Sentinel:
     def watch(self, s: Instant, hard_ns: int) -> None:
         """Everything must be off by `s` + `hard_ns`. Call it before going on, and for a new `s`."""
         self._last = (s, hard_ns)
-        self._page.write_watched(Watched(is_on=True, s=s, hard_ns=hard_ns))
+        self._page.write_watched(WatchedClaim(is_on=True, s=s, hard_ns=hard_ns))
         if not self._watched:
             self._watched = True
             os.eventfd_write(self._wake, 1)
@@ -116,7 +116,7 @@ class Sentinel:
         """Everything is confirmed off."""
         s, hard_ns = self._last
         self._watched = False
-        self._page.write_watched(Watched(is_on=False, s=s, hard_ns=hard_ns))
+        self._page.write_watched(WatchedClaim(is_on=False, s=s, hard_ns=hard_ns))
 
     def node_started(self, pid: int) -> None:
         """Child `pid` is the node process. It has not been waited for yet."""
@@ -129,7 +129,7 @@ class Sentinel:
         self._node = self._node._replace(pid=0, start=0)
         self._page.write_node(self._node)
 
-    def arm_will(self, will: ArmWill) -> None:
+    def arm_will(self, will: ArmExitRelease) -> None:
         """Store what to send when the node process has ended and everything is off."""
         self._node = self._node._replace(will=pack(will))
         self._page.write_node(self._node)
@@ -140,7 +140,7 @@ class Sentinel:
         if self._watched:  # it holds a descriptor of the server's first process
             os.eventfd_write(self._wake, 1)
 
-    def assign(self, duties: Duties) -> None:
+    def assign(self, duties: CleanupTargets) -> None:
         """Give it other duties. It reads them before it acts, so they count at once."""
         self._page.write_duties(duties)
         os.eventfd_write(self._wake, 1)

@@ -18,21 +18,21 @@ from watchdog import clock
 from watchdog.guardian import scheduling, stored_vips
 from watchdog.guardian.folders import tag_of
 from watchdog.guardian.forks import separate
-from watchdog.guardian.log import Log
+from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import Timer
 from watchdog.guardian.network import gate
-from watchdog.guardian.network.vip import Vips
-from watchdog.guardian.page import NEVER, NOBODY, NodeRecord, Page, Watched
+from watchdog.guardian.network.vip import VipSet
+from watchdog.guardian.page import NEVER, NOBODY, NodeRecord, SharedPage, WatchedClaim
 from watchdog.guardian.programs import processes
-from watchdog.guardian.programs.database import Ender
-from watchdog.guardian.programs.leftovers import Leftovers
+from watchdog.guardian.programs.database import ProcessKiller
+from watchdog.guardian.programs.leftovers import OrphanKiller
 from watchdog.guardian.programs.service_groups import ServiceGroups
 from watchdog.guardian.rules.due import Due, wake_ns
 from watchdog.guardian.rules.policy import policy_of
-from watchdog.guardian.will import WillSender
-from watchdog.history.outlet import Outlet
+from watchdog.guardian.will import ExitReleaseSender
+from watchdog.history.outlet import HistorySink
 from watchdog.instant import MS, SECOND, Instant
-from watchdog.packets import ArmWill, PacketError, unpack_to_guardian
+from watchdog.packets import ArmExitRelease, PacketError, unpack_to_guardian
 from watchdog.plan import Plan
 
 NAME: Final = "qd-sentinel"
@@ -52,12 +52,12 @@ EXIT_DONE: Final = 0
 EXIT_FAULT: Final = 1
 
 
-class Inherited(NamedTuple):
+class SentinelContext(NamedTuple):
     """What it inherits from the guardian by the fork."""
 
     plan: Plan
     tag: str
-    page: Page
+    page: SharedPage
     wake: int
     node_lock: int
     guardian_lock: int
@@ -68,14 +68,14 @@ class Inherited(NamedTuple):
     """Where it writes its entries for the history."""
 
 
-def be_sentinel(given: Inherited) -> Never:
+def be_sentinel(given: SentinelContext) -> Never:
     """Run the sentinel. It never returns: no code of the guardian may run in this process."""
     try:
         os.close(given.guardian_lock)
         fault = _separate(given)
         node = given.plan.node
-        also = Outlet(given.entries, "guardian").put if given.entries else None
-        log = Log(sys.stderr.fileno(), is_json=node.log_json, node=node.name, also=also)
+        also = HistorySink(given.entries, "guardian").put if given.entries else None
+        log = GuardianLog(sys.stderr.fileno(), is_json=node.log_json, node=node.name, also=also)
         try:
             os._exit(_live(given, log, fault))
         except BaseException as error:
@@ -87,7 +87,7 @@ def be_sentinel(given: Inherited) -> Never:
         os._exit(EXIT_FAULT)
 
 
-def _separate(given: Inherited) -> str:
+def _separate(given: SentinelContext) -> str:
     """Separate this process from the guardian. Returns why it cannot run in time, or ""."""
     entries = {given.entries.fileno()} if given.entries else set()
     separate(NAME, {given.wake, given.node_lock, given.ready} | entries)
@@ -102,20 +102,20 @@ def _separate(given: Inherited) -> str:
     return ""
 
 
-def _live(given: Inherited, log: Log, fault: str) -> int:
+def _live(given: SentinelContext, log: GuardianLog, fault: str) -> int:
     if fault:
         os.write(given.ready, fault.encode())
         return EXIT_FAULT
     guardian = os.pidfd_open(given.guardian)
     if os.getppid() != given.guardian:
         return EXIT_FAULT  # it died at once, before anything was on
-    life = SentinelLife(given, guardian, log)
+    life = SentinelLoop(given, guardian, log)
     os.write(given.ready, READY)
     life.run()
     return EXIT_DONE
 
 
-def may_send_will(watched: Watched, now: Instant, *, has_de_escalation: bool) -> bool:
+def may_send_will(watched: WatchedClaim, now: Instant, *, has_de_escalation: bool) -> bool:
     """True if voters may be informed that the tenure is over. Everything must be off.
 
     The sentinel cannot run the de-escalation hook, and what the hook ends may run elsewhere. So
@@ -126,24 +126,24 @@ def may_send_will(watched: Watched, now: Instant, *, has_de_escalation: bool) ->
     return Due(watched.s, watched.hard_ns).is_past(now)
 
 
-class SentinelLife:
+class SentinelLoop:
     """The loop of the sentinel. `guardian` is the guardian's pidfd."""
 
-    def __init__(self, given: Inherited, guardian: int, log: Log) -> None:
+    def __init__(self, given: SentinelContext, guardian: int, log: GuardianLog) -> None:
         self._plan = given.plan
         self._tag = tag_of(given.plan.node.data_dir)
         self._page = given.page
         self._wake = given.wake
         self._log = log
-        self._vips = Vips.unwatched(given.plan.held_vips)
+        self._vips = VipSet.unwatched(given.plan.held_vips)
         self._had_vips = bool(given.plan.held_vips)
-        self._leftovers = Leftovers(given.plan, given.tag, given.mark, given.guardian)
+        self._leftovers = OrphanKiller(given.plan, given.tag, given.mark, given.guardian)
         self._timer = Timer()
         self._guardian = guardian
         self._watched = NEVER
         self._node = NOBODY
         self._server = ""
-        self._ender: Ender | ServiceGroups | None = None
+        self._ender: ProcessKiller | ServiceGroups | None = None
         self._is_off = False
         """What the page says is on was confirmed gone."""
         self._next_log_line: Due | None = None
@@ -211,9 +211,9 @@ class SentinelLife:
                 self._leftovers.expect_hooks()
         server = self._page.read_server()
         if server is not None and server != self._server:
-            if isinstance(self._ender, Ender):
+            if isinstance(self._ender, ProcessKiller):
                 self._ender.close()
-            self._server, self._ender = server, ServiceGroups.of(server) or Ender.of(server)
+            self._server, self._ender = server, ServiceGroups.of(server) or ProcessKiller.of(server)
 
     def _take_off(self, node: int, *, is_again: bool) -> str:
         """Remove the VIPs, kill hooks and server, and check all. Returns what is left."""
@@ -268,8 +268,8 @@ class SentinelLife:
             return
         with contextlib.suppress(PacketError):  # the guardian has checked it
             will = unpack_to_guardian(node.will)
-            if isinstance(will, ArmWill):
-                sender = WillSender()
+            if isinstance(will, ArmExitRelease):
+                sender = ExitReleaseSender()
                 for copy in range(WILL_COPIES):
                     if copy:
                         clock.pause(WILL_GAP_S)

@@ -11,15 +11,15 @@ import os
 from typing import Final
 
 from watchdog.guardian import ledger, locks
-from watchdog.guardian.network.vip import Vips, packed_of
-from watchdog.plan import Vip
+from watchdog.guardian.network.vip import VipSet, packed_of
+from watchdog.plan import VipPlan
 
 FILE: Final = "guardian.vips"
 SIZE_MAX: Final = 16384
 BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 
 
-def write(data_dir: str, vips: tuple[Vip, ...]) -> str:
+def write(data_dir: str, vips: tuple[VipPlan, ...]) -> str:
     """Replace the list as a whole. Returns the error text."""
     path = os.path.join(data_dir, FILE)
     try:
@@ -32,11 +32,11 @@ def write(data_dir: str, vips: tuple[Vip, ...]) -> str:
     return ""
 
 
-def read(data_dir: str) -> tuple[Vip, ...] | None:
+def read(data_dir: str) -> tuple[VipPlan, ...] | None:
     """The list; None if there is none of this boot that only the guardian could have written."""
     try:
         stored = json.loads(ledger.read_own(os.path.join(data_dir, FILE), SIZE_MAX))
-        vips = tuple(Vip(*row) for row in stored["vips"])
+        vips = tuple(VipPlan(*row) for row in stored["vips"])
         return vips if stored["boot"] == _boot() and all(map(packed_of, vips)) else None
     except (OSError, ValueError, TypeError, KeyError):
         return None
@@ -48,12 +48,12 @@ def forget(data_dir: str) -> None:
         os.unlink(os.path.join(data_dir, FILE))
 
 
-def remove(vips: tuple[Vip, ...], own: set[str]) -> str:
+def remove(vips: tuple[VipPlan, ...], own: set[str]) -> str:
     """Remove these VIPs of a dead guardian. Returns what is still there.
 
     An address stays if it is the `own` one of a node now, or if a running guardian has reserved it.
     """
-    left = Vips.unwatched(
+    left = VipSet.unwatched(
         tuple(vip for vip in vips if vip.address not in own and not locks.is_reserved(vip))
     )
     with contextlib.closing(left):

@@ -1,4 +1,4 @@
-"""Supervisor: notifies the service manager (systemd): ready, stopping, alive, and a status line.
+"""Notifies the service manager (systemd): ready, stopping, alive, and a status line.
 
 Without NOTIFY_SOCKET nothing is sent, and a manager that does not read is no fault. Only the
 guardian's loop sends the pings, because a loop that hangs keeps no deadline. Theory: sd_notify(3),
@@ -11,7 +11,7 @@ import socket
 from collections.abc import Callable
 from typing import Final
 
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.loop import EventLoop
 from watchdog.instant import SECOND
 
 PERIOD_NS: Final = SECOND
@@ -27,7 +27,7 @@ def nothing() -> str:
     return ""
 
 
-class Supervisor:
+class SystemdNotifier:
     """The datagram socket from the environment, if there is one."""
 
     def __init__(self, environ: dict[str, str]) -> None:
@@ -57,7 +57,7 @@ class Supervisor:
         """The daemon stops, and may need `most_ns` for that, whatever TimeoutStopSec= says."""
         self.tell(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={(most_ns + SPARE_NS) // _NS_PER_US}")
 
-    def arm(self, loop: Loop, status: Callable[[], str] = nothing) -> None:
+    def arm(self, loop: EventLoop, status: Callable[[], str] = nothing) -> None:
         """Ping now and at each interval, from `loop`. Send the status when it has changed."""
         if not self._address:
             return
@@ -79,6 +79,6 @@ def _ping_ns(environ: dict[str, str]) -> int:
     return int(period) * _NS_PER_US // 2
 
 
-def from_environment() -> Supervisor:
+def from_environment() -> SystemdNotifier:
     """The service manager that started this process, if there is one."""
-    return Supervisor(dict(os.environ))
+    return SystemdNotifier(dict(os.environ))

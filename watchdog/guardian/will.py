@@ -1,4 +1,4 @@
-"""WillSender: sends the will of a node process, unchanged, to the addresses that came with it.
+"""Sends the will of a node process, unchanged, to the addresses that came with it.
 
 There is no answer. Lost datagrams are covered by copies, and by the voters' promises, which expire.
 """
@@ -6,10 +6,10 @@ There is no answer. Lost datagrams are covered by copies, and by the voters' pro
 import contextlib
 import socket
 
-from watchdog.packets import ArmWill
+from watchdog.packets import ArmExitRelease
 
 
-class WillSender:
+class ExitReleaseSender:
     """One UDP socket for each family."""
 
     def __init__(self) -> None:
@@ -20,7 +20,7 @@ class WillSender:
                 channel.setblocking(False)
                 self._sockets[family] = channel
 
-    def send(self, will: ArmWill) -> None:
+    def send(self, will: ArmExitRelease) -> None:
         """Send one copy to every peer."""
         for address, port in will.addresses:
             family = socket.AF_INET6 if ":" in address else socket.AF_INET

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from watchdog import clock
 from watchdog.history.causes import Explanation
-from watchdog.history.moves import Event, Move, NodeHistory
+from watchdog.history.moves import Move, NodeEvent, NodeHistory
 from watchdog.history.page import PageError, unpacked
 
 SCHEMA: Final = 1
@@ -75,7 +75,7 @@ def move_json(move: Move) -> dict[str, object]:
     }
 
 
-def event_json(event: Event) -> dict[str, object]:
+def event_json(event: NodeEvent) -> dict[str, object]:
     """An entry, for programs. Its own fields are kept apart, so that no name can come twice."""
     entry = event.entry
     return {

@@ -10,9 +10,18 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from watchdog.history.entry import Entry
+from watchdog.history.entry import HistoryEntry
 from watchdog.history.findings import ending, finding
-from watchdog.history.moves import CHANGED, FIRST_SEEN, WON, Event, Move, NodeHistory, find, tenure
+from watchdog.history.moves import (
+    CHANGED,
+    FIRST_SEEN,
+    WON,
+    Move,
+    NodeEvent,
+    NodeHistory,
+    find,
+    tenure,
+)
 
 BEFORE_MS: Final = 15_000
 """An entry explains a move if it is at most this much older than the end of the tenure."""
@@ -40,7 +49,7 @@ KILLED: Final = "the guardian of {giver} was killed or crashed; the machine itse
 KILLED_LOOK: Final = "what killed it: `journalctl -k` and the unit's log on {giver}"
 
 
-class Why(NamedTuple):
+class ResignationReason(NamedTuple):
     """The reason for which a coordinator gave up: what explains it, and what to look at."""
 
     events: tuple[str, ...]
@@ -54,80 +63,80 @@ _SERVICE: Final = "the service on {giver}, and `quorumdog status` there"
 _GUARDIAN: Final = "the lines of the guardian in the log of {giver}"
 _NETWORK: Final = "the network between {giver} and the other nodes"
 _CLOCK: Final = "what the machine {giver} was doing, or its hypervisor: `scheduling` in its status"
-REASONS: Final[Mapping[str, Why]] = {
-    "unhealthy": Why(
+REASONS: Final[Mapping[str, ResignationReason]] = {
+    "unhealthy": ResignationReason(
         ("check_down", "inform_received"), "{giver} was called unhealthy: {rest}", _SERVICE
     ),
-    "not here": Why(
+    "not here": ResignationReason(
         ("check_elsewhere",),
         "the service was on another node than {giver}: {rest}",
         "what moves the service",
     ),
-    "priority lowered": Why(
+    "priority lowered": ResignationReason(
         ("check_down",),
         "a check lowered the priority of {giver}, and another node was better",
         _SERVICE,
     ),
-    "called_dead": Why(
+    "called_dead": ResignationReason(
         ("inform_received",),
         "nodes of quorum weight called {giver} dead",
         "`event=verdict` in the logs of the other nodes",
     ),
-    "stop": Why(
+    "stop": ResignationReason(
         ("stop_requested",),
         "the daemon of {giver} was stopped",
         "who stopped it: an upgrade, a shutdown, `journalctl -u quorumdog` on {giver}",
     ),
-    "network_lost": Why(
+    "network_lost": ResignationReason(
         ("network_lost",),
         "{giver} lost its network",
         "`ip link`, cable and switch port of {giver}",
     ),
-    "vip_link_down": Why(
+    "vip_link_down": ResignationReason(
         (), "the interface of a VIP was down on {giver}: {rest}", "`ip link`, cable and switch"
     ),
-    "lease_lost": Why(
+    "lease_lost": ResignationReason(
         ("guardian_stalled", "node_stalled"),
         "{giver} got no answers from a quorum any more, although its own interface worked{votes}",
         _NETWORK,
     ),
-    "guardian_went_off": Why(
+    "guardian_went_off": ResignationReason(
         ("guardian_stalled", "node_stalled", "vip_failed", "watchdog_failed", "sentinel_lost"),
         "the guardian of {giver} gave up the VIPs: {rest}",
         _GUARDIAN,
     ),
-    "guardian_silent": Why(
+    "guardian_silent": ResignationReason(
         ("guardian_stalled",), "the guardian of {giver} did not answer any more", _GUARDIAN
     ),
-    "guardian_lost": Why((), KILLED, KILLED_LOOK),
-    "hook_failed": Why(
+    "guardian_lost": ResignationReason((), KILLED, KILLED_LOOK),
+    "hook_failed": ResignationReason(
         ("hook_ended",),
         "the escalation hook of {giver} failed",
         "`quorumdog hook test escalation` on {giver}",
     ),
-    "not_escalated": Why(
+    "not_escalated": ResignationReason(
         ("ledger_failed", "vip_failed"), "{giver} could not take the VIPs in time", _GUARDIAN
     ),
-    "vip_conflict": Why(
+    "vip_conflict": ResignationReason(
         ("vip_claimed", "alarm"),
         "another machine answered for a VIP",
         "the machine with this hardware address",
     ),
-    "split_brain": Why(
+    "split_brain": ResignationReason(
         (), "two coordinators met, and both gave up", "report it with the logs of all nodes"
     ),
-    "storage_bad": Why(
+    "storage_bad": ResignationReason(
         ("alarm",), "{giver} could not save its state", "`df` and `dmesg` on {giver}"
     ),
-    "members_changed": Why(
+    "members_changed": ResignationReason(
         ("members_changed",), "{giver} learnt of a newer list of members", "`quorumdog status`"
     ),
-    "clock_jumped": Why(
+    "clock_jumped": ResignationReason(
         ("clock_jumped",),
         "the machine {giver} was suspended or paused",
         "suspend, live migration or snapshots of {giver}",
     ),
-    "failback": Why(
+    "failback": ResignationReason(
         (), "{giver} gave the VIPs back to a node of higher priority", "`failback` in the file"
     ),
 }
@@ -156,22 +165,22 @@ class Explanation(NamedTuple):
     """Where to look next."""
 
 
-class _Found(NamedTuple):
+class _Cause(NamedTuple):
     """The cause, and the entries that are part of its chain."""
 
     text: str
     look: str
-    used: tuple[Entry, ...] = ()
+    used: tuple[HistoryEntry, ...] = ()
 
 
-class _Scene(NamedTuple):
+class _MoveContext(NamedTuple):
     """Everything that is known about one move."""
 
     move: Move
     giver: NodeHistory
     taker: NodeHistory
     histories: Sequence[NodeHistory]
-    entries: tuple[Entry, ...]
+    entries: tuple[HistoryEntry, ...]
     """Of the giver, during the tenure that ended."""
     since_ms: int
     """When the move before was. What happened earlier belongs to that one."""
@@ -183,7 +192,7 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
     giver = by_name.get(move.giver, NodeHistory(move.giver))
     taker = by_name.get(move.taker, NodeHistory(move.taker))
     since_ms = max((one.at_ms for one in find(histories) if one.term < move.term), default=0)
-    scene = _Scene(move, giver, taker, histories, tenure(giver, move.term), since_ms)
+    scene = _MoveContext(move, giver, taker, histories, tenure(giver, move.term), since_ms)
     found = _cause(scene)
     return Explanation(
         move,
@@ -200,10 +209,10 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
 # --- the cause
 
 
-def _cause(scene: _Scene) -> _Found:
+def _cause(scene: _MoveContext) -> _Cause:
     move = scene.move
     if not move.giver:
-        return _Found("no node led before, as after the start of a cluster", "")
+        return _Cause("no node led before, as after the start of a cluster", "")
     is_whole = bool(scene.entries) and scene.entries[0].event == WON
     for index, entry in enumerate(scene.entries):
         if not is_whole and not _is_near(scene, entry):
@@ -214,41 +223,41 @@ def _cause(scene: _Scene) -> _Found:
             case "node_exited":
                 text = f"on {move.giver}, {finding(entry)}"
                 look = f"`event=crashed` or the kernel's log on {move.giver}: what ended it?"
-                return _Found(text, look, (entry,))
+                return _Cause(text, look, (entry,))
             case "sentinel_acted" if entry.text("why") == GUARDIAN_DEAD:
                 look = KILLED_LOOK.format(giver=move.giver)
-                return _Found(KILLED.format(giver=move.giver), look, (entry,))
+                return _Cause(KILLED.format(giver=move.giver), look, (entry,))
             case "guardian_started" if _last_before(scene.entries, index) is not None:
                 return _restarted(scene, index)
     return _seen_from_outside(scene)
 
 
-def _resigned(scene: _Scene, reason: str, end: Entry | None) -> _Found:
+def _resigned(scene: _MoveContext, reason: str, end: HistoryEntry | None) -> _Cause:
     """The coordinator gave up in order, and said why."""
     giver = scene.move.giver
     if reason == f"{giver} leaves the cluster":
         command = _command_with(scene, reason)
         text = f"an operator removed or replaced {giver} with `quorumdog node`"
-        return _Found(text, "", (command.entry,) if command else ())
+        return _Cause(text, "", (command.entry,) if command else ())
     if command := _command_with(scene, reason):
         text = f"on {command.history.name}, {finding(command.entry)}"
-        return _Found(text, "", (command.entry,))
+        return _Cause(text, "", (command.entry,))
     if reason.startswith(DATABASE):
         why_not = reason.removeprefix(DATABASE)
         text = "has ended" if why_not == "it does not run" else f"could not be used: {why_not}"
-        return _Found(f"PostgreSQL on {giver} {text}", f"the log of PostgreSQL on {giver}")
+        return _Cause(f"PostgreSQL on {giver} {text}", f"the log of PostgreSQL on {giver}")
     if reason.startswith(SERVICE):
         failures = tuple(entry for entry in scene.entries if entry.event == "service_failed")
         look = f"the log of the service on {giver}; after the repair: `quorumdog service reset`"
-        return _Found(f"on {giver}, the service {reason.removeprefix(SERVICE)}", look, failures)
+        return _Cause(f"on {giver}, the service {reason.removeprefix(SERVICE)}", look, failures)
     if reason.startswith("drained "):
-        return _Found(f"{giver} was {reason}", "", _planned(scene, "drain"))
+        return _Cause(f"{giver} was {reason}", "", _planned(scene, "drain"))
     if reason.startswith("planned switchover "):
-        return _Found(f"it was the time of the {reason}", "", _planned(scene, "switchover"))
+        return _Cause(f"it was the time of the {reason}", "", _planned(scene, "switchover"))
     word, _, rest = reason.partition("; it woke ")[0].partition(": ")
     why = REASONS.get(word)
     if why is None:
-        return _Found(f"{giver} gave up the lead: {reason}", f"the log of {giver}")
+        return _Cause(f"{giver} gave up the lead: {reason}", f"the log of {giver}")
     events = why.events
     if word in SAYS_LATE and "; it woke " not in reason:
         events = tuple(name for name in events if not name.endswith("_stalled"))
@@ -262,24 +271,24 @@ def _resigned(scene: _Scene, reason: str, end: Entry | None) -> _Found:
         text = (
             f"on {best.history.name}, {finding(best.entry)}{_last_output(best)}{_how_ended(best)}"
         )
-        return _Found(text, _CLOCK.format(giver=giver) if is_late else look, (best.entry,))
+        return _Cause(text, _CLOCK.format(giver=giver) if is_late else look, (best.entry,))
     if "; it woke " in reason:
         late = reason.partition("; it woke ")[2]
         text = f"{giver} did not run in time: it woke {late}"
-        return _Found(text, _CLOCK.format(giver=giver))
+        return _Cause(text, _CLOCK.format(giver=giver))
     votes = next((e.text("why") for e in scene.entries if e.event == "lease_lost"), "")
     votes = f" ({votes})" if votes else ""
     text = why.text.format(giver=giver, rest=rest or word, votes=votes)
-    return _Found(text, look, (end,) if end else ())
+    return _Cause(text, look, (end,) if end else ())
 
 
-def _planned(scene: _Scene, kind: str) -> tuple[Entry, ...]:
+def _planned(scene: _MoveContext, kind: str) -> tuple[HistoryEntry, ...]:
     """The orders of this kind near the move."""
     entries = (event.entry for event in _near(scene))
     return tuple(e for e in entries if e.event == "planned_work" and e.text("kind") == kind)
 
 
-def _last_output(event: Event) -> str:
+def _last_output(event: NodeEvent) -> str:
     """For a hook that failed: the last line that it printed."""
     if event.entry.event != "hook_ended":
         return ""
@@ -293,7 +302,7 @@ def _last_output(event: Event) -> str:
     return f"; its last output: {said[-1]}" if said else ""
 
 
-def _how_ended(event: Event) -> str:
+def _how_ended(event: NodeEvent) -> str:
     """For a check that lost a process: what ended it, if the kernel said so."""
     if event.entry.event != "check_down":
         return ""
@@ -306,7 +315,7 @@ def _how_ended(event: Event) -> str:
     return ""
 
 
-def _restarted(scene: _Scene, index: int) -> _Found:
+def _restarted(scene: _MoveContext, index: int) -> _Cause:
     """The history of the coordinator goes on with a new guardian, without an end of the old one."""
     giver, entries = scene.move.giver, scene.entries
     used = (entries[index],)
@@ -314,28 +323,28 @@ def _restarted(scene: _Scene, index: int) -> _Found:
     if last is not None and _is_other_boot(last, entries[index]):
         text = f"the machine {giver} started again without a shutdown: its power was cut, it was"
         text += " reset, or its kernel crashed"
-        return _Found(text, f"power supply, remote console and kernel log of {giver}", used)
+        return _Cause(text, f"power supply, remote console and kernel log of {giver}", used)
     if scene.move.reason == WILL:
-        return _Found(KILLED.format(giver=giver), KILLED_LOOK.format(giver=giver), used)
+        return _Cause(KILLED.format(giver=giver), KILLED_LOOK.format(giver=giver), used)
     text = f"all processes of the daemon on {giver} ended at once, without a stop"
-    return _Found(text, f"what killed them: `journalctl -k` and the unit's log on {giver}", used)
+    return _Cause(text, f"what killed them: `journalctl -k` and the unit's log on {giver}", used)
 
 
-def _seen_from_outside(scene: _Scene) -> _Found:
+def _seen_from_outside(scene: _MoveContext) -> _Cause:
     """The history of the coordinator does not say how its tenure ended."""
     giver, reason = scene.move.giver, scene.move.reason
     if reason == WILL:
         text = f"the daemon of {giver} died: its guardian or its node process ended without a stop"
-        return _Found(text, f"the unit's log and `journalctl -k` on {giver}")
+        return _Cause(text, f"the unit's log and `journalctl -k` on {giver}")
     if reason.startswith(SILENT) or " is lost: " in reason:
         text = f"{giver} fell silent: it had no power or no network, or its processes hung"
-        return _Found(text, f"power, cable and console of {giver}")
+        return _Cause(text, f"power, cable and console of {giver}")
     if reason and reason != FIRST_SEEN:
         return _resigned(scene, reason, None)
-    return _Found("", f"the log of {giver}")
+    return _Cause("", f"the log of {giver}")
 
 
-def _last_before(entries: Sequence[Entry], index: int) -> Entry | None:
+def _last_before(entries: Sequence[HistoryEntry], index: int) -> HistoryEntry | None:
     """The last entry of the daemon that ran before the start at `index`; None if it is not known.
 
     The new node process writes OPENED before it reads what its guardian has sent so far.
@@ -345,7 +354,7 @@ def _last_before(entries: Sequence[Entry], index: int) -> Entry | None:
     return entries[end - 1] if end else None
 
 
-def _is_other_boot(last: Entry, first: Entry) -> bool:
+def _is_other_boot(last: HistoryEntry, first: HistoryEntry) -> bool:
     """True if the machine started anew in between: CLOCK_BOOTTIME began again.
 
     If the machine had been up for a short time only, the clock may be ahead again already. Then the
@@ -355,7 +364,7 @@ def _is_other_boot(last: Entry, first: Entry) -> bool:
     return first.boot_ms < last.boot_ms or abs(booted_ms[1] - booted_ms[0]) > STEP_MS
 
 
-def _command_with(scene: _Scene, reason: str) -> Event | None:
+def _command_with(scene: _MoveContext, reason: str) -> NodeEvent | None:
     """The operator's command that had this reason. It may have been typed on any node."""
     for event in reversed(_near(scene)):
         entry = event.entry
@@ -368,16 +377,16 @@ def _command_with(scene: _Scene, reason: str) -> Event | None:
 # --- what is near
 
 
-def _is_near(scene: _Scene, entry: Entry) -> bool:
+def _is_near(scene: _MoveContext, entry: HistoryEntry) -> bool:
     at_ms = scene.giver.at_ms(entry)
     return scene.move.at_ms - BEFORE_MS <= at_ms <= scene.move.at_ms + AFTER_MS
 
 
-def _near(scene: _Scene) -> list[Event]:
+def _near(scene: _MoveContext) -> list[NodeEvent]:
     """The entries of all nodes around the move, in the order of their times."""
     since_ms = max(scene.since_ms, scene.move.at_ms - BEFORE_MS)
     found = [
-        Event(history, entry, scene.move.term)
+        NodeEvent(history, entry, scene.move.term)
         for history in scene.histories
         for entry in history.entries
         if since_ms <= history.at_ms(entry) <= scene.move.at_ms + AFTER_MS
@@ -388,7 +397,7 @@ def _near(scene: _Scene) -> list[Event]:
 # --- what followed
 
 
-def _then(scene: _Scene) -> tuple[str, ...]:
+def _then(scene: _MoveContext) -> tuple[str, ...]:
     move = scene.move
     said = []
     if _gave_up(scene) is not None:
@@ -424,7 +433,7 @@ def _then(scene: _Scene) -> tuple[str, ...]:
     return (*said, *_services(scene))
 
 
-def _services(scene: _Scene) -> tuple[str, ...]:
+def _services(scene: _MoveContext) -> tuple[str, ...]:
     """The first start of each service on the new coordinator; later ones are restarts."""
     said: dict[str, str] = {}
     for entry in _won(scene):
@@ -448,7 +457,7 @@ def _in_words(reason: str, giver: str) -> str:
     return f": {text}" if text else ""
 
 
-def _won(scene: _Scene) -> tuple[Entry, ...]:
+def _won(scene: _MoveContext) -> tuple[HistoryEntry, ...]:
     """The entries of the new coordinator, from just before its election until its next one."""
     entries, term = scene.taker.entries, scene.move.term
     start = next(
@@ -461,20 +470,20 @@ def _won(scene: _Scene) -> tuple[Entry, ...]:
     return entries[start : start + 1 + end]
 
 
-def _vips_up(scene: _Scene) -> Entry | None:
+def _vips_up(scene: _MoveContext) -> HistoryEntry | None:
     """With services the node process logs this early, and the guardian when the VIPs are up."""
     found = [e for e in _won(scene) if e.event == "escalated"]
     return next((e for e in found if e.part == "guardian"), found[0] if found else None)
 
 
-def _gave_up(scene: _Scene) -> Entry | None:
+def _gave_up(scene: _MoveContext) -> HistoryEntry | None:
     """The removal of the VIPs on the former coordinator; not the clean-up at its next start."""
     kinds = ("going_off", "sentinel_acted")
     off = (e for e in scene.entries if e.event in kinds and e.text("why") != AT_START)
     return next((entry for entry in off if _is_near(scene, entry)), None)
 
 
-def _away_ms(scene: _Scene) -> int | None:
+def _away_ms(scene: _MoveContext) -> int | None:
     """From the removal of the VIPs on one node until they were up on the other.
 
     After a silent death: from the last message of that node.
@@ -487,7 +496,7 @@ def _away_ms(scene: _Scene) -> int | None:
     return None if off_ms is None else max(0, scene.taker.at_ms(up) - off_ms)
 
 
-def _last_heard_ms(scene: _Scene) -> int | None:
+def _last_heard_ms(scene: _MoveContext) -> int | None:
     """When the last message of the former coordinator came to any node."""
     heard = [
         event.at_ms - event.entry.whole("silent_ms")
@@ -507,7 +516,7 @@ def _allowed_ms(histories: Sequence[NodeHistory]) -> int:
 # --- what else is to be said
 
 
-def _besides(scene: _Scene, found: _Found) -> tuple[str, ...]:
+def _besides(scene: _MoveContext, found: _Cause) -> tuple[str, ...]:
     """Other findings near the move. Equal ones are said once."""
     said: dict[str, None] = {}
     for event in _near(scene):
@@ -519,14 +528,14 @@ def _besides(scene: _Scene, found: _Found) -> tuple[str, ...]:
     return tuple(said)
 
 
-def _is_same(event: Event, found: _Found) -> bool:
+def _is_same(event: NodeEvent, found: _Cause) -> bool:
     """True if the cause has said this already, in an entry of another process."""
     kind = event.entry.event.removeprefix("guardian_").removeprefix("node_")
     kinds = [one.event.removeprefix("guardian_").removeprefix("node_") for one in found.used]
     return kind in kinds and f"on {event.history.name}, " in found.text
 
 
-def _unknown(scene: _Scene, found: _Found) -> tuple[str, ...]:
+def _unknown(scene: _MoveContext, found: _Cause) -> tuple[str, ...]:
     said = []
     if not found.text:
         said.append(f"why {scene.move.giver} does not lead any more: no history says it")
@@ -552,12 +561,12 @@ def _unknown(scene: _Scene, found: _Found) -> tuple[str, ...]:
     return tuple(said)
 
 
-def _has_left(scene: _Scene) -> bool:
+def _has_left(scene: _MoveContext) -> bool:
     """True if the former coordinator was not asked, because it is no member now."""
     return bool(scene.move.giver) and all(one.name != scene.move.giver for one in scene.histories)
 
 
-def _reaches_back(scene: _Scene) -> bool:
+def _reaches_back(scene: _MoveContext) -> bool:
     """True if the history of the former coordinator begins before the move."""
     entries = scene.giver.entries
     return bool(entries) and scene.giver.at_ms(entries[0]) <= scene.move.at_ms

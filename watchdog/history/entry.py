@@ -1,4 +1,4 @@
-"""Entry: one event in the history of a node, as bytes and back. Pure.
+"""One event in the history of a node, as bytes and back. Pure.
 
 An entry is a line: version, checksum, number, then a JSON array. A line that is damaged, or of a
 newer version, is counted and left out; all others still count. So there is no header that could be
@@ -23,7 +23,7 @@ WORDS: Final = 4
 FIELDS: Final = 6
 
 
-class Entry(NamedTuple):
+class HistoryEntry(NamedTuple):
     """What happened, when, and in which process of the node."""
 
     no: int
@@ -52,10 +52,10 @@ class Entry(NamedTuple):
         return value if type(value) is int else 0
 
 
-class Entries(NamedTuple):
+class HistoryEntries(NamedTuple):
     """What was read, in the order of the numbers."""
 
-    entries: tuple[Entry, ...]
+    entries: tuple[HistoryEntry, ...]
     damaged: int
     """Lines whose checksum is wrong."""
     newer: int
@@ -89,7 +89,7 @@ def head(data: bytes) -> tuple[int, int] | None:
     return (int(number), int(at)) if number.isdigit() and at.isdigit() else None
 
 
-def read(data: bytes) -> Entries:
+def read(data: bytes) -> HistoryEntries:
     """All entries in `data`, which are whole lines."""
     whole: list[tuple[int, bytes]] = []
     damaged = newer = 0
@@ -104,7 +104,7 @@ def read(data: bytes) -> Entries:
         _entry(number, array) for (number, _), array in zip(whole, _arrays(whole), strict=True)
     ]
     entries = tuple(entry for entry in found if entry is not None)
-    return Entries(entries, damaged + len(found) - len(entries), newer)
+    return HistoryEntries(entries, damaged + len(found) - len(entries), newer)
 
 
 def _checked(text: bytes) -> tuple[int, bytes] | None:
@@ -135,10 +135,10 @@ def _array(packed: bytes) -> object:
         return None
 
 
-def _entry(number: int, array: object) -> Entry | None:
+def _entry(number: int, array: object) -> HistoryEntry | None:
     match array:
         case [int(at), int(boot), str(part), str(level), str(event), dict(fields), *_]:
-            return Entry(number, at, boot, part, level, event, fields)
+            return HistoryEntry(number, at, boot, part, level, event, fields)
     return None
 
 

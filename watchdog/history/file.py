@@ -1,4 +1,4 @@
-"""HistoryFile: the entries of a node on disk, in two files of limited size.
+"""The entries of a node on disk, in two files of limited size.
 
 Entries are added at the end of `history`. When it is full, it becomes `history.old`, and the one
 before is deleted. After a power cut the end of the file may be torn: the next start cuts it off
@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from watchdog.history.entry import head, line
-from watchdog.history.page import MOVES, Page, Query
+from watchdog.history.page import MOVES, HistoryPage, HistoryQuery
 
 NAME: Final = "history"
 OLD_NAME: Final = "history.old"
@@ -89,7 +89,7 @@ class HistoryFile:
             with contextlib.suppress(OSError):  # it is closed in any case
                 os.close(fd)
 
-    def page(self, query: Query) -> Page:
+    def page(self, query: HistoryQuery) -> HistoryPage:
         """The newest entries that match."""
         with contextlib.ExitStack() as files:
             parts = []
@@ -116,7 +116,7 @@ class HistoryFile:
             raise
 
     def _last_number(self) -> int:
-        newest = self.page(Query(CHUNK)).lines.splitlines()
+        newest = self.page(HistoryQuery(CHUNK)).lines.splitlines()
         return max((found[0] for one in newest if (found := head(one)) is not None), default=0)
 
     def _rotate(self) -> None:
@@ -137,19 +137,19 @@ def _end_of_lines(fd: int) -> int:
     return 0
 
 
-def _find(parts: Sequence[tuple[int, int]], query: Query) -> Page:
+def _find(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> HistoryPage:
     """Look for the page from the end, through all files as if they were one."""
     end = _end_of_matches(parts, query)
     while end > 0:
         start, lines = _lines_before(parts, end, query.size)
         first = next((found for one in lines if (found := head(one)) is not None), None)
         if first is not None:
-            return Page(b"".join(lines), first[0] if start > 0 else 0)
+            return HistoryPage(b"".join(lines), first[0] if start > 0 else 0)
         end = start
-    return Page(b"", 0)
+    return HistoryPage(b"", 0)
 
 
-def _find_moves(parts: Sequence[tuple[int, int]], query: Query) -> Page:
+def _find_moves(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> HistoryPage:
     """Look through SCAN_MAX bytes for lines with an event in MOVES, from the end."""
     end = _end_of_matches(parts, query)
     lowest = max(0, end - SCAN_MAX)
@@ -164,7 +164,7 @@ def _find_moves(parts: Sequence[tuple[int, int]], query: Query) -> Page:
             room -= len(found[-1])
         end = start
     last = _first_line(parts, end, end + SCAN) if end > 0 else None
-    return Page(b"".join(reversed(found)), last.number if last else 0)
+    return HistoryPage(b"".join(reversed(found)), last.number if last else 0)
 
 
 _MARKS: Final = tuple(b'"%s",{' % event.encode() for event in MOVES)
@@ -177,7 +177,7 @@ def _places(data: bytes, mark: bytes) -> Iterator[int]:
         at = data.find(mark, at + 1)
 
 
-def _end_of_matches(parts: Sequence[tuple[int, int]], query: Query) -> int:
+def _end_of_matches(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> int:
     """Where the last line ends that is wanted."""
     end = sum(size for _, size in parts)
     if query.before:

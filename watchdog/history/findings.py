@@ -7,10 +7,10 @@ in "On a, the node process was killed by SIGKILL".
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from watchdog.history.entry import Entry
+from watchdog.history.entry import HistoryEntry
 
 
-def finding(entry: Entry) -> str:
+def finding(entry: HistoryEntry) -> str:
     """What the entry says; "" if it explains nothing."""
     say = _SAY.get(entry.event)
     return say(entry) if say else ""
@@ -40,28 +40,28 @@ _SIGNALS: Final = {
 """The numbers are the same on all machines that quorumdog runs on."""
 
 
-def _node_exited(entry: Entry) -> str:
+def _node_exited(entry: HistoryEntry) -> str:
     code = entry.text("why")
     return "" if code == "code 0" else f"the node process {ending(code)}"
 
 
-def _check_down(entry: Entry) -> str:
+def _check_down(entry: HistoryEntry) -> str:
     return f"the check {entry.text('check')} went down: {entry.text('reason')}"
 
 
-def _check_elsewhere(entry: Entry) -> str:
+def _check_elsewhere(entry: HistoryEntry) -> str:
     return f"the check {entry.text('check')} found the service elsewhere: {entry.text('reason')}"
 
 
-def _service_failed(entry: Entry) -> str:
+def _service_failed(entry: HistoryEntry) -> str:
     return f"the service {entry.text('service')} failed: {entry.text('why')}"
 
 
-def _network_lost(entry: Entry) -> str:
+def _network_lost(entry: HistoryEntry) -> str:
     return f"the network was lost: {entry.text('reason') or 'its interface or address is gone'}"
 
 
-def _alarm(entry: Entry) -> str:
+def _alarm(entry: HistoryEntry) -> str:
     name, text = entry.text("name"), entry.text("text")
     return "" if name in _SAID_BY_OTHERS else f"there was the alarm {name}: {text}"
 
@@ -70,13 +70,13 @@ _SAID_BY_OTHERS: Final = ("HOOK_FAILED", "GUARDIAN_LOST", "SERVICE_FAILED")
 """Alarms that another entry explains better."""
 
 
-def _hook_ended(entry: Entry) -> str:
+def _hook_ended(entry: HistoryEntry) -> str:
     if entry.text("ok").lower() != "false":
         return ""
     return f"the {entry.text('hook')} hook failed: {entry.text('detail')}"
 
 
-def _stalled(entry: Entry) -> str:
+def _stalled(entry: HistoryEntry) -> str:
     late_ms, stolen_ms = entry.whole("late_ms"), entry.whole("stolen_ms")
     what = "guardian" if entry.part == "guardian" else "node process"
     text = f"the {what} did not run for {late_ms} ms"
@@ -85,7 +85,7 @@ def _stalled(entry: Entry) -> str:
     return f"{text}: the machine was busy, or the process was stopped"
 
 
-def _command(entry: Entry) -> str:
+def _command(entry: HistoryEntry) -> str:
     if entry.text("command") in ("drain", "pause"):
         return ""  # `planned_work` says it
     target, reason = entry.text("to"), entry.text("reason")
@@ -94,14 +94,14 @@ def _command(entry: Entry) -> str:
     return f"user {entry.whole('uid')} typed the command {entry.text('command')}{to}{why}"
 
 
-def _inform(entry: Entry) -> str:
+def _inform(entry: HistoryEntry) -> str:
     if entry.text("verdict") != "dead":
         return ""
     reason = f": {entry.text('reason')}" if entry.text("reason") else ""
     return f"user {entry.whole('uid')} called {entry.text('subject')} dead{reason}"
 
 
-def _planned(entry: Entry) -> str:
+def _planned(entry: HistoryEntry) -> str:
     node, reason = entry.text("node"), entry.text("reason")
     what = {
         "drain": f"drained {node}",
@@ -111,17 +111,17 @@ def _planned(entry: Entry) -> str:
     return f"{entry.text('by')} {what}{f': {reason}' if reason else ''}" if what else ""
 
 
-def _takeover(entry: Entry) -> str:
+def _takeover(entry: HistoryEntry) -> str:
     if entry.text("is_done").lower() != "true":
         return ""
     return f"an operator asked for a takeover of PostgreSQL: {entry.text('why')}"
 
 
-def _claimed(entry: Entry) -> str:
+def _claimed(entry: HistoryEntry) -> str:
     return f"another machine announced a VIP: {entry.text('why')}"
 
 
-def _guardian_alarm(entry: Entry) -> str:
+def _guardian_alarm(entry: HistoryEntry) -> str:
     return f"the guardian raised the alarm {entry.event}: {entry.text('why')}"
 
 
@@ -140,7 +140,7 @@ _GUARDIAN_ALARMS: Final = (
     "watchdog_failed",
 )
 
-_SAY: Final[Mapping[str, Callable[[Entry], str]]] = {
+_SAY: Final[Mapping[str, Callable[[HistoryEntry], str]]] = {
     "node_exited": _node_exited,
     "check_down": _check_down,
     "check_elsewhere": _check_elsewhere,

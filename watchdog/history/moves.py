@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from watchdog.history.entry import Entry
+from watchdog.history.entry import HistoryEntry
 from watchdog.history.page import MOVES
 
 WON, ESCALATED, CHANGED = MOVES
@@ -19,7 +19,7 @@ class NodeHistory(NamedTuple):
     """What one node has told."""
 
     name: str
-    entries: tuple[Entry, ...] = ()
+    entries: tuple[HistoryEntry, ...] = ()
     ahead_ms: int = 0
     """How far its wall clock is ahead of that of the node that was asked."""
     fault: str = ""
@@ -27,7 +27,7 @@ class NodeHistory(NamedTuple):
     damaged: int = 0
     newer: int = 0
 
-    def at_ms(self, entry: Entry) -> int:
+    def at_ms(self, entry: HistoryEntry) -> int:
         """When it was, by the wall clock of the node that was asked."""
         return entry.at_ms - self.ahead_ms
 
@@ -45,11 +45,11 @@ class Move(NamedTuple):
     """Elections in between (term, winner) after which the winner did not take the VIPs."""
 
 
-class Event(NamedTuple):
+class NodeEvent(NamedTuple):
     """An entry, with the node on which it happened."""
 
     history: NodeHistory
-    entry: Entry
+    entry: HistoryEntry
     term: int
     """The highest term that the node had seen."""
 
@@ -97,9 +97,9 @@ def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
     return tuple(moves)
 
 
-def _won(history: NodeHistory) -> Iterator[tuple[Entry, bool]]:
+def _won(history: NodeHistory) -> Iterator[tuple[HistoryEntry, bool]]:
     """The elections that this node has won, and whether it took the VIPs afterwards."""
-    won: Entry | None = None
+    won: HistoryEntry | None = None
     has_vips = False
     for entry in history.entries:
         if entry.event == WON:
@@ -112,7 +112,9 @@ def _won(history: NodeHistory) -> Iterator[tuple[Entry, bool]]:
         yield won, has_vips
 
 
-def _note(elections: dict[tuple[int, str], _Election], history: NodeHistory, entry: Entry) -> None:
+def _note(
+    elections: dict[tuple[int, str], _Election], history: NodeHistory, entry: HistoryEntry
+) -> None:
     """Add what a node saw of an election. The winner itself may not have answered."""
     taker, giver, term = entry.text("coordinator"), entry.text("was"), entry.whole("term")
     known = [key for key in elections if key[1] == taker and key[0] <= term]
@@ -128,7 +130,7 @@ def _note(elections: dict[tuple[int, str], _Election], history: NodeHistory, ent
         election.reasons[entry.text("reason")] += 1
 
 
-def tenure(history: NodeHistory, term: int) -> tuple[Entry, ...]:
+def tenure(history: NodeHistory, term: int) -> tuple[HistoryEntry, ...]:
     """The entries of a node from its last election before `term` until its next one."""
     entries = history.entries
     won = [n for n, entry in enumerate(entries) if entry.event == WON]
@@ -137,20 +139,20 @@ def tenure(history: NodeHistory, term: int) -> tuple[Entry, ...]:
     return entries[before[-1] if before else 0 : after[0] if after else len(entries)]
 
 
-def in_order(histories: Sequence[NodeHistory]) -> tuple[Event, ...]:
+def in_order(histories: Sequence[NodeHistory]) -> tuple[NodeEvent, ...]:
     """All entries: by term first, then by time. The entries of one node keep their order."""
     events = [event for history in histories for event in _with_terms(history)]
     return tuple(event for _, event in sorted(events, key=lambda pair: pair[0]))
 
 
-def _with_terms(history: NodeHistory) -> Iterator[tuple[tuple[int, int], Event]]:
+def _with_terms(history: NodeHistory) -> Iterator[tuple[tuple[int, int], NodeEvent]]:
     """Each entry with its place: (term, time), which never goes back within a node."""
     term = at_ms = 0
     for entry in history.entries:
         if (seen := entry.whole("term")) > term:
             term, at_ms = seen, 0
         at_ms = max(at_ms, history.at_ms(entry))
-        yield (term, at_ms), Event(history, entry, term)
+        yield (term, at_ms), NodeEvent(history, entry, term)
 
 
 def joined(pages: Sequence[NodeHistory]) -> NodeHistory:

@@ -1,4 +1,4 @@
-"""Outlet: sends the log lines of a process to the history of its node. It never waits.
+"""Sends the log lines of a process to the history of its node. It never waits.
 
 All processes of a node write to one socket, which the guardian keeps open. So entries wait there
 while the node process, which reads them, is dead or its disk hangs. When the socket is full,
@@ -12,7 +12,7 @@ from typing import Final
 
 from watchdog import clock
 from watchdog.history.entry import Value, pack
-from watchdog.log.floods import Floods
+from watchdog.log.floods import EventRateLimiter
 
 ROOM: Final = 1 << 20
 """Bytes that are asked of the kernel for waiting entries. It gives less: some hundred entries."""
@@ -35,13 +35,13 @@ def open_pair() -> tuple[socket.socket, socket.socket]:
     return readable, writable
 
 
-class Outlet:
+class HistorySink:
     """The entries of one process. `part`: its name in the log."""
 
     def __init__(self, writable: socket.socket, part: str) -> None:
         self._socket = writable
         self._part = part
-        self._floods = Floods(PER_S)
+        self._floods = EventRateLimiter(PER_S)
         self.lost = 0
         """Entries that did not fit and are not reported yet."""
 

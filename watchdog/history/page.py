@@ -1,4 +1,4 @@
-"""Page: a part of the history of one node, as it travels to the reader. Pure.
+"""A part of the history of one node, as it travels to the reader. Pure.
 
 Lines travel compressed, because they are much alike, and a message between nodes must stay short.
 The reader limits what it unpacks: the page may come from a broken or hostile peer.
@@ -7,7 +7,7 @@ The reader limits what it unpacks: the page may come from a broken or hostile pe
 import zlib
 from typing import Final, NamedTuple
 
-from watchdog.history.entry import Entries, head, read
+from watchdog.history.entry import HistoryEntries, head, read
 
 SIZE: Final = 64 * 1024
 """Bytes of a page for another node, before it is compressed. It travels beside the election."""
@@ -25,7 +25,7 @@ class PageError(ValueError):
     """The bytes are no page; the text says why."""
 
 
-class Query(NamedTuple):
+class HistoryQuery(NamedTuple):
     """Which entries are wanted: the newest ones that fit into `size` bytes."""
 
     size: int = SIZE
@@ -42,25 +42,25 @@ class Query(NamedTuple):
         return self.size // RATIO
 
 
-class Page(NamedTuple):
+class HistoryPage(NamedTuple):
     """Whole lines, as `entry.read` takes them, or the same compressed."""
 
     lines: bytes
     before: int
-    """`Query.before` for the next older page; 0 if there is none."""
+    """`HistoryQuery.before` for the next older page; 0 if there is none."""
 
 
-def packed(page: Page, most: int = PACKED_MAX) -> Page:
+def packed(page: HistoryPage, most: int = PACKED_MAX) -> HistoryPage:
     """The page, compressed. Above `most` bytes, its oldest lines are left for the next page."""
     lines, before = page
     while len(data := zlib.compress(lines, LEVEL)) > most:
         lines = lines[lines.find(b"\n", len(lines) // 2) + 1 :]
         first = next((found for one in lines.splitlines() if (found := head(one))), None)
         before = first[0] if first else before
-    return Page(data, before)
+    return HistoryPage(data, before)
 
 
-def unpacked(data: bytes) -> Entries:
+def unpacked(data: bytes) -> HistoryEntries:
     """The entries in a compressed page. Raises PageError."""
     unpacker = zlib.decompressobj()
     try:

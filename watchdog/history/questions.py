@@ -6,59 +6,59 @@ The first line of a packet is a JSON array; the compressed lines of a page follo
 import json
 from typing import Final, NamedTuple
 
-from watchdog.history.page import Page, Query
+from watchdog.history.page import HistoryPage, HistoryQuery
 
 PACKET_MAX: Final = 160 * 1024
 STATE: Final = 0
 """Number of an answer without a question: only the state has changed."""
 
 
-class Question(NamedTuple):
+class PageRequest(NamedTuple):
     """Asks for a page."""
 
     no: int
     """The answer repeats it."""
     asked_ms: int
     """CLOCK_BOOTTIME. Old questions are dropped."""
-    query: Query
+    query: HistoryQuery
 
 
-class Answer(NamedTuple):
+class PageReply(NamedTuple):
     """A compressed page, or why there is none."""
 
     no: int
-    page: Page
+    page: HistoryPage
     fault: str
     """Why there is no page; "" if there is one."""
     state: str
     """Why the last entry could not be written; "" if it was."""
 
 
-def pack_question(question: Question) -> bytes:
+def pack_question(question: PageRequest) -> bytes:
     """The packet."""
     return json.dumps([question.no, question.asked_ms, *question.query]).encode()
 
 
-def read_question(data: bytes) -> Question | None:
+def read_question(data: bytes) -> PageRequest | None:
     """The question in a packet; None if it is none."""
     match _json(data):
         case [int(no), int(asked_ms), int(size), int(before), int(until_ms), bool(moves)]:
-            return Question(no, asked_ms, Query(size, before, until_ms, moves))
+            return PageRequest(no, asked_ms, HistoryQuery(size, before, until_ms, moves))
     return None
 
 
-def pack_answer(answer: Answer) -> bytes:
+def pack_answer(answer: PageReply) -> bytes:
     """The packet."""
     head = [answer.no, answer.page.before, answer.fault, answer.state]
     return json.dumps(head).encode() + b"\n" + answer.page.lines
 
 
-def read_answer(data: bytes) -> Answer | None:
+def read_answer(data: bytes) -> PageReply | None:
     """The answer in a packet; None if it is none."""
     head, _, lines = data.partition(b"\n")
     match _json(head):
         case [int(no), int(before), str(fault), str(state)]:
-            return Answer(no, Page(lines, before), fault, state)
+            return PageReply(no, HistoryPage(lines, before), fault, state)
     return None
 
 

@@ -25,7 +25,7 @@ T = TypeVar("T")
 Steps = Generator[Fields, Mapping[str, Any], T]
 
 
-class Found(NamedTuple):
+class MoveDetails(NamedTuple):
     """A move, with what is known around it."""
 
     move: Move | None
@@ -48,18 +48,18 @@ def run(steps: Steps[T], ask: Callable[[Fields], Mapping[str, Any]]) -> T:
         return result
 
 
-def last_move(last: int = 1) -> Steps[Found]:
+def last_move(last: int = 1) -> Steps[MoveDetails]:
     """The last move, or an earlier one: 2 is the one before the last."""
-    first = Pages()
+    first = PageCache()
     first.add((yield {}))
     if len(first.moves) >= last and not first.older(first.moves[-last].at_ms - BEFORE_MS):
-        return Found(first.moves[-last], len(first.moves), False, first.all)
+        return MoveDetails(first.moves[-last], len(first.moves), False, first.all)
     index = yield from _index(lambda found: len(found.moves) >= last, first.all)
     move = index.moves[-last] if len(index.moves) >= last else None
     return (yield from _surrounded(move, index))
 
 
-def nearest_move(at_ms: int) -> Steps[Found]:
+def nearest_move(at_ms: int) -> Steps[MoveDetails]:
     """The move that is nearest to a time."""
     index = yield from _index(
         lambda found: not found.older(at_ms) and any(one.at_ms <= at_ms for one in found.moves), ()
@@ -75,7 +75,7 @@ def newest() -> Steps[list[NodeHistory]]:
 
 def everything(since_ms: int) -> Steps[list[NodeHistory]]:
     """All entries since a time, and some before it."""
-    pages = Pages()
+    pages = PageCache()
     pages.add((yield {}))
     while fields := pages.older(since_ms):
         for one in fields:
@@ -94,12 +94,14 @@ def near(histories: list[NodeHistory], move: Move) -> list[NodeHistory]:
     return found
 
 
-def _index(is_enough: "Callable[[Pages], bool]", asked: Sequence[NodeHistory]) -> "Steps[Pages]":
+def _index(
+    is_enough: "Callable[[PageCache], bool]", asked: Sequence[NodeHistory]
+) -> "Steps[PageCache]":
     """Only the entries that show moves, of all nodes, as far back as needed.
 
     `asked`: the answers so far. A node that has not answered would cost the time limit again.
     """
-    pages = Pages()
+    pages = PageCache()
     if any(node.fault for node in asked):
         for node in asked:
             if node.fault:
@@ -114,11 +116,11 @@ def _index(is_enough: "Callable[[Pages], bool]", asked: Sequence[NodeHistory]) -
     return pages
 
 
-def _surrounded(move: Move | None, index: "Pages") -> Steps[Found]:
+def _surrounded(move: Move | None, index: "PageCache") -> Steps[MoveDetails]:
     """Read what all nodes that answer have written around `move`."""
     if move is None:
-        return Found(None, len(index.moves), False, index.all)
-    around = Pages()
+        return MoveDetails(None, len(index.moves), False, index.all)
+    around = PageCache()
     for node in index.all:
         if node.fault:
             around.keep(node)
@@ -127,10 +129,10 @@ def _surrounded(move: Move | None, index: "Pages") -> Steps[Found]:
         around.add((yield {"node": node.name, "until_ms": until_ms}))
         while fields := around.older(move.at_ms - BEFORE_MS, node.name):
             around.add((yield fields[0]))
-    return Found(move, len(index.moves), move == index.moves[0], around.all)
+    return MoveDetails(move, len(index.moves), move == index.moves[0], around.all)
 
 
-class Pages:
+class PageCache:
     """The pages that were read so far, by node. The node that was asked is first."""
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""HistoryWriter: writes the history of this node, and reads pages of it, in a process of its own.
+"""Writes the history of this node, and reads pages of it, in a process of its own.
 
 All processes of the node send their entries to one socket (`watchdog.history.outlet`), and the node
 process sends its questions to another one. Only the process with this writer waits for the disk. If
@@ -16,12 +16,12 @@ from watchdog import __version__, clock
 from watchdog.history.entry import SIZE_MAX, Value, pack
 from watchdog.history.file import HistoryFile
 from watchdog.history.outlet import FLAGS, LOST
-from watchdog.history.page import Page, Query, packed
+from watchdog.history.page import HistoryPage, HistoryQuery, packed
 from watchdog.history.questions import (
     PACKET_MAX,
     STATE,
-    Answer,
-    Question,
+    PageReply,
+    PageRequest,
     pack_answer,
     read_question,
 )
@@ -31,7 +31,7 @@ SYNC_MS: Final = 1000
 PATIENCE_MS: Final = 500
 """A question that has waited for longer is dropped: nothing waits for its answer any more."""
 EARLIER: Final = "the history process of an earlier daemon still waits for the disk"
-NO_PAGE: Final = Page(b"", 0)
+NO_PAGE: Final = HistoryPage(b"", 0)
 
 
 class HistoryWriter:
@@ -120,9 +120,9 @@ class HistoryWriter:
     def _set_state(self, state: str) -> None:
         if state != self._state:
             self._state = state
-            self._send(Answer(STATE, NO_PAGE, "", state))
+            self._send(PageReply(STATE, NO_PAGE, "", state))
 
-    def _asked(self) -> Question | None:
+    def _asked(self) -> PageRequest | None:
         """The next question that waits, if it is not too old."""
         if not self._has_askers:
             return None
@@ -140,11 +140,11 @@ class HistoryWriter:
         is_old = question is not None and clock.now_ms() - question.asked_ms > PATIENCE_MS
         return None if is_old else question
 
-    def _answer(self, question: Question) -> None:
+    def _answer(self, question: PageRequest) -> None:
         page, fault = self._page(question.query)
-        self._send(Answer(question.no, page, fault, self._state))
+        self._send(PageReply(question.no, page, fault, self._state))
 
-    def _page(self, query: Query) -> tuple[Page, str]:
+    def _page(self, query: HistoryQuery) -> tuple[HistoryPage, str]:
         """The page, compressed, or why there is none."""
         if not query.size:
             return NO_PAGE, ""
@@ -153,7 +153,7 @@ class HistoryWriter:
         except OSError as error:
             return NO_PAGE, f"its history cannot be read: {error.strerror or error}"
 
-    def _send(self, answer: Answer) -> None:
+    def _send(self, answer: PageReply) -> None:
         try:
             self._questions.send(pack_answer(answer), FLAGS)
         except OSError:

@@ -14,31 +14,31 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read
-from watchdog.history.outlet import Outlet
+from watchdog.history.outlet import HistorySink
 from watchdog.instant import MS
 from watchdog.keeper.archive_probe import ArchiveProbe
 from watchdog.keeper.cluster_state import ClusterState
 from watchdog.keeper.diverged_wal import DivergedWalLog
-from watchdog.keeper.errands import Errands
-from watchdog.keeper.guard import Guard
-from watchdog.keeper.hand import Hand
-from watchdog.keeper.informant import Informant
+from watchdog.keeper.errands import AdminRequests
+from watchdog.keeper.guard import GuardianClient
+from watchdog.keeper.hand import ServerController
+from watchdog.keeper.informant import PostmasterRegistration
 from watchdog.keeper.login_probe import LoginProbe
-from watchdog.keeper.look import Looker
-from watchdog.keeper.memory import MemoryFile
+from watchdog.keeper.look import ServerMonitor
+from watchdog.keeper.memory import KeeperStateFile
 from watchdog.keeper.replication import Replication
 from watchdog.keeper.route_finder import RouteFinder
-from watchdog.keeper.rules.judge import Judge
+from watchdog.keeper.rules.judge import PrimaryValidator
 from watchdog.keeper.rules.line import words
-from watchdog.keeper.rules.survey import Limits
+from watchdog.keeper.rules.survey import LeaseTimes
 from watchdog.keeper.rules.takeover import Takeover
 from watchdog.keeper.run import NAME, Keeper
-from watchdog.keeper.servers import Servers
-from watchdog.keeper.survey import Survey
-from watchdog.keeper.tending import Tending
+from watchdog.keeper.servers import ServerMembers
+from watchdog.keeper.survey import ReplicationStats
+from watchdog.keeper.tending import SettingsReconciler
 from watchdog.log.writer import LogWriter
 from watchdog.plan import PLAN_SIZE_MAX, Plan, parse_plan
-from watchdog.plan_feed import Feed, feed_of
+from watchdog.plan_feed import PlanFeed, feed_of
 
 TRACEBACK_SIZE_MAX: Final = 1900
 EXIT_FAULT: Final = 1
@@ -61,8 +61,8 @@ def main() -> int:
     node = plan.node
     for descriptor in (options.history_fd, options.guard_fd):
         os.set_inheritable(descriptor, False)
-    guard = Guard(socket.socket(fileno=options.guard_fd))
-    history = Outlet(socket.socket(fileno=options.history_fd), NAME)
+    guard = GuardianClient(socket.socket(fileno=options.guard_fd))
+    history = HistorySink(socket.socket(fileno=options.history_fd), NAME)
     log = LogWriter(node.name, NAME, as_json=node.log_json, also=history.put)
     try:
         return serve(plan, options, log, guard, feed_of(options.reload_fd, plan))
@@ -71,7 +71,11 @@ def main() -> int:
 
 
 def serve(
-    plan: Plan, options: argparse.Namespace, log: LogWriter, guard: Guard, feed: Feed | None
+    plan: Plan,
+    options: argparse.Namespace,
+    log: LogWriter,
+    guard: GuardianClient,
+    feed: PlanFeed | None,
 ) -> int:
     """Run the keeper, and log the exception that ends it."""
     try:
@@ -84,34 +88,42 @@ def serve(
 
 
 async def _run(
-    plan: Plan, options: argparse.Namespace, log: LogWriter, guard: Guard, feed: Feed | None
+    plan: Plan,
+    options: argparse.Namespace,
+    log: LogWriter,
+    guard: GuardianClient,
+    feed: PlanFeed | None,
 ) -> None:
     node = plan.node
     assert node.postgresql is not None, "started without [postgresql]"
-    file = MemoryFile(options.memory_fd, node.cluster_id, node.name)
+    file = KeeperStateFile(options.memory_fd, node.cluster_id, node.name)
     memory, fault = file.load()
     if fault:
         log.warning("line_damaged", why=fault)
     data = node.postgresql.data
     user = _owner_of(data)
-    informant = Informant(guard, may_be_promoting=memory.promoted_in > 0)
-    eyes = Looker(data, user, informant if node.postgresql.takes_over else None) if data else None
-    servers = Servers(node.members)
+    informant = PostmasterRegistration(guard, may_be_promoting=memory.promoted_in > 0)
+    eyes = (
+        ServerMonitor(data, user, informant if node.postgresql.takes_over else None)
+        if data
+        else None
+    )
+    servers = ServerMembers(node.members)
     state = ClusterState()
     hand = takeover = None
-    background: list[Tending | LoginProbe | ArchiveProbe] = []
+    background: list[SettingsReconciler | LoginProbe | ArchiveProbe] = []
     if node.postgresql.takes_over:
         saved_wal = DivergedWalLog(Path(data), log)
-        errands = Errands(guard, node.run_dir, servers.for_guardian, saved_wal.update)
+        errands = AdminRequests(guard, node.run_dir, servers.for_guardian, saved_wal.update)
         replication = Replication(node.name, servers.addresses, state)
         vips = [vip.address for vip in plan.group.vips]
         finder = RouteFinder(replication, node.postgresql.hosts or {}, vips)
         background = [
-            Tending(data, user, replication, node.postgresql.wal_keep_mib, errands, log),
+            SettingsReconciler(data, user, replication, node.postgresql.wal_keep_mib, errands, log),
             LoginProbe(data, user, replication, finder, node.postgresql.rejoin),
             ArchiveProbe(data, user, replication),
         ]
-        hand = Hand(data, user, replication, informant, errands)
+        hand = ServerController(data, user, replication, informant, errands)
         lag_mib = node.postgresql.lag_max_mib
         lag_max = None if lag_mib is None else lag_mib << 20
         takeover = Takeover(
@@ -121,7 +133,7 @@ async def _run(
             lag_max,
             has_guardian_support=options.binds_promotions,
         )
-    judge = Judge(node.name, memory, has_server=bool(data), takeover=takeover)
+    judge = PrimaryValidator(node.name, memory, has_server=bool(data), takeover=takeover)
     log.info("keeper_started", data=data, line=words(memory.line))
     async with asyncio.TaskGroup() as group:
         beside = [group.create_task(work.run()) for work in background]
@@ -132,12 +144,12 @@ async def _run(
 
 
 def _surveyor(
-    plan: Plan, user: str, servers: Servers, state: ClusterState, log: LogWriter
-) -> Survey:
+    plan: Plan, user: str, servers: ServerMembers, state: ClusterState, log: LogWriter
+) -> ReplicationStats:
     timing, server = plan.group.timing, plan.node.postgresql
     assert server is not None, "a server without [postgresql]"
-    limits = Limits(timing.soft_ns // MS, timing.slack_ns // MS, timing.hard_ms)
-    return Survey(server, user, plan.node.name, servers.addresses, limits, state, log)
+    limits = LeaseTimes(timing.soft_ns // MS, timing.slack_ns // MS, timing.hard_ms)
+    return ReplicationStats(server, user, plan.node.name, servers.addresses, limits, state, log)
 
 
 def _owner_of(data: str) -> str:

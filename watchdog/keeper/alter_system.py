@@ -10,7 +10,7 @@ from typing import Final
 
 from watchdog.keeper.rules import conninfo, settings, topology
 from watchdog.keeper.rules.conninfo import literal
-from watchdog.keeper.session import Session
+from watchdog.keeper.session import PgSession
 
 AUTO_CONF: Final = "postgresql.auto.conf"
 RELOAD_S: Final = 5.0
@@ -27,7 +27,7 @@ SELECT current_setting('allow_alter_system', true), current_setting('data_direct
 """Before version 17, ALTER SYSTEM accepts a custom setting only if the session has seen it."""
 
 
-async def apply(session: Session, values: Mapping[str, str | None]) -> None:
+async def apply(session: PgSession, values: Mapping[str, str | None]) -> None:
     """Store the values and wait until they are loaded. None removes a value.
 
     Raises OSError, RefusedError, ProtocolError, ValueError.
@@ -52,7 +52,7 @@ async def apply(session: Session, values: Mapping[str, str | None]) -> None:
     await _reload(session, values)
 
 
-async def _apply_unlogged(session: Session, values: Mapping[str, str | None]) -> None:
+async def _apply_unlogged(session: PgSession, values: Mapping[str, str | None]) -> None:
     """`sslpassword` has no file of its own, so the log level is raised for one reload.
 
     The server applies the lines in order, and `fatal` ranks above its "parameter changed" message.
@@ -64,7 +64,7 @@ async def _apply_unlogged(session: Session, values: Mapping[str, str | None]) ->
     await restore_log_level(session)
 
 
-async def restore_log_level(session: Session) -> None:
+async def restore_log_level(session: PgSession) -> None:
     """Undo the raised log level, also after an interruption."""
     saved = (await stored_values(session)).get(SAVED_LOG_LEVEL)
     if saved is not None:
@@ -73,7 +73,7 @@ async def restore_log_level(session: Session) -> None:
         await _reload(session, {})
 
 
-async def rewrite(session: Session, edit: Callable[[str], str]) -> None:
+async def rewrite(session: PgSession, edit: Callable[[str], str]) -> None:
     """Replace the text of `postgresql.auto.conf`, and reload it if that has changed it."""
     await session.ask(PRIVATE)
     before = await _auto_conf(session)
@@ -82,23 +82,23 @@ async def rewrite(session: Session, edit: Callable[[str], str]) -> None:
         await _reload(session, {})
 
 
-async def stored_values(session: Session) -> dict[str, str]:
+async def stored_values(session: PgSession) -> dict[str, str]:
     """The settings in `postgresql.auto.conf`."""
     return settings.read(await _auto_conf(session))
 
 
-async def _auto_conf(session: Session) -> str:
+async def _auto_conf(session: PgSession) -> str:
     contents = f"pg_read_binary_file('{AUTO_CONF}', 0, 1048576, true)"
     (encoded,) = await session.ask(f"SELECT encode({contents}, 'base64')")
     return base64.b64decode(encoded or "").decode(errors="surrogateescape")
 
 
-async def _edit(session: Session, values: Mapping[str, str | None]) -> None:
+async def _edit(session: PgSession, values: Mapping[str, str | None]) -> None:
     """`allow_alter_system = off` reserves this file for external tools."""
     await _write_file(session, AUTO_CONF, settings.changed(await _auto_conf(session), values))
 
 
-async def _write_file(session: Session, name: str, text: str) -> None:
+async def _write_file(session: PgSession, name: str, text: str) -> None:
     """Replace a file of the data directory atomically and durably."""
     contents = text.encode(errors="surrogateescape")
     new = f"{name}.new"
@@ -114,7 +114,7 @@ async def _write_file(session: Session, name: str, text: str) -> None:
     )
 
 
-async def _reload(session: Session, values: Mapping[str, str | None]) -> None:
+async def _reload(session: PgSession, values: Mapping[str, str | None]) -> None:
     loaded_at = "extract(epoch FROM pg_conf_load_time())::text"
     before, _ = await session.ask(f"SELECT {loaded_at}, pg_reload_conf()")
     conditions = [f"{loaded_at} <> '{before}'"] + [

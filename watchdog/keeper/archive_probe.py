@@ -11,11 +11,11 @@ from typing import Final
 
 from watchdog.keeper import alter_system, postmaster
 from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.protocol import ProtocolError
+from watchdog.keeper.protocol import PgProtocolError
 from watchdog.keeper.replication import Replication
 from watchdog.keeper.rules import archive
 from watchdog.keeper.rules.conninfo import literal
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.session import PgRefusedError, PgSession
 
 POLL_S: Final = 2.0
 INTERVAL_S: Final = 60.0
@@ -51,7 +51,7 @@ class ArchiveProbe:
         while True:
             await asyncio.sleep(POLL_S)
             # Other tasks report an unreachable server.
-            with contextlib.suppress(OSError, RefusedError, ProtocolError, ValueError):
+            with contextlib.suppress(OSError, PgRefusedError, PgProtocolError, ValueError):
                 server = postmaster.find(self._data)
                 is_due = server != probed or self._failures or loop.time() >= due
                 if server and not server.is_stopping and state.primary and is_due:
@@ -61,7 +61,7 @@ class ArchiveProbe:
     async def probe(self, server: Postmaster) -> None:
         """Probe once. Raises OSError, RefusedError, ProtocolError, ValueError."""
         async with asyncio.timeout(LIMIT_S):
-            with contextlib.closing(await Session.log_in(server, self._user)) as session:
+            with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
                 command, suspended, is_alone = await session.ask(COMMAND)
                 took_s = await _time(session, command) if is_alone == "t" else archive.HUNG_S
                 self._failures = self._failures + 1 if took_s > archive.SLOW_S else 0
@@ -74,7 +74,7 @@ class ArchiveProbe:
                         )
 
 
-async def _time(session: Session, command: str | None) -> float:
+async def _time(session: PgSession, command: str | None) -> float:
     if not command:
         return 0.0
     call = shlex.quote(archive.expand_command(command, {"f": archive.ABSENT_FILE, "p": TARGET}))

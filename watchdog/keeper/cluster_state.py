@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 
-class Problem(NamedTuple):
+class ReadinessProblem(NamedTuple):
     """A condition that would prevent a failover or a rejoin."""
 
     code: str
@@ -28,7 +28,7 @@ class ClusterState:
         """The values that each reachable keeper has published. They are not validated."""
         self.published: dict[str, object] = {}
         self.on_publish: Callable[[], None] = lambda: None
-        self._problems: dict[str, tuple[Problem, ...]] = {}
+        self._problems: dict[str, tuple[ReadinessProblem, ...]] = {}
         self._advice: dict[str, tuple[str, ...]] = {}
 
     def publish(self, key: str, value: object) -> None:
@@ -37,12 +37,12 @@ class ClusterState:
             self.published[key] = value
             self.on_publish()
 
-    def set_problems(self, source: str, problems: Iterable[Problem]) -> None:
+    def set_problems(self, source: str, problems: Iterable[ReadinessProblem]) -> None:
         """Replace the problems that one task has found on this node."""
         self._problems[source] = tuple(problems)
 
     @property
-    def problems(self) -> list[Problem]:
+    def problems(self) -> list[ReadinessProblem]:
         """The current problems of this node, from all tasks."""
         return [problem for found in self._problems.values() for problem in found]
 

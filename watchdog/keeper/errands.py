@@ -1,4 +1,4 @@
-"""Errands: work on the server that the keeper has no right to do. The guardian orders it.
+"""Work on the server that the keeper has no right to do. The guardian orders it.
 
 The program `watchdog.keeper.outside` does it, and reports in a file.
 """
@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from watchdog.keeper.guard import Guard
+from watchdog.keeper.guard import GuardianClient
 from watchdog.packets import ServerWanted
 
 REPORT: Final = "server.report"
@@ -18,12 +18,12 @@ REPORT: Final = "server.report"
 REPORT_SIZE_MAX: Final = 4096
 
 
-class Errands:
+class AdminRequests:
     """One at a time."""
 
     def __init__(
         self,
-        guard: Guard,
+        guard: GuardianClient,
         run_dir: str,
         named: Callable[[str], str] = str,
         after_each: Callable[[], None] = lambda: None,

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from watchdog.keeper import binaries
 from watchdog.keeper.rules import control
-from watchdog.keeper.rules.control import Control
+from watchdog.keeper.rules.control import ControlData
 
 BACKUP_LABEL: Final = "backup_label"
 CONTROL_SIZE: Final = 8192
@@ -49,7 +49,7 @@ def unreadable_entries(data: Path) -> list[str]:
     return [entry.name for entry in denied if entry.exists()]
 
 
-def control_of(data: Path) -> Control:
+def control_of(data: Path) -> ControlData:
     """Return what `pg_controldata` reports. Raises OSError, ValueError.
 
     The program runs only when the file has changed, so polling is cheap.
@@ -68,7 +68,7 @@ def _content(data: Path) -> bytes:
 
 
 @lru_cache(maxsize=1)
-def _cached(data: Path, _key: bytes) -> Control:
+def _cached(data: Path, _key: bytes) -> ControlData:
     return control.read(run_controldata(data))
 
 

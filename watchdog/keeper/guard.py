@@ -20,7 +20,7 @@ from watchdog.packets import (
 BURST: Final = 64
 
 
-class Guard:
+class GuardianClient:
     """Call `ask` only while its event loop runs."""
 
     def __init__(self, connection: socket.socket) -> None:

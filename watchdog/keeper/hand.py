@@ -7,15 +7,15 @@ from typing import Final
 
 from watchdog.keeper import postmaster, recovery, shutdown
 from watchdog.keeper.cancellation import while_wanted
-from watchdog.keeper.errands import Errands
-from watchdog.keeper.informant import Informant
-from watchdog.keeper.look import Looker
+from watchdog.keeper.errands import AdminRequests
+from watchdog.keeper.informant import PostmasterRegistration
+from watchdog.keeper.look import ServerMonitor
 from watchdog.keeper.postmaster import Postmaster
 from watchdog.keeper.replication import Replication
 from watchdog.keeper.rules import orders, synchronous
-from watchdog.keeper.rules.orders import Order, Stopped
-from watchdog.keeper.rules.server import Server
-from watchdog.keeper.session import Session
+from watchdog.keeper.rules.orders import DetachResult, Order
+from watchdog.keeper.rules.server import ServerState
+from watchdog.keeper.session import PgSession
 
 ORDER_S: Final = 10.0
 """Time limit of an order that is sent by SQL."""
@@ -23,11 +23,16 @@ PROMOTE_S: Final = 25.0
 """Time limit of a promotion: below the time for which the election waits."""
 
 
-class Hand:
+class ServerController:
     """Runs orders against the local server."""
 
     def __init__(
-        self, data: str, user: str, replication: Replication, informant: Informant, errands: Errands
+        self,
+        data: str,
+        user: str,
+        replication: Replication,
+        informant: PostmasterRegistration,
+        errands: AdminRequests,
     ) -> None:
         self._data = Path(data)
         self._user = user
@@ -38,9 +43,9 @@ class Hand:
         self._registered_pid = 0
         """The postmaster that the guardian expects to be promoted."""
 
-    async def look(self) -> Server:
+    async def look(self) -> ServerState:
         """Poll the server after an order, without waiting for the next regular poll."""
-        looker = Looker(str(self._data), self._user, self._informant)
+        looker = ServerMonitor(str(self._data), self._user, self._informant)
         found = await looker.look()
         looker.close()
         return found
@@ -54,7 +59,7 @@ class Hand:
         """Let the guardian add the VIPs that it held back during a promotion."""
         await self._informant.allow_vips(epoch)
 
-    async def carry_out(self, order: Order, is_wanted: Callable[[], bool]) -> Stopped | None:
+    async def carry_out(self, order: Order, is_wanted: Callable[[], bool]) -> DetachResult | None:
         """Run `order` and wait for it. Raises OSError, RefusedError, ProtocolError, ValueError.
 
         `is_wanted` turns false when the tenure or the switchover that it belongs to has ended.
@@ -67,17 +72,17 @@ class Hand:
                     )
                 finally:
                     self._progress = ""
-            case orders.Stop():
+            case orders.StopServer():
                 await shutdown.stop_immediately(self._data)
-            case orders.Resume():
+            case orders.RestartPrimary():
                 await self._errands.run("start")
-            case orders.Start(node):
+            case orders.StartStandby(node):
                 await self._errands.run("start", node)
             case orders.Rejoin(node):
                 await self._errands.run("rejoin", node)
-            case orders.Leave():
+            case orders.ReleaseServer():
                 await self._informant.leave(self._running().pid)
-            case orders.Register(epoch):
+            case orders.RegisterPromotion(epoch):
                 self._registered_pid = self._running().pid
                 await self._informant.tell(self._registered_pid, is_primary=True)
                 await self._informant.may_promote(epoch)
@@ -102,10 +107,10 @@ class Hand:
         while not await self._informant.may_promote(epoch):  # noqa: ASYNC110 another process
             await asyncio.sleep(recovery.POLL_S)
 
-    async def _by_sql(self, order: Order, limit_s: float) -> Stopped | None:
+    async def _by_sql(self, order: Order, limit_s: float) -> DetachResult | None:
         try:
             async with asyncio.timeout(limit_s):
-                session = await Session.log_in(self._running(), self._user)
+                session = await PgSession.log_in(self._running(), self._user)
                 try:
                     # The postmaster is looked up again, so the session cannot be of a later one.
                     return await self._perform(session, self._running(), order)
@@ -114,13 +119,15 @@ class Hand:
         except TimeoutError as error:
             raise TimeoutError(str(error) or f"not done within {limit_s:g} s") from None
 
-    async def _perform(self, session: Session, server: Postmaster, order: Order) -> Stopped | None:
+    async def _perform(
+        self, session: PgSession, server: Postmaster, order: Order
+    ) -> DetachResult | None:
         match order:
             case orders.Detach():
                 await self._replication.disconnect(session, server)
                 at = await recovery.final_position(session, self._data)
                 names = synchronous.read(at.policy.names)
-                return Stopped(at.system, at.timeline, at.position, names, at.is_end_known)
+                return DetachResult(at.system, at.timeline, at.position, names, at.is_end_known)
             case orders.Follow(node):
                 await self._replication.follow(session, server, node)
             case orders.Fetch(node, position):
@@ -136,7 +143,7 @@ class Hand:
                 await self._promote(session, server, wanted)
         return None
 
-    async def _promote(self, session: Session, server: Postmaster, names: str | None) -> None:
+    async def _promote(self, session: PgSession, server: Postmaster, names: str | None) -> None:
         if self._registered_pid not in (0, server.pid):
             raise ConnectionResetError("the server was restarted during the promotion")
         await self._informant.tell(server.pid, is_primary=True)

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Final
 
-from watchdog.guardian.network.addresses import Addresses
+from watchdog.guardian.network.addresses import AddressSocket
 from watchdog.keeper.rules import topology
 
 WILDCARDS: Final = ("*", "0.0.0.0", "::")  # noqa: S104 compared, never listened at
@@ -56,7 +56,7 @@ def own_addresses(listen_addresses: str, address: str, vips: Collection[str]) ->
 
 def _other_networks(address: str) -> list[str]:
     """A second address in the node's own subnet is left out: it may be a floating one."""
-    with contextlib.closing(Addresses()) as kernel:
+    with contextlib.closing(AddressSocket()) as kernel:
         held = [ipaddress.ip_interface((one.packed, one.prefix)) for one in kernel.addresses()]
     own = [one.network for one in held if str(one.ip) == address]
     return [

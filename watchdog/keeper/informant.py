@@ -1,4 +1,4 @@
-"""Informant: names the running database server to the guardian, which kills it with the lease.
+"""Names the running database server to the guardian, which kills it with the lease.
 
 The guardian must know a primary before the VIPs may come here. So each look at a primary ends here,
 and fails if the guardian does not answer.
@@ -10,17 +10,17 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from watchdog.keeper.guard import Guard
+from watchdog.keeper.guard import GuardianClient
 from watchdog.packets import PromotionWanted, ServerFound, VipsWanted
 
 PROC: Final = Path("/proc")
 CGROUP: Final = "0::"
 
 
-class Informant:
+class PostmasterRegistration:
     """Sends a packet only when something has changed."""
 
-    def __init__(self, guard: Guard, *, may_be_promoting: bool = False) -> None:
+    def __init__(self, guard: GuardianClient, *, may_be_promoting: bool = False) -> None:
         """`may_be_promoting`: the previous keeper may have asked the running server to promote."""
         self._may_be_promoting = may_be_promoting
         self._turn = asyncio.Lock()

@@ -12,16 +12,16 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.keeper import files, postmaster, upstream
-from watchdog.keeper.cluster_state import Problem
+from watchdog.keeper.cluster_state import ReadinessProblem
 from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.protocol import ProtocolError
+from watchdog.keeper.protocol import PgProtocolError
 from watchdog.keeper.remote_login import MAY_REWIND, RemoteLogin
 from watchdog.keeper.replication import Replication
 from watchdog.keeper.route_finder import CONNECT_S, RouteFinder, VerifiedRoute
 from watchdog.keeper.rules import conninfo, routes, synchronous, topology
 from watchdog.keeper.rules.local_state import LocalState, MemberInfo
 from watchdog.keeper.rules.topology import ServerRoute
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.session import PgRefusedError, PgSession
 
 POLL_S: Final = 0.25
 INTERVAL_S: Final = 10.0
@@ -29,11 +29,11 @@ RETRY_S: Final = 2.0
 FAILURES_MIN: Final = 3
 """A failure is reported when this many probes in a row have seen it."""
 LOCAL_S: Final = 10.0
-ERRORS: Final = (OSError, RefusedError, ProtocolError, ValueError)
+ERRORS: Final = (OSError, PgRefusedError, PgProtocolError, ValueError)
 SOURCE: Final = "logins"
 REWIND: Final = "rewind_login_failed"
 
-Findings = dict[tuple[str, str], Problem]
+Findings = dict[tuple[str, str], ReadinessProblem]
 """By code and member."""
 
 
@@ -73,9 +73,9 @@ class LoginProbe:
         return replication.state.primary, replication.info.is_streaming, members
 
     @contextlib.asynccontextmanager
-    async def _session(self, server: Postmaster) -> AsyncIterator[Session]:
+    async def _session(self, server: Postmaster) -> AsyncIterator[PgSession]:
         async with asyncio.timeout(LOCAL_S):
-            with contextlib.closing(await Session.log_in(server, self._user)) as session:
+            with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
                 yield session
 
     async def probe(self) -> None:
@@ -129,7 +129,7 @@ class LoginProbe:
         findings: Findings,
     ) -> None:
         def found(code: str, cause: str, remedy: str) -> None:
-            findings[code, node] = Problem(code, cause, remedy)
+            findings[code, node] = ReadinessProblem(code, cause, remedy)
 
         replication = self._replication
         info, is_primary = replication.peers.get(node), node == replication.state.primary
@@ -191,7 +191,7 @@ class LoginProbe:
             local, topology.route_of(local.conninfo) if route == direct else route
         )
 
-    def _report(self, findings: Mapping[tuple[str, str], Problem]) -> None:
+    def _report(self, findings: Mapping[tuple[str, str], ReadinessProblem]) -> None:
         self._failures = Counter({key: self._failures[key] + 1 for key in findings})
         lasting = [findings[key] for key in sorted(findings) if self._failures[key] >= FAILURES_MIN]
         mild = [problem for problem in lasting if problem.code == REWIND and self._can_clone()]

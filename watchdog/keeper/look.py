@@ -1,6 +1,7 @@
 """Polls the local PostgreSQL server for its role, its WAL position and the state of its replay.
 
-Whatever the server answers, or does not, becomes a `Server`; `Looker.look` never raises.
+Whatever the server answers, or does not, becomes a `ServerState`; `ServerMonitor.look` never
+raises.
 """
 
 import asyncio
@@ -10,13 +11,19 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog.keeper import files, postmaster, wal
-from watchdog.keeper.informant import Informant
+from watchdog.keeper.informant import PostmasterRegistration
 from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.protocol import ProtocolError
+from watchdog.keeper.protocol import PgProtocolError
 from watchdog.keeper.rules import control, topology
 from watchdog.keeper.rules.durability import AWAITS_REPLAY, COMMITS_WAIT, CommitPolicy
-from watchdog.keeper.rules.server import INHERITED, Replay, Role, Server, position_of
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.rules.server import (
+    INHERITED,
+    ReplayState,
+    ServerRole,
+    ServerState,
+    position_of,
+)
+from watchdog.keeper.session import PgRefusedError, PgSession
 
 LOOK_S: Final = 5.0
 """Time limit of a poll."""
@@ -68,10 +75,12 @@ SIGNAL: Final = "standby.signal"
 """Every standby has this file."""
 
 
-class Looker:
+class ServerMonitor:
     """Polls the server of one data directory, over a connection that is kept."""
 
-    def __init__(self, data: str, user: str, informant: Informant | None = None) -> None:
+    def __init__(
+        self, data: str, user: str, informant: PostmasterRegistration | None = None
+    ) -> None:
         """`user`: the database user, who has the name of the directory's owner.
 
         `informant`: names the server to the guardian; None if that does not kill it.
@@ -79,12 +88,12 @@ class Looker:
         self._informant = informant
         self._data = Path(data)
         self._user = user
-        self._session: Session | None = None
+        self._session: PgSession | None = None
         self._login_due = 0.0
         self._refusal = ""
         """Why the last new connection was refused, while the open one still works."""
 
-    async def look(self) -> Server:
+    async def look(self) -> ServerState:
         """Poll once."""
         try:
             async with asyncio.timeout(LOOK_S):
@@ -96,32 +105,32 @@ class Looker:
                 return await self._look()
         except TimeoutError:
             self.close()
-            return Server(Role.STARTING, f"no answer within {LOOK_S:g} s")
-        except RefusedError as refused:
+            return ServerState(ServerRole.STARTING, f"no answer within {LOOK_S:g} s")
+        except PgRefusedError as refused:
             self.close()
-            role = Role.STARTING if refused.code in NOT_YET else Role.REFUSING
-            return Server(role, str(refused))
-        except (OSError, ProtocolError, ValueError) as error:
+            role = ServerRole.STARTING if refused.code in NOT_YET else ServerRole.REFUSING
+            return ServerState(role, str(refused))
+        except (OSError, PgProtocolError, ValueError) as error:
             self.close()
-            return Server(Role.STARTING, str(error))
+            return ServerState(ServerRole.STARTING, str(error))
 
-    async def _look(self) -> Server:
+    async def _look(self) -> ServerState:
         try:
             running = postmaster.find(self._data)
         except FileNotFoundError:
-            return Server(Role.ABSENT, f"there is no {self._data}")
+            return ServerState(ServerRole.ABSENT, f"there is no {self._data}")
         if running is None:
             self.close()
             return _absent(self._data)
         if running.is_stopping:
             self.close()  # a smart shutdown waits until all clients have left
-            return Server(Role.STARTING, "it is being stopped")
+            return ServerState(ServerRole.STARTING, "it is being stopped")
         found = await poll(await self._connect(running), self._data)
         if self._informant is not None:
-            await self._informant.tell(running.pid, is_primary=found.role is Role.PRIMARY)
+            await self._informant.tell(running.pid, is_primary=found.role is ServerRole.PRIMARY)
         return found._replace(why=self._refusal)
 
-    async def _connect(self, running: Postmaster) -> Session:
+    async def _connect(self, running: Postmaster) -> PgSession:
         now = asyncio.get_running_loop().time()
         if self._session is not None and now < self._login_due:
             return self._session
@@ -130,11 +139,11 @@ class Looker:
             if self._informant is not None and not (self._data / SIGNAL).exists():
                 # A primary must stop with the lease, also if it recovers or refuses the login.
                 await self._informant.tell(running.pid, is_primary=True)
-            self._session = await Session.log_in(running, self._user)
+            self._session = await PgSession.log_in(running, self._user)
             return self._session
         try:
-            (await Session.log_in(running, self._user)).close()
-        except (RefusedError, FileNotFoundError) as error:  # the latter: a deleted socket file
+            (await PgSession.log_in(running, self._user)).close()
+        except (PgRefusedError, FileNotFoundError) as error:  # the latter: a deleted socket file
             self._refusal = str(error)
         return self._session
 
@@ -155,7 +164,7 @@ class Looker:
             self._session = None
 
 
-async def poll(session: Session, data: Path) -> Server:
+async def poll(session: PgSession, data: Path) -> ServerState:
     """Query a running server. Raises OSError, RefusedError, ProtocolError, ValueError."""
     row = await session.ask(QUESTION)
     try:
@@ -165,7 +174,7 @@ async def poll(session: Session, data: Path) -> Server:
         raise ValueError("the server's answer lacks a value") from None
 
 
-def _server(facts: dict[str, Any], data: Path) -> Server:
+def _server(facts: dict[str, Any], data: Path) -> ServerState:
     settings = {
         "primary_conninfo": facts["conninfo"],
         "cluster_name": facts.get("cluster_name", ""),
@@ -174,8 +183,8 @@ def _server(facts: dict[str, Any], data: Path) -> Server:
     name = ""  # that of the node
     with contextlib.suppress(ValueError):
         name = topology.application_name(settings, name)
-    server = Server(
-        Role.PRIMARY,
+    server = ServerState(
+        ServerRole.PRIMARY,
         system=facts["system"] % (1 << 64),  # SQL shows it as a signed number
         apply_delay=facts["apply_delay"],
         policy=CommitPolicy(facts["names"], facts["waits"], name, facts["awaits_replay"]),
@@ -189,22 +198,22 @@ def _server(facts: dict[str, Any], data: Path) -> Server:
     replayed = position_of(facts["replayed"])
     position = max(replayed, position_of(facts["received"] or "0/0"))
     return server._replace(
-        role=Role.STANDBY,
+        role=ServerRole.STANDBY,
         timeline=wal.timeline_at(data, position, facts["segment_size"], facts["timeline"]),
         position=position,
         is_end_known=facts["received"] is not None,
         backlog=position - replayed,
-        replay=Replay(facts["replay"] or Replay.RUNNING),
+        replay=ReplayState(facts["replay"] or ReplayState.RUNNING),
         is_streaming=facts["streaming"],
     )
 
 
-def _absent(data: Path) -> Server:
+def _absent(data: Path) -> ServerState:
     """Describe a server that is down. Its files tell whether it was shut down cleanly."""
-    server = Server(Role.ABSENT, "it does not run")
+    server = ServerState(ServerRole.ABSENT, "it does not run")
     with contextlib.suppress(OSError, ValueError):
         found = files.control_of(data)
         if found.state == control.SHUT_DOWN:
             place = found.system, found.timeline, found.end
-            return Server(Role.ABSENT, server.why, *place, is_shut_down=True)
+            return ServerState(ServerRole.ABSENT, server.why, *place, is_shut_down=True)
     return server

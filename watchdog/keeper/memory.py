@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from watchdog import slots
 from watchdog.keeper.rules.durability import policy_of
-from watchdog.keeper.rules.line import Line, Memory
+from watchdog.keeper.rules.line import KeeperRecord, PrimaryRecord
 
 BOTH: Final = slots.SLOTS
 
@@ -31,7 +31,7 @@ class SlotFile:
         loaded = slots.choose(raw, self._cluster_id, self._node)
         self._seq, self._slot = loaded.seq, loaded.next_slot
         self._is_sound = loaded.fault is None
-        is_odd = loaded.fault not in (None, slots.Fault.BLANK)
+        is_odd = loaded.fault not in (None, slots.SlotDamage.BLANK)
         return loaded.payload, loaded.detail if is_odd else ""
 
     def write(self, payload: bytes) -> None:
@@ -47,26 +47,30 @@ class SlotFile:
         self._is_sound = True
 
 
-class MemoryFile:
+class KeeperStateFile:
     """The file of the keeper."""
 
     def __init__(self, descriptor: int, cluster_id: bytes, node: str) -> None:
         self._file = SlotFile(descriptor, cluster_id, node)
 
-    def load(self) -> tuple[Memory, str]:
+    def load(self) -> tuple[KeeperRecord, str]:
         """Return what was stored, and what is wrong with the file. Raises OSError."""
         payload, fault = self._file.read()
         return _read(payload), fault
 
-    def save(self, memory: Memory) -> None:
+    def save(self, memory: KeeperRecord) -> None:
         """Make it durable. Raises OSError."""
         self._file.write(json.dumps(memory._asdict(), ensure_ascii=False).encode())
 
 
-def _read(payload: bytes | None) -> Memory:
+def _read(payload: bytes | None) -> KeeperRecord:
     if payload is None:
-        return Memory()
+        return KeeperRecord()
     values: dict[str, Any] = json.loads(payload)
-    known = {key: values[key] for key in Memory._fields if key in values}  # an old file has fewer
+    known = {
+        key: values[key] for key in KeeperRecord._fields if key in values
+    }  # an old file has fewer
     known["policy"] = policy_of(values.get("policy"))
-    return Memory(**known | {"line": Line(*values["line"]) if values["line"] else None})
+    return KeeperRecord(
+        **known | {"line": PrimaryRecord(*values["line"]) if values["line"] else None}
+    )

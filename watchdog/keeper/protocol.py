@@ -22,18 +22,18 @@ _LENGTH: Final = struct.Struct("!i")
 _COUNT: Final = struct.Struct("!h")
 
 
-class ProtocolError(Exception):
+class PgProtocolError(Exception):
     """The bytes are not those of a PostgreSQL server."""
 
 
-class Message(NamedTuple):
+class PgMessage(NamedTuple):
     """One message of the server."""
 
     kind: bytes
     body: bytes
 
 
-class Refusal(NamedTuple):
+class PgErrorResponse(NamedTuple):
     """The server has refused something: SQLSTATE, and the text for people."""
 
     code: str
@@ -57,23 +57,23 @@ def question(text: str) -> bytes:
     return _HEAD.pack(b"Q", _LENGTH.size + len(body)) + body
 
 
-class Splitter:
+class PgMessageSplitter:
     """Splits the bytes of a connection into messages."""
 
     def __init__(self) -> None:
         self._rest = b""
 
-    def feed(self, data: bytes) -> Iterator[Message]:
+    def feed(self, data: bytes) -> Iterator[PgMessage]:
         """Yield each message that is complete now. Raises ProtocolError."""
         self._rest += data
         while len(self._rest) >= _HEAD.size:
             kind, length = _HEAD.unpack_from(self._rest)
             if not _LENGTH.size <= length <= MESSAGE_SIZE_MAX:
-                raise ProtocolError(f"a message of {length} bytes")
+                raise PgProtocolError(f"a message of {length} bytes")
             if len(self._rest) <= length:
                 return
             body, self._rest = self._rest[_HEAD.size : length + 1], self._rest[length + 1 :]
-            yield Message(kind, body)
+            yield PgMessage(kind, body)
 
 
 def row(body: bytes) -> tuple[str | None, ...]:
@@ -86,16 +86,16 @@ def row(body: bytes) -> tuple[str | None, ...]:
             (length,) = _LENGTH.unpack_from(body, at)
             at += _LENGTH.size
             if at + length > len(body):
-                raise ProtocolError("a row that cannot be read: a value is truncated")
+                raise PgProtocolError("a row that cannot be read: a value is truncated")
             values.append(None if length < 0 else body[at : at + length].decode())
             at += max(length, 0)
     except (struct.error, UnicodeDecodeError) as error:
-        raise ProtocolError(f"a row that cannot be read: {error}") from None
+        raise PgProtocolError(f"a row that cannot be read: {error}") from None
     return tuple(values)
 
 
-def refusal(body: bytes) -> Refusal:
+def refusal(body: bytes) -> PgErrorResponse:
     """Return code and text of an ERROR."""
     parts = (part.decode(errors="replace") for part in body.split(b"\0") if part)
     fields = {part[0]: part[1:] for part in parts}
-    return Refusal(fields.get("C", ""), " ".join(fields.get("M", "no reason").split()))
+    return PgErrorResponse(fields.get("C", ""), " ".join(fields.get("M", "no reason").split()))

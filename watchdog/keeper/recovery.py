@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.keeper.look import IS_CONFLICT, poll
-from watchdog.keeper.rules.server import Replay, Role, Server
-from watchdog.keeper.session import Session
+from watchdog.keeper.rules.server import ReplayState, ServerRole, ServerState
+from watchdog.keeper.session import PgSession
 
 POLL_S: Final = 0.005
 REPLAY_S: Final = 1.0
@@ -31,7 +31,7 @@ WHERE backend_type = 'client backend' AND (xact_start IS NOT NULL OR backend_xmi
 request would not end one that is idle."""
 
 
-async def stop_receiver(session: Session) -> None:
+async def stop_receiver(session: PgSession) -> None:
     """Terminate the WAL receiver, which flushes what it has written.
 
     A reload is not enough: the startup process restarts the receiver only when it needs more WAL.
@@ -43,22 +43,24 @@ async def stop_receiver(session: Session) -> None:
         await asyncio.sleep(POLL_S)
 
 
-async def final_position(session: Session, data: Path) -> Server:
+async def final_position(session: PgSession, data: Path) -> ServerState:
     """Poll a standby whose `primary_conninfo` leads nowhere, once it has stopped receiving."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + REPLAY_S
     while True:
         await stop_receiver(session)
         server = await poll(session, data)
-        if server.role is not Role.STANDBY:
+        if server.role is not ServerRole.STANDBY:
             raise ValueError("the server is not a standby")
-        is_held_up = server.replay not in (Replay.IDLE, Replay.RUNNING) or loop.time() > deadline
+        is_held_up = (
+            server.replay not in (ReplayState.IDLE, ReplayState.RUNNING) or loop.time() > deadline
+        )
         if not server.is_streaming and (server.is_end_known or is_held_up):
             return server
         await asyncio.sleep(POLL_S)
 
 
-async def wait_for_wal(session: Session, data: Path, position: int) -> None:
+async def wait_for_wal(session: PgSession, data: Path, position: int) -> None:
     """Wait until the standby has flushed `position`. Raises TimeoutError if it stalls."""
     loop = asyncio.get_running_loop()
     reached, deadline = 0, 0.0
@@ -71,7 +73,7 @@ async def wait_for_wal(session: Session, data: Path, position: int) -> None:
         await asyncio.sleep(POLL_S)
 
 
-async def promote(session: Session) -> None:
+async def promote(session: PgSession) -> None:
     """Promote the standby and wait for it. The request ends a pause and a delay by itself."""
     if await session.ask(IN_RECOVERY) == ("t",):
         await session.ask("SELECT pg_promote(false)")

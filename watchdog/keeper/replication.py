@@ -17,7 +17,7 @@ from watchdog.keeper.rules import conninfo, local_state, routes, slots, topology
 from watchdog.keeper.rules.local_state import LocalState, MemberInfo
 from watchdog.keeper.rules.replay import NO_DELAY
 from watchdog.keeper.rules.server import INHERITED
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.session import PgRefusedError, PgSession
 
 APPLY_DELAY: Final = "recovery_min_apply_delay"
 SUSPENDED: Final = "0us"
@@ -49,7 +49,7 @@ class Replication:
         """A backend whose statement may still be running after a timeout."""
         self._followed = ""
 
-    async def follow(self, session: Session, server: Postmaster, node: str) -> bool:
+    async def follow(self, session: PgSession, server: Postmaster, node: str) -> bool:
         """Configure streaming from `node`. Return True if the configuration had to change."""
         del server
         if node not in self.servers:
@@ -62,7 +62,7 @@ class Replication:
             self._frozen_start, self._followed = None, node
             return wanted != local
 
-    async def disconnect(self, session: Session, server: Postmaster) -> None:
+    async def disconnect(self, session: PgSession, server: Postmaster) -> None:
         """Configure an unreachable host. The caller stops a WAL receiver that is still running."""
         async with self.locked(session) as local:
             self._frozen_start = local.started_at
@@ -71,14 +71,14 @@ class Replication:
             # Always written: the file may have a value that the server has not loaded yet.
             await self.change(session, local.after({"primary_conninfo": ""}), wanted)
 
-    async def prepare_promotion(self, session: Session) -> None:
+    async def prepare_promotion(self, session: PgSession) -> None:
         """Create the slots of the other members. `SlotMaintainer` repeats and reports a failure."""
-        with contextlib.suppress(RefusedError, ValueError):
+        with contextlib.suppress(PgRefusedError, ValueError):
             async with self.locked(session) as local:
                 self._frozen_start = local.started_at
                 created = {}
                 for node, name in local.stored.slots.items():
-                    with contextlib.suppress(RefusedError):
+                    with contextlib.suppress(PgRefusedError):
                         await session.ask(CREATE_SLOT.format(conninfo.literal(name), "true"))
                         created[node] = name
                 up = {node for node, info in self.peers.items() if info.is_up} - {self._followed}
@@ -94,12 +94,12 @@ class Replication:
                 available = [name for node, name in created.items() if node in up]
                 await self.change(session, local, slots.awaiting(wanted, (), available))
 
-    async def configure(self, session: Session, values: Mapping[str, str | None]) -> None:
+    async def configure(self, session: PgSession, values: Mapping[str, str | None]) -> None:
         """Change settings durably and reload them. None removes an earlier change."""
         async with self.locked(session):
             await alter_system.apply(session, values)
 
-    async def set_apply_delay(self, session: Session, value: str) -> None:
+    async def set_apply_delay(self, session: PgSession, value: str) -> None:
         """Suspend `recovery_min_apply_delay`, or restore it unless an operator has changed it."""
         if value == NO_DELAY:
             await self.configure(session, {APPLY_DELAY: SUSPENDED})
@@ -108,12 +108,12 @@ class Replication:
 
     # --- for the background tasks
 
-    async def read(self, session: Session) -> LocalState:
+    async def read(self, session: PgSession) -> LocalState:
         """Return the state of the server."""
         return local_state.parse(self.node, await session.ask(local_state.QUERY))
 
     @contextlib.asynccontextmanager
-    async def locked(self, session: Session) -> AsyncIterator[LocalState]:
+    async def locked(self, session: PgSession) -> AsyncIterator[LocalState]:
         """Yield the state of the server, which no other task changes meanwhile."""
         async with self._lock:
             if self._interrupted_pid:
@@ -126,7 +126,7 @@ class Replication:
                 self._interrupted_pid = local.backend_pid
                 raise
 
-    async def change(self, session: Session, local: LocalState, wanted: LocalState) -> None:
+    async def change(self, session: PgSession, local: LocalState, wanted: LocalState) -> None:
         """Apply the difference, within `locked`. What is to be remembered is stored first."""
         names = sorted(wanted.settings, key=lambda name: name != topology.SETTING)
         changed = [name for name in names if wanted.settings[name] != local.settings[name]]

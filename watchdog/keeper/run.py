@@ -1,4 +1,4 @@
-"""Keeper: looks at the server, stores the line, and reports to the node process.
+"""Looks at the server, stores the line, and reports to the node process.
 
 `judge` decides. Here are the order and the waits: a line is on the disk before a note says so.
 """
@@ -11,31 +11,31 @@ from typing import Any, Final, Protocol
 
 from lifecheck.node_link import NodeLink
 from watchdog import clock
-from watchdog.keeper.cluster_state import ClusterState, Problem
-from watchdog.keeper.memory import MemoryFile
-from watchdog.keeper.protocol import ProtocolError
-from watchdog.keeper.rules.council import Council, Delegate
-from watchdog.keeper.rules.judge import Judge, Statement
-from watchdog.keeper.rules.line import Memory, words
+from watchdog.keeper.cluster_state import ClusterState, ReadinessProblem
+from watchdog.keeper.memory import KeeperStateFile
+from watchdog.keeper.protocol import PgProtocolError
+from watchdog.keeper.rules.council import ClusterView, PeerView
+from watchdog.keeper.rules.judge import EligibilityReport, PrimaryValidator
+from watchdog.keeper.rules.line import KeeperRecord, words
 from watchdog.keeper.rules.orders import (
     AwaitLease,
     Detach,
+    DetachResult,
     Order,
     Promote,
-    Register,
+    RegisterPromotion,
     Rejoin,
-    Resume,
+    RestartPrimary,
     ShutDown,
-    Start,
-    Stopped,
+    StartStandby,
 )
 from watchdog.keeper.rules.orders import words as words_of
-from watchdog.keeper.rules.server import Server
-from watchdog.keeper.servers import Servers
-from watchdog.keeper.session import RefusedError
+from watchdog.keeper.rules.server import ServerState
+from watchdog.keeper.servers import ServerMembers
+from watchdog.keeper.session import PgRefusedError
 from watchdog.log.writer import LogWriter
 from watchdog.plan import IpcPlan
-from watchdog.plan_feed import Delivery, Feed
+from watchdog.plan_feed import PlanFeed, PlanUpdate
 
 NAME: Final = "keeper"
 """Under this name the node process knows it."""
@@ -48,30 +48,30 @@ VALID_MS: Final = 15_000
 AGAIN_S: Final = 0.2
 """Pause before the same order is repeated. It doubles with each failure."""
 AGAIN_MAX_S: Final = 30.0
-LONG: Final = (ShutDown, Resume, Start, Rejoin)
+LONG: Final = (ShutDown, RestartPrimary, StartStandby, Rejoin)
 """Orders that may take long, or need an operator after a failure."""
 LOG_REMEDY: Final = "it is retried; see the logs of quorumdog and PostgreSQL"
 ANSWER_S: Final = 2.0
 """How long a standby is waited for that has a keeper, but does not answer."""
 
 
-class Eyes(Protocol):
+class Monitor(Protocol):
     """What looks at the server."""
 
-    async def look(self) -> Server:
+    async def look(self) -> ServerState:
         """Look once."""
 
     async def rest(self, seconds: float) -> None:
         """Wait for the next look."""
 
 
-class Hand(Protocol):
+class Controller(Protocol):
     """What acts on the server."""
 
-    async def look(self) -> Server:
+    async def look(self) -> ServerState:
         """Look once, beside the regular looks."""
 
-    async def carry_out(self, order: Order, is_wanted: Callable[[], bool]) -> Stopped | None:
+    async def carry_out(self, order: Order, is_wanted: Callable[[], bool]) -> DetachResult | None:
         """Run `order` and wait for it. Raises OSError, RefusedError, ProtocolError, ValueError."""
 
     async def allow_vips(self, epoch: int) -> None:
@@ -82,7 +82,7 @@ class Hand(Protocol):
         """What is being done now; "" if there is nothing to say."""
 
 
-class Surveyor(Protocol):
+class StatsSource(Protocol):
     """What collects the facts for `status`."""
 
     async def look(self, now_ms: int) -> dict[str, Any]:
@@ -94,18 +94,18 @@ class Keeper:
 
     def __init__(
         self,
-        judge: Judge,
-        file: MemoryFile,
-        eyes: Eyes | None,
+        judge: PrimaryValidator,
+        file: KeeperStateFile,
+        eyes: Monitor | None,
         log: LogWriter,
-        hand: Hand | None = None,
-        surveyor: Surveyor | None = None,
-        servers: Servers | None = None,
+        hand: Controller | None = None,
+        surveyor: StatsSource | None = None,
+        servers: ServerMembers | None = None,
         state: ClusterState | None = None,
     ) -> None:
         self._state = state or ClusterState()
         self._state.on_publish = self._report
-        self._servers = servers or Servers()
+        self._servers = servers or ServerMembers()
         self._judge = judge
         self._file = file
         self._eyes = eyes
@@ -114,7 +114,7 @@ class Keeper:
         self._log = log
         self._link: NodeLink | None = None
         self._has_looked = eyes is None
-        self._reported: Statement | None = None
+        self._reported: EligibilityReport | None = None
         self._progress: Callable[[], str] = str
         """What a long order does, for `status`."""
         self._may_save = asyncio.Event()
@@ -126,7 +126,7 @@ class Keeper:
         self._nap: asyncio.Timeout | None = None
         """The present wait for the next look."""
 
-    async def run(self, ipc: IpcPlan, feed: Feed | None = None) -> None:
+    async def run(self, ipc: IpcPlan, feed: PlanFeed | None = None) -> None:
         """Work until SIGTERM."""
         stopped = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopped.set)
@@ -147,12 +147,12 @@ class Keeper:
                 task.cancel()
         self._log.info("stopped")
 
-    def _take_plan(self, delivery: Delivery) -> None:
+    def _take_plan(self, delivery: PlanUpdate) -> None:
         assert self._link is not None, "a reload before the start"
         self._link.change(delivery.plan.node.ipc.authkey_file, REPEAT_S)
         self._log.use_json(is_json=delivery.plan.node.log_json)
 
-    async def _watch(self, eyes: Eyes) -> None:
+    async def _watch(self, eyes: Monitor) -> None:
         """Look at the server again and again."""
         while True:
             async with self._polling:
@@ -161,7 +161,7 @@ class Keeper:
             self._go_on()
             await self._rest(eyes)
 
-    async def _rest(self, eyes: Eyes) -> None:
+    async def _rest(self, eyes: Monitor) -> None:
         """Wait for the next look: less if a successor must prove its position meanwhile."""
         if self._judge.is_urgent:
             await eyes.rest(SOON_S)
@@ -171,7 +171,7 @@ class Keeper:
                 await eyes.rest(EVERY_S)
         self._nap = None
 
-    async def _tell(self, surveyor: Surveyor) -> None:
+    async def _tell(self, surveyor: StatsSource) -> None:
         """Send what `status` shows of the server, as an answer that needs no question."""
         while True:
             found = await surveyor.look(clock.now_ms())
@@ -188,7 +188,7 @@ class Keeper:
             if wanted is not None:
                 await self._save(wanted)
 
-    async def _save(self, wanted: Memory) -> None:
+    async def _save(self, wanted: KeeperRecord) -> None:
         try:
             await asyncio.to_thread(self._file.save, wanted)
         except OSError as error:
@@ -198,7 +198,7 @@ class Keeper:
         self._log.info("line_stored", line=words(wanted.line), fork=wanted.fork)
         self._go_on()  # newer facts may have come meanwhile
 
-    async def _obey(self, hand: Hand) -> None:
+    async def _obey(self, hand: Controller) -> None:
         """Carry out one order after the other. The backoff of one never delays another."""
         loop = asyncio.get_running_loop()
         last: Order | None = None
@@ -223,7 +223,7 @@ class Keeper:
                 loop.call_later(ANSWER_S, self._wait_no_longer, order.epoch)
             self._go_on()
 
-    async def _execute(self, hand: Hand, order: Order) -> bool:
+    async def _execute(self, hand: Controller, order: Order) -> bool:
         """Return True if the order succeeded. The rules get its outcome together with a poll."""
         before, result, failure = self._judge.council, None, ""
 
@@ -237,11 +237,11 @@ class Keeper:
         self._progress = (lambda: hand.progress) if isinstance(order, LONG) else str
         try:
             result = await hand.carry_out(order, is_wanted)
-        except (OSError, RefusedError, ProtocolError, ValueError) as error:
+        except (OSError, PgRefusedError, PgProtocolError, ValueError) as error:
             failure = str(error) or type(error).__name__
         self._progress = str
         self._log_outcome(order, failure)
-        if not isinstance(order, Register | AwaitLease):  # these do not change the server
+        if not isinstance(order, RegisterPromotion | AwaitLease):  # these do not change the server
             async with self._polling:
                 self._judge.looked(await hand.look(), clock.now_ms())
         if failure:
@@ -251,7 +251,9 @@ class Keeper:
         return not failure
 
     def _log_outcome(self, order: Order, failure: str) -> None:
-        problem = Problem("order_failed", f"cannot {words_of(order)}: {failure}", LOG_REMEDY)
+        problem = ReadinessProblem(
+            "order_failed", f"cannot {words_of(order)}: {failure}", LOG_REMEDY
+        )
         self._state.set_problems("orders", [problem] if failure else [])
         if failure:
             self._log.warning("order_failed", order=words_of(order), why=failure)
@@ -259,7 +261,7 @@ class Keeper:
         more = {"why": order.why, "lost": order.lost} if isinstance(order, Promote) else {}
         self._log.info("order_done", order=words_of(order), **more)
 
-    async def _allow_vips(self, hand: Hand) -> None:
+    async def _allow_vips(self, hand: Controller) -> None:
         while True:
             await self._may_allow_vips.wait()
             self._may_allow_vips.clear()
@@ -330,17 +332,17 @@ class Keeper:
             self._go_on()
 
 
-def council_of(push: dict[str, Any]) -> Council:
+def council_of(push: dict[str, Any]) -> ClusterView:
     """Return the facts in a message of the node process."""
     others = tuple(
-        Delegate(**{key: row[key] for key in Delegate._fields}) for row in push["others"]
+        PeerView(**{key: row[key] for key in PeerView._fields}) for row in push["others"]
     )
-    facts = {key: push[key] for key in Council._fields if key in push and key != "others"}
+    facts = {key: push[key] for key in ClusterView._fields if key in push and key != "others"}
     facts["coming"] = tuple((name, weight) for name, weight in push.get("coming", ()))
-    return Council(others=others, **facts)
+    return ClusterView(others=others, **facts)
 
 
-def body_of(said: Statement) -> dict[str, object]:
+def body_of(said: EligibilityReport) -> dict[str, object]:
     """Return the native request that carries the report."""
     own = {
         "verdict": "alive",

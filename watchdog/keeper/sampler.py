@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog.keeper import postmaster, start_check
-from watchdog.keeper.cluster_state import Problem
+from watchdog.keeper.cluster_state import ReadinessProblem
 from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.protocol import ProtocolError
+from watchdog.keeper.protocol import PgProtocolError
 from watchdog.keeper.rules import readiness, survey, synchronous
 from watchdog.keeper.rules.readiness import ServerSettings
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.session import PgRefusedError, PgSession
 
 TIMEOUT_S: Final = 5.0
 LOGIN_EVERY_MS: Final = 10_000
@@ -30,11 +30,11 @@ class ServerSampler:
     def __init__(self, data: Path, user: str) -> None:
         self._data = data
         self._user = user
-        self._session: Session | None = None
+        self._session: PgSession | None = None
         self._login_due_ms = 0
         self._loaded_at: str | None = None
         self.server: Postmaster | None = None
-        self.failure: Problem | None = None
+        self.failure: ReadinessProblem | None = None
         self.settings = ServerSettings()
         """Kept while the server is down, because they may be the cause."""
 
@@ -48,28 +48,30 @@ class ServerSampler:
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 loaded_at = self._loaded_at
-                with contextlib.suppress(ConnectionError, RefusedError):  # it may have restarted
+                with contextlib.suppress(ConnectionError, PgRefusedError):  # it may have restarted
                     found = await self._query()
                 if not found or self._loaded_at != loaded_at or now_ms >= self._login_due_ms:
                     self._login_due_ms = now_ms
                     await self._log_in(self.server)
                     found = await self._query()
                     self._login_due_ms = now_ms + LOGIN_EVERY_MS
-        except RefusedError as refused:
+        except PgRefusedError as refused:
             self.failure = readiness.login_refused(refused.code, str(refused))
             if refused.code.startswith(SHUTDOWN_OR_STARTUP):
                 self.failure = readiness.NOT_ACCEPTING
-        except (OSError, ProtocolError, ValueError):
+        except (OSError, PgProtocolError, ValueError):
             self.failure = readiness.UNRESPONSIVE
         return found
 
-    def _find(self) -> Problem | None:
+    def _find(self) -> ReadinessProblem | None:
         try:
             self.server = postmaster.find(self._data)
         except OSError as error:
             self.server = None
             cause = f"cannot read {self._data}: {error.strerror}"
-            return Problem("data_unreadable", cause, "mount or restore it, then restart quorumdog")
+            return ReadinessProblem(
+                "data_unreadable", cause, "mount or restore it, then restart quorumdog"
+            )
         if self.server is None:
             return readiness.DOWN
         if self.server.is_warm_standby:
@@ -92,7 +94,7 @@ class ServerSampler:
 
     async def _log_in(self, server: Postmaster) -> None:
         """Keep the old session if this fails, so that `status` still has its figures."""
-        session = await Session.log_in(server, self._user)
+        session = await PgSession.log_in(server, self._user)
         with contextlib.ExitStack() as undo:
             undo.callback(session.close)
             running, superuser = await session.ask(readiness.RUNNING_SETTINGS)

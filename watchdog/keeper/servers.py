@@ -1,11 +1,11 @@
-"""Servers: the nodes with a database server, as they change while the keeper runs."""
+"""The nodes with a database server, as they change while the keeper runs."""
 
 from collections.abc import Iterable
 
 from watchdog.plan import MemberPlan
 
 
-class Servers:
+class ServerMembers:
     """Begins with the members of the plan, then follows the node process."""
 
     def __init__(self, members: Iterable[MemberPlan] = ()) -> None:

@@ -10,7 +10,7 @@ from typing import Final, Self
 
 from watchdog.keeper import protocol
 from watchdog.keeper.postmaster import ABSTRACT, Postmaster
-from watchdog.keeper.protocol import Message, ProtocolError, Refusal, Splitter
+from watchdog.keeper.protocol import PgErrorResponse, PgMessage, PgMessageSplitter, PgProtocolError
 from watchdog.keeper.rules import session_settings
 
 DATABASE: Final = "postgres"
@@ -18,29 +18,29 @@ CHUNK: Final = 4096
 INSUFFICIENT_PRIVILEGE: Final = "42501"
 
 
-class RefusedError(Exception):
+class PgRefusedError(Exception):
     """The server answers, and refuses: the login or the question."""
 
-    def __init__(self, refusal: Refusal) -> None:
+    def __init__(self, refusal: PgErrorResponse) -> None:
         """`refusal`: in the words of the server."""
         super().__init__(refusal.text)
         self.code = refusal.code
 
 
-class Session:
+class PgSession:
     """A logged-in connection. All waits are limited by the caller."""
 
     def __init__(self, connection: socket.socket) -> None:
         """Use `log_in`."""
         self._connection = connection
-        self._splitter = Splitter()
+        self._splitter = PgMessageSplitter()
 
     @classmethod
     async def log_in(cls, server: Postmaster, user: str, *, replication: bool = False) -> Self:
         """Connect and log in. Raises RefusedError, OSError, ProtocolError."""
         try:
             return await cls._log_in(server, user, replication=replication, is_superuser=True)
-        except RefusedError as refused:
+        except PgRefusedError as refused:
             if refused.code != INSUFFICIENT_PRIVILEGE:
                 raise
         return await cls._log_in(server, user, replication=replication, is_superuser=False)
@@ -78,30 +78,30 @@ class Session:
     async def _answer(self) -> tuple[str | None, ...]:
         """Read until the server waits for the next question."""
         first: tuple[str | None, ...] = ()
-        refused: Refusal | None = None
+        refused: PgErrorResponse | None = None
         while True:
             data = await self._receive()
             if not data:
                 # After an error at the login the server closes without another word.
                 if refused is not None:
-                    raise RefusedError(refused)
+                    raise PgRefusedError(refused)
                 raise ConnectionResetError("the server has closed the connection")
             for message in self._splitter.feed(data):
                 match message:
-                    case Message(protocol.ROW, body):
+                    case PgMessage(protocol.ROW, body):
                         first = first or protocol.row(body)
-                    case Message(protocol.ERROR, body):
+                    case PgMessage(protocol.ERROR, body):
                         refused = protocol.refusal(body)
-                    case Message(protocol.AUTHENTICATION, body) if body != protocol.LET_IN:
-                        raise RefusedError(Refusal("28P01", "it asks for a password"))
-                    case Message(protocol.READY, _):
+                    case PgMessage(protocol.AUTHENTICATION, body) if body != protocol.LET_IN:
+                        raise PgRefusedError(PgErrorResponse("28P01", "it asks for a password"))
+                    case PgMessage(protocol.READY, _):
                         if refused is not None:
-                            raise RefusedError(refused)
+                            raise PgRefusedError(refused)
                         return first
 
     async def ended(self) -> None:
         """Return when the server has closed the connection. Cancel it before the next question."""
-        with contextlib.suppress(OSError, ProtocolError):
+        with contextlib.suppress(OSError, PgProtocolError):
             while data := await self._receive():
                 for _ in self._splitter.feed(data):
                     """A notice, or a changed setting."""

@@ -15,8 +15,8 @@ from typing import Final
 from watchdog.keeper import files, postmaster
 from watchdog.keeper.cancellation import while_wanted
 from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.rules.control import SHUT_DOWN, Control
-from watchdog.keeper.session import Session
+from watchdog.keeper.rules.control import SHUT_DOWN, ControlData
+from watchdog.keeper.session import PgSession
 
 WRITERS: Final = """
 SELECT count(*), coalesce(max(extract(epoch FROM clock_timestamp() - xact_start)) * 1000, 0)::bigint
@@ -50,7 +50,7 @@ async def shut_down(
     drain_s: float,
     tell: Callable[[str], None],
     is_wanted: Callable[[], bool],
-) -> Control:
+) -> ControlData:
     """Return what the server has written last. `tell` gets the progress.
 
     Raises OSError, ValueError, RefusedError, ProtocolError.
@@ -72,7 +72,7 @@ async def _prepare(
     server: Postmaster, user: str, drain_s: float, tell: Callable[[str], None]
 ) -> list[int]:
     """Return the pids of the logical WAL senders."""
-    session = await Session.log_in(server, user)
+    session = await PgSession.log_in(server, user)
     try:
         tell("writes a checkpoint")
         await session.ask("CHECKPOINT")
@@ -85,7 +85,7 @@ async def _prepare(
         session.close()
 
 
-async def _drain(session: Session, limit_s: float) -> float:
+async def _drain(session: PgSession, limit_s: float) -> float:
     """Wait until the transactions that are open now have ended. Return the time in seconds."""
     loop = asyncio.get_running_loop()
     begun = loop.time()

@@ -5,13 +5,13 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from watchdog.keeper.cluster_state import Problem
+from watchdog.keeper.cluster_state import ReadinessProblem
 from watchdog.keeper.replication import CREATE_SLOT, Replication
 from watchdog.keeper.rules import slots
 from watchdog.keeper.rules.conninfo import literal
 from watchdog.keeper.rules.local_state import LocalState, MemberInfo
 from watchdog.keeper.rules.slots import ReplicationSlot
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.session import PgRefusedError, PgSession
 
 SLOTS: Final = """
 SELECT coalesce(json_agg(json_build_array(
@@ -56,7 +56,7 @@ class SlotMaintainer:
         now = asyncio.get_running_loop().time()
         return now - self._since.setdefault(condition, self._earlier.get(condition, now))
 
-    async def maintain(self, session: Session) -> None:
+    async def maintain(self, session: PgSession) -> None:
         """One pass. It also publishes the state of the server."""
         replication, state = self._replication, self._replication.state
         async with replication.locked(session) as local:
@@ -78,7 +78,7 @@ class SlotMaintainer:
             replication.publish(replication.info.describing(wanted))
             state.set_problems("slots", problems)
 
-    async def _read(self, session: Session) -> tuple[list[ReplicationSlot], int | None]:
+    async def _read(self, session: PgSession) -> tuple[list[ReplicationSlot], int | None]:
         rows, kept, maximum, feedback = (value or "" for value in await session.ask(SLOTS))
         self._has_feedback = feedback == "on"
         found = [
@@ -89,11 +89,11 @@ class SlotMaintainer:
 
     async def _on_primary(
         self,
-        session: Session,
+        session: PgSession,
         local: LocalState,
         found: Sequence[ReplicationSlot],
         limit_mib: int | None,
-        problems: list[Problem],
+        problems: list[ReadinessProblem],
     ) -> LocalState:
         active = {slot.name for slot in found if slot.is_active}
         for slot in found:
@@ -104,14 +104,16 @@ class SlotMaintainer:
             try:
                 await session.ask(CREATE_SLOT.format(literal(name), "false"))
                 free.append(name)
-            except RefusedError as error:
+            except PgRefusedError as error:
                 cause = f"cannot create replication slot {name}: {error}"
-                problems.append(Problem("slot_missing", cause, "raise max_replication_slots"))
+                problems.append(
+                    ReadinessProblem("slot_missing", cause, "raise max_replication_slots")
+                )
         listed = slots.names_in(local.settings[slots.AWAITED])
         kept = [name for name in listed if name not in {*local.stored.retired_slots} - active]
         failover = [slot.name for slot in found if slot.is_failover and not slot.is_invalid]
         problems += [
-            Problem(
+            ReadinessProblem(
                 "logical_decoding_waits",
                 f"logical decoding waits for the inactive replication slot {name}",
                 f"start its standby, or remove it from {slots.AWAITED}",
@@ -129,7 +131,7 @@ class SlotMaintainer:
 
     async def _on_standby(
         self,
-        session: Session,
+        session: PgSession,
         local: LocalState,
         found: Sequence[ReplicationSlot],
         primary: MemberInfo,
@@ -152,7 +154,7 @@ class SlotMaintainer:
 
     def _foreign_problems(
         self, local: LocalState, found: Sequence[ReplicationSlot], limit_mib: int | None
-    ) -> Iterator[Problem]:
+    ) -> Iterator[ReadinessProblem]:
         for slot in found:
             is_copy = local.is_standby and slot.is_synced
             if slot.idle_s < slots.ABANDONED_S or is_copy or slots.is_member_slot(local, slot):
@@ -165,7 +167,7 @@ class SlotMaintainer:
                 harm = "retains more WAL than wal_keep_size"
             else:
                 continue
-            yield Problem(
+            yield ReadinessProblem(
                 "slot_abandoned",
                 f"the inactive replication slot {slot.name} {harm}",
                 f"reconnect its client, or run pg_drop_replication_slot('{slot.name}') on "
@@ -174,14 +176,14 @@ class SlotMaintainer:
 
     def _sync_problems(
         self, local: LocalState, found: Sequence[ReplicationSlot], primary: MemberInfo
-    ) -> Iterator[Problem]:
+    ) -> Iterator[ReadinessProblem]:
         synced = {slot.name for slot in found if slot.is_synced and not slot.is_invalid}
         is_on = local.settings["sync_replication_slots"] == "on"
         is_configured = is_on and self._has_feedback and local.slot
         for name in sorted({*primary.failover_slots} - synced):
             patience_s = SYNC_S if is_configured else slots.ABANDONED_S
             if self._duration_s(f"unsynced {name}") >= patience_s:
-                yield Problem(
+                yield ReadinessProblem(
                     "failover_slot_not_synced",
                     f"failover slot {name} would be lost in a failover to {local.node}",
                     "let its consumer catch up, and look for slot synchronization in the server log"

@@ -9,10 +9,10 @@ from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from watchdog.keeper.cluster_state import Problem
+from watchdog.keeper.cluster_state import ReadinessProblem
 from watchdog.keeper.rules import requirements
 from watchdog.keeper.rules.conninfo import literal
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.session import PgRefusedError, PgSession
 
 ERRORS: Final = """
 SELECT (SELECT concat_ws(': ', name, error) FROM pg_file_settings f
@@ -34,8 +34,8 @@ IS_READABLE: Final = "SELECT pg_read_binary_file({}, 0, 0, true) IS NOT NULL"
 
 
 async def problems(
-    session: Session, data: Path, running: Mapping[str, str], in_files: Mapping[str, str]
-) -> tuple[Problem, ...]:
+    session: PgSession, data: Path, running: Mapping[str, str], in_files: Mapping[str, str]
+) -> tuple[ReadinessProblem, ...]:
     """Needs a superuser. Raises OSError, RefusedError, ProtocolError, ValueError."""
     setting, rule, libraries = await session.ask(ERRORS)
     found = []
@@ -53,8 +53,8 @@ async def problems(
 
 
 async def _tls_problems(
-    session: Session, data: Path, settings: Mapping[str, str]
-) -> AsyncIterator[Problem]:
+    session: PgSession, data: Path, settings: Mapping[str, str]
+) -> AsyncIterator[ReadinessProblem]:
     for name, path in requirements.tls_files(settings).items():
         if not await _is_readable(session, path):
             remedy = "restore the file, and let the owner of the data directory read it"
@@ -64,10 +64,10 @@ async def _tls_problems(
             yield _invalid(f"{name} {path} has group or world access", remedy)
 
 
-async def _is_readable(session: Session, path: str) -> bool:
+async def _is_readable(session: PgSession, path: str) -> bool:
     try:
         return await session.ask(IS_READABLE.format(literal(path))) == ("t",)
-    except RefusedError:
+    except PgRefusedError:
         return False
 
 
@@ -78,5 +78,7 @@ def _is_exposed(key: Path) -> bool:
     return False
 
 
-def _invalid(cause: str, remedy: str) -> Problem:
-    return Problem("configuration_invalid", f"the server could not restart: {cause}", remedy)
+def _invalid(cause: str, remedy: str) -> ReadinessProblem:
+    return ReadinessProblem(
+        "configuration_invalid", f"the server could not restart: {cause}", remedy
+    )

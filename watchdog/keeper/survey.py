@@ -1,4 +1,4 @@
-"""Survey: collects what `status` shows of the local server, and publishes its problems."""
+"""Collects what `status` shows of the local server, and publishes its problems."""
 
 import asyncio
 import contextlib
@@ -8,11 +8,11 @@ from typing import Any, Final
 
 from watchdog import postgresql_problems
 from watchdog.keeper import binaries, diverged_wal, files, postmaster
-from watchdog.keeper.cluster_state import ClusterState, Problem
+from watchdog.keeper.cluster_state import ClusterState, ReadinessProblem
 from watchdog.keeper.rules import readiness, requirements, survey
-from watchdog.keeper.rules.grace import Finding, GraceFilter
+from watchdog.keeper.rules.grace import GraceFilter, ObservedProblem
 from watchdog.keeper.rules.readiness import ReadinessRules
-from watchdog.keeper.rules.survey import Limits
+from watchdog.keeper.rules.survey import LeaseTimes
 from watchdog.keeper.sampler import ServerSampler
 from watchdog.log.writer import LogWriter
 from watchdog.plan import PostgresqlPlan
@@ -21,7 +21,7 @@ from watchdog.postgresql_problems import NodeProblem
 INSPECT_EVERY_MS: Final = 10_000
 
 
-class Survey:
+class ReplicationStats:
     """`members`: name and address of each node with a server."""
 
     def __init__(
@@ -30,7 +30,7 @@ class Survey:
         user: str,
         node: str,
         members: Mapping[str, str],
-        limits: Limits,
+        limits: LeaseTimes,
         state: ClusterState,
         log: LogWriter,
     ) -> None:
@@ -47,7 +47,7 @@ class Survey:
         self._grace = GraceFilter()
         self._since = survey.SynchronousSince()
         self._inspect_due_ms = 0
-        self._installation: list[Problem] = []
+        self._installation: list[ReadinessProblem] = []
         self._can_rewind = True
         self._memory = 0
 
@@ -102,9 +102,12 @@ class Survey:
     def _publish_problems(self, facts: Mapping[str, Any], now_ms: int) -> list[dict[str, str]]:
         state = self._state
         findings = [
-            *(Finding(self._node, problem) for problem in self._installation),
+            *(ObservedProblem(self._node, problem) for problem in self._installation),
             *self._rules.findings(facts, self._sampler.settings, self._sampler.failure),
-            *(Finding(self._node, problem, readiness.BRIEF_MS) for problem in state.problems),
+            *(
+                ObservedProblem(self._node, problem, readiness.BRIEF_MS)
+                for problem in state.problems
+            ),
         ]
         lasting = self._grace.update(findings, now_ms, state.primary, is_paused=state.is_paused)
         rows = postgresql_problems.encode(NodeProblem(one.node, *one.problem) for one in lasting)

@@ -1,4 +1,4 @@
-"""Tending: keeps the settings that every server needs. Nothing here needs a restart.
+"""Keeps the settings that every server needs. Nothing here needs a restart.
 
 - A server that is down becomes a standby at its next start, and only quorumdog starts it.
 - It keeps old WAL and replication slots for the others, up to a limit.
@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.keeper import alter_system, files, postmaster
-from watchdog.keeper.cluster_state import Problem
-from watchdog.keeper.errands import Errands
+from watchdog.keeper.cluster_state import ReadinessProblem
+from watchdog.keeper.errands import AdminRequests
 from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.protocol import ProtocolError
+from watchdog.keeper.protocol import PgProtocolError
 from watchdog.keeper.replication import Replication
 from watchdog.keeper.rules import conninfo
 from watchdog.keeper.rules.local_state import SHARED_FILES, LocalState
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.session import PgRefusedError, PgSession
 from watchdog.keeper.slot_maintainer import SlotMaintainer
 from watchdog.log.writer import LogWriter
 
@@ -31,12 +31,12 @@ SETTINGS_S: Final = 5.0
 UNSETTLED_S: Final = 1.0
 """The same while the server starts, or a standby does not stream."""
 LIMIT_S: Final = 10.0
-ERRORS: Final = (OSError, RefusedError, ProtocolError, ValueError)
+ERRORS: Final = (OSError, PgRefusedError, PgProtocolError, ValueError)
 KEPT: Final = "SELECT setting FROM pg_settings WHERE name = 'wal_keep_size'"
 USER: Final = "SELECT usename FROM pg_stat_replication WHERE state = 'streaming' LIMIT 1"
 
 
-class Tending:
+class SettingsReconciler:
     """Runs beside everything else."""
 
     def __init__(
@@ -45,7 +45,7 @@ class Tending:
         user: str,
         replication: Replication,
         wal_keep_mib: int,
-        errands: Errands,
+        errands: AdminRequests,
         log: LogWriter,
     ) -> None:
         self._data = Path(data)
@@ -118,7 +118,7 @@ class Tending:
         session = None
         try:
             async with asyncio.timeout(LIMIT_S):
-                session = await Session.log_in(server, self._user)
+                session = await PgSession.log_in(server, self._user)
                 with contextlib.closing(session):
                     async with self._replication.locked(session) as local:
                         await alter_system.restore_log_level(session)
@@ -131,11 +131,11 @@ class Tending:
                 return  # the server is starting, or its refusal is reported already
             if "settings" in self._failures:
                 cause = f"cannot maintain replication settings and slots: {str(error) or 'timeout'}"
-                problem = Problem("settings_not_stored", cause, "see the server log")
+                problem = ReadinessProblem("settings_not_stored", cause, "see the server log")
                 self._state.set_problems("slots", [problem])
             self._failed("settings", error)
 
-    async def _keep_wal(self, session: Session, local: LocalState) -> None:
+    async def _keep_wal(self, session: PgSession, local: LocalState) -> None:
         """A larger value of the operator stays."""
         value = f"{self._wal_keep_mib}MB"
         if not local.stored.is_limit_checked:
@@ -149,7 +149,7 @@ class Tending:
         if int(kept or 0) < self._wal_keep_mib:
             await alter_system.apply(session, {"wal_keep_size": value})
 
-    async def _inherit_login(self, session: Session, local: LocalState) -> None:
+    async def _inherit_login(self, session: PgSession, local: LocalState) -> None:
         """Give a primary without `primary_conninfo` the user and the TLS options of a standby."""
         present = conninfo.read(local.conninfo) or {"host": conninfo.STOPPED}
         is_ours = present.get("host") == conninfo.STOPPED

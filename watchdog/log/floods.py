@@ -1,4 +1,4 @@
-"""Floods: a limit for the lines of each event, so that no health source can fill the disk.
+"""A limit for the lines of each event, so that no health source can fill the disk.
 
 Each event has a stock of lines that fills up again slowly. When it is empty, lines are only
 counted, and the next line that is written contains the count. The stocks are separate, so a flood
@@ -16,7 +16,7 @@ EVENTS_MAX: Final = 256
 OTHER: Final = "other"
 
 
-class Floods:
+class EventRateLimiter:
     """The stock of every event."""
 
     def __init__(self, per_s: float = PER_S) -> None:

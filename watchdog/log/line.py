@@ -19,7 +19,7 @@ Also = Callable[[Level, str, Mapping[str, Value]], None]
 """Gets level, event and fields of each line, too: the history of the node."""
 
 
-class Style(NamedTuple):
+class LogStyle(NamedTuple):
     """What all lines of one process have in common."""
 
     node: str
@@ -27,7 +27,7 @@ class Style(NamedTuple):
     as_json: bool
 
 
-def line(style: Style, level: Level, event: str, fields: Mapping[str, Value], at: str) -> bytes:
+def line(style: LogStyle, level: Level, event: str, fields: Mapping[str, Value], at: str) -> bytes:
     """The line as bytes, with its end. `at` is the time of day."""
     head = {"event": event, "level": level, "node": style.node, "part": style.part}
     # `head` comes last too: `fields` cannot replace it.

@@ -1,4 +1,4 @@
-"""LogWriter: the log of the node process and of lifecheck. A thread writes it, so no caller waits.
+"""The log of the node process and of lifecheck. A thread writes it, so no caller waits.
 
 If a terminal hangs, a disk is full or one event floods the log, lines are lost; they are counted
 and reported, and nothing else suffers. The guardian has no threads, and the health port has no
@@ -13,8 +13,8 @@ from typing import Final
 
 from watchdog import clock
 from watchdog.log import line as lines
-from watchdog.log.floods import Floods
-from watchdog.log.line import Also, Level, Style, Value
+from watchdog.log.floods import EventRateLimiter
+from watchdog.log.line import Also, Level, LogStyle, Value
 
 LINES_MAX: Final = 1000
 CLOSE_TIMEOUT_S: Final = 0.5
@@ -40,12 +40,12 @@ class LogWriter:
 
         `also` gets each line that is not held back, even if nothing reads the log.
         """
-        self._style = Style(node, part, as_json)
+        self._style = LogStyle(node, part, as_json)
         self._fd = fd
         self._now_s = now_s
         self._stamp = stamp
         self._also = also
-        self._floods = Floods()
+        self._floods = EventRateLimiter()
         self._lines: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
         # The inherited scheduling class does no harm: the thread sleeps or is blocked in write.
         self._thread = threading.Thread(target=self._write, name="log", daemon=True)

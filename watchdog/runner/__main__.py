@@ -17,14 +17,14 @@ from watchdog.agents.running import reap_orphans
 from watchdog.guardian.libc import become_subreaper
 from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
 from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read
-from watchdog.history.outlet import Outlet
-from watchdog.keeper.guard import Guard
+from watchdog.history.outlet import HistorySink
+from watchdog.keeper.guard import GuardianClient
 from watchdog.keeper.memory import SlotFile
 from watchdog.log.writer import LogWriter
 from watchdog.plan import PLAN_SIZE_MAX, Plan, parse_plan
-from watchdog.plan_feed import Delivery, feed_of
+from watchdog.plan_feed import PlanUpdate, feed_of
 from watchdog.runner import outside
-from watchdog.runner.run import Runner
+from watchdog.runner.run import ServiceRunner
 
 NAME: Final = "runner"
 DESCRIPTORS: Final = ("plan", "guard", "memory", "history", "reload")
@@ -51,7 +51,7 @@ def main() -> int:
     keep_secrets()
     os.umask(0o022)
     plan = parse_plan(read(given["plan"], PLAN_SIZE_MAX))
-    history = Outlet(socket.socket(fileno=given["history"]), NAME)
+    history = HistorySink(socket.socket(fileno=given["history"]), NAME)
     log = LogWriter(plan.node.name, NAME, as_json=plan.node.log_json, also=history.put)
     try:
         asyncio.run(_run(plan, options.tag, given, link, log))
@@ -69,8 +69,8 @@ async def _run(
 ) -> None:
     loop = asyncio.get_running_loop()
     file = SlotFile(given["memory"], plan.node.cluster_id, plan.node.name)
-    guard = Guard(socket.socket(fileno=given["guard"]))
-    runner = Runner(plan, ServiceGroups(PREFIX + tag), file, guard, log)
+    guard = GuardianClient(socket.socket(fileno=given["guard"]))
+    runner = ServiceRunner(plan, ServiceGroups(PREFIX + tag), file, guard, log)
     task = asyncio.current_task()
     assert task is not None, "not in a task"
 
@@ -79,7 +79,7 @@ async def _run(
             loop.remove_reader(link)
         task.cancel()
 
-    def take(delivery: Delivery) -> None:
+    def take(delivery: PlanUpdate) -> None:
         log.use_json(is_json=delivery.plan.node.log_json)
         runner.take_plan(delivery.plan)
 

@@ -1,4 +1,4 @@
-"""Runner: gives the facts to the planner, runs its jobs, and reports to the node process.
+"""Gives the facts to the planner, runs its jobs, and reports to the node process.
 
 It registers as the keeper of this node, so it has the keeper's note, consent and preparation.
 """
@@ -12,20 +12,20 @@ from typing import Any, Final
 
 from lifecheck.node_link import NodeLink
 from watchdog import clock
-from watchdog.agents.calls import Site
+from watchdog.agents.calls import AgentContext
 from watchdog.agents.fencing import fence
 from watchdog.guardian.programs.service_groups import ServiceGroups
-from watchdog.keeper.guard import Guard
+from watchdog.keeper.guard import GuardianClient
 from watchdog.keeper.memory import SlotFile
 from watchdog.log.writer import LogWriter
 from watchdog.packets import VipsWanted
 from watchdog.plan import Plan
 from watchdog.runner.rules import commands, note, view
-from watchdog.runner.rules.life import Job, Life
-from watchdog.runner.rules.note import Facts, Note, Order
-from watchdog.runner.rules.planner import Planner
-from watchdog.runner.units import Units
-from watchdog.runner.worker import Worker
+from watchdog.runner.rules.life import AgentJob, ServiceState
+from watchdog.runner.rules.note import ElectionState, OperatorCommand, ServicesPayload
+from watchdog.runner.rules.planner import ServicePlanner
+from watchdog.runner.units import UnitDropIns
+from watchdog.runner.worker import ServiceWorker
 
 SOURCE: Final = "keeper"
 TICK_S: Final = 0.25
@@ -41,11 +41,16 @@ FENCE: Final = ""
 Work = Coroutine[Any, Any, None]
 
 
-class Runner:
+class ServiceRunner:
     """The services of one node. They are those of the first plan; a reload changes none."""
 
     def __init__(
-        self, plan: Plan, groups: ServiceGroups, file: SlotFile, guard: Guard, log: LogWriter
+        self,
+        plan: Plan,
+        groups: ServiceGroups,
+        file: SlotFile,
+        guard: GuardianClient,
+        log: LogWriter,
     ) -> None:
         node = plan.node
         self._node, self._groups, self._file, self._guard, self._log = (
@@ -58,28 +63,30 @@ class Runner:
         payload, fault = file.read()
         if fault:
             log.warning("services_not_stored", why=fault)
-        self._stored = (note.read(zlib.decompress(payload).decode()) if payload else None) or Note()
-        lives = [Life(service, groups.epoch_of(service.name)) for service in node.services]
+        self._stored = (
+            note.read(zlib.decompress(payload).decode()) if payload else None
+        ) or ServicesPayload()
+        lives = [ServiceState(service, groups.epoch_of(service.name)) for service in node.services]
         for life in lives:
             if life.plan.name in groups.owed() and not life.epoch:
                 life.interrupt()
         address = next(one.address for one in node.members if one.name == node.name)
-        self._planner = Planner(
+        self._planner = ServicePlanner(
             node.name, address, lives, self._stored, has_fence=node.fence is not None
         )
         self._addresses = {one.name: one.address for one in node.members if not one.is_witness}
-        self._site = Site(node.name, self._addresses, f"/run/{groups.name}")
-        self._units = Units(groups)
+        self._site = AgentContext(node.name, self._addresses, f"/run/{groups.name}")
+        self._units = UnitDropIns(groups)
         self._tasks = asyncio.TaskGroup()
         shared = self._site, groups, self._units, log, self._tasks
         self._workers = {
-            name: Worker(life.plan, *shared, partial(self._died, life))
+            name: ServiceWorker(life.plan, *shared, partial(self._died, life))
             for name, life in self._planner.lives.items()
         }
         self._link = NodeLink(node.ipc.path, node.ipc.authkey_file, REPEAT_S, self, log, SOURCE)
         self._running: dict[str, tuple[object, asyncio.Task[None]]] = {}
         self._council: dict[str, Any] = {}
-        self._facts = Facts()
+        self._facts = ElectionState()
         self._sent: dict[str, object] = {}
         self._changed = asyncio.Event()
         self._may_save = asyncio.Event()
@@ -153,7 +160,7 @@ class Runner:
             task.add_done_callback(lambda _: self._changed.set())
             self._running[key] = (wanted, task)
 
-    async def _work(self, life: Life, job: Job) -> None:
+    async def _work(self, life: ServiceState, job: AgentJob) -> None:
         name, began_ms = life.plan.name, clock.now_ms()
         state, why = await self._workers[name].carry_out(job, is_up=life.is_up)
         self._observe()
@@ -174,7 +181,7 @@ class Runner:
         else:
             self._log_success(job, name, now - began_ms)
 
-    def _log_success(self, job: Job, name: str, took_ms: int) -> None:
+    def _log_success(self, job: AgentJob, name: str, took_ms: int) -> None:
         if job.verb == "start":
             self._log.info("service_started", service=name, took_ms=took_ms)
         elif job.verb == "stop":
@@ -184,7 +191,7 @@ class Runner:
         elif job.verb == "demote":
             self._log.info("service_demoted", service=name, took_ms=took_ms)
 
-    def _died(self, life: Life, why: str) -> None:
+    def _died(self, life: ServiceState, why: str) -> None:
         self._observe()
         if life.is_up and not life.is_changing:
             life.died(why, self._planner.now, is_paused=self._facts.is_paused)
@@ -209,7 +216,9 @@ class Runner:
         while True:
             await self._may_save.wait()
             self._may_save.clear()
-            wanted = Note(orders=dict(planner.orders.known), holders=dict(planner.fencing.holders))
+            wanted = ServicesPayload(
+                orders=dict(planner.orders.known), holders=dict(planner.fencing.holders)
+            )
             if wanted == self._stored:
                 continue
             try:
@@ -258,7 +267,7 @@ class Runner:
     async def _command(self, push: dict[str, Any]) -> None:
         planner, action, name = self._planner, push["action"], push["name"]
         self._observe()
-        order = Order(clock.wall_ms(), "", push["by"], push["reason"])
+        order = OperatorCommand(clock.wall_ms(), "", push["by"], push["reason"])
         is_taken, text = commands.obey(planner, action, name, order)
         self._changed.set()
         if is_taken:

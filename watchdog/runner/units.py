@@ -1,4 +1,4 @@
-"""Units: keeps systemd from starting a service that this node does not hold.
+"""Keeps systemd from starting a service that this node does not hold.
 
 A drop-in below /run does that. It is removed when the daemon stops, and by the next boot.
 """
@@ -7,7 +7,7 @@ import contextlib
 from pathlib import Path
 from typing import Final
 
-from watchdog.agents.calls import Call
+from watchdog.agents.calls import AgentCall
 from watchdog.agents.running import run
 from watchdog.guardian.programs.children import ENVIRONMENT
 from watchdog.guardian.programs.service_groups import ServiceGroups
@@ -23,7 +23,7 @@ AssertPathExistsGlob={pattern}
 NO_RESTART: Final = "[Service]\nRestart=no\n"
 
 
-class Units:
+class UnitDropIns:
     """The drop-ins of one node."""
 
     def __init__(self, groups: ServiceGroups) -> None:
@@ -62,7 +62,7 @@ async def is_main_process(pid: int, unit: str) -> bool:
 
 
 async def _systemctl(*words: str) -> str:
-    ended = await run(Call(("systemctl", *words), ENVIRONMENT, TIMEOUT_MS))
+    ended = await run(AgentCall(("systemctl", *words), ENVIRONMENT, TIMEOUT_MS))
     if ended.code:
         raise OSError(f"systemctl {words[0]}: {ended.fault or ended.output.strip()}")
     return ended.output.strip()

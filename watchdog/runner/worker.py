@@ -1,4 +1,4 @@
-"""Worker: carries out the jobs of one service, and watches its main process.
+"""Carries out the jobs of one service, and watches its main process.
 
 Rule: the guardian can kill a service before its start or promotion begins. And the result of every
 action is confirmed by the agent's monitor.
@@ -14,15 +14,15 @@ from typing import Final
 from watchdog import clock
 from watchdog.agents import running
 from watchdog.agents.agent import Agent
-from watchdog.agents.calls import Call, Site
-from watchdog.agents.results import Ended, Result
+from watchdog.agents.calls import AgentCall, AgentContext
+from watchdog.agents.results import AgentResult, CallExit
 from watchdog.guardian.programs import processes, service_groups
 from watchdog.guardian.programs.database import TICKS
 from watchdog.guardian.programs.service_groups import ServiceGroups, is_populated
 from watchdog.log.writer import LogWriter
 from watchdog.runner import escaped
-from watchdog.runner.rules.life import Job, State
-from watchdog.runner.units import Units, is_main_process
+from watchdog.runner.rules.life import AgentJob, State
+from watchdog.runner.units import UnitDropIns, is_main_process
 from watchdog.service_plan import MonitorPlan, ServicePlan
 
 SETTLE_MS: Final = 2_000
@@ -33,15 +33,15 @@ PAUSE_MAX_S: Final = 0.25
 Outcome = tuple[State, str]
 
 
-class Worker:
+class ServiceWorker:
     """One job at a time. `died` is called with the reason when the main process has ended."""
 
     def __init__(
         self,
         plan: ServicePlan,
-        site: Site,
+        site: AgentContext,
         groups: ServiceGroups,
-        units: Units,
+        units: UnitDropIns,
         log: LogWriter,
         tasks: asyncio.TaskGroup,
         died: Callable[[str], None],
@@ -68,7 +68,7 @@ class Worker:
         """Its last start has failed, and cannot have taken shared storage."""
         self._watching: asyncio.Task[None] | None = None
 
-    async def carry_out(self, job: Job, *, is_up: bool) -> Outcome:
+    async def carry_out(self, job: AgentJob, *, is_up: bool) -> Outcome:
         """Do it, and return the state afterwards. `is_up`: the service is believed to run."""
         self._enter = ""
         try:
@@ -94,12 +94,12 @@ class Worker:
 
     # --- actions
 
-    async def _run(self, call: Call) -> Ended:
+    async def _run(self, call: AgentCall) -> CallExit:
         if call.leaves_daemons:  # in the cgroup of the service, a reader would count as its process
             service_groups.make(self._readers)
         return await running.run(call, self._enter, self._readers)
 
-    async def _monitor(self, monitor: MonitorPlan | None = None) -> Result:
+    async def _monitor(self, monitor: MonitorPlan | None = None) -> AgentResult:
         self._enter = ""
         result = await self.agent.monitor(monitor)
         self.probe_ms = result.took_ms
@@ -137,7 +137,7 @@ class Worker:
             return "failed", "it was started outside of quorumdog"
         return result.state, f"monitor says {result.state}: {result.text}"
 
-    async def _change(self, job: Job) -> Outcome:
+    async def _change(self, job: AgentJob) -> Outcome:
         """Start, promote or demote."""
         plan, groups, agent = self._plan, self._groups, self.agent
         action, goal, timeout_ms = {
@@ -228,7 +228,7 @@ class Worker:
         left = f"monitor says {said}" if is_empty else "processes are left"
         return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
 
-    async def _await(self, is_reached: Callable[[Result], bool], until_ms: int) -> Result:
+    async def _await(self, is_reached: Callable[[AgentResult], bool], until_ms: int) -> AgentResult:
         """Monitor until a state is reached. Only briefly, if nothing of the service runs."""
         soon_ms, pause_s = clock.now_ms() + SETTLE_MS, PAUSE_MIN_S
         while not is_reached(result := await self._monitor()):
@@ -313,7 +313,7 @@ def _is_inside(path: str, cgroups: list[str]) -> bool:
     return any(map(Path(path).is_relative_to, cgroups))
 
 
-def _has_stopped(stop: Result, found: Result, *, needs_proof: bool) -> bool:
+def _has_stopped(stop: AgentResult, found: AgentResult, *, needs_proof: bool) -> bool:
     """A monitor that fails is no proof. Nor is "not installed" after a stop that has failed."""
     if needs_proof:
         return found.state == "stopped" and (stop.ok or not found.is_hard)

@@ -21,11 +21,11 @@ from watchdog.guardian_child import (
     read,
     refuse,
 )
-from watchdog.history.outlet import Outlet
+from watchdog.history.outlet import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan import PLAN_SIZE_MAX, parse_plan
 from watchdog.plan_feed import feed_of
-from watchdog.shell.daemon import START_FAULTS, Daemon, NodeInputs
+from watchdog.shell.daemon import START_FAULTS, NodeDaemon, NodeInputs
 from watchdog.shell.secret import Secret
 
 NAME: Final = "watchdog.shell"
@@ -55,7 +55,7 @@ def main() -> int:
         plan.node.name,
         "node",
         as_json=plan.node.log_json,
-        also=None if history is None else Outlet(history, "node").put,
+        also=None if history is None else HistorySink(history, "node").put,
     )
     if plan.node.packets != packets.VERSION:
         # The guardian ends when this process refuses, and the service manager starts a new one.
@@ -84,7 +84,7 @@ def _socket(descriptor: int | None) -> socket.socket | None:
 def serve(inputs: NodeInputs, log: LogWriter) -> int:
     """Run the daemon. Exceptions are logged here, because no other process would report them."""
     try:
-        return asyncio.run(Daemon(inputs, log).run())
+        return asyncio.run(NodeDaemon(inputs, log).run())
     except START_FAULTS as fault:
         event, why, code = "cannot_start", str(fault), EXIT_REFUSED
     except Exception as error:  # noqa: BLE001 the edge: a crash is said, and ends the process

@@ -1,4 +1,4 @@
-"""Admission: how many unauthenticated connections may exist, in total and from one address.
+"""How many unauthenticated connections may exist, in total and from one address.
 
 The addresses of members have places of their own, so that strangers cannot keep a member out. An
 address may be forged or shared (a cluster on loopback). Even then the connection that *we* open to
@@ -14,7 +14,7 @@ PER_ADDRESS_MAX: Final = 4
 STRANGERS_MIN: Final = 4
 
 
-class Admission:
+class HandshakeLimiter:
     """Counts connections from accept to the end of their handshake."""
 
     def __init__(self, members: Collection[str]) -> None:

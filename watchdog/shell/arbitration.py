@@ -17,7 +17,7 @@ CROSSING_NS: Final = 3 * SECOND
 """Longer than a dial can take (2 s). Connections further apart cannot have crossed."""
 
 
-class Decision(Enum):
+class ArbitrationResult(Enum):
     """What happens to a connection whose first HELLO has come."""
 
     FIRST = "first"
@@ -42,18 +42,20 @@ class Contender:
     up_ns: int
 
 
-def judge(newcomer: Contender, current: Contender | None, replaced: Container[bytes]) -> Decision:
+def judge(
+    newcomer: Contender, current: Contender | None, replaced: Container[bytes]
+) -> ArbitrationResult:
     """Decide by the rule above. `replaced`: incarnations that were replaced already."""
     if newcomer.inc in replaced:
-        return Decision.OLD_PROCESS
+        return ArbitrationResult.OLD_PROCESS
     if current is None:
-        return Decision.FIRST
+        return ArbitrationResult.FIRST
     if newcomer.inc != current.inc:
         # The old process cannot have opened its connection after the new one did, but its HELLO
         # may come later. A node that is closed by mistake dials again, and is the newer one then.
         is_older = newcomer.opened_ns < current.opened_ns
-        return Decision.OLD_PROCESS if is_older else Decision.NEW_PROCESS
+        return ArbitrationResult.OLD_PROCESS if is_older else ArbitrationResult.NEW_PROCESS
     has_crossed = newcomer.opened_ns - current.up_ns < CROSSING_NS
     if has_crossed and current.by_lower_name and not newcomer.by_lower_name:
-        return Decision.SURPLUS
-    return Decision.SWAP
+        return ArbitrationResult.SURPLUS
+    return ArbitrationResult.SWAP

@@ -1,4 +1,4 @@
-"""CheckDesk: `check set --all` and `check reset --all`, on the asking node and on its peers.
+"""CheckHandler: `check set --all` and `check reset --all`, on the asking node and on its peers.
 
 A peer can do what `check set` and `check reset` can, and no more: its request passes the parser of
 the control socket, and then the rules of lifecheck. It is never passed on to other nodes. A node of
@@ -29,7 +29,7 @@ GAP_S: Final = 0.05
 DONE, ABSENT, REFUSED, UNASKED, SILENT = "done", "absent", "refused", "unasked", "silent"
 
 
-class CheckDesk:
+class CheckHandler:
     """`change` asks this node's lifecheck. `peers()`: for each, why it cannot be asked, or ""."""
 
     def __init__(

@@ -1,8 +1,9 @@
-"""Connection: one TCP connection to or from a peer, with TLS, frames and time limits.
+"""One TCP connection to or from a peer, with TLS, frames and time limits.
 
 Handshake, HELLO and each frame must be complete within two seconds, or the connection ends. Each
 message is written at once. If the kernel does not take it, it waits in the outbox, where a newer
-one can replace it. The `Owner` decides about the messages; this class only transports them.
+one can replace it. The `ConnectionOwner` decides about the messages; this class only transports
+them.
 """
 
 import asyncio
@@ -11,9 +12,9 @@ from dataclasses import dataclass
 from typing import Final, Protocol, cast
 
 from watchdog.shell.identity import Identity, WrongNameError
-from watchdog.shell.outbox import Outbox, Slot
-from watchdog.shell.refusals import Refusal
-from watchdog.shell.tls import READ_SIZE, Channel, TlsEndedError, TlsFaultError
+from watchdog.shell.outbox import CoalescedFrame, SendQueue
+from watchdog.shell.refusals import RefusalKind
+from watchdog.shell.tls import READ_SIZE, TlsChannel, TlsClosedError, TlsError
 from watchdog.wire import frames
 from watchdog.wire.errors import ProtocolError
 
@@ -26,14 +27,14 @@ UNSENT_SIZE_MAX: Final = 16_384
 
 
 @dataclass(frozen=True, slots=True)
-class End:
+class CloseReason:
     """Why a connection ended. `refusal` is None if the peer did nothing wrong."""
 
     why: str
-    refusal: Refusal | None = None
+    refusal: RefusalKind | None = None
 
 
-class Owner(Protocol):
+class ConnectionOwner(Protocol):
     """Decides about connections. Each call may close the connection."""
 
     def authenticated(self, connection: "Connection", name: str) -> None:
@@ -42,7 +43,7 @@ class Owner(Protocol):
     def frame_received(self, connection: "Connection", payload: bytes) -> None:
         """A whole frame has come. A ProtocolError ends the connection."""
 
-    def ended(self, connection: "Connection", end: End) -> None:
+    def ended(self, connection: "Connection", end: CloseReason) -> None:
         """The connection has ended. Called exactly once."""
 
 
@@ -62,7 +63,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def __init__(
         self,
-        owner: Owner,
+        owner: ConnectionOwner,
         identity: Identity,
         address: str,
         *,
@@ -73,16 +74,16 @@ class Connection(asyncio.BufferedProtocol):
         context = identity.client_context if is_dialled else identity.server_context
         self._owner = owner
         self._identity = identity
-        self._channel = Channel(context, is_server=not is_dialled)
-        self._splitter = frames.Splitter(address)
-        self._outbox = Outbox()
+        self._channel = TlsChannel(context, is_server=not is_dialled)
+        self._splitter = frames.FrameSplitter(address)
+        self._outbox = SendQueue()
         self._buffer = memoryview(bytearray(READ_SIZE))
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._is_paused = False
         self._is_dismissed = False
-        self._end: End | None = None
-        self.finished: asyncio.Future[End] = asyncio.get_running_loop().create_future()
+        self._end: CloseReason | None = None
+        self.finished: asyncio.Future[CloseReason] = asyncio.get_running_loop().create_future()
         self.address = address
         self.dialled = dialled
         self.opened_ns = opened_ns
@@ -107,7 +108,7 @@ class Connection(asyncio.BufferedProtocol):
         """Bytes in the outbox."""
         return self._outbox.size
 
-    def send(self, payload: bytes, slot: Slot | None = None) -> bool:
+    def send(self, payload: bytes, slot: CoalescedFrame | None = None) -> bool:
         """Send a frame, or store it. False if the outbox is full: then the connection ends."""
         if self._end is not None or self._transport is None:
             return False
@@ -116,21 +117,21 @@ class Connection(asyncio.BufferedProtocol):
             self._write(frame)
             self.frames_out += 1
         elif not self._outbox.put(frame, slot):
-            self.close(End("it does not take what we send: outbox full"))
+            self.close(CloseReason("it does not take what we send: outbox full"))
             return False
         return True
 
     def heard_hello(self, inc: bytes, now_ns: int) -> None:
         """The first HELLO was accepted, so its time limit ends."""
         self.inc, self.up_ns = inc, now_ns
-        self._set_timer(0, End(""))
+        self._set_timer(0, CloseReason(""))
 
-    def dismiss(self, end: End) -> None:
+    def dismiss(self, end: CloseReason) -> None:
         """Ignore the peer, and close soon. After a close at once it could miss our last frame."""
         self._set_timer(DISMISS_S, end)
         self._is_dismissed = True
 
-    def close(self, end: End) -> None:
+    def close(self, end: CloseReason) -> None:
         """End the connection. The owner is informed once, from here."""
         if self._end is not None:
             return
@@ -161,7 +162,7 @@ class Connection(asyncio.BufferedProtocol):
         # If the kernel does not take all bytes, asyncio pauses us at once. So later frames wait in
         # the outbox, not in asyncio's buffer.
         self._transport.set_write_buffer_limits(high=0)
-        timed_out = End("the TLS handshake timed out", Refusal.HANDSHAKE_TIMEOUT)
+        timed_out = CloseReason("the TLS handshake timed out", RefusalKind.HANDSHAKE_TIMEOUT)
         self._set_timer(HANDSHAKE_TIMEOUT_S, timed_out)
         if self.is_dialled:
             self._channel.start()
@@ -178,14 +179,14 @@ class Connection(asyncio.BufferedProtocol):
             return
         try:
             self._receive(self._buffer[:nbytes])
-        except TlsFaultError as fault:
+        except TlsError as fault:
             self._flush()
-            self.close(End(fault.text, fault.kind))
+            self.close(CloseReason(fault.text, fault.kind))
         except WrongNameError as error:
-            self.close(End(f"certificate: {error}", Refusal.WRONG_NAME))
+            self.close(CloseReason(f"certificate: {error}", RefusalKind.WRONG_NAME))
         except ProtocolError as error:
-            self.close(End(f"protocol: {error.what}", Refusal.PROTOCOL))
-        except TlsEndedError:
+            self.close(CloseReason(f"protocol: {error.what}", RefusalKind.PROTOCOL))
+        except TlsClosedError:
             self.close(self._end_of_stream("closed by the peer"))
 
     def eof_received(self) -> bool:
@@ -231,17 +232,19 @@ class Connection(asyncio.BufferedProtocol):
         name = self._identity.name_of(self._channel.tls)
         self.peer = name
         self.certificate = self._channel.tls.getpeercert(binary_form=True) or b""
-        self._set_timer(HELLO_TIMEOUT_S, End("no HELLO came", Refusal.PROTOCOL))
+        self._set_timer(HELLO_TIMEOUT_S, CloseReason("no HELLO came", RefusalKind.PROTOCOL))
         self._owner.authenticated(self, name)
 
     def _limit_frame(self) -> None:
         """A frame must be complete in time, even if its bytes come slowly."""
         if not self._splitter.pending:
-            self._set_timer(0, End(""))
+            self._set_timer(0, CloseReason(""))
         elif self._timer is None:
-            self._set_timer(FRAME_TIMEOUT_S, End("a frame was not finished", Refusal.PROTOCOL))
+            self._set_timer(
+                FRAME_TIMEOUT_S, CloseReason("a frame was not finished", RefusalKind.PROTOCOL)
+            )
 
-    def _set_timer(self, delay_s: float, end: End) -> None:
+    def _set_timer(self, delay_s: float, end: CloseReason) -> None:
         """Replace the time limit of this connection; 0 removes it."""
         if self._timer is not None:
             self._timer.cancel()
@@ -258,11 +261,11 @@ class Connection(asyncio.BufferedProtocol):
         if data and self._transport is not None and not self._transport.is_closing():
             self._transport.write(data)
 
-    def _end_of_stream(self, why: str) -> End:
+    def _end_of_stream(self, why: str) -> CloseReason:
         """A peer that leaves during the handshake is refused, unless it has sent nothing."""
         if self.peer is None and self._channel.has_heard and not self.is_dialled:
-            return End(why, Refusal.GAVE_UP)
-        return End(why)
+            return CloseReason(why, RefusalKind.GAVE_UP)
+        return CloseReason(why)
 
     @staticmethod
     def _close_transport(transport: asyncio.Transport) -> None:

@@ -1,4 +1,4 @@
-"""Control: answers the requests of the control socket, from the status or by asking the core.
+"""Answers the requests of the control socket, from the status or by asking the core.
 
 Every client that can open the socket may read. `report_uids` may also report which nodes are dead
 or alive, and `admin_uids` may change things. Root and the user of the service may do everything. A
@@ -47,13 +47,13 @@ from ipc.words import BAD, DEAD_STATUS, OK, STARTED_STATUS
 from watchdog import clock
 from watchdog.core.events import KEEPER, Command, CommandReceived
 from watchdog.core.membership import MemberChange
-from watchdog.core.messages import Work
+from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.planned_work import FOREVER_MS
 from watchdog.log.writer import LogWriter
 from watchdog.plan import Plan
 from watchdog.shell import member_order, pgpool_view
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.lifecheck_desk import LifecheckDesk
+from watchdog.shell.lifecheck_desk import HealthRegistry
 from watchdog.shell.member_edit import EditError
 from watchdog.shell.subscribers import Subscribers
 from watchdog.wire.fields import BY_SIZE_MAX
@@ -71,7 +71,7 @@ Change = (
 )
 
 
-class Control:
+class ControlHandler:
     """The handler of the IPC server. The core's replies come here, too."""
 
     def __init__(  # noqa: PLR0913, PLR0917 one argument for each desk
@@ -81,7 +81,7 @@ class Control:
         log: LogWriter,
         status: Readings,
         core: Callable[[], Mapping[str, Any]],
-        lifecheck: LifecheckDesk,
+        lifecheck: HealthRegistry,
         subscribers: Subscribers,
         checks: Callable[[CheckEverywhere, int], Awaitable[Reply]],
         history: Callable[[History], Awaitable[Reply]],
@@ -260,7 +260,7 @@ class Control:
     async def _plan_work(self, client: Client, verb: PlanWork) -> Reply:
         if fault := self._unknown(verb.node):
             return bad(fault)
-        work = Work(
+        work = MaintenanceEntry(
             kind=verb.kind,
             node=verb.node,
             stamp=clock.wall_ms(),
@@ -312,7 +312,7 @@ class Control:
         target: str | None = None,
         reason: str = "",
         nodes: tuple[str, ...] = (),
-        work: Work | None = None,
+        work: MaintenanceEntry | None = None,
         change: MemberChange | None = None,
     ) -> Reply:
         self._rid += 1
@@ -350,7 +350,7 @@ class Control:
         return bad(f"uid {client.uid} may {may} here: use root, or add it to [ipc] {option}")
 
 
-def _named(work: Work) -> str:
+def _named(work: MaintenanceEntry) -> str:
     """The order in the log."""
     name = f"planned {work.kind}" if work.kind == "switchover" else work.kind
     return name if work.for_ms else f"end of {name}"

@@ -1,4 +1,4 @@
-"""Daemon: creates all parts of the node process, runs the elections, and stops.
+"""Creates all parts of the node process, runs the elections, and stops.
 
 All tasks are in one TaskGroup. So a crash of any part ends the process, and then the guardian
 removes the VIPs. It makes no decisions.
@@ -26,53 +26,53 @@ from watchdog.core.events import (
     Command,
     CommandReceived,
     Event,
+    MaintenanceLoaded,
     MessageReceived,
     Ticked,
     UplinkChanged,
-    WorkLoaded,
 )
 from watchdog.core.membership import Membership
 from watchdog.core.messages import INC_SIZE, Beacon
-from watchdog.core.report import Council, Glance
+from watchdog.core.report import ClusterSnapshot, StatusSummary
 from watchdog.instant import SECOND
 from watchdog.log.writer import LogWriter
 from watchdog.plan import Plan
-from watchdog.plan_feed import Delivery, Feed
-from watchdog.recording import Start
+from watchdog.plan_feed import PlanFeed, PlanUpdate
+from watchdog.recording import RecordedStart
 from watchdog.shell import control_socket, identity, key_view
-from watchdog.shell.check_desk import CheckDesk
+from watchdog.shell.check_desk import CheckHandler
 from watchdog.shell.connection_reset import ConnectionResetter
-from watchdog.shell.control import STOP_RID, Control
+from watchdog.shell.control import STOP_RID, ControlHandler
 from watchdog.shell.datagrams import Datagrams
-from watchdog.shell.distances import Distances
-from watchdog.shell.election import Election
-from watchdog.shell.guard_link import GuardLink
-from watchdog.shell.history_desk import HistoryDesk
+from watchdog.shell.distances import RttMonitor
+from watchdog.shell.election import ElectionLoop
+from watchdog.shell.guard_link import GuardianLink
+from watchdog.shell.history_desk import HistoryHandler
 from watchdog.shell.history_link import HistoryLink
-from watchdog.shell.hook_marks import HookMarks, hooks_of
+from watchdog.shell.hook_marks import HookDigests, hooks_of
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.key_desk import KeyDesk
+from watchdog.shell.key_desk import KeyHandler
 from watchdog.shell.key_store import KeyStore
-from watchdog.shell.lifecheck_desk import LifecheckDesk
+from watchdog.shell.lifecheck_desk import HealthRegistry
 from watchdog.shell.listener import ListenError
 from watchdog.shell.members import is_outside, with_members
-from watchdog.shell.moves import Moves
-from watchdog.shell.paths import Paths
+from watchdog.shell.moves import MoveTracker
+from watchdog.shell.paths import DatagramPaths
 from watchdog.shell.peers import Peers
-from watchdog.shell.perform import Performer
-from watchdog.shell.punctuality import Punctuality
+from watchdog.shell.perform import EffectExecutor
+from watchdog.shell.punctuality import LoopLagMonitor
 from watchdog.shell.recorder import Recorder
-from watchdog.shell.refusals import Refusal, Refusals
-from watchdog.shell.reload_desk import ReloadDesk
-from watchdog.shell.routes import Routes
+from watchdog.shell.refusals import RefusalCounter, RefusalKind
+from watchdog.shell.reload_desk import ReloadHandler
+from watchdog.shell.routes import MessageRouter
 from watchdog.shell.secret import Secret
 from watchdog.shell.settings import MembershipError, reconfigured, settings_for
-from watchdog.shell.status_view import Surroundings, view
+from watchdog.shell.status_view import ProcessState, view
 from watchdog.shell.storage import StateFileError, Storage
 from watchdog.shell.subscribers import Subscribers
 from watchdog.shell.uplink import InterfaceWatch
-from watchdog.shell.work_file import WorkFile
-from watchdog.stolen import Meter
+from watchdog.shell.work_file import MaintenanceFile
+from watchdog.stolen import StealMeter
 from watchdog.wire import seal
 
 SLEEP_MIN_S: Final = 0.0005
@@ -84,7 +84,7 @@ WRONG_PATH: Final = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.EACCES, er
 """Errors that mean a wrong path, not a fault of the disk."""
 
 
-class StartError(Exception):
+class NodeStartError(Exception):
     """This node cannot start as configured. The text says why and what to do."""
 
 
@@ -97,12 +97,12 @@ class NodeInputs:
     guard: socket.socket
     questions: socket.socket | None
     """The way to the history process."""
-    feed: Feed | None = None
+    feed: PlanFeed | None = None
     """Where the plans of reloads arrive."""
 
 
 START_FAULTS: Final = (
-    StartError,
+    NodeStartError,
     MembershipError,
     StateFileError,
     identity.IdentityError,
@@ -111,7 +111,7 @@ START_FAULTS: Final = (
 )
 
 
-class Daemon:
+class NodeDaemon:
     """One node process. Call `run` once; it returns the exit code.
 
     At the start it raises the errors of its parts (START_FAULTS). Their texts are for the operator.
@@ -122,12 +122,14 @@ class Daemon:
         self._log = log
         self._inbox = Inbox()
         self._inc = secrets.token_bytes(INC_SIZE)
-        self._refusals = Refusals(_boot_ns, self._log_refusal)
+        self._refusals = RefusalCounter(_boot_ns, self._log_refusal)
         self._storage = Storage(
             Path(plan.node.data_dir), plan.node.cluster_id, plan.node.name, self._inbox
         )
-        self._work_file = WorkFile(Path(plan.node.data_dir), plan.node.cluster_id, plan.node.name)
-        self._paths = Paths(plan, inputs.authkey, self._inc, _boot_ns)
+        self._work_file = MaintenanceFile(
+            Path(plan.node.data_dir), plan.node.cluster_id, plan.node.name
+        )
+        self._paths = DatagramPaths(plan, inputs.authkey, self._inc, _boot_ns)
         self._peers = Peers(
             plan,
             identity.for_plan(plan, inputs.authkey),
@@ -142,13 +144,13 @@ class Daemon:
         )
         vip_interfaces = {vip.name: vip.interface for vip in plan.group.vips}
         self._uplink = InterfaceWatch(plan.node.address, self._inbox, vip_interfaces)
-        self._distances = Distances(plan, self._peers.stats, log)
-        self._hook_marks = HookMarks(hooks_of(plan), dict(plan.node.hook_marks), self._inbox)
-        self._guard = GuardLink(inputs.guard, self._inbox)
-        self._lifecheck = LifecheckDesk(plan, self._inbox, log)
+        self._distances = RttMonitor(plan, self._peers.stats, log)
+        self._hook_marks = HookDigests(hooks_of(plan), dict(plan.node.hook_marks), self._inbox)
+        self._guard = GuardianLink(inputs.guard, self._inbox)
+        self._lifecheck = HealthRegistry(plan, self._inbox, log)
         self._history = HistoryLink(inputs.questions)
-        routes = Routes(self._peers, self._datagrams, self._paths, _boot_ns)
-        desk = self._history_desk = HistoryDesk(
+        routes = MessageRouter(self._peers, self._datagrams, self._paths, _boot_ns)
+        desk = self._history_desk = HistoryHandler(
             plan.node.name,
             self._history,
             routes.send,
@@ -157,11 +159,11 @@ class Daemon:
         )
         self._peers.on_history = desk.received
         self._key_store = KeyStore(plan, inputs.authkey)
-        self._keys = KeyDesk(
+        self._keys = KeyHandler(
             self._key_store, self._peers, routes.send, self._rekey, self._core_status, log
         )
         self._peers.on_keys = self._keys.heard
-        self._checks = CheckDesk(
+        self._checks = CheckHandler(
             lambda: self._plan, self._lifecheck.change, routes.send, self._peers.for_checks, log
         )
         self._peers.on_checks = self._checks.received
@@ -176,8 +178,8 @@ class Daemon:
         self._peers.on_tickles = self._resetter.received
         self._subscribers = Subscribers(self._glance, self._nodes, self._council)
         self._feed = inputs.feed
-        self._reloads = ReloadDesk(self._feed, lambda: self._plan, self._core_status, log)
-        self._control = Control(
+        self._reloads = ReloadHandler(self._feed, lambda: self._plan, self._core_status, log)
+        self._control = ControlHandler(
             plan=plan,
             inbox=self._inbox,
             log=log,
@@ -190,17 +192,21 @@ class Daemon:
             keys=self._keys.command,
             reload=self._reloads.ask,
         )
-        self._moves = Moves()
+        self._moves = MoveTracker()
         self._damage = self._unrecorded = ""
         self._fault: Exception | None = None
         self._start = self._load()
-        self._inbox.put_local(WorkLoaded(self._work_file.load()))  # before any message of a peer
-        self._ticks = Punctuality(Meter(plan.group.timing.slack_ns // 2, _boot_ns()), log, _boot_ns)
-        self._election = Election(self._start, self._inbox, self._ticks)
+        self._inbox.put_local(
+            MaintenanceLoaded(self._work_file.load())
+        )  # before any message of a peer
+        self._ticks = LoopLagMonitor(
+            StealMeter(plan.group.timing.slack_ns // 2, _boot_ns()), log, _boot_ns
+        )
+        self._election = ElectionLoop(self._start, self._inbox, self._ticks)
         self._elections = (self._election,)
         """One for each group of VIPs. There is one group."""
         self._recorder = None if plan.node.record is None else self._record(Path(plan.node.record))
-        self._performer = Performer(
+        self._performer = EffectExecutor(
             peers=routes,
             storage=self._storage,
             work=self._work_file,
@@ -280,7 +286,7 @@ class Daemon:
         self._guard.open()
         self._guard.send(packets.NodeUp(self._inc))
 
-    def _take_plan(self, control: ipc_server.Server, delivery: Delivery) -> None:
+    def _take_plan(self, control: ipc_server.Server, delivery: PlanUpdate) -> None:
         """Go on with the plan of a reload."""
         plan = self._plan = with_members(delivery.plan, self._election.node.membership)
         control.key = None if delivery.ipc_key is None else delivery.ipc_key.encode()
@@ -296,7 +302,7 @@ class Daemon:
         self._look_for_a_move()
         vips, uplink = self._plan.group.vips, self._uplink
         key = self._keys.status(self._plan.node.name)
-        around = Surroundings(
+        around = ProcessState(
             absent=frozenset(v.name for v in vips if uplink.lacks(v.interface, v.address)),
             links=self._peers.stats(),
             paths=self._paths.stats(),
@@ -321,14 +327,14 @@ class Daemon:
         status = self._election.node.status(clock.now())
         return status | {"gate": "nft"} if self._reloads.has_gate else status
 
-    def _glance(self) -> Glance:
+    def _glance(self) -> StatusSummary:
         return self._election.node.glance()
 
     def _is_holder(self) -> bool:
         glance = self._glance()
         return glance.is_on and glance.is_ready
 
-    def _council(self) -> Council:
+    def _council(self) -> ClusterSnapshot:
         return self._election.node.council()
 
     def _nodes(self) -> dict[str, object]:
@@ -384,7 +390,7 @@ class Daemon:
                 silent_ms=self._paths.silent_ms(move.giver or ""),
             )
 
-    def _load(self) -> Start:
+    def _load(self) -> RecordedStart:
         loaded = self._storage.load()
         record = loaded.record
         if loaded.is_damaged:
@@ -396,7 +402,7 @@ class Daemon:
             term=None if record is None else record.term,
             note=loaded.note,
         )
-        return Start(
+        return RecordedStart(
             settings=settings_for(self._plan, record),
             hard_state=record,
             amnesiac=loaded.amnesiac,
@@ -414,7 +420,7 @@ class Daemon:
             why = f"cannot record to {wanted}: {error.strerror}"
             if error.errno in WRONG_PATH:
                 way = "the user of the node must be able to write there"
-                raise StartError(f"{why}; {way}") from error
+                raise NodeStartError(f"{why}; {way}") from error
             self._unrecorded = f"{why}; nothing is recorded until the node process starts again"
             self._log.warning("not_recording", why=self._unrecorded)
             return None
@@ -451,17 +457,17 @@ class Daemon:
         self._datagrams.rekey(authkeys)
         self._performer.rearm(self._will())
 
-    def _will(self) -> packets.ArmWill:
+    def _will(self) -> packets.ArmExitRelease:
         node, key = self._plan.node, self._key_store.ring.used
         nonce = secrets.token_bytes(seal.NONCE_SIZE)
         sealed = seal.seal_will(key.secret, node.cluster_id, node.name, self._inc, nonce)
         addresses = tuple((link.address, link.port) for link in self._peers.links())
-        return packets.ArmWill(sealed, addresses[: packets.WILL_ADDRESSES_MAX])
+        return packets.ArmExitRelease(sealed, addresses[: packets.WILL_ADDRESSES_MAX])
 
     def _epoch(self) -> int:
         return int(self._election.node.status()["epoch"] or 0)
 
-    def _log_refusal(self, kind: Refusal, address: str, detail: str, count: int) -> None:
+    def _log_refusal(self, kind: RefusalKind, address: str, detail: str, count: int) -> None:
         self._log.warning(
             "peer_refused", kind=kind.value, address=address, count=count, detail=detail
         )
@@ -507,7 +513,7 @@ def group_id(name: str | None) -> int | None:
     try:
         return None if name is None else grp.getgrnam(name).gr_gid
     except KeyError:
-        raise StartError(f"no group is called {name} on this machine ([ipc] group)") from None
+        raise NodeStartError(f"no group is called {name} on this machine ([ipc] group)") from None
 
 
 def read_ipc_key(path: str | None) -> bytes | None:
@@ -516,7 +522,7 @@ def read_ipc_key(path: str | None) -> bytes | None:
         return None if path is None else clean(Path(path).read_bytes())
     except OSError as error:
         why = f"cannot read the key {path} ([ipc] authkey_file): {error.strerror}"
-        raise StartError(f"{why}; the user of the node must be able to") from error
+        raise NodeStartError(f"{why}; the user of the node must be able to") from error
 
 
 def _wall_text() -> str:

@@ -1,4 +1,4 @@
-"""Datagrams: the node's UDP port, for rounds of the peers and the wills of dead nodes.
+"""The node's UDP port, for rounds of the peers and the wills of dead nodes.
 
 A round counts if it is sealed by the process that has sent the last HELLO over TLS, and is neither
 a replay nor a second copy. A will counts if its seal is right. Everything else is counted and never
@@ -18,12 +18,12 @@ from watchdog.instant import MS
 from watchdog.plan import Plan
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.listener import bound_socket
-from watchdog.shell.paths import Path, Paths
-from watchdog.shell.refusals import Refusal, Refusals
+from watchdog.shell.paths import DatagramPath, DatagramPaths
+from watchdog.shell.refusals import RefusalCounter, RefusalKind
 from watchdog.shell.secret import Secret
 from watchdog.wire import codec, seal, session
 from watchdog.wire.errors import ProtocolError
-from watchdog.wire.ways import TWO_WAYS, Way
+from watchdog.wire.ways import TWO_WAYS, Transport
 
 PORTION: Final = 16
 """Datagrams that are read before the event loop continues."""
@@ -45,8 +45,8 @@ class Datagrams:
         plan: Plan,
         authkey: Secret,
         inbox: Inbox,
-        refusals: Refusals,
-        paths: Paths,
+        refusals: RefusalCounter,
+        paths: DatagramPaths,
         now_ns: Callable[[], int],
     ) -> None:
         self._plan = plan
@@ -91,7 +91,7 @@ class Datagrams:
 
     # --- sending
 
-    def send(self, path: Path, payload: bytes, now_ns: int) -> bool:
+    def send(self, path: DatagramPath, payload: bytes, now_ns: int) -> bool:
         """Seal and send one message. False if it cannot be sent by UDP."""
         if self._socket is None or path.session is None:
             return False
@@ -145,34 +145,34 @@ class Datagrams:
         try:
             tag, number = session.read_head(datagram)
         except ProtocolError as error:
-            self._refuse(Refusal.BAD_ROUND, address, error.what, CHEAP)
+            self._refuse(RefusalKind.BAD_ROUND, address, error.what, CHEAP)
             return
         path = self._paths.tagged(tag)
         if path is None or path.session is None or path.inc is None:
-            self._refuse(Refusal.UNKNOWN_ROUND, address, "of or for another process", CHEAP)
+            self._refuse(RefusalKind.UNKNOWN_ROUND, address, "of or for another process", CHEAP)
             return
         if not path.ways.is_new(number):
-            self._refuse(Refusal.REPLAYED_ROUND, address, f"number {number} again", CHEAP)
+            self._refuse(RefusalKind.REPLAYED_ROUND, address, f"number {number} again", CHEAP)
             return
         try:
             opened = path.sessions[tag].open(datagram, number)
         except ProtocolError as error:
-            self._refuse(Refusal.BAD_ROUND, address, error.what, SEALED)
+            self._refuse(RefusalKind.BAD_ROUND, address, error.what, SEALED)
             return
         now_ns = self._now_ns()
         path.ways.arrived(number, opened.acknowledged, now_ns)
         path.losses.came(number, opened.acknowledged, now_ns)
         self._pass_on(path, path.inc, opened.payload, address)
 
-    def _pass_on(self, path: Path, inc: bytes, payload: bytes, address: str) -> None:
+    def _pass_on(self, path: DatagramPath, inc: bytes, payload: bytes, address: str) -> None:
         """The seal is right: decode the message and put it into the inbox."""
         try:
             seq, message = codec.decode_numbered(payload, path.name)
             _check_kind(path.name, message)
         except ProtocolError as error:
-            self._refuse(Refusal.PROTOCOL, address, error.what, SEALED)
+            self._refuse(RefusalKind.PROTOCOL, address, error.what, SEALED)
             return
-        if self._paths.heard(path, seq, message, Way.UDP):
+        if self._paths.heard(path, seq, message, Transport.UDP):
             self._inbox.put_peer(MessageReceived(path.name, inc, message))
 
     def _take_will(self, datagram: bytes, address: str) -> None:
@@ -180,11 +180,11 @@ class Datagrams:
             node, inc = self._open_will(datagram)
         except ProtocolError as error:
             cost = SEALED_WILL if datagram[:1] == bytes([seal.WILL_VERSION]) else CHEAP
-            self._refuse(Refusal.BAD_WILL, address, error.what, cost * len(self._authkeys))
+            self._refuse(RefusalKind.BAD_WILL, address, error.what, cost * len(self._authkeys))
             return
         if node not in self._paths:
             what = f"will of {node}, which is no peer"
-            self._refuse(Refusal.BAD_WILL, address, what, SEALED_WILL)
+            self._refuse(RefusalKind.BAD_WILL, address, what, SEALED_WILL)
             return
         self.wills += 1
         self._paths.ended(node, inc)
@@ -197,13 +197,13 @@ class Datagrams:
                 return seal.open_will(key.reveal(), self._plan.node.cluster_id, datagram)
         return seal.open_will(used.reveal(), self._plan.node.cluster_id, datagram)
 
-    def _refuse(self, kind: Refusal, address: str, detail: str, cost: int) -> None:
+    def _refuse(self, kind: RefusalKind, address: str, detail: str, cost: int) -> None:
         now_ns = self._now_ns()
         if now_ns - self._garbage_ns > GARBAGE_NS:
             self._garbage_ns, self._garbage = now_ns, 0
         self._garbage += cost
         # At every restart, peers still send to the old process, or before its HELLO.
-        is_usual = kind is Refusal.UNKNOWN_ROUND and address in self._paths.addresses
+        is_usual = kind is RefusalKind.UNKNOWN_ROUND and address in self._paths.addresses
         self._refusals.note(kind, address, detail, is_usual=is_usual)
 
 

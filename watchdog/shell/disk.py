@@ -1,4 +1,4 @@
-"""Disk: the few system calls that the state file needs, as an interface for tests.
+"""The few system calls that the state file needs, as an interface for tests.
 
 `storage.RealDisk` is the real one. Every method may raise OSError.
 """
@@ -9,7 +9,7 @@ from typing import Protocol
 
 
 @dataclass(frozen=True, slots=True)
-class FileFacts:
+class FileStat:
     """Mode, owner and size of a file, from fstat."""
 
     mode: int
@@ -23,7 +23,7 @@ class Disk(Protocol):
     def open(self, name: str, *, create: bool) -> int:
         """Open to read and write, without following a link or blocking on a fifo."""
 
-    def facts(self, descriptor: int) -> FileFacts:
+    def facts(self, descriptor: int) -> FileStat:
         """Mode, owner and size of the file."""
 
     def read(self, descriptor: int, size: int) -> bytes:

@@ -1,4 +1,4 @@
-"""Distances: warns if the round trips to the peers are too long for the configured timing.
+"""Warns if the round trips to the peers are too long for the configured timing.
 
 The kernel knows the shortest recent round trip of each connection. It must be too long at two looks
 in a row, because the first packets of a connection are slow on a busy machine.
@@ -16,7 +16,7 @@ from watchdog.round_trips import too_long
 LOOK_S: Final = 5.0
 
 
-class Distances:
+class RttMonitor:
     """The round trips of one node. `links` is `Peers.stats`."""
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Election: runs the core: one inbox, one timer, one step at a time.
+"""Runs the core: one inbox, one timer, one step at a time.
 
 Each step reads the clock once. All effects of a step are performed, in order, before the next
 event. It makes no decisions. There is one election for each group of VIPs.
@@ -10,32 +10,32 @@ from typing import Final
 from watchdog import clock
 from watchdog.core.effects import Effect
 from watchdog.core.events import Event
-from watchdog.recording import Start
+from watchdog.recording import RecordedStart
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.perform import Performer
-from watchdog.shell.punctuality import Punctuality
+from watchdog.shell.perform import EffectExecutor
+from watchdog.shell.punctuality import LoopLagMonitor
 from watchdog.shell.recorder import Recorder
 
 BURST: Final = 64
 """Events that are handled in a row before the sockets are read again."""
 
 
-class Election:
+class ElectionLoop:
     """Call `begin` first, then `turn`."""
 
-    def __init__(self, start: Start, inbox: Inbox, ticks: Punctuality) -> None:
+    def __init__(self, start: RecordedStart, inbox: Inbox, ticks: LoopLagMonitor) -> None:
         self.node = start.node()
         self.inbox = inbox
         self.deadline_ns = self.node.next_deadline
         """BOOTTIME at which the core needs its next step."""
         self._ticks = ticks
-        self._performer: Performer | None = None
+        self._performer: EffectExecutor | None = None
         self._recorder: Recorder | None = None
         self._after_step: Callable[[Event, tuple[Effect, ...]], None] = lambda *_: None
 
     def begin(
         self,
-        performer: Performer,
+        performer: EffectExecutor,
         recorder: Recorder | None,
         after_step: Callable[[Event, tuple[Effect, ...]], None],
     ) -> None:

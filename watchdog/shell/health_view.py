@@ -18,7 +18,7 @@ LAST: Final = "last_boot_s"
 
 
 @dataclass(frozen=True, slots=True)
-class Health:
+class LifecheckState:
     """What this process knows of the lifechecks now."""
 
     details: Mapping[str, object]
@@ -30,10 +30,10 @@ class Health:
     clients: Sequence[Mapping[str, Any]] = ()
 
 
-NOTHING: Final = Health({})
+NOTHING: Final = LifecheckState({})
 
 
-def lifecheck(plan: LifecheckPlan, health: Health, now_s: float) -> dict[str, object]:
+def lifecheck(plan: LifecheckPlan, health: LifecheckState, now_s: float) -> dict[str, object]:
     """The `lifecheck` of a `status` reply."""
     verdict, reason = health.own
     return {
@@ -50,7 +50,7 @@ def lifecheck(plan: LifecheckPlan, health: Health, now_s: float) -> dict[str, ob
     }
 
 
-def checks(health: Health, now_s: float) -> dict[str, dict[str, object]]:
+def checks(health: LifecheckState, now_s: float) -> dict[str, dict[str, object]]:
     """The checks of this node by name, with ages instead of times."""
     return {
         str(row["name"]): _aged(row, now_s) | {"probes": _probes(row, now_s)}

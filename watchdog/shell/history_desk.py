@@ -1,4 +1,4 @@
-"""HistoryDesk: collects the histories of all nodes for `quorumdog why` and `quorumdog history`.
+"""Collects the histories of all nodes for `quorumdog why` and `quorumdog history`.
 
 This node answers its peers with a page of its own history, and asks them for theirs. A node of an
 earlier version is not asked, because it would close the connection at an unknown message. Pages
@@ -14,7 +14,7 @@ from typing import Final
 from ipc.messages import History, Reply, bad, ok
 from watchdog import clock
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
-from watchdog.history.page import LOCAL_SIZE, SIZE, Page, Query
+from watchdog.history.page import LOCAL_SIZE, SIZE, HistoryPage, HistoryQuery
 from watchdog.shell.history_link import HistoryLink
 
 ANSWER_S: Final = 0.6
@@ -28,7 +28,7 @@ Found = dict[str, object]
 """The answer of one node, as `docs/ipc.md` describes it."""
 
 
-class HistoryDesk:
+class HistoryHandler:
     """`send` sends a message to a peer. `objection` says why a peer cannot be asked, or ""."""
 
     def __init__(
@@ -55,7 +55,7 @@ class HistoryDesk:
         if wanted.node is not None and wanted.node not in known:
             return bad(f"no node is called {wanted.node}; the nodes are: {', '.join(known)}")
         names = known if wanted.node is None else (wanted.node,)
-        query = Query(SIZE, wanted.before, wanted.until_ms, wanted.moves)
+        query = HistoryQuery(SIZE, wanted.before, wanted.until_ms, wanted.moves)
         futures = {name: self._begin(name, query) for name in names}
         await asyncio.wait(futures.values(), timeout=ANSWER_S)
         answers = {name: _result(future) for name, future in futures.items()}
@@ -67,18 +67,18 @@ class HistoryDesk:
         if isinstance(message, HistoryReply):
             future = self._waiting.pop((peer, message.rid), None)
             if future is not None and not future.done():
-                page = Page(b"".join(message.data), message.before)
+                page = HistoryPage(b"".join(message.data), message.before)
                 future.set_result(_found(page, message.wall_ms, message.fault))
             return
         if peer in self._answering:
             return
         self._answering.add(peer)
-        query = Query(SIZE, message.before, message.until_ms, message.moves)
+        query = HistoryQuery(SIZE, message.before, message.until_ms, message.moves)
         self._link.ask(query, partial(self._answer, peer, message.rid))
 
     # --- inside
 
-    def _begin(self, name: str, query: Query) -> asyncio.Future[Found]:
+    def _begin(self, name: str, query: HistoryQuery) -> asyncio.Future[Found]:
         future: asyncio.Future[Found] = asyncio.get_running_loop().create_future()
         if name == self._node:
             # For a reader that goes back page by page, bigger pages are faster.
@@ -92,7 +92,7 @@ class HistoryDesk:
             self._send(name, HistoryRequest(self._rid, *query[1:]))
         return future
 
-    def _answer(self, peer: str, rid: int, page: Page | str) -> None:
+    def _answer(self, peer: str, rid: int, page: HistoryPage | str) -> None:
         self._answering.discard(peer)
         fault = page[:FAULT_MAX] if isinstance(page, str) else ""
         lines, before = (b"", 0) if isinstance(page, str) else page
@@ -100,7 +100,7 @@ class HistoryDesk:
         self._send(peer, HistoryReply(rid, clock.wall_ms(), before, pieces, fault))
 
 
-def _settle(future: asyncio.Future[Found], page: Page | str) -> None:
+def _settle(future: asyncio.Future[Found], page: HistoryPage | str) -> None:
     if future.done():
         return
     if isinstance(page, str):
@@ -109,7 +109,7 @@ def _settle(future: asyncio.Future[Found], page: Page | str) -> None:
         future.set_result(_found(page, clock.wall_ms(), ""))
 
 
-def _found(page: Page, wall_ms: int, fault: str) -> Found:
+def _found(page: HistoryPage, wall_ms: int, fault: str) -> Found:
     if fault:
         return {"fault": fault}
     ahead_ms = wall_ms - clock.wall_ms()

@@ -1,4 +1,4 @@
-"""HistoryLink: the way to the history process, which reads and writes the disk. It never waits."""
+"""The way to the history process, which reads and writes the disk. It never waits."""
 
 import asyncio
 import socket
@@ -7,15 +7,15 @@ from typing import Final
 
 from watchdog import clock
 from watchdog.history.outlet import FLAGS
-from watchdog.history.page import Page, Query
-from watchdog.history.questions import PACKET_MAX, Question, pack_question, read_answer
+from watchdog.history.page import HistoryPage, HistoryQuery
+from watchdog.history.questions import PACKET_MAX, PageRequest, pack_question, read_answer
 
 PATIENCE_S: Final = 0.45
 """How long an answer may take. The node that has asked us waits a little longer."""
 BUSY: Final = "its disk is too slow to read its history now"
 NOT_THERE: Final = "its process is not running: restart the daemon"
 
-Take = Callable[[Page | str], None]
+Take = Callable[[HistoryPage | str], None]
 """Gets the compressed page, or why there is none."""
 
 
@@ -37,16 +37,18 @@ class HistoryLink:
             return
         self._connection.setblocking(False)
         asyncio.get_running_loop().add_reader(self._connection, self._receive)
-        self.ask(Query(size=0), lambda _: None)  # for the state
+        self.ask(HistoryQuery(size=0), lambda _: None)  # for the state
 
-    def ask(self, query: Query, take: Take) -> None:
+    def ask(self, query: HistoryQuery, take: Take) -> None:
         """Read a page. `take` gets it, or BUSY after PATIENCE_S."""
         if self._connection is None:
             take(self.state)
             return
         self._no += 1
         try:
-            self._connection.send(pack_question(Question(self._no, clock.now_ms(), query)), FLAGS)
+            self._connection.send(
+                pack_question(PageRequest(self._no, clock.now_ms(), query)), FLAGS
+            )
         except OSError:
             take(BUSY)
             return
@@ -71,7 +73,7 @@ class HistoryLink:
         self.state = answer.state
         self._settle(answer.no, answer.fault or answer.page)
 
-    def _settle(self, no: int, found: Page | str) -> None:
+    def _settle(self, no: int, found: HistoryPage | str) -> None:
         take = self._waiting.pop(no, None)
         if take is not None:
             take(found)

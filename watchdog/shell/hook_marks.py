@@ -1,4 +1,4 @@
-"""HookMarks: reads the hook files now and then, because they should be the same on every node.
+"""Reads the hook files now and then, because they should be the same on every node.
 
 A file may be on a disk that hangs, so the reading is done in a thread, one at a time. A hook that
 only root can read is compared as it was at the start of the daemon.
@@ -29,7 +29,7 @@ def hooks_of(plan: Plan) -> dict[str, tuple[str, ...]]:
     return {name: argv for name, argv in hooks.items() if argv}
 
 
-class HookMarks:
+class HookDigests:
     """Puts HooksSeen into the inbox at each change. `given`: the digests read at the start."""
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Identity: the node's TLS certificate, and how the name of a peer is read from its certificate.
+"""The node's TLS certificate, and how the name of a peer is read from its certificate.
 
 Simple mode: every node derives the same CA key (Ed25519) from the authkey, and creates a
 certificate of its own at each start, in memory only. So every holder of the authkey is a node.

@@ -1,4 +1,4 @@
-"""Inbox: the queue of events for the core. Only for the thread of the event loop.
+"""The queue of events for the core. Only for the thread of the event loop.
 
 Local events (guardian, disk, operator, links) are never dropped: their sources are few, and wait
 for answers. Messages of peers are dropped if too many wait, because the protocol repeats all that

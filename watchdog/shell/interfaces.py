@@ -1,4 +1,4 @@
-"""Interfaces: which interfaces are up, and their addresses, from the kernel's messages.
+"""Which interfaces are up, and their addresses, from the kernel's messages.
 
 Pure: bytes in, state out. Unknown messages and attributes are skipped (rtnetlink(7),
 linux/if_link.h, linux/if_addr.h). The state is complete when both lists, links and addresses, have
@@ -18,7 +18,7 @@ from watchdog.netlink import (
     LINK,
     NLM_F_DUMP,
     NLM_F_DUMP_INTR,
-    Message,
+    NetlinkMessage,
     attributes,
     messages,
     request,
@@ -35,7 +35,7 @@ _IFF_UP: Final = 0x1
 _IFF_RUNNING: Final = 0x40
 
 
-class Kind(IntEnum):
+class RtnetlinkType(IntEnum):
     """The message types that are used."""
 
     ERROR = 2
@@ -48,17 +48,17 @@ class Kind(IntEnum):
     GET_ADDRESS = 22
 
 
-def dump_request(kind: Kind, seq: int) -> bytes:
+def dump_request(kind: RtnetlinkType, seq: int) -> bytes:
     """Ask for all links or all addresses."""
     return request(kind, NLM_F_DUMP, seq, bytes(LINK.size))
 
 
-_DUMPS: Final = (Kind.GET_LINK, Kind.GET_ADDRESS)
+_DUMPS: Final = (RtnetlinkType.GET_LINK, RtnetlinkType.GET_ADDRESS)
 _SIZES: Final[dict[int, int]] = {
-    Kind.NEW_LINK: LINK.size,
-    Kind.DELETE_LINK: LINK.size,
-    Kind.NEW_ADDRESS: ADDRESS.size,
-    Kind.DELETE_ADDRESS: ADDRESS.size,
+    RtnetlinkType.NEW_LINK: LINK.size,
+    RtnetlinkType.DELETE_LINK: LINK.size,
+    RtnetlinkType.NEW_ADDRESS: ADDRESS.size,
+    RtnetlinkType.DELETE_ADDRESS: ADDRESS.size,
 }
 """Smallest size of each body in bytes. Shorter ones are skipped."""
 
@@ -113,32 +113,32 @@ class Interfaces:
         except OSError:
             self.has_failed = True
 
-    def _take(self, message: Message) -> None:
+    def _take(self, message: NetlinkMessage) -> None:
         kind, flags, seq, body = message
         if seq == self._seq and not self.is_whole:
             self._follow(kind, flags, body)
         if len(body) < _SIZES.get(kind, 0):
             return
         match kind:
-            case Kind.NEW_LINK:
+            case RtnetlinkType.NEW_LINK:
                 self._take_link(body)
-            case Kind.DELETE_LINK:
+            case RtnetlinkType.DELETE_LINK:
                 self._drop_link(body)
-            case Kind.NEW_ADDRESS:
+            case RtnetlinkType.NEW_ADDRESS:
                 is_duplicate = bool(ADDRESS.unpack_from(body)[2] & _IFA_F_DADFAILED)
                 self._addresses[_address(body)] = is_duplicate
-            case Kind.DELETE_ADDRESS:
+            case RtnetlinkType.DELETE_ADDRESS:
                 self._addresses.pop(_address(body), None)
             case _:
                 pass
 
     def _follow(self, kind: int, flags: int, body: bytes) -> None:
         """Follow the present list. Its end also contains an error number."""
-        is_end = kind in {Kind.DONE, Kind.ERROR}
+        is_end = kind in {RtnetlinkType.DONE, RtnetlinkType.ERROR}
         has_code = is_end and len(body) >= ERROR.size and ERROR.unpack_from(body)[0] != 0
         if has_code or flags & NLM_F_DUMP_INTR:
             self.has_failed = True
-        if kind == Kind.DONE and not self.has_failed:
+        if kind == RtnetlinkType.DONE and not self.has_failed:
             self.done += 1
 
     def has(self, index: int, address: str) -> bool:

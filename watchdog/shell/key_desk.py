@@ -1,4 +1,4 @@
-"""KeyDesk: carries out the rotation of the authkey, as `core.rotation` decides it.
+"""Carries out the rotation of the authkey, as `core.rotation` decides it.
 
 Each stage is stored, then given to TLS, datagrams and the will, and only then told to the peers.
 No connection is opened again for a new key: a peer proves on the present one that it knows the key.
@@ -17,14 +17,14 @@ from weakref import WeakKeyDictionary
 from ipc.messages import KeyCommand, Reply, bad, ok
 from watchdog.core import rotation
 from watchdog.core.messages import Hello, KeyOffer, KeyState, Message
-from watchdog.core.rotation import Key, Ring
+from watchdog.core.rotation import Key, KeyRing
 from watchdog.log.writer import LogWriter
 from watchdog.shell import identity, key_view
-from watchdog.shell.connection import Connection, End
+from watchdog.shell.connection import CloseReason, Connection
 from watchdog.shell.key_store import KeyStore
-from watchdog.shell.link import Link
+from watchdog.shell.link import PeerLink
 from watchdog.shell.peers import Peers
-from watchdog.shell.refusals import Refusal
+from watchdog.shell.refusals import RefusalKind
 from watchdog.shell.secret import Secret
 from watchdog.wire import keyring
 from watchdog.wire.fields import TEXT_SIZE_MAX
@@ -45,7 +45,7 @@ class _Exchange:
     sent_key: Key | None = None
 
 
-class KeyDesk:
+class KeyHandler:
     """Call `apply` before the ports are opened. `run` runs until cancelled."""
 
     def __init__(
@@ -186,7 +186,7 @@ class KeyDesk:
         self._wake.set()
         return ok({"MESSAGE": "authkey_file has the key in use"})
 
-    async def _order(self, ring: Ring, text: str, **more: object) -> Reply:
+    async def _order(self, ring: KeyRing, text: str, **more: object) -> Reply:
         is_stored = await self._change(ring)
         self._wake.set()
         if is_stored:
@@ -204,7 +204,7 @@ class KeyDesk:
             async with self._changing:
                 await self._change(store.ring)
 
-    async def _change(self, ring: Ring) -> bool:
+    async def _change(self, ring: KeyRing) -> bool:
         store = self._store
         before, fault = store.ring, store.fault
         if not await store.save(ring):
@@ -258,22 +258,22 @@ class KeyDesk:
             fault=store.fault[-TEXT_SIZE_MAX:],
         )
 
-    def _members(self) -> list[rotation.Peer]:
+    def _members(self) -> list[rotation.PeerKeys]:
         return [self._member(link) for link in self._peers.links()]
 
-    def _member(self, link: Link) -> rotation.Peer:
+    def _member(self, link: PeerLink) -> rotation.PeerKeys:
         if link.current is None:
-            return rotation.Peer(link.name, absence=f"is not reachable ({link.error})")
+            return rotation.PeerKeys(link.name, absence=f"is not reachable ({link.error})")
         exchange, ring = self._exchange(link.current), self._store.ring
         if exchange.state is None:
             why = "has not answered yet" if exchange.rotates else rotation.EARLIER
-            return rotation.Peer(link.name, absence=why)
+            return rotation.PeerKeys(link.name, absence=why)
         offer = None
         if exchange.offer and exchange.offer.after == ring.used.mark:
             offer = keyring.key_of(exchange.offer.key, self._store.cluster_id)
         # With one key no decision needs the proofs, and `status` comes here often.
         proven = self._proven(link.current) if ring.new or ring.old else frozenset()
-        return rotation.Peer(link.name, exchange.state, proven=proven, offer=offer)
+        return rotation.PeerKeys(link.name, exchange.state, proven=proven, offer=offer)
 
     def _proven(self, connection: Connection) -> frozenset[bytes]:
         """The marks of the accepted keys for which the peer has sent a proof."""
@@ -297,9 +297,9 @@ class KeyDesk:
         used = self._store.ring.used
         for connection in self._peers.connections():
             if not connection.certificate:
-                connection.close(End("the keys changed during the handshake"))
+                connection.close(CloseReason("the keys changed during the handshake"))
             elif not self._proven(connection) and not self._is_signed(connection, used):
-                connection.close(End("its authkey was retired", Refusal.WRONG_KEY))
+                connection.close(CloseReason("its authkey was retired", RefusalKind.WRONG_KEY))
 
     def _exchange(self, connection: Connection) -> _Exchange:
         return self._exchanges.setdefault(connection, _Exchange())

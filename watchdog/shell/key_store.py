@@ -1,4 +1,4 @@
-"""KeyStore: the keys of this node on disk. The file does not exist before the first rotation.
+"""The keys of this node on disk. The file does not exist before the first rotation.
 
 The daemon may not write `authkey_file`, so newer keys are kept in the data directory, and they win
 over an older key in that file. A key that the stored ones do not know is a change by hand, and is
@@ -12,7 +12,7 @@ from concurrent.futures import Future
 from pathlib import Path
 
 from watchdog import authkey, private_file
-from watchdog.core.rotation import Key, Ring
+from watchdog.core.rotation import Key, KeyRing
 from watchdog.plan import Plan
 from watchdog.shell.identity import IdentityError
 from watchdog.shell.secret import Secret
@@ -31,7 +31,7 @@ class KeyStore:
         """Why the file could not be read, until it is written again."""
         self.fault = ""
         """Why the last write has failed."""
-        self.ring = self._load(plan.node.authkey_file) or Ring(self.configured)
+        self.ring = self._load(plan.node.authkey_file) or KeyRing(self.configured)
         """The keys that are durable."""
         self._fingerprints: dict[bytes, str] = {}
         if plan.node.authkey_fingerprint:  # computing it again would delay every start
@@ -42,7 +42,7 @@ class KeyStore:
         """The fingerprint of an accepted key."""
         return None if key is None else self._fingerprints[key.mark]
 
-    async def save(self, ring: Ring) -> bool:
+    async def save(self, ring: KeyRing) -> bool:
         """Make `ring` durable. False if that has failed. Only one call may run at a time."""
         done: Future[str] = Future()
         done.set_running_or_notify_cancel()
@@ -57,7 +57,7 @@ class KeyStore:
             self.ring, self.damage = ring, ""
         return not self.fault
 
-    def _write(self, ring: Ring, done: Future[str]) -> None:
+    def _write(self, ring: KeyRing, done: Future[str]) -> None:
         random = secrets.token_bytes(keyring.RANDOM_SIZE)
         content = keyring.pack_ring(ring, self.configured, self.cluster_id, random)
         try:
@@ -68,12 +68,12 @@ class KeyStore:
             self._add_fingerprints(ring)
             done.set_result("")
 
-    def _add_fingerprints(self, ring: Ring) -> None:
+    def _add_fingerprints(self, ring: KeyRing) -> None:
         for key in ring.accepted:
             if key.mark not in self._fingerprints:
                 self._fingerprints[key.mark] = authkey.fingerprint(key.secret)
 
-    def _load(self, key_file: str) -> Ring | None:
+    def _load(self, key_file: str) -> KeyRing | None:
         try:
             data = private_file.read(self.path, keyring.SIZE_MAX)
             return keyring.unpack_ring(data, self.configured, self.cluster_id)

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TypedDict
 
 from watchdog.core import rotation
-from watchdog.core.rotation import Key, Peer, Ring
+from watchdog.core.rotation import Key, KeyRing, PeerKeys
 
 
 class KeyStatus(TypedDict):
@@ -21,8 +21,8 @@ class KeyStatus(TypedDict):
 
 
 def view(
-    ring: Ring,
-    peers: Sequence[Peer],
+    ring: KeyRing,
+    peers: Sequence[PeerKeys],
     fingerprint: Callable[[Key | None], str | None],
     *,
     unsaved: Sequence[str],

@@ -1,4 +1,4 @@
-"""LifecheckDesk: the clients that report on the health of nodes, and what each has reported.
+"""The clients that report on the health of nodes, and what each has reported.
 
 Each registered client is a source of its own. Its verdicts end with its connection, or `valid_ms`
 after its last report, and are unknown then. Verdicts of `inform` share one source and stay. Nothing
@@ -45,7 +45,7 @@ from watchdog.instant import SECOND
 from watchdog.log.writer import LogWriter
 from watchdog.plan import Plan
 from watchdog.postgresql_problems import NodeProblem
-from watchdog.shell.health_view import Health
+from watchdog.shell.health_view import LifecheckState
 from watchdog.shell.inbox import Inbox
 
 DETAILS_S: Final = 0.1
@@ -69,7 +69,7 @@ NO_CHECK: Final = (
 
 
 @dataclass(slots=True, eq=False)
-class Source:
+class HealthClient:
     """A registered client that may report on the health of nodes."""
 
     id: str
@@ -90,16 +90,16 @@ class Source:
     timer: asyncio.TimerHandle | None = None
 
 
-class LifecheckDesk:
+class HealthRegistry:
     """All sources of verdicts on this node, and the connection to the built-in lifecheck."""
 
     def __init__(self, plan: Plan, inbox: Inbox, log: LogWriter) -> None:
         self._plan = plan
         self._inbox = inbox
         self._log = log
-        self._sources: dict[int, Source] = {}
-        self._builtin: Source | None = None
-        self._keeper: Source | None = None
+        self._sources: dict[int, HealthClient] = {}
+        self._builtin: HealthClient | None = None
+        self._keeper: HealthClient | None = None
         self._rid = 0
         self._asked: dict[int, asyncio.Future[Answer]] = {}
         self._details_rid = 0
@@ -147,7 +147,7 @@ class LifecheckDesk:
         name = f"{request.name}#{channel.id}"
         if is_builtin or is_keeper:
             name = request.name
-        source = Source(name, request.name, client.uid, client.pid, channel)
+        source = HealthClient(name, request.name, client.uid, client.pid, channel)
         self._sources[channel.id] = source
         if is_builtin:
             if self._builtin is not None:
@@ -178,7 +178,7 @@ class LifecheckDesk:
             self._builtin = replaced[-1] if replaced else None
             self._forget_questions()
 
-    def _is_replaced(self, source: Source) -> bool:
+    def _is_replaced(self, source: HealthClient) -> bool:
         """True if a later client with the same source name has replaced it."""
         if source.id == KEEPER:
             return source is not self._keeper
@@ -191,7 +191,7 @@ class LifecheckDesk:
         self._details_rid = 0
         self.details, self.is_answering, self._fresh_until_s = {}, False, 0.0
 
-    def _end(self, source: Source, why: str) -> None:
+    def _end(self, source: HealthClient, why: str) -> None:
         if source.timer is not None:
             source.timer.cancel()
         if source is self._keeper:
@@ -277,7 +277,7 @@ class LifecheckDesk:
         self._extend(source, report.valid_ms)
         return reply
 
-    def _note_strangers(self, source: Source, names: Iterable[str]) -> None:
+    def _note_strangers(self, source: HealthClient, names: Iterable[str]) -> None:
         """Log this only when it begins, not at each report."""
         strangers = frozenset(names)
         if strangers - source.strangers:
@@ -291,7 +291,7 @@ class LifecheckDesk:
         members = ", ".join(self._names)
         return f"what is said of {named} does not count: the members are {members}"
 
-    def _events(self, source: Source, report: Report) -> list[Event]:
+    def _events(self, source: HealthClient, report: Report) -> list[Event]:
         own, me = report.own, self._plan.node.name
         verdict = Verdict(own.verdict)
         events: list[Event] = [
@@ -314,7 +314,7 @@ class LifecheckDesk:
             for name in sorted(unsaid)
         ]
 
-    def _extend(self, source: Source, valid_ms: int) -> None:
+    def _extend(self, source: HealthClient, valid_ms: int) -> None:
         if source.timer is not None:
             source.timer.cancel()
         why = f"it has said nothing for {valid_ms / 1000:g} s"
@@ -404,7 +404,9 @@ class LifecheckDesk:
         fields = asdict(order) | {"by": order.by or f"uid {client.uid}"}
         return await self._ask_keeper(self._keeper, "service", fields)
 
-    async def _ask_keeper(self, keeper: Source, verb: str, fields: dict[str, object]) -> Reply:
+    async def _ask_keeper(
+        self, keeper: HealthClient, verb: str, fields: dict[str, object]
+    ) -> Reply:
         rid, asked = self._ask(keeper, verb, fields)
         await asyncio.wait({asked}, timeout=CHANGE_S)
         self._asked.pop(rid, None)
@@ -451,7 +453,7 @@ class LifecheckDesk:
             self._inbox.put_local(ServicesReported(started, body.get("is_steady") is True, texts))
 
     def _ask(
-        self, source: Source, verb: str, fields: dict[str, object]
+        self, source: HealthClient, verb: str, fields: dict[str, object]
     ) -> tuple[int, asyncio.Future[Answer]]:
         self._rid += 1
         asked: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
@@ -468,13 +470,13 @@ class LifecheckDesk:
         is_young = clock.now().boot_ns - self._began_ns < START_S * SECOND
         return self._plan.node.lifecheck.is_expected and is_young and not self._has_heard_builtin
 
-    def health(self) -> Health:
+    def health(self) -> LifecheckState:
         """The state of all this, for `status`."""
         builtin = self._builtin
         own: tuple[str | None, str] = (None, "")
         if builtin is not None and builtin.is_current:
             own = builtin.said.get(self._plan.node.name), builtin.reason
-        return Health(
+        return LifecheckState(
             details=self.details,
             is_running=builtin is not None,
             is_starting=self._is_starting,

@@ -1,4 +1,4 @@
-"""Link: the connections to one peer, and when to dial it again.
+"""The connections to one peer, and when to dial it again.
 
 At most one connection is `current` and carries the messages. `pending` ones have TLS and wait for
 their HELLO, at most one for each direction. While there is neither, `idle` is set and the peer is
@@ -12,7 +12,7 @@ from typing import Final, TypedDict
 
 from watchdog.instant import MS, SECOND
 from watchdog.shell.arbitration import Contender
-from watchdog.shell.connection import Connection, End
+from watchdog.shell.connection import CloseReason, Connection
 
 REPLACED_MAX: Final = 16
 NEVER_TRIED: Final = "not tried yet"
@@ -64,7 +64,7 @@ class LinkStats(TypedDict):
     outbox_bytes: int
 
 
-class Link:
+class PeerLink:
     """The state of the link to one peer. `Peers` changes it, on the event loop."""
 
     def __init__(self, name: str, address: str, port: int, us: str, backoff: Backoff) -> None:
@@ -109,7 +109,7 @@ class Link:
         """Wait for its HELLO. An older one of the same direction is closed."""
         for other in list(self.pending):
             if other.is_dialled == connection.is_dialled:
-                other.close(End("it opened another connection"))
+                other.close(CloseReason("it opened another connection"))
         self.pending.append(connection)
         self.refresh()
 

@@ -1,4 +1,4 @@
-"""Listener: accepts connections of peers, and limits how many come in at a time.
+"""Accepts connections of peers, and limits how many come in at a time.
 
 It accepts one connection, then other tasks run, so that a flood does not delay beacons. If there is
 no free descriptor, it closes waiting connections with the help of a few reserved ones, and rests
@@ -13,9 +13,9 @@ from collections.abc import Callable
 from typing import Final
 
 from ipc.reserve import Reserve
-from watchdog.shell.admission import Admission
+from watchdog.shell.admission import HandshakeLimiter
 from watchdog.shell.connection import Connection, set_options
-from watchdog.shell.refusals import Refusal, Refusals
+from watchdog.shell.refusals import RefusalCounter, RefusalKind
 
 BACKLOG: Final = 1024
 """Waiting connections. A peer behind a crowd waits here, instead of being refused."""
@@ -63,15 +63,15 @@ def bound_socket(address: str, port: int, kind: socket.SocketKind) -> socket.soc
     return sock
 
 
-class Listener:
+class PeerListener:
     """Gives admitted connections to `make`. Call `open`, then `run`."""
 
     def __init__(
         self,
         address: str,
         port: int,
-        admission: Admission,
-        refusals: Refusals,
+        admission: HandshakeLimiter,
+        refusals: RefusalCounter,
         make: Callable[[str], Connection],
         user_timeout_ms: int,
     ) -> None:
@@ -120,12 +120,14 @@ class Listener:
     def _close_waiting(self, listener: socket.socket) -> None:
         """Close waiting connections: a peer that is closed at once dials again."""
         for _, address in self._reserve.turn_away(listener):
-            self._refusals.note(Refusal.TOO_MANY, address, "no free descriptor")
+            self._refusals.note(RefusalKind.TOO_MANY, address, "no free descriptor")
 
     async def _accept(self, sock: socket.socket, address: str) -> None:
         if not self._admission.admit(address):
             sock.close()
-            self._refusals.note(Refusal.TOO_MANY, address, "too many unauthenticated connections")
+            self._refusals.note(
+                RefusalKind.TOO_MANY, address, "too many unauthenticated connections"
+            )
             return
         try:
             set_options(sock, self._user_timeout_ms)

@@ -1,4 +1,4 @@
-"""Losses: how many datagrams are lost between this node and one peer, in each direction. Pure.
+"""How many datagrams are lost between this node and one peer, in each direction. Pure.
 
 It needs no packets of its own. Datagrams are numbered, and each one acknowledges the newest that
 its sender has received. A number of the peer that never came was lost. One of ours was lost if a
@@ -18,7 +18,7 @@ RECENT_NS: Final = 5 * SECOND
 _ALL: Final = (1 << WINDOW) - 1
 
 
-class Losses:
+class PacketLoss:
     """Datagrams between this process and one process of a peer. Times are BOOTTIME in ns."""
 
     __slots__ = (

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ipc.messages import ChangeMembers
-from watchdog.core.membership import Seat, Seats, objection_to
+from watchdog.core.membership import MemberEntry, Seats, objection_to
 from watchdog.plan import MemberPlan, Plan
 from watchdog.shell.members import PRIORITY, in_file
 from watchdog.wire.fields import read_name
@@ -24,10 +24,10 @@ class EditError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class MemberTable:
     """The members as a file has them: the weights do not include the tie-breaker."""
 
-    rows: dict[str, Seat]
+    rows: dict[str, MemberEntry]
     tie_breaker: str | None
     left_out: frozenset[str]
     """Members without a vote, since `form --without`. A file cannot say that."""
@@ -37,7 +37,7 @@ class Table:
         """The members with their final weights."""
         return tuple(row._replace(weight=self._weight(row)) for row in self.rows.values())
 
-    def _weight(self, row: Seat) -> int:
+    def _weight(self, row: MemberEntry) -> int:
         if row.name in self.left_out:
             return 0
         if self.tie_breaker is None:
@@ -45,7 +45,7 @@ class Table:
         return 2 * row.weight + (row.name == self.tie_breaker)
 
 
-def table_of(seats: Seats, plan: Plan) -> Table:
+def table_of(seats: Seats, plan: Plan) -> MemberTable:
     """The table that gives `seats`. A member that was left out has its weight of the file."""
     filed = {member.name: member.weight for member in in_file(plan)}
     least = min(seat.weight for seat in seats if seat.weight)
@@ -56,10 +56,10 @@ def table_of(seats: Seats, plan: Plan) -> Table:
     tie_breaker = odd[0] if len(odd) == 1 and weights[odd[0]] > 1 else None
     unit = 1 if tie_breaker is None else 2
     rows = {seat.name: seat._replace(weight=weights[seat.name] // unit) for seat in seats}
-    return Table(rows, tie_breaker, frozenset(seat.name for seat in seats if not seat.weight))
+    return MemberTable(rows, tie_breaker, frozenset(seat.name for seat in seats if not seat.weight))
 
 
-def edited(table: Table, change: ChangeMembers, plan: Plan) -> Table:
+def edited(table: MemberTable, change: ChangeMembers, plan: Plan) -> MemberTable:
     """The table after the change. New machines are `joining`. Raises EditError."""
     rows = dict(table.rows)
     for name in change.remove:
@@ -77,14 +77,14 @@ def edited(table: Table, change: ChangeMembers, plan: Plan) -> Table:
     for name, text in change.add.items():
         _need_new_name(name, table.rows)
         address = _address(name, text, table.rows | rows, plan)
-        rows[name] = Seat(name, address, plan.node.port, 1, change.witness, joining=True)
+        rows[name] = MemberEntry(name, address, plan.node.port, 1, change.witness, joining=True)
     if not rows:
         raise EditError("the last member cannot be removed; to end the cluster, stop its service")
     tie_breaker = table.tie_breaker if table.tie_breaker in rows else None
     if change.tie_breaker is not None:
         _need_member(change.tie_breaker, rows)
         tie_breaker = change.tie_breaker
-    made = Table(rows, tie_breaker, table.left_out - {*change.replace, *change.remove})
+    made = MemberTable(rows, tie_breaker, table.left_out - {*change.replace, *change.remove})
     if made == table:
         raise EditError(f"{tie_breaker} is the tie-breaker already")
     if objection := objection_to(made.seats):
@@ -92,13 +92,13 @@ def edited(table: Table, change: ChangeMembers, plan: Plan) -> Table:
     return made
 
 
-def lines(table: Table, plan: Plan) -> list[str]:
+def lines(table: MemberTable, plan: Plan) -> list[str]:
     """The lines of [nodes], with the other options that the file of this node has for them."""
     known = {member.name: member for member in in_file(plan)}
     return [_line(row, known.get(name)) for name, row in table.rows.items()]
 
 
-def remarks(table: Table) -> Iterator[str]:
+def remarks(table: MemberTable) -> Iterator[str]:
     """What is safe about these members, but probably not intended."""
     voters = [seat for seat in table.seats if seat.weight]
     total = sum(seat.weight for seat in voters)
@@ -120,7 +120,7 @@ def remarks(table: Table) -> Iterator[str]:
             yield f"{even}: of two halves, only the one with {table.tie_breaker} has a quorum"
 
 
-def _line(row: Seat, known: MemberPlan | None) -> str:
+def _line(row: MemberEntry, known: MemberPlan | None) -> str:
     options = [f'address = "{row.address}"']
     if row.witness:
         options.append('role = "witness"')
@@ -134,12 +134,12 @@ def _line(row: Seat, known: MemberPlan | None) -> str:
     return f"{key} = {{ {', '.join(options)} }}"
 
 
-def _need_member(name: str, rows: Mapping[str, Seat]) -> None:
+def _need_member(name: str, rows: Mapping[str, MemberEntry]) -> None:
     if name not in rows:
         raise EditError(f"no member is called {name}; the members are: {', '.join(rows)}")
 
 
-def _need_new_name(name: str, rows: Mapping[str, Seat]) -> None:
+def _need_new_name(name: str, rows: Mapping[str, MemberEntry]) -> None:
     try:
         read_name(name)
     except ValueError as error:
@@ -151,7 +151,7 @@ def _need_new_name(name: str, rows: Mapping[str, Seat]) -> None:
         )
 
 
-def _address(name: str, text: str, rows: Mapping[str, Seat], plan: Plan) -> str:
+def _address(name: str, text: str, rows: Mapping[str, MemberEntry], plan: Plan) -> str:
     """The short form of an address that the file would accept for this node, too."""
     own = ipaddress.ip_address(plan.node.address)
     try:

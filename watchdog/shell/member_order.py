@@ -8,26 +8,26 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from ipc.messages import ChangeMembers
-from watchdog.core.membership import MemberChange, Seat, Seats, votes_of
+from watchdog.core.membership import MemberChange, MemberEntry, Seats, votes_of
 from watchdog.core.quorum import Weights
 from watchdog.plan import Plan
 from watchdog.shell.member_edit import EditError, edited, lines, remarks, table_of
 
 
-class Order(NamedTuple):
+class PreparedChange(NamedTuple):
     """The change for the core, and the fields of the reply (docs/ipc.md)."""
 
     change: MemberChange
     body: dict[str, object]
 
 
-def prepare(verb: ChangeMembers, plan: Plan, core: Mapping[str, Any]) -> Order:
+def prepare(verb: ChangeMembers, plan: Plan, core: Mapping[str, Any]) -> PreparedChange:
     """`core` is Node.status(). Raises EditError."""
     membership = core["membership"]
     if membership["standing"] in ("leaving", "removed"):
         raise EditError("this machine is no member of the cluster: run the command on a member")
     _need_coordinator(core)
-    base = tuple(Seat(**row) for row in membership["seats"])
+    base = tuple(MemberEntry(**row) for row in membership["seats"])
     before = table_of(base, plan)
     table = edited(before, verb, plan)
     _need_quorum_of(table.seats, core)
@@ -40,7 +40,7 @@ def prepare(verb: ChangeMembers, plan: Plan, core: Mapping[str, Any]) -> Order:
         "successor": _successor(table.seats, core),
         "earlier_version": membership["earlier_version"],
     }
-    return Order(MemberChange(base, table.seats), body)
+    return PreparedChange(MemberChange(base, table.seats), body)
 
 
 def _need_coordinator(core: Mapping[str, Any]) -> None:

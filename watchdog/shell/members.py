@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
-from watchdog.core.membership import Membership, Seat, Seats
+from watchdog.core.membership import MemberEntry, Membership, Seats
 from watchdog.plan import STORED_NOTICE, MemberPlan, Plan
 
 PRIORITY: Final = 1
@@ -17,7 +17,7 @@ PRIORITY: Final = 1
 
 def seats_of(members: Iterable[MemberPlan]) -> Seats:
     """The members of a plan as the core lists them."""
-    return tuple(Seat(m.name, m.address, m.port, m.weight, m.is_witness) for m in members)
+    return tuple(MemberEntry(m.name, m.address, m.port, m.weight, m.is_witness) for m in members)
 
 
 def in_file(plan: Plan) -> tuple[MemberPlan, ...]:
@@ -46,7 +46,7 @@ def is_outside(plan: Plan, membership: Membership) -> bool:
     return membership.is_stored and all(seat.machine != own for seat in membership.present)
 
 
-def _member(seat: Seat, known: MemberPlan | None) -> MemberPlan:
+def _member(seat: MemberEntry, known: MemberPlan | None) -> MemberPlan:
     member = MemberPlan(seat.name, seat.address, seat.port, seat.weight, PRIORITY, seat.witness)
     if known is None:
         return member

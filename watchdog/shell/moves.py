@@ -1,4 +1,4 @@
-"""Moves: remembers the last change of the coordinator, for `status`: when it was, and why.
+"""Remembers the last change of the coordinator, for `status`: when it was, and why.
 
 The core only knows the present. The reason comes with the RELEASE of the node that gave up. If it
 sent none, this node only knows that it was lost.
@@ -10,7 +10,7 @@ from typing import Any
 
 
 @dataclass(frozen=True, slots=True)
-class Move:
+class LastMove:
     """A change of the coordinator. `giver` is None for the first one that this process has seen."""
 
     giver: str | None
@@ -19,20 +19,20 @@ class Move:
     reason: str
 
 
-class Moves:
+class MoveTracker:
     """`last` is None until there is a move."""
 
     def __init__(self) -> None:
         self.coordinator: str | None = None
-        self.last: Move | None = None
+        self.last: LastMove | None = None
 
-    def look(self, core: Mapping[str, Any], clock: Callable[[], str]) -> Move | None:
+    def look(self, core: Mapping[str, Any], clock: Callable[[], str]) -> LastMove | None:
         """The move, if `core` (Node.status()) shows a new coordinator. `clock` returns the time."""
         taker, giver = core["coordinator"], self.coordinator
         if taker is None or taker == giver:
             return None
         self.coordinator = taker
-        self.last = Move(giver, taker, clock(), self._reason(core, giver))
+        self.last = LastMove(giver, taker, clock(), self._reason(core, giver))
         return self.last
 
     @staticmethod

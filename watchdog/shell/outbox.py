@@ -1,4 +1,4 @@
-"""Outbox: frames that a slow peer has not taken yet. Outdated ones are replaced.
+"""Frames that a slow peer has not taken yet. Outdated ones are replaced.
 
 Only the newest BEACON matters, and the newest GRANT for one. So each replaces an older one that was
 not sent, at the end of the queue. A newer HELLO takes the place of the older one, because HELLO
@@ -14,7 +14,7 @@ from watchdog.core.messages import Beacon, Grant, Hello, Message
 OUTBOX_SIZE_MAX: Final = 256 * 1024
 
 
-class Slot(Enum):
+class CoalescedFrame(Enum):
     """Kinds of frames of which the queue holds at most one."""
 
     HELLO = "hello"
@@ -22,31 +22,31 @@ class Slot(Enum):
     GRANT = "grant"
 
 
-def slot_of(message: Message) -> Slot | None:
+def slot_of(message: Message) -> CoalescedFrame | None:
     """The slot of a message that replaces an older one of its kind; None for all others."""
     match message:
         case Hello():
-            return Slot.HELLO
+            return CoalescedFrame.HELLO
         case Beacon():
-            return Slot.BEACON
+            return CoalescedFrame.BEACON
         case Grant(is_vote=False):
-            return Slot.GRANT
+            return CoalescedFrame.GRANT
         case _:
             return None
 
 
-class Outbox:
+class SendQueue:
     """Frames in the order in which they will be sent."""
 
     def __init__(self, size_max: int = OUTBOX_SIZE_MAX) -> None:
         self._size_max = size_max
         self._frames: dict[int, bytes] = {}  # by number; a dict keeps its order
-        self._places: dict[Slot, int] = {}
+        self._places: dict[CoalescedFrame, int] = {}
         self._next = 0
         self.size = 0
         self.replaced = 0
 
-    def put(self, frame: bytes, slot: Slot | None = None) -> bool:
+    def put(self, frame: bytes, slot: CoalescedFrame | None = None) -> bool:
         """Add a frame. False if that would exceed the limit; then nothing is added."""
         place = None if slot is None else self._places.get(slot)
         old_size = 0 if place is None else len(self._frames[place])
@@ -55,7 +55,7 @@ class Outbox:
         self.size += len(frame) - old_size
         if place is not None:
             self.replaced += 1
-            if slot is Slot.HELLO:
+            if slot is CoalescedFrame.HELLO:
                 self._frames[place] = frame
                 return True
             del self._frames[place]

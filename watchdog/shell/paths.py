@@ -1,4 +1,4 @@
-"""Paths: what is needed to exchange datagrams with each peer: address, process, keys, counters.
+"""What is needed to exchange datagrams with each peer: address, process, keys, counters.
 
 Datagrams of a peer count from the HELLO of its process over TLS until another process of it sends
 HELLO, or this one its farewell. They also count without a connection, so a TCP connection that
@@ -12,13 +12,13 @@ from watchdog.core.messages import GONE_NO, Message, Release
 from watchdog.instant import MS
 from watchdog.plan import MemberPlan, Plan
 from watchdog.shell.listener import canonical
-from watchdog.shell.losses import Losses
+from watchdog.shell.losses import PacketLoss
 from watchdog.shell.secret import Secret
 from watchdog.timing import Timing
-from watchdog.wire.session import Session
-from watchdog.wire.ways import TWO_WAYS, Choice, Way, Ways
+from watchdog.wire.session import DatagramSession
+from watchdog.wire.ways import TWO_WAYS, Transport, TransportChoice, TransportSelector
 
-_BY_TCP: Final = Choice(udp=False, tcp=True)
+_BY_TCP: Final = TransportChoice(udp=False, tcp=True)
 
 
 class PathStats(TypedDict):
@@ -39,7 +39,7 @@ class PathStats(TypedDict):
     """Loss of our datagrams to it."""
 
 
-class Path:
+class DatagramPath:
     """The way to one peer."""
 
     def __init__(self, member: MemberPlan, timing: Timing, sent: int = 0) -> None:
@@ -48,12 +48,12 @@ class Path:
         self.inc: bytes | None = None
         self.heard_ns: int | None = None
         """When the last message of the peer came, of whichever process."""
-        self.session: Session | None = None
+        self.session: DatagramSession | None = None
         """Seals our datagrams."""
-        self.sessions: dict[bytes, Session] = {}
+        self.sessions: dict[bytes, DatagramSession] = {}
         """Open the peer's datagrams, by tag: one for each accepted key."""
-        self.ways = Ways(timing.reach_ns, sent)
-        self.losses = Losses(timing.rtt_max_ns, timing.reach_ns)
+        self.ways = TransportSelector(timing.reach_ns, sent)
+        self.losses = PacketLoss(timing.rtt_max_ns, timing.reach_ns)
         self._timing = timing
         self._received = 0
         self._copies = 0
@@ -63,10 +63,10 @@ class Path:
         self._received += self.ways.received
         self._copies += self.ways.copies
         self.inc = inc
-        self.ways = Ways(self._timing.reach_ns, self.ways.sent)
-        self.losses = Losses(self._timing.rtt_max_ns, self._timing.reach_ns)
+        self.ways = TransportSelector(self._timing.reach_ns, self.ways.sent)
+        self.losses = PacketLoss(self._timing.rtt_max_ns, self._timing.reach_ns)
 
-    def choose(self, message: Message, now_ns: int) -> Choice:
+    def choose(self, message: Message, now_ns: int) -> TransportChoice:
         """Whether `message` goes by UDP, by TCP or both."""
         return _BY_TCP if self.session is None else self.ways.choose(message, now_ns)
 
@@ -85,7 +85,7 @@ class Path:
         )
 
 
-class Paths:
+class DatagramPaths:
     """The paths to all peers. `inc` is the incarnation of this process."""
 
     def __init__(self, plan: Plan, authkey: Secret, inc: bytes, now_ns: Callable[[], int]) -> None:
@@ -94,10 +94,10 @@ class Paths:
         self._inc = inc
         self._now_ns = now_ns
         self._timing = plan.group.timing
-        self._paths = {peer.name: Path(peer, self._timing) for peer in plan.node.peers}
+        self._paths = {peer.name: DatagramPath(peer, self._timing) for peer in plan.node.peers}
         self._sent_to_former = 0
         """A process that is removed and added again has the same keys: no number may repeat."""
-        self._tags: dict[bytes, Path] = {}
+        self._tags: dict[bytes, DatagramPath] = {}
         self.addresses = frozenset(path.place[0] for path in self._paths.values())
 
     def __contains__(self, peer: str) -> bool:
@@ -105,7 +105,7 @@ class Paths:
 
     def add(self, peer: MemberPlan) -> None:
         """A machine has become a peer."""
-        path = self._paths[peer.name] = Path(peer, self._timing, self._sent_to_former)
+        path = self._paths[peer.name] = DatagramPath(peer, self._timing, self._sent_to_former)
         self.addresses |= {path.place[0]}
 
     def remove(self, peer: str) -> None:
@@ -114,11 +114,11 @@ class Paths:
         self._sent_to_former = max(self._sent_to_former, path.ways.sent)
         self._forget(path)
 
-    def to(self, peer: str) -> Path:
+    def to(self, peer: str) -> DatagramPath:
         """The path to a peer."""
         return self._paths[peer]
 
-    def tagged(self, tag: bytes) -> Path | None:
+    def tagged(self, tag: bytes) -> DatagramPath | None:
         """The path whose datagrams have this tag; None if there is none."""
         return self._tags.get(tag)
 
@@ -143,12 +143,12 @@ class Paths:
         if path.inc == inc:
             self._forget(path)
 
-    def heard(self, path: Path, seq: int, message: Message, way: Way) -> bool:
+    def heard(self, path: DatagramPath, seq: int, message: Message, way: Transport) -> bool:
         """Count a message of the present process. False if it is the second copy of one."""
         path.heard_ns = self._now_ns()
         if not path.ways.heard(message, seq, way):
             return False
-        if way is Way.TCP and type(message) in TWO_WAYS:
+        if way is Transport.TCP and type(message) in TWO_WAYS:
             path.losses.came_by_tcp(self._now_ns())
         if isinstance(message, Release) and message.tenure.no == GONE_NO:
             self.ended(path.name, message.tenure.inc)
@@ -168,13 +168,16 @@ class Paths:
         now_ns = self._now_ns()
         return {name: path.stats(now_ns) for name, path in self._paths.items()}
 
-    def _derive(self, path: Path, inc: bytes) -> None:
+    def _derive(self, path: DatagramPath, inc: bytes) -> None:
         self._forget(path)
-        made = [Session(key.reveal(), self._cluster_id, self._inc, inc) for key in self._authkeys]
+        made = [
+            DatagramSession(key.reveal(), self._cluster_id, self._inc, inc)
+            for key in self._authkeys
+        ]
         path.session, path.sessions = made[0], {session.tag: session for session in made}
         self._tags.update(dict.fromkeys(path.sessions, path))
 
-    def _forget(self, path: Path) -> None:
+    def _forget(self, path: DatagramPath) -> None:
         for tag in path.sessions:
             self._tags.pop(tag, None)
         path.session, path.sessions = None, {}

@@ -1,4 +1,4 @@
-"""Peers: the TLS connections to all peers: dials, accepts, and keeps one for each peer.
+"""The TLS connections to all peers: dials, accepts, and keeps one for each peer.
 
 Both sides dial and accept; `arbitration` decides which connection stays. The core gets LinkOpened
 when TLS is up (it answers with its HELLO, the first frame in each direction), then messages after
@@ -32,19 +32,19 @@ from watchdog.core.messages import (
 )
 from watchdog.instant import MS, SECOND
 from watchdog.plan import MemberPlan, Plan
-from watchdog.shell.admission import Admission
-from watchdog.shell.arbitration import Decision, judge
-from watchdog.shell.connection import Connection, End, set_options
+from watchdog.shell.admission import HandshakeLimiter
+from watchdog.shell.arbitration import ArbitrationResult, judge
+from watchdog.shell.connection import CloseReason, Connection, set_options
 from watchdog.shell.identity import Identity
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.link import Backoff, Link, LinkStats
-from watchdog.shell.listener import Listener, canonical, family_of
+from watchdog.shell.link import Backoff, LinkStats, PeerLink
+from watchdog.shell.listener import PeerListener, canonical, family_of
 from watchdog.shell.outbox import slot_of
-from watchdog.shell.paths import Paths
-from watchdog.shell.refusals import Refusal, Refusals
+from watchdog.shell.paths import DatagramPaths
+from watchdog.shell.refusals import RefusalCounter, RefusalKind
 from watchdog.wire import codec
 from watchdog.wire.errors import ProtocolError
-from watchdog.wire.ways import Way
+from watchdog.wire.ways import Transport
 
 CONNECT_TIMEOUT_S: Final = 2.0
 USER_TIMEOUT_MIN_MS: Final = 1000
@@ -54,7 +54,7 @@ EARLIER: Final = "it runs an earlier version, which keeps no history"
 OUTSIDE: Final = "this node is no member"
 LOGGED_MAX: Final = 32
 """Machines that are remembered, so that the refusal of each is logged once."""
-_NOT_OUR_REFUSAL: Final = {Refusal.HANDSHAKE_TIMEOUT, Refusal.GAVE_UP}
+_NOT_OUR_REFUSAL: Final = {RefusalKind.HANDSHAKE_TIMEOUT, RefusalKind.GAVE_UP}
 """Not refusals if we have dialled: the peer may be slow, or may be stopping."""
 
 OnKeys = Callable[[Connection, Hello | KeyState | KeyOffer | None], None]
@@ -68,10 +68,10 @@ class Peers:
         plan: Plan,
         identity: Identity,
         inbox: Inbox,
-        refusals: Refusals,
+        refusals: RefusalCounter,
         rng: random.Random,
         now_ns: Callable[[], int],
-        paths: Paths,
+        paths: DatagramPaths,
     ) -> None:
         self._plan = plan
         self.identity = identity
@@ -89,7 +89,7 @@ class Peers:
         self._dismissed: dict[Connection, bool] = {}
         """Connections of machines that are no members; True if one has a place of `_admission`."""
         self._logged: deque[tuple[str, str]] = deque(maxlen=LOGGED_MAX)
-        self._admission = Admission([link.address for link in self._links.values()])
+        self._admission = HandshakeLimiter([link.address for link in self._links.values()])
         self._unauthenticated: set[Connection] = set()
         self.on_checks: Callable[[str, CheckRequest | CheckReply], None] = lambda *_: None
         """Gets the messages of `check set --all`."""
@@ -99,7 +99,7 @@ class Peers:
         """Gets the messages about connections that a move of the VIPs has left behind."""
         self.on_keys: OnKeys = lambda *_: None
         """Gets what a rotation of the key needs to know. None: a handshake is complete."""
-        self._listener = Listener(
+        self._listener = PeerListener(
             plan.node.listen,
             plan.node.port,
             self._admission,
@@ -122,7 +122,7 @@ class Peers:
                 await self._dial_members(tasks)
         finally:
             self._listener.close()
-            self._close_all(End("this node stops"))
+            self._close_all(CloseReason("this node stops"))
 
     def use_members(
         self, peers: Sequence[MemberPlan], hello: Callable[[], Hello], *, is_outside: bool
@@ -168,7 +168,7 @@ class Peers:
         """End the link to `peer`. It is dialled again after a delay."""
         link = self._links[peer]
         for connection in (*link.pending, *((link.current,) if link.current else ())):
-            connection.close(End(why))
+            connection.close(CloseReason(why))
         link.delay_ns = max(link.delay_ns, link.backoff.failed())
 
     def wake(self) -> None:
@@ -192,7 +192,7 @@ class Peers:
         """The connected peers whose version knows TickleRequest."""
         return [link.name for link in self.links() if link.current and link.tickles]
 
-    def links(self) -> list[Link]:
+    def links(self) -> list[PeerLink]:
         """The links to the present members."""
         return list(self._links.values())
 
@@ -221,7 +221,7 @@ class Peers:
             why = f"certificate: names {name}, which is not the node at {connection.address}"
             if link:
                 why += "; does a firewall rewrite source addresses there (SNAT, masquerade)?"
-            connection.close(End(why, Refusal.WRONG_NAME))
+            connection.close(CloseReason(why, RefusalKind.WRONG_NAME))
             return
         link.add_pending(connection)
         self.on_keys(connection, None)
@@ -241,7 +241,7 @@ class Peers:
             raise ProtocolError(link.name, "its incarnation changed within a connection")
         if link.current is not connection or connection.inc is None:
             return
-        if not self._paths.heard(self._paths.to(link.name), seq, message, Way.TCP):
+        if not self._paths.heard(self._paths.to(link.name), seq, message, Transport.TCP):
             return
         if isinstance(message, HistoryRequest | HistoryReply):
             self.on_history(link.name, message)
@@ -262,7 +262,7 @@ class Peers:
             link.tickles = message.tickles
         self._inbox.put_peer(MessageReceived(link.name, connection.inc, message))
 
-    def ended(self, connection: Connection, end: End) -> None:
+    def ended(self, connection: Connection, end: CloseReason) -> None:
         """A connection has ended. It may have been the link, or not yet."""
         if connection in self._dismissed:
             if self._dismissed.pop(connection):
@@ -297,7 +297,7 @@ class Peers:
 
     async def _dial_members(self, tasks: asyncio.TaskGroup) -> None:
         """Keep one task for each link, as the members change."""
-        dialling: dict[Link, asyncio.Task[None]] = {}
+        dialling: dict[PeerLink, asyncio.Task[None]] = {}
         while True:
             self._changed.clear()
             for link in [one for one in dialling if self._is_outside or one not in self.links()]:
@@ -310,7 +310,7 @@ class Peers:
                     dialling[link] = tasks.create_task(work, name=f"dial {link.name}")
             await self._changed.wait()
 
-    async def _keep_dialling(self, link: Link) -> None:
+    async def _keep_dialling(self, link: PeerLink) -> None:
         """Dial while there is no link and no connection that may become one."""
         while True:
             await link.idle.wait()
@@ -329,7 +329,7 @@ class Peers:
                 link.delay_ns = link.backoff.failed()
 
     @staticmethod
-    async def _wait_to_dial(link: Link, delay_s: float) -> None:
+    async def _wait_to_dial(link: PeerLink, delay_s: float) -> None:
         link.wake.clear()
         try:
             async with asyncio.timeout(delay_s):
@@ -337,7 +337,7 @@ class Peers:
         except TimeoutError:
             return
 
-    async def _dial(self, link: Link) -> Connection:
+    async def _dial(self, link: PeerLink) -> Connection:
         """Connect to the peer from our own address. Raises OSError (also TimeoutError)."""
         loop = asyncio.get_running_loop()
         kind = socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
@@ -354,7 +354,7 @@ class Peers:
         _, connection = await loop.create_connection(make, sock=sock)
         return connection
 
-    def _dial_error(self, link: Link, error: OSError) -> str:
+    def _dial_error(self, link: PeerLink, error: OSError) -> str:
         where = f"{link.address}:{link.port}"
         match error:
             case ConnectionRefusedError():
@@ -368,9 +368,9 @@ class Peers:
 
     # -- inside --------------------------------------------------------------------------------
 
-    def _link_to(self, peer: MemberPlan) -> Link:
+    def _link_to(self, peer: MemberPlan) -> PeerLink:
         address, us = canonical(peer.address), self._plan.node.name
-        return Link(peer.name, address, peer.port, us, Backoff(self._rng))
+        return PeerLink(peer.name, address, peer.port, us, Backoff(self._rng))
 
     def _turn_away(self, connection: Connection, name: str, hello: Hello) -> None:
         """Refuse a machine of this cluster that is no member, and send it the list."""
@@ -383,7 +383,7 @@ class Peers:
             )
         why = f"{name} at {connection.address} is no member: {why}"
         is_usual = machine in self._logged
-        self._refusals.note(Refusal.NOT_A_MEMBER, connection.address, why, is_usual=is_usual)
+        self._refusals.note(RefusalKind.NOT_A_MEMBER, connection.address, why, is_usual=is_usual)
         if not is_usual:
             self._logged.append(machine)
         if connection.dialled in self._links:
@@ -393,33 +393,33 @@ class Peers:
 
     def _dismiss(self, connection: Connection, *, has_place: bool) -> None:
         self._dismissed[connection] = has_place
-        connection.dismiss(End("it is no member"))
+        connection.dismiss(CloseReason("it is no member"))
 
-    def _first_hello(self, link: Link, connection: Connection, inc: bytes) -> None:
+    def _first_hello(self, link: PeerLink, connection: Connection, inc: bytes) -> None:
         """The first HELLO of a connection: it becomes the link, or is closed."""
         connection.heard_hello(inc, self._now_ns())
         current = link.current
         judged = None if current is None else link.contender(current)
         match judge(link.contender(connection), judged, link.replaced):
-            case Decision.FIRST:
+            case ArbitrationResult.FIRST:
                 self._make_current(link, connection)
-            case Decision.SWAP:
+            case ArbitrationResult.SWAP:
                 self._make_current(link, connection)
                 assert current is not None
-                current.close(End("crossed by another connection"))
-            case Decision.NEW_PROCESS:
+                current.close(CloseReason("crossed by another connection"))
+            case ArbitrationResult.NEW_PROCESS:
                 assert current is not None
-                current.close(End("the peer has restarted"))
+                current.close(CloseReason("the peer has restarted"))
                 self._make_current(link, connection)
-            case Decision.SURPLUS:
-                connection.close(End("surplus: it crossed another connection"))
-            case Decision.OLD_PROCESS:
+            case ArbitrationResult.SURPLUS:
+                connection.close(CloseReason("surplus: it crossed another connection"))
+            case ArbitrationResult.OLD_PROCESS:
                 why = "a process of this node that a newer one has replaced"
-                connection.close(End(why, Refusal.OLD_PROCESS))
+                connection.close(CloseReason(why, RefusalKind.OLD_PROCESS))
             case never:
                 assert_never(never)
 
-    def _make_current(self, link: Link, connection: Connection) -> None:
+    def _make_current(self, link: PeerLink, connection: Connection) -> None:
         assert connection.inc is not None
         link.pending.remove(connection)
         link.current = connection
@@ -427,12 +427,12 @@ class Peers:
         self._paths.introduced(link.name, connection.inc)
         link.refresh()
 
-    def _close_all(self, end: End) -> None:
+    def _close_all(self, end: CloseReason) -> None:
         for connection in (*self.connections(), *self._dismissed):
             connection.close(end)
 
 
-def _no_checks_of(link: Link) -> str:
+def _no_checks_of(link: PeerLink) -> str:
     if link.current is None:
         return f"not reachable: {link.error}"
     return "" if link.sets_checks else "it runs an earlier version"

@@ -47,7 +47,7 @@ MEMBER: Final = 0
 Body = dict[str, object]
 
 
-class Variable(NamedTuple):
+class PgpoolVariable(NamedTuple):
     """The value of a runtime variable, and pgpool's number for its type."""
 
     kind: int
@@ -87,16 +87,16 @@ def node_list(
     }
 
 
-def variable(plan: Plan, core: Mapping[str, Any], name: str) -> Variable | None:
+def variable(plan: Plan, core: Mapping[str, Any], name: str) -> PgpoolVariable | None:
     """The variable `name` in upper or lower case; None if there is none."""
     match name.lower():
         case "wdstate":
             own = next(row for row in core["nodes"] if row["name"] == plan.node.name)
-            return Variable(INT_VALUE, state_number(own, core["phase"]))
+            return PgpoolVariable(INT_VALUE, state_number(own, core["phase"]))
         case "quorumstate":
-            return Variable(INT_VALUE, quorum_status(core))
+            return PgpoolVariable(INT_VALUE, quorum_status(core))
         case "escalated":
-            return Variable(BOOL_VALUE, int(core["escalated"]))
+            return PgpoolVariable(BOOL_VALUE, int(core["escalated"]))
         case _:
             return None
 

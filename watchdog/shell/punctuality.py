@@ -1,4 +1,4 @@
-"""Punctuality: measures how late this process wakes up, and counts it for `status`.
+"""Measures how late this process wakes up, and counts it for `status`.
 
 The core gets the number too, so that it can explain why a lease was lost.
 """
@@ -7,13 +7,13 @@ from collections.abc import Callable
 
 from watchdog.core.events import Stalled, Ticked
 from watchdog.log.writer import LogWriter
-from watchdog.stolen import Meter
+from watchdog.stolen import StealMeter
 
 
-class Punctuality:
+class LoopLagMonitor:
     """The ticks of one node process."""
 
-    def __init__(self, meter: Meter, log: LogWriter, boot_ns: Callable[[], int]) -> None:
+    def __init__(self, meter: StealMeter, log: LogWriter, boot_ns: Callable[[], int]) -> None:
         self._meter = meter
         self._log = log
         self._boot_ns = boot_ns

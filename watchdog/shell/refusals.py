@@ -1,4 +1,4 @@
-"""Refusals: counts connections and datagrams that were refused at the peer port, for `status`.
+"""Counts connections and datagrams that were refused at the peer port, for `status`.
 
 A refused peer gets no answer, except the alert of TLS. For each kind there is at most one log line
 in ten seconds, and only the last address is stored. So a flood costs little.
@@ -14,7 +14,7 @@ from watchdog.instant import SECOND
 REPORT_INTERVAL_NS: Final = 10 * SECOND
 
 
-class Refusal(Enum):
+class RefusalKind(Enum):
     """The kinds. The value is the word in `status` and in the log."""
 
     WRONG_KEY = "wrong_key"
@@ -55,19 +55,19 @@ class _Tally:
     unreported: int = 0
 
 
-Report = Callable[[Refusal, str, str, int], None]
+Report = Callable[[RefusalKind, str, str, int], None]
 """Logs (kind, address, detail, number since the last line of that kind)."""
 
 
-class Refusals:
+class RefusalCounter:
     """Counts refusals. `now_ns`: CLOCK_BOOTTIME. `report` writes the log lines."""
 
     def __init__(self, now_ns: Callable[[], int], report: Report | None = None) -> None:
         self._now_ns = now_ns
         self._report = report
-        self._tallies: dict[Refusal, _Tally] = {}
+        self._tallies: dict[RefusalKind, _Tally] = {}
 
-    def note(self, kind: Refusal, address: str, detail: str, *, is_usual: bool = False) -> None:
+    def note(self, kind: RefusalKind, address: str, detail: str, *, is_usual: bool = False) -> None:
         """Count one refused connection or datagram from `address`.
 
         `is_usual`: it is not logged, but the next line of its kind counts it too.
@@ -84,7 +84,7 @@ class Refusals:
             self._report(kind, address, detail, tally.unreported)
             tally.reported_ns, tally.unreported = now_ns, 0
 
-    def count(self, kind: Refusal) -> int:
+    def count(self, kind: RefusalKind) -> int:
         """The number of refusals of this kind."""
         tally = self._tallies.get(kind)
         return 0 if tally is None else tally.count

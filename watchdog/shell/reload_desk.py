@@ -1,4 +1,4 @@
-"""ReloadDesk: passes requests for a reload to the guardian, and keeps the last outcome.
+"""Passes requests for a reload to the guardian, and keeps the last outcome.
 
 A request is answered by the first reload that began after it: an earlier one may have read the file
 before the operator saved it. The desk also logs which peers run another configuration.
@@ -12,7 +12,7 @@ from ipc.messages import Client, Reload, Reply, bad, ok
 from watchdog import clock
 from watchdog.log.writer import LogWriter
 from watchdog.plan import Plan
-from watchdog.plan_feed import DRY_RUN, RELOAD, Feed
+from watchdog.plan_feed import DRY_RUN, RELOAD, PlanFeed
 from watchdog.shell.hook_marks import HOOK
 
 EARLIER: Final = (
@@ -26,12 +26,12 @@ SHOWN: Final = ("at", "by", "ok", "changes", "restart", "faults")
 """The fields of an outcome that `status` has."""
 
 
-class ReloadDesk:
+class ReloadHandler:
     """`plan()`: the present plan. `core()`: Node.status()."""
 
     def __init__(
         self,
-        feed: Feed | None,
+        feed: PlanFeed | None,
         plan: Callable[[], Plan],
         core: Callable[[], Mapping[str, Any]],
         log: LogWriter,

@@ -1,4 +1,4 @@
-"""Routes: sends messages to peers by UDP, TCP or both, as `wire.ways` chooses.
+"""Sends messages to peers by UDP, TCP or both, as `wire.ways` chooses.
 
 A message is packed once for all peers and both ways. Each peer gets a number of its own, the same
 in both copies. If a message cannot go by UDP (too long, no room in the kernel, no route), it goes
@@ -9,16 +9,16 @@ from collections.abc import Callable
 
 from watchdog.core.messages import Message
 from watchdog.shell.datagrams import Datagrams
-from watchdog.shell.paths import Paths
+from watchdog.shell.paths import DatagramPaths
 from watchdog.shell.peers import Peers
 from watchdog.wire.codec import Packed, pack
 
 
-class Routes:
+class MessageRouter:
     """Sends to all peers. It never waits, and never raises."""
 
     def __init__(
-        self, peers: Peers, datagrams: Datagrams, paths: Paths, now_ns: Callable[[], int]
+        self, peers: Peers, datagrams: Datagrams, paths: DatagramPaths, now_ns: Callable[[], int]
     ) -> None:
         self._peers = peers
         self._datagrams = datagrams

@@ -1,4 +1,4 @@
-"""Secret: bytes that must not get into a log or a traceback by accident."""
+"""Bytes that must not get into a log or a traceback by accident."""
 
 import hmac
 from typing import final

@@ -14,15 +14,15 @@ from watchdog.instant import SECOND
 from watchdog.plan import Plan
 from watchdog.postgresql_problems import NodeProblem
 from watchdog.shell import health_view
-from watchdog.shell.health_view import NOTHING, Health
+from watchdog.shell.health_view import NOTHING, LifecheckState
 from watchdog.shell.hook_marks import HOOK
-from watchdog.shell.moves import Move
+from watchdog.shell.moves import LastMove
 
 SCHEMA: Final = 1
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class ProcessState:
     """What this process knows at the moment of the question, besides the core."""
 
     links: Mapping[str, Mapping[str, Any]]
@@ -31,7 +31,7 @@ class Surroundings:
     scheduling: str
     """The scheduling class that the process really has."""
     warnings: Sequence[str] = ()
-    health: Health = NOTHING
+    health: LifecheckState = NOTHING
     services: object = None
     """What the service runner says."""
     server: Mapping[str, object] = field(default_factory=dict)
@@ -41,15 +41,15 @@ class Surroundings:
     wall_ms: int = 0
     """Unix time, to show when past events happened."""
     paths: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
-    """`Paths.stats()`: peer name -> udp, last_round, ..."""
+    """`DatagramPaths.stats()`: peer name -> udp, last_round, ..."""
     datagrams: Mapping[str, int] = field(default_factory=dict)
     """`Datagrams.stats()`"""
     absent: frozenset[str] = frozenset()
     """Names of VIPs that are not on their interface here."""
     stalls: Mapping[str, int] = field(default_factory=dict)
-    """`Punctuality.stats()`"""
+    """`LoopLagMonitor.stats()`"""
     key: Mapping[str, object] = field(default_factory=dict)
-    """`KeyDesk.status()`"""
+    """`KeyHandler.status()`"""
     last_reload: Mapping[str, object] | None = None
     problems: Sequence[NodeProblem] = ()
     """What would prevent a PostgreSQL failover, as found on this node."""
@@ -60,8 +60,8 @@ class Surroundings:
 def view(
     plan: Plan,
     core: Mapping[str, Any],
-    around: Surroundings,
-    move: Move | None,
+    around: ProcessState,
+    move: LastMove | None,
 ) -> dict[str, object]:
     """The body of a `status` reply (docs/ipc.md). `core` is Node.status()."""
     rows = {row["name"]: row for row in core["nodes"]}
@@ -126,14 +126,14 @@ def view(
     }
 
 
-def _problems(nodes: Mapping[str, Mapping[str, Any]], around: Surroundings) -> list[dict[str, str]]:
+def _problems(nodes: Mapping[str, Mapping[str, Any]], around: ProcessState) -> list[dict[str, str]]:
     """The PostgreSQL problems of all nodes, except drained ones: their server may be off."""
     found = set(around.problems).union(*map(postgresql_problems.in_note, around.notes))
     working = {name for name, row in nodes.items() if not row["drained"]}
     return [problem._asdict() for problem in sorted(found) if problem.node in working]
 
 
-def warnings(plan: Plan, core: Mapping[str, Any], around: Surroundings) -> list[str]:
+def warnings(plan: Plan, core: Mapping[str, Any], around: ProcessState) -> list[str]:
     """Sentences about everything that an operator should look at."""
     found = [f"{name}: {text}" for name, text in core["alarms"]]
     for row in core["nodes"]:
@@ -156,7 +156,7 @@ def warnings(plan: Plan, core: Mapping[str, Any], around: Surroundings) -> list[
     return [*found, *around.warnings]
 
 
-def _blocked(plan: Plan, core: Mapping[str, Any], around: Surroundings) -> list[str]:
+def _blocked(plan: Plan, core: Mapping[str, Any], around: ProcessState) -> list[str]:
     """Peers that are heard, but answer no datagram."""
     reachable = {row["name"] for row in core["nodes"] if row["reachable"]}
     return [
@@ -167,7 +167,7 @@ def _blocked(plan: Plan, core: Mapping[str, Any], around: Surroundings) -> list[
     ]
 
 
-def _datagrams(around: Surroundings) -> dict[str, int]:
+def _datagrams(around: ProcessState) -> dict[str, int]:
     """The counters of all peers together."""
     paths = around.paths.values()
     sums = {key: sum(path[key] for path in paths) for key in ("received", "sent", "copies")}
@@ -192,12 +192,12 @@ def _work(row: Mapping[str, Any], wall_ms: int) -> dict[str, object]:
     }
 
 
-def _move(move: Move) -> dict[str, str | None]:
+def _move(move: LastMove) -> dict[str, str | None]:
     return {"from": move.giver, "to": move.taker, "at": move.at, "reason": move.reason}
 
 
 def _node(
-    plan: Plan, number: int, rows: Mapping[str, Mapping[str, Any]], around: Surroundings
+    plan: Plan, number: int, rows: Mapping[str, Mapping[str, Any]], around: ProcessState
 ) -> dict[str, object]:
     member = plan.node.members[number]
     row = rows[member.name]

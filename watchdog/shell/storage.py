@@ -1,4 +1,4 @@
-"""Storage: the state file of this node, with two slots that are written in turn.
+"""The state file of this node, with two slots that are written in turn.
 
 A record counts as saved only after fdatasync has succeeded. After any failure the descriptor is not
 used again, because the kernel may report success for lost data; the next record opens the file
@@ -20,7 +20,7 @@ from typing import Final
 from watchdog import slots
 from watchdog.core.effects import HardState
 from watchdog.core.events import Saved, SaveFailed
-from watchdog.shell.disk import Disk, FileFacts, kind_of
+from watchdog.shell.disk import Disk, FileStat, kind_of
 from watchdog.shell.inbox import Inbox
 from watchdog.wire.record import RecordError, pack_record, unpack_record
 
@@ -94,7 +94,7 @@ class Storage:
             self._give_up_descriptor()
             raise
         loaded = slots.choose(raw, self._cluster_id, self._node)
-        if loaded.fault is slots.Fault.FOREIGN:
+        if loaded.fault is slots.SlotDamage.FOREIGN:
             raise StateFileError(
                 f"{self._path} is not this node's: {loaded.detail}; if this machine now belongs "
                 f"here for good, move the file away (the node then recovers from its peers), "
@@ -104,9 +104,9 @@ class Storage:
         self._place = _Place(loaded.seq + 1, loaded.next_slot, loaded.fault is not None)
         return self._judge(loaded, record)
 
-    def _judge(self, loaded: slots.Loaded, record: HardState | None) -> LoadedState:
+    def _judge(self, loaded: slots.SlotContents, record: HardState | None) -> LoadedState:
         match loaded.fault:
-            case slots.Fault.BLANK:
+            case slots.SlotDamage.BLANK:
                 note = f"{self._path} is blank: this node asks its peers what it must not forget"
                 return LoadedState(None, amnesiac=True, note=note)
             case None if record is not None:
@@ -132,7 +132,7 @@ class Storage:
         self._disk.sync(descriptor)
         self._disk.sync_directory()
 
-    def _check(self, facts: FileFacts) -> None:
+    def _check(self, facts: FileStat) -> None:
         if not stat.S_ISREG(facts.mode):
             raise StateFileError(f"{self._path} is {kind_of(facts.mode)}, not a file: move it away")
         if facts.uid != os.geteuid():
@@ -264,10 +264,10 @@ class RealDisk:
         flags |= os.O_CREAT | os.O_EXCL if create else 0
         return os.open(self._path / name, flags, 0o600)
 
-    def facts(self, descriptor: int) -> FileFacts:
+    def facts(self, descriptor: int) -> FileStat:
         """Mode, owner and size of the file."""
         status = os.fstat(descriptor)
-        return FileFacts(status.st_mode, status.st_uid, status.st_size)
+        return FileStat(status.st_mode, status.st_uid, status.st_size)
 
     def read(self, descriptor: int, size: int) -> bytes:
         """The first `size` bytes of the file, or fewer if it is shorter."""

@@ -1,4 +1,4 @@
-"""Subscribers: registered clients, which are informed at once when the node list changes.
+"""Registered clients, which are informed at once when the node list changes.
 
 Without clients nothing is compared, and the node list is built only after a change. `push` never
 waits; the server deals with slow readers.
@@ -9,7 +9,7 @@ from typing import Final
 
 from ipc.messages import Channel
 from ipc.words import NATIVE_PUSH, NODES_PUSH
-from watchdog.core.report import Council, Glance
+from watchdog.core.report import ClusterSnapshot, StatusSummary
 from watchdog.plan import MemberPlan
 
 NO_EPOCH: Final = 0
@@ -20,9 +20,9 @@ class Subscribers:
 
     def __init__(
         self,
-        glance: Callable[[], Glance],
+        glance: Callable[[], StatusSummary],
         listing: Callable[[], dict[str, object]],
-        council: Callable[[], Council],
+        council: Callable[[], ClusterSnapshot],
     ) -> None:
         """`listing` builds the whole node list. `glance` is a small extract, to notice a change.
 
@@ -31,11 +31,11 @@ class Subscribers:
         self._glance = glance
         self._listing = listing
         self._council = council
-        self._keepers: dict[int, Council] = {}
+        self._keepers: dict[int, ClusterSnapshot] = {}
         """The number of the keeper's channel, with what it was sent last."""
         self._channels: dict[int, Channel] = {}
         self._natives: set[int] = set()
-        self._last: Glance | None = None
+        self._last: StatusSummary | None = None
         self._servers: list[tuple[str, str]] = []
 
     def __len__(self) -> int:
@@ -88,7 +88,7 @@ class Subscribers:
                 for channel in tuple(self._channels.values()):
                     channel.push(NODES_PUSH, {**nodes, "Event": event})
 
-    def _convene(self, number: int, council: Council) -> None:
+    def _convene(self, number: int, council: ClusterSnapshot) -> None:
         """Send the facts to a keeper."""
         self._keepers[number] = council
         body = council._asdict() | {"others": [other._asdict() for other in council.others]}
@@ -97,7 +97,7 @@ class Subscribers:
         self._channels[number].push(NATIVE_PUSH, {"event": "council", **body})
 
 
-def changes(old: Glance, new: Glance) -> Iterator[str]:
+def changes(old: StatusSummary, new: StatusSummary) -> Iterator[str]:
     """The names of the changes. Each one is sent with the same node list."""
     if old.coordinator != new.coordinator:
         yield "coordinator"

@@ -8,7 +8,7 @@ import ssl
 from typing import Final
 
 from watchdog.shell.identity import ALPN
-from watchdog.shell.refusals import Refusal
+from watchdog.shell.refusals import RefusalKind
 
 READ_SIZE: Final = 16_384
 """The maximum size of one TLS record."""
@@ -19,58 +19,71 @@ _TLS_RECORDS: Final = {0x15, 0x16}
 _OTHER_CA: Final = frozenset({2, 7, 18, 19, 20, 21})
 
 _KINDS: Final = {
-    "TLSV1_ALERT_UNKNOWN_CA": (Refusal.WRONG_KEY, "it does not accept our key"),
-    "TLSV1_ALERT_DECRYPT_ERROR": (Refusal.WRONG_KEY, "it does not accept our key"),
-    "PEER_DID_NOT_RETURN_A_CERTIFICATE": (Refusal.NO_CERTIFICATE, "it showed no certificate"),
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED": (Refusal.NO_CERTIFICATE, "it got no certificate of ours"),
-    "SSLV3_ALERT_BAD_CERTIFICATE": (Refusal.CERTIFICATE, "it calls our certificate bad"),
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": (Refusal.CERTIFICATE, "it calls our certificate expired"),
-    "SSLV3_ALERT_CERTIFICATE_REVOKED": (Refusal.CERTIFICATE, "it calls our certificate revoked"),
-    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": (Refusal.CERTIFICATE, "it refuses our certificate"),
-    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": (Refusal.CERTIFICATE, "it refuses our certificate"),
-    "UNSUPPORTED_PROTOCOL": (Refusal.TLS_VERSION, "it does not speak TLS 1.3"),
-    "TLSV1_ALERT_PROTOCOL_VERSION": (Refusal.TLS_VERSION, "it does not speak TLS 1.3"),
-    "DECRYPTION_FAILED_OR_BAD_RECORD_MAC": (Refusal.BAD_RECORD, "replayed or altered records"),
-    "SSLV3_ALERT_BAD_RECORD_MAC": (Refusal.BAD_RECORD, "our records reach it altered"),
+    "TLSV1_ALERT_UNKNOWN_CA": (RefusalKind.WRONG_KEY, "it does not accept our key"),
+    "TLSV1_ALERT_DECRYPT_ERROR": (RefusalKind.WRONG_KEY, "it does not accept our key"),
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": (RefusalKind.NO_CERTIFICATE, "it showed no certificate"),
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": (
+        RefusalKind.NO_CERTIFICATE,
+        "it got no certificate of ours",
+    ),
+    "SSLV3_ALERT_BAD_CERTIFICATE": (RefusalKind.CERTIFICATE, "it calls our certificate bad"),
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": (
+        RefusalKind.CERTIFICATE,
+        "it calls our certificate expired",
+    ),
+    "SSLV3_ALERT_CERTIFICATE_REVOKED": (
+        RefusalKind.CERTIFICATE,
+        "it calls our certificate revoked",
+    ),
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": (RefusalKind.CERTIFICATE, "it refuses our certificate"),
+    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": (RefusalKind.CERTIFICATE, "it refuses our certificate"),
+    "UNSUPPORTED_PROTOCOL": (RefusalKind.TLS_VERSION, "it does not speak TLS 1.3"),
+    "TLSV1_ALERT_PROTOCOL_VERSION": (RefusalKind.TLS_VERSION, "it does not speak TLS 1.3"),
+    "DECRYPTION_FAILED_OR_BAD_RECORD_MAC": (RefusalKind.BAD_RECORD, "replayed or altered records"),
+    "SSLV3_ALERT_BAD_RECORD_MAC": (RefusalKind.BAD_RECORD, "our records reach it altered"),
 }
 
 
-class TlsFaultError(Exception):
+class TlsError(Exception):
     """The handshake or a record has failed. `kind`: the refusal; `text`: in words."""
 
-    def __init__(self, kind: Refusal, text: str) -> None:
+    def __init__(self, kind: RefusalKind, text: str) -> None:
         super().__init__(text)
         self.kind = kind
         self.text = text
 
 
-class TlsEndedError(Exception):
+class TlsClosedError(Exception):
     """The peer has closed the connection in order (close_notify)."""
 
 
-def fault_of(error: ssl.SSLError, first_byte: int | None, *, is_up: bool) -> TlsFaultError:
+def fault_of(error: ssl.SSLError, first_byte: int | None, *, is_up: bool) -> TlsError:
     """Translate an error of OpenSSL. `first_byte` is the first that the peer has sent."""
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code in _OTHER_CA:
-            return TlsFaultError(
-                Refusal.WRONG_KEY,
+            return TlsError(
+                RefusalKind.WRONG_KEY,
                 "certificate: signed with another authkey or CA, or for another cluster.name",
             )
-        return TlsFaultError(Refusal.CERTIFICATE, f"certificate: {error.verify_message}")
+        return TlsError(RefusalKind.CERTIFICATE, f"certificate: {error.verify_message}")
     reason = error.reason or "unknown error"
     known = _KINDS.get(reason)
     # OpenSSL also reports plain text as a wrong version. Only a TLS record can have one.
     if known is not None and (is_up or first_byte in _TLS_RECORDS):
         prefix = "certificate: " if known[0] in _CERTIFICATE_KINDS else ""
-        return TlsFaultError(known[0], prefix + known[1])
+        return TlsError(known[0], prefix + known[1])
     text = f"TLS: {reason.lower().replace('_', ' ')}"
-    return TlsFaultError(Refusal.BAD_RECORD if is_up else Refusal.NOT_TLS, text)
+    return TlsError(RefusalKind.BAD_RECORD if is_up else RefusalKind.NOT_TLS, text)
 
 
-_CERTIFICATE_KINDS: Final = {Refusal.WRONG_KEY, Refusal.NO_CERTIFICATE, Refusal.CERTIFICATE}
+_CERTIFICATE_KINDS: Final = {
+    RefusalKind.WRONG_KEY,
+    RefusalKind.NO_CERTIFICATE,
+    RefusalKind.CERTIFICATE,
+}
 
 
-class Channel:
+class TlsChannel:
     """One TLS connection in memory. The side that has dialled calls `start` first."""
 
     def __init__(self, context: ssl.SSLContext, *, is_server: bool) -> None:
@@ -131,7 +144,7 @@ class Channel:
         except ssl.SSLError as error:
             raise fault_of(error, self._first_byte, is_up=False) from error
         if self._tls.selected_alpn_protocol() != ALPN:
-            raise TlsFaultError(Refusal.PROTOCOL, f"it does not speak {ALPN}")
+            raise TlsError(RefusalKind.PROTOCOL, f"it does not speak {ALPN}")
         self.is_up = True
 
     def _read(self) -> bytes:
@@ -145,7 +158,7 @@ class Channel:
                 raise fault_of(error, self._first_byte, is_up=True) from error
             if not part:  # close_notify: data before it is still returned; the FIN follows
                 if not parts:
-                    raise TlsEndedError
+                    raise TlsClosedError
                 break
             parts.append(part)
         return b"".join(parts)

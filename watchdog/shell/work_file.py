@@ -1,4 +1,4 @@
-"""WorkFile: the planned work of operators on disk, so that a restart of the machine keeps it.
+"""The planned work of operators on disk, so that a restart of the machine keeps it.
 
 Two slots are written in turn, as for the state, by a thread of its own. No decision waits for this
 file: the other nodes know the orders too. So a fault is only a warning, and an unreadable file is
@@ -12,17 +12,17 @@ from pathlib import Path
 from typing import Final
 
 from watchdog import clock, slots
-from watchdog.core.messages import Work
+from watchdog.core.messages import MaintenanceEntry
 from watchdog.shell.disk import Disk
 from watchdog.shell.storage import RealDisk
-from watchdog.wire.work import WorkError, pack_work, unpack_work
+from watchdog.wire.work import MaintenanceRecordError, pack_work, unpack_work
 
 FILE_NAME: Final = "planned-work"
 QUEUE_MAX: Final = 4
 """With a hanging disk only the newest orders wait."""
 
 
-class WorkFile:
+class MaintenanceFile:
     """The file in `directory`. Call `load` first. `save` never waits."""
 
     def __init__(
@@ -32,12 +32,12 @@ class WorkFile:
         self._owner = cluster_id, node
         self._disk = RealDisk(directory) if disk is None else disk
         self._seq, self._slot, self._heals = 1, 0, True
-        self._queue: queue.Queue[tuple[Work, ...] | None] = queue.Queue(QUEUE_MAX)
+        self._queue: queue.Queue[tuple[MaintenanceEntry, ...] | None] = queue.Queue(QUEUE_MAX)
         self._worker: threading.Thread | None = None
         self.fault = ""
         """Why the last order could not be read or written; "" if it could."""
 
-    def load(self) -> tuple[Work, ...]:
+    def load(self) -> tuple[MaintenanceEntry, ...]:
         """The stored orders, with their present ages. Empty if there is no readable file."""
         try:
             descriptor = self._disk.open(FILE_NAME, create=False)
@@ -54,19 +54,19 @@ class WorkFile:
         self._seq, self._slot = found.seq + 1, found.next_slot
         self._heals = found.fault is not None
         if found.payload is None:
-            if found.fault is not slots.Fault.BLANK:
+            if found.fault is not slots.SlotDamage.BLANK:
                 self.fault = f"{self._path}: {found.detail}"
             return ()
         try:
             return unpack_work(found.payload, clock.wall_ms())
-        except WorkError as error:
+        except MaintenanceRecordError as error:
             self.fault = f"{self._path}: {error}"
             return ()
 
     def _failed(self, error: OSError) -> None:
         self.fault = f"{self._path}: {(error.strerror or str(error)).lower()}"
 
-    def save(self, work: tuple[Work, ...]) -> None:
+    def save(self, work: tuple[MaintenanceEntry, ...]) -> None:
         """Make the orders durable in a thread."""
         if self._worker is None:
             self._worker = threading.Thread(target=self._work, name="planned work", daemon=True)
@@ -96,7 +96,7 @@ class WorkFile:
             else:
                 self.fault = ""
 
-    def write(self, work: tuple[Work, ...]) -> None:
+    def write(self, work: tuple[MaintenanceEntry, ...]) -> None:
         """Make the orders durable now. Raises OSError."""
         descriptor = self._opened()
         try:

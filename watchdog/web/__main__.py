@@ -14,8 +14,8 @@ from typing import Final
 
 from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read
 from watchdog.plan import PLAN_SIZE_MAX, NodePlan, parse_plan
-from watchdog.plan_feed import Feed, feed_of
-from watchdog.web.log import Log
+from watchdog.plan_feed import PlanFeed, feed_of
+from watchdog.web.log import WebLog
 from watchdog.web.run import START_FAULTS, run
 
 NAME: Final = "watchdog.web"
@@ -37,10 +37,10 @@ def main() -> int:
     limit_memory()
     plan = parse_plan(read(options.plan_fd, PLAN_SIZE_MAX))
     node = plan.node
-    return serve(node, Log(node.name, as_json=node.log_json), feed_of(options.reload_fd, plan))
+    return serve(node, WebLog(node.name, as_json=node.log_json), feed_of(options.reload_fd, plan))
 
 
-def serve(node: NodePlan, log: Log, feed: Feed | None) -> int:
+def serve(node: NodePlan, log: WebLog, feed: PlanFeed | None) -> int:
     """Run the health port, and log the exception that ends it."""
     try:
         asyncio.run(run(node, log, feed))

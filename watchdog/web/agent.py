@@ -14,7 +14,7 @@ from typing import Final
 from watchdog import clock
 from watchdog.web.answers import agent
 from watchdog.web.question import NodeClient
-from watchdog.web.visitors import Visitor, Visitors
+from watchdog.web.visitors import ClientConnection, ConnectionLimiter
 
 CHUNK: Final = 4096
 READS_MAX: Final = 4
@@ -27,11 +27,11 @@ class AgentServer:
     full = b""
     """Without an answer HAProxy keeps the state that it knows."""
 
-    def __init__(self, node: NodeClient, visitors: Visitors) -> None:
+    def __init__(self, node: NodeClient, visitors: ConnectionLimiter) -> None:
         self._node = node
         self._visitors = visitors
 
-    async def receive(self, connection: socket.socket, visitor: Visitor) -> None:
+    async def receive(self, connection: socket.socket, visitor: ClientConnection) -> None:
         """Send the answer, and wait until the client closes the connection."""
         loop = asyncio.get_running_loop()
         visitor.end = partial(_end, connection)

@@ -9,80 +9,88 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from watchdog import service_view
-from watchdog.web.status import Status, rows
+from watchdog.web.status import HealthStatus, rows
 
 
-class Answer(NamedTuple):
+class HealthAnswer(NamedTuple):
     """Yes or no, with the reason in one line."""
 
     is_yes: bool
     why: str
 
 
-def leader(status: Status, age_s: float) -> Answer:
+def leader(status: HealthStatus, age_s: float) -> HealthAnswer:
     """True if this node is the coordinator, has the VIPs, and its lease is valid."""
     me = status.local
     if status.state != "COORDINATOR":
         led_by = status.coordinator or "none that this node knows"
-        return Answer(False, f"{me} is {status.state}; the coordinator is {led_by}")
+        return HealthAnswer(False, f"{me} is {status.state}; the coordinator is {led_by}")
     if not status.is_on:
-        return Answer(False, f"{me} is the coordinator, but its VIPs are not up ({status.phase})")
+        return HealthAnswer(
+            False, f"{me} is the coordinator, but its VIPs are not up ({status.phase})"
+        )
     if status.phase == "resigning":
-        return Answer(False, f"{me} is giving up the VIPs")
+        return HealthAnswer(False, f"{me} is giving up the VIPs")
     left_s = status.lease_left_s - age_s
     if left_s <= 0:
-        return Answer(False, f"{me} is the coordinator, but its lease has run out")
-    return Answer(True, f"{me} is the coordinator, epoch {status.epoch}, lease {left_s:.3f} s")
+        return HealthAnswer(False, f"{me} is the coordinator, but its lease has run out")
+    return HealthAnswer(
+        True, f"{me} is the coordinator, epoch {status.epoch}, lease {left_s:.3f} s"
+    )
 
 
-def serving(status: Status, age_s: float) -> Answer:
+def serving(status: HealthStatus, age_s: float) -> HealthAnswer:
     """Like `leader`, and the escalation hook has succeeded."""
     found = leader(status, age_s)
     if found.is_yes and status.body.get("hook_runs_s") is not None:
         is_starting = service_view.waiting(status.body)
         what = "its services do not run yet" if is_starting else "its escalation hook runs"
-        return Answer(False, f"{status.local} is the coordinator, but {what}")
+        return HealthAnswer(False, f"{status.local} is the coordinator, but {what}")
     return found
 
 
-def standby(status: Status, age_s: float) -> Answer:
+def standby(status: HealthStatus, age_s: float) -> HealthAnswer:
     """True if this node is a standby that may take over."""
     del age_s
     if status.state != "STANDBY":
-        return Answer(False, f"{status.local} is {status.state}")
+        return HealthAnswer(False, f"{status.local} is {status.state}")
     if status.unfit:
-        return Answer(False, f"{status.local} is STANDBY, but may not lead: {status.unfit}")
-    return Answer(True, f"{status.local} is STANDBY and may lead")
+        return HealthAnswer(False, f"{status.local} is STANDBY, but may not lead: {status.unfit}")
+    return HealthAnswer(True, f"{status.local} is STANDBY and may lead")
 
 
-def quorum(status: Status, age_s: float) -> Answer:
+def quorum(status: HealthStatus, age_s: float) -> HealthAnswer:
     """True if this node receives messages of a quorum; its own weight counts."""
     del age_s
     weights = f"{status.weight_have}, needed {status.weight_need}"
     if not status.has_quorum:
-        return Answer(False, f"{status.local} hears no quorum: weight {weights}")
-    return Answer(True, f"{status.local} hears a quorum: weight {weights}")
+        return HealthAnswer(False, f"{status.local} hears no quorum: weight {weights}")
+    return HealthAnswer(True, f"{status.local} hears a quorum: weight {weights}")
 
 
-def healthy(status: Status, age_s: float) -> Answer:
+def healthy(status: HealthStatus, age_s: float) -> HealthAnswer:
     """True if this node has no problem, whichever node leads."""
     del age_s
     me = status.local
     if not status.is_healthy:
-        return Answer(False, f"{me} is unhealthy: {status.unfit or 'the lifecheck says DEAD'}")
+        return HealthAnswer(
+            False, f"{me} is unhealthy: {status.unfit or 'the lifecheck says DEAD'}"
+        )
     if status.uplink or status.state == "IN_NW_TROUBLE":
-        return Answer(False, f"{me} has no usable network: {status.uplink or 'until it is stable'}")
+        return HealthAnswer(
+            False, f"{me} has no usable network: {status.uplink or 'until it is stable'}"
+        )
     if status.memory != "intact":
-        return Answer(False, f"{me} does not vote: its state is {status.memory}")
-    return Answer(True, f"{me} is healthy ({status.state})")
+        return HealthAnswer(False, f"{me} does not vote: its state is {status.memory}")
+    return HealthAnswer(True, f"{me} is healthy ({status.state})")
 
 
-def ready(status: Status, age_s: float) -> Answer:
+def ready(status: HealthStatus, age_s: float) -> HealthAnswer:
     """True if the node process answers."""
-    return Answer(True, f"{status.local} answers ({status.state}), asked {age_s:.3f} s ago")
+    return HealthAnswer(True, f"{status.local} answers ({status.state}), asked {age_s:.3f} s ago")
 
 
-def agent(status: Status, age_s: float) -> str:
+def agent(status: HealthStatus, age_s: float) -> str:
     """Return the words for HAProxy's agent check; after `#` it shows a reason to its users.
 
     A drained node gets no new connections, and those that it has may end by themselves.
@@ -93,12 +101,12 @@ def agent(status: Status, age_s: float) -> str:
     return "up ready" if found.is_yes else f"down #{found.why}"
 
 
-def _is_drained(status: Status) -> bool:
+def _is_drained(status: HealthStatus) -> bool:
     nodes = rows(status.body.get("nodes"))
     return any(row.get("drained") is True for row in nodes if row.get("name") == status.local)
 
 
-CHECKS: Final[Mapping[str, Callable[[Status, float], Answer]]] = {
+CHECKS: Final[Mapping[str, Callable[[HealthStatus, float], HealthAnswer]]] = {
     "/leader": leader,
     "/standby": standby,
     "/quorum": quorum,

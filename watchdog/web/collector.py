@@ -13,17 +13,17 @@ from watchdog.history.causes import Explanation, explain
 from watchdog.history.moves import NodeHistory, find
 from watchdog.web.history import HistoryClient
 from watchdog.web.others import OtherNodes
-from watchdog.web.overview import View, overview
+from watchdog.web.overview import NodeReport, overview
 from watchdog.web.page import render
 from watchdog.web.question import NodeClient
-from watchdog.web.status import Status
+from watchdog.web.status import HealthStatus
 
 FRESH_S: Final = 1.0
 HISTORY_S: Final = 30.0
 MOVES_MAX: Final = 8
 
 
-class Collector:
+class PageCollector:
     """The page as bytes, at most FRESH_S old."""
 
     def __init__(
@@ -68,14 +68,14 @@ class Collector:
             if latest.status is not None:
                 tasks.create_task(self._read_history(latest.status))
         views = {view.name: view for view in asked.result()}
-        views[self._local] = View(self._local, latest.status, latest.why)
+        views[self._local] = NodeReport(self._local, latest.status, latest.why)
         members = [views[name] for name in self._names]
         seen = overview(
             self._local, members, [*self._moves.values()], self._silent, clock.wall_ms()
         )
         return render(seen)
 
-    async def _read_history(self, status: Status) -> None:
+    async def _read_history(self, status: HealthStatus) -> None:
         present = status.body.get("term"), status.coordinator
         if present == self._moves_of and self._now_s() < self._moves_until_s:
             return

@@ -16,7 +16,7 @@ from watchdog import clock
 from watchdog.history.answers import event_json, faults_json, why_json
 from watchdog.history.causes import explain
 from watchdog.history.moves import NodeHistory, in_order
-from watchdog.history.reading import Fields, Found, Steps, last_move, newest
+from watchdog.history.reading import Fields, MoveDetails, Steps, last_move, newest
 from watchdog.web.question import SILENT, exchange
 
 FRESH_S: Final = 1.0
@@ -26,7 +26,7 @@ SCHEMA: Final = 1
 T = TypeVar("T")
 
 
-class Kept(Generic[T]):
+class CachedHistory(Generic[T]):
     """An answer, and until when it is fresh."""
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class Kept(Generic[T]):
         self.until_s = 0.0
 
 
-class RefusedError(Exception):
+class HistoryRefusedError(Exception):
     """The node process has refused the request; the text says why."""
 
 
@@ -52,9 +52,9 @@ class HistoryClient:
         self.use_key(key)
         self._now_s = now_s
         self._lock = asyncio.Lock()
-        self._newest = Kept[Mapping[str, object]]()
-        self._latest = Kept[list[NodeHistory] | str]()
-        self._last_move = Kept[Found | str]()
+        self._newest = CachedHistory[Mapping[str, object]]()
+        self._latest = CachedHistory[list[NodeHistory] | str]()
+        self._last_move = CachedHistory[MoveDetails | str]()
 
     def use_key(self, key: str | None) -> None:
         """Send this key with the next requests."""
@@ -64,11 +64,11 @@ class HistoryClient:
         """Return the newest page of each node, requested at most FRESH_S ago."""
         return await self._once(self._latest, newest())
 
-    async def last_move(self) -> Found | str:
+    async def last_move(self) -> MoveDetails | str:
         """Return the last move and what is known around it, read at most FRESH_S ago."""
         return await self._once(self._last_move, last_move())
 
-    async def _once(self, kept: "Kept[T | str]", steps: Steps[T]) -> T | str:
+    async def _once(self, kept: "CachedHistory[T | str]", steps: Steps[T]) -> T | str:
         async with self._lock:
             if kept.value is None or self._now_s() >= kept.until_s:
                 kept.until_s = self._now_s() + FRESH_S
@@ -91,24 +91,24 @@ class HistoryClient:
             return f"{SILENT} as it should: {error}"
         except OSError as error:
             return f"{SILENT}: {error.strerror or error}"
-        except RefusedError as error:
+        except HistoryRefusedError as error:
             return f"it refused: {error}"
 
     async def _ask(self, fields: Fields) -> Mapping[str, object]:
         """Ask the node process. Both methods begin with the same question, which is asked once."""
-        kept = Kept[Mapping[str, object]]() if fields else self._newest
+        kept = CachedHistory[Mapping[str, object]]() if fields else self._newest
         if kept.value is None or self._now_s() >= kept.until_s:
             until_s = self._now_s() + FRESH_S
             request = pack_request(NATIVE, {"verb": "history", **fields, **self._key})
             frame = await exchange(self._path, request)
             body = parse_body(frame.data)
             if frame.kind != OK:
-                raise RefusedError(str(body.get("MESSAGE")))
+                raise HistoryRefusedError(str(body.get("MESSAGE")))
             kept.value, kept.until_s = body, until_s
         return kept.value
 
 
-def why_page(found: Found) -> bytes:
+def why_page(found: MoveDetails) -> bytes:
     """Return the explanation of a move as JSON."""
     move, histories = found.move, found.histories
     text = why_json(explain(move, histories)) if move else {"schema": SCHEMA, "to": None}

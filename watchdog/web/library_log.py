@@ -9,7 +9,7 @@ from typing import Final
 
 from aiohttp.http_exceptions import HttpProcessingError
 
-from watchdog.web.log import Log
+from watchdog.web.log import WebLog
 
 HTTP: Final = "aiohttp.server"
 """The logger that reports invalid requests, some of them at level DEBUG."""
@@ -18,7 +18,7 @@ HTTP: Final = "aiohttp.server"
 class LibraryLog(logging.Handler):
     """Handles warnings and errors of all libraries, and counts invalid requests."""
 
-    def __init__(self, log: Log) -> None:
+    def __init__(self, log: WebLog) -> None:
         """`log` gets the lines."""
         super().__init__(logging.DEBUG)
         self._log = log

@@ -9,14 +9,14 @@ import select
 
 from watchdog import clock
 from watchdog.log import line as lines
-from watchdog.log.line import Level, Style, Value
+from watchdog.log.line import Level, LogStyle, Value
 
 
-class Log:
+class WebLog:
     """Writes events as lines to `fd`."""
 
     def __init__(self, node: str, *, as_json: bool = False, fd: int = 2) -> None:
-        self._style = Style(node, "web", as_json)
+        self._style = LogStyle(node, "web", as_json)
         self._fd = fd
         self._poll = select.poll()
         self._poll.register(fd, select.POLLOUT)

@@ -15,7 +15,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 
 from watchdog import __version__, postgresql_problems, service_view
 from watchdog.web.series import SERIES
-from watchdog.web.status import ROWS_MAX, Status, amount, rows, text
+from watchdog.web.status import ROWS_MAX, HealthStatus, amount, rows, text
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 STATES: Final = ("LOADING", "STANDBY", "COORDINATOR", "WAITING_FOR_QUORUM", "IN_NW_TROUBLE")
@@ -32,7 +32,7 @@ class Sample(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Counts:
+class WebCounters:
     """Counters of the health port since its start, and its current connections."""
 
     requests: Mapping[tuple[str, int], int]
@@ -44,7 +44,7 @@ class Counts:
     questions: int
 
 
-def page(status: Status | None, age_s: float, counts: Counts) -> bytes:
+def page(status: HealthStatus | None, age_s: float, counts: WebCounters) -> bytes:
     """Return the page; without a status it has `quorumdog_up 0` and the port's own counters."""
     found = list(_own(status is not None, counts))
     if status is not None:
@@ -78,7 +78,7 @@ class _Page:
                 yield made
 
 
-def _own(is_up: bool, counts: Counts) -> Iterator[Sample]:
+def _own(is_up: bool, counts: WebCounters) -> Iterator[Sample]:
     yield Sample("up", (), is_up)
     yield Sample("build_info", (__version__,), 1)
     for (path, code), count in counts.requests.items():
@@ -90,7 +90,7 @@ def _own(is_up: bool, counts: Counts) -> Iterator[Sample]:
     yield Sample("http_questions_total", (), counts.questions)
 
 
-def _node(status: Status, age_s: float) -> Iterator[Sample]:
+def _node(status: HealthStatus, age_s: float) -> Iterator[Sample]:
     body = status.body
     yield Sample("node_info", (text(body.get("cluster")), status.local), 1)
     for state in dict.fromkeys((*STATES, status.state)):
@@ -174,7 +174,7 @@ def _server(body: Mapping[str, Any]) -> Iterator[Sample]:
         yield Sample("postgresql_standby_replay_behind_bytes", standby, backlog)
 
 
-def _services(status: Status) -> Iterator[Sample]:
+def _services(status: HealthStatus) -> Iterator[Sample]:
     for service in service_view.services(status.body):
         name = (service.name,)
         yield Sample("service_up", name, service.is_up)
@@ -191,7 +191,7 @@ def _services(status: Status) -> Iterator[Sample]:
             yield Sample("service_starts_total", name, here.starts)
 
 
-def _peers(status: Status) -> Iterator[Sample]:
+def _peers(status: HealthStatus) -> Iterator[Sample]:
     for row in rows(status.body.get("nodes")):
         peer = (text(row.get("name")),)
         if peer == (status.local,):

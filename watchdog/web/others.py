@@ -15,8 +15,8 @@ from typing import Final
 
 from watchdog import clock
 from watchdog.plan import HttpPlan, MemberPlan
-from watchdog.web.overview import View
-from watchdog.web.status import Status, StatusError, parse, rows, text
+from watchdog.web.overview import NodeReport
+from watchdog.web.status import HealthStatus, StatusError, parse, rows, text
 
 TIMEOUT_S: Final = 0.5
 PAUSE_S: Final = 5.0
@@ -36,9 +36,9 @@ class OtherNodes:
         self.http = http
         self._peers = {peer.name: peer.address for peer in peers}
         self._now_s = now_s
-        self._failed: dict[str, tuple[float, View]] = {}
+        self._failed: dict[str, tuple[float, NodeReport]] = {}
 
-    def follow(self, status: Status) -> tuple[str, ...]:
+    def follow(self, status: HealthStatus) -> tuple[str, ...]:
         """Ask the members in this node's status from now on. Returns the names of all."""
         found = {text(r.get("name")): text(r.get("address")) for r in rows(status.body["nodes"])}
         peers = {name: at for name, at in found.items() if name != status.local}
@@ -46,23 +46,23 @@ class OtherNodes:
             self._peers, self._failed = peers, {}
         return tuple(found)
 
-    async def latest(self) -> list[View]:
+    async def latest(self) -> list[NodeReport]:
         """Ask all of them at once. Takes at most TIMEOUT_S."""
         async with asyncio.TaskGroup() as tasks:
             asked = [tasks.create_task(self._view(*peer)) for peer in self._peers.items()]
         return [task.result() for task in asked]
 
-    async def _view(self, name: str, address: str) -> View:
+    async def _view(self, name: str, address: str) -> NodeReport:
         if ipaddress.ip_address(self.http.address).is_loopback:
             why = "the health ports listen only on their own machines ([http] listen)"
-            return View(name, None, why)
-        until_s, failed = self._failed.get(name, (0.0, View(name, None)))
+            return NodeReport(name, None, why)
+        until_s, failed = self._failed.get(name, (0.0, NodeReport(name, None)))
         if self._now_s() < until_s:
             return failed
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 answer = await _get(address, self.http.port)
-            return View(name, parse(_body(answer, name)))
+            return NodeReport(name, parse(_body(answer, name)))
         except TimeoutError:
             why = f"its health port does not answer within {TIMEOUT_S:g} s"
         except OSError as error:
@@ -70,7 +70,7 @@ class OtherNodes:
             why = f"its health port does not answer: {why}"
         except StatusError as error:
             why = f"its health port answers something else: {error}"
-        failed = View(name, None, why)
+        failed = NodeReport(name, None, why)
         self._failed[name] = self._now_s() + PAUSE_S, failed
         return failed
 

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from watchdog import postgresql_problems, service_view
 from watchdog.history.causes import Explanation
-from watchdog.web.status import Status, amount, rows, text
+from watchdog.web.status import HealthStatus, amount, rows, text
 
 STATES: Final = {
     "COORDINATOR": "Coordinator",
@@ -32,7 +32,7 @@ POSTGRESQL: Final = "not here: PostgreSQL"
 COUNTS: Final = ("no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine")
 
 
-class Level(IntEnum):
+class Severity(IntEnum):
     """How much something matters; the highest one of all decides how the page begins."""
 
     WELL = 0
@@ -44,32 +44,32 @@ class Level(IntEnum):
     """No node has the VIPs, or nothing is known."""
 
 
-class View(NamedTuple):
+class NodeReport(NamedTuple):
     """What one node says about the cluster. Without a status, `why` says why there is none."""
 
     name: str
-    status: Status | None
+    status: HealthStatus | None
     why: str = ""
 
 
-class Problem(NamedTuple):
+class ProblemRow(NamedTuple):
     """Something that an operator should look at."""
 
-    level: Level
+    level: Severity
     title: str
     text: str = ""
 
 
-class Check(NamedTuple):
+class CheckRow(NamedTuple):
     """A check of a node, with its verdict in a word."""
 
-    level: Level
+    level: Severity
     name: str
     verdict: str
     says: str
 
 
-class Work(NamedTuple):
+class MaintenanceRow(NamedTuple):
     """Work that an operator has planned: a drain, a pause, or a switchover at a later time."""
 
     kind: str
@@ -81,20 +81,20 @@ class Work(NamedTuple):
     """UTC; "" if it has no end."""
 
 
-class Node(NamedTuple):
+class NodeRow(NamedTuple):
     """A node with its checks. `checks_why` says why there are none."""
 
-    level: Level
+    level: Severity
     name: str
     address: str
     state: str
     note: str
-    checks: tuple[Check, ...]
+    checks: tuple[CheckRow, ...]
     checks_why: str
     is_drained: bool
 
 
-class Link(NamedTuple):
+class LinkRow(NamedTuple):
     """Whether one node hears another; None if it is not known."""
 
     is_heard: bool | None
@@ -102,7 +102,7 @@ class Link(NamedTuple):
     loss_percent: float = 0
 
 
-class Vip(NamedTuple):
+class VipRow(NamedTuple):
     """A virtual address, and the node that has it: "" if none does, None if it is not known."""
 
     address: str
@@ -127,12 +127,12 @@ class Overview:
     quorum: str
     loss_bytes: float | None
     """What a failover of PostgreSQL would lose now; None without it, or if it is not known."""
-    problems: tuple[Problem, ...]
+    problems: tuple[ProblemRow, ...]
     """The worst first."""
-    works: tuple[Work, ...]
-    vips: tuple[Vip, ...]
-    nodes: tuple[Node, ...]
-    links: Mapping[tuple[str, str], Link]
+    works: tuple[MaintenanceRow, ...]
+    vips: tuple[VipRow, ...]
+    nodes: tuple[NodeRow, ...]
+    links: Mapping[tuple[str, str], LinkRow]
     """By (listener, speaker)."""
     moves: tuple[Explanation, ...]
     """The newest first."""
@@ -144,7 +144,7 @@ class Overview:
 
 def overview(
     local: str,
-    views: Sequence[View],
+    views: Sequence[NodeReport],
     moves: Sequence[Explanation],
     silent: str,
     at_ms: int,
@@ -190,36 +190,36 @@ def count(number: int, thing: str) -> str:
 # --- the problems
 
 
-def _unanswered(view: View) -> Problem:
-    return Problem(Level.FAULT, f"The node process of {view.name} does not answer", view.why)
+def _unanswered(view: NodeReport) -> ProblemRow:
+    return ProblemRow(Severity.FAULT, f"The node process of {view.name} does not answer", view.why)
 
 
 def _problems(
-    base: Status, views: Mapping[str, View], links: Mapping[tuple[str, str], Link]
-) -> Iterator[Problem]:
+    base: HealthStatus, views: Mapping[str, NodeReport], links: Mapping[tuple[str, str], LinkRow]
+) -> Iterator[ProblemRow]:
     nodes = rows(base.body.get("nodes"))
     if any(row.get("standing") == "removed" for row in rows([base.body.get("membership")])):
         why = "It does not vote and never holds a virtual address. Open the page of a member."
-        yield Problem(Level.FAULT, f"{base.local} is no member of the cluster", why)
+        yield ProblemRow(Severity.FAULT, f"{base.local} is no member of the cluster", why)
         return
     yield from _leadership(base, nodes)
     yield from _absent_vips(views.get(base.coordinator or ""))
     for what, why in service_view.problems(base.body):
-        yield Problem(Level.CARE, f"The {what}", why)
+        yield ProblemRow(Severity.CARE, f"The {what}", why)
     missing = {
         text(row.get("name")) for row in nodes if row.get("drained") or not row.get("reachable")
     }
     working = [row for row in nodes if not row.get("drained")]  # a drained node may be off
     for row in sorted(working, key=lambda row: bool(row.get("reachable"))):  # missing ones first
         name = text(row.get("name"))
-        yield from _node_problems(base, row, views.get(name, View(name, None)))
+        yield from _node_problems(base, row, views.get(name, NodeReport(name, None)))
     for one in postgresql_problems.in_status(base.body):
-        yield Problem(Level.CARE, f"PostgreSQL on {one.node}: {one.cause}", one.remedy)
+        yield ProblemRow(Severity.CARE, f"PostgreSQL on {one.node}: {one.cause}", one.remedy)
     yield from _link_problems(links, missing)
     yield from _remarks(views.values())
 
 
-def _remarks(views: Iterable[View]) -> Iterator[Problem]:
+def _remarks(views: Iterable[NodeReport]) -> Iterator[ProblemRow]:
     """Yield the warnings of all nodes that are no alarms; equal ones once, with their nodes."""
     alarms = {text(alarm.get("name")) for view in views for alarm in _alarms(view)}
     said: dict[str, list[str]] = {}
@@ -229,15 +229,17 @@ def _remarks(views: Iterable[View]) -> Iterator[Problem]:
             if " has alarms: " not in warning and warning.partition(": ")[0] not in alarms:
                 said.setdefault(warning, []).append(view.name)
     for warning, names in said.items():
-        yield Problem(Level.NOTE, warning, ", ".join(names))
+        yield ProblemRow(Severity.NOTE, warning, ", ".join(names))
 
 
-def _leadership(base: Status, nodes: Sequence[Mapping[str, Any]]) -> Iterator[Problem]:
+def _leadership(base: HealthStatus, nodes: Sequence[Mapping[str, Any]]) -> Iterator[ProblemRow]:
     leader = base.coordinator
     if not base.has_quorum:
         votes = f"It counts {count(base.weight_have, 'vote')}, and needs {base.weight_need}."
         why = f"{votes} So it cannot lead, and does not know whether another node does."
-        yield Problem(Level.FAULT, f"{base.local} hears no quorum", f"{why} Ask that one, too.")
+        yield ProblemRow(
+            Severity.FAULT, f"{base.local} hears no quorum", f"{why} Ask that one, too."
+        )
     elif leader is None:
         reached = [row for row in nodes if row.get("reachable") and row.get("role") != WITNESS]
         reasons = {
@@ -250,87 +252,95 @@ def _leadership(base: Status, nodes: Sequence[Mapping[str, Any]]) -> Iterator[Pr
             title = "No coordinator, because PostgreSQL has no primary"
         elif reached and all(row.get(ELSEWHERE) for row in reached):
             title = "No coordinator, because the service that the VIPs follow is on no node"
-        yield Problem(Level.FAULT, title, f"No node has the virtual addresses. {known}".strip())
+        yield ProblemRow(
+            Severity.FAULT, title, f"No node has the virtual addresses. {known}".strip()
+        )
     elif base.body.get("coordinator_ready") is False and not service_view.failure(base.body):
         why = "Its virtual addresses are not up yet, or its escalation hook has not succeeded."
-        yield Problem(
-            Level.CARE, f"{leader} is still taking over", service_view.waiting(base.body) or why
+        yield ProblemRow(
+            Severity.CARE, f"{leader} is still taking over", service_view.waiting(base.body) or why
         )
 
 
-def _absent_vips(leader: View | None) -> Iterator[Problem]:
+def _absent_vips(leader: NodeReport | None) -> Iterator[ProblemRow]:
     if leader is not None and leader.status is not None and leader.status.is_on:
         for vip in rows(leader.status.body.get("vips")):
             if vip.get("held") is False:
                 why = "The coordinator has the lead, but this address is not on its interface."
-                yield Problem(Level.FAULT, f"{text(vip.get('address'))} is on no node", why)
+                yield ProblemRow(Severity.FAULT, f"{text(vip.get('address'))} is on no node", why)
 
 
-def _node_problems(base: Status, row: Mapping[str, Any], view: View) -> Iterator[Problem]:
+def _node_problems(
+    base: HealthStatus, row: Mapping[str, Any], view: NodeReport
+) -> Iterator[ProblemRow]:
     name, state, reason = text(row.get("name")), text(row.get("state")), text(row.get("reason"))
-    failed = [check for check in _checks(view) if check.level is Level.CARE]
+    failed = [check for check in _checks(view) if check.level is Severity.CARE]
     is_said = any(check.says and check.says in reason for check in failed)
     is_alone = name == base.local and not base.has_quorum
     if not row.get("reachable"):
-        yield Problem(Level.CARE, f"{name} is not reachable", reason)
+        yield ProblemRow(Severity.CARE, f"{name} is not reachable", reason)
     elif state not in SETTLED and not is_alone:
         word = STATES.get(state, "state not known").lower()
-        yield Problem(Level.CARE, f"{name}: {word}", "" if is_said else reason)
+        yield ProblemRow(Severity.CARE, f"{name}: {word}", "" if is_said else reason)
     for alarm in _alarms(view):
         title = f"Alarm on {name}: {text(alarm.get('name'))}"
-        yield Problem(Level.CARE, title, text(alarm.get("text")))
+        yield ProblemRow(Severity.CARE, title, text(alarm.get("text")))
     alarms = row.get("alarms")
     if not _alarms(view) and isinstance(alarms, list):
         for alarm in alarms:
-            yield Problem(Level.CARE, f"Alarm on {name}: {alarm}", f"`quorumdog status` on {name}")
+            yield ProblemRow(
+                Severity.CARE, f"Alarm on {name}: {alarm}", f"`quorumdog status` on {name}"
+            )
     for check in failed:
-        yield Problem(Level.CARE, f"The check {check.name} is down on {name}", check.says)
+        yield ProblemRow(Severity.CARE, f"The check {check.name} is down on {name}", check.says)
     if row.get("healthy") is False and not failed:
-        yield Problem(Level.CARE, f"{name} is unhealthy", reason)
+        yield ProblemRow(Severity.CARE, f"{name} is unhealthy", reason)
     accusers = row.get("called_dead_by")
     if isinstance(accusers, list) and accusers:
-        yield Problem(Level.CARE, f"{name} is called dead by {', '.join(map(str, accusers))}")
+        yield ProblemRow(Severity.CARE, f"{name} is called dead by {', '.join(map(str, accusers))}")
     if view.status is None:
         return
     lifecheck = view.status.body.get("lifecheck")
     if isinstance(lifecheck, dict) and lifecheck.get("expected") and not lifecheck.get("verdict"):
-        yield Problem(
-            Level.CARE, f"The checks of {name} have no result", "Its lifecheck is silent."
+        yield ProblemRow(
+            Severity.CARE, f"The checks of {name} have no result", "Its lifecheck is silent."
         )
     if view.status.memory != "intact":
         why = "It does not vote until the other nodes have told it what it must not forget."
-        yield Problem(Level.CARE, f"The stored state of {name} is not usable", why)
+        yield ProblemRow(Severity.CARE, f"The stored state of {name} is not usable", why)
     if base.local != name and view.status.coordinator != base.coordinator:
         seen = view.status.coordinator or "no coordinator"
-        yield Problem(Level.NOTE, f"it sees another coordinator: {seen}", name)
+        yield ProblemRow(Severity.NOTE, f"it sees another coordinator: {seen}", name)
 
 
-def _link_problems(links: Mapping[tuple[str, str], Link], missing: set[str]) -> Iterator[Problem]:
+def _link_problems(
+    links: Mapping[tuple[str, str], LinkRow], missing: set[str]
+) -> Iterator[ProblemRow]:
     for (one, other), link in links.items():
         if link.is_heard is not False or {one, other} & missing:
             continue
         if links[other, one].is_heard is not False:
-            yield Problem(Level.CARE, f"{one} does not hear {other}")
+            yield ProblemRow(Severity.CARE, f"{one} does not hear {other}")
         elif one < other:
-            yield Problem(Level.CARE, f"{one} and {other} do not hear each other")
+            yield ProblemRow(Severity.CARE, f"{one} and {other} do not hear each other")
 
 
-def _alarms(view: View) -> list[Mapping[str, Any]]:
+def _alarms(view: NodeReport) -> list[Mapping[str, Any]]:
     return rows(view.status.body.get("alarms")) if view.status else []
 
 
 # --- the nodes
 
 
-def _nodes(base: Status, views: Mapping[str, View]) -> Iterator[Node]:
+def _nodes(base: HealthStatus, views: Mapping[str, NodeReport]) -> Iterator[NodeRow]:
     unready = {problem.node for problem in postgresql_problems.in_status(base.body)}
     for row in rows(base.body.get("nodes")):
         name, role, state = (text(row.get(key)) for key in ("name", "role", "state"))
-        view = views.get(name, View(name, None, "it is no member in this node's file"))
+        view = views.get(name, NodeReport(name, None, "it is no member in this node's file"))
         checks, is_reached = (*_services(base, name), *_checks(view)), bool(row.get("reachable"))
         is_well = is_reached and state in SETTLED and row.get("healthy") is not False
         has_alarms = bool(row.get("alarms") or _alarms(view))
-        failed = [check for check in checks if check.level is Level.CARE]
+        failed = [check for check in checks if check.level is Severity.CARE]
         reason = text(row.get("reason"))
         is_said = reason == role or any(check.says and check.says in reason for check in failed)
         word = STATES.get(state, "Not known")
@@ -340,10 +350,10 @@ def _nodes(base: Status, views: Mapping[str, View]) -> Iterator[Node]:
             word = "Witness"
         elif state == "STANDBY" and not row.get("eligible") and not row.get("drained"):
             word = NO_LEADER
-        level = Level.NOTE if row.get("drained") or word == NO_LEADER else Level.WELL
+        level = Severity.NOTE if row.get("drained") or word == NO_LEADER else Severity.WELL
         if not row.get("drained") and (not is_well or has_alarms or failed or name in unready):
-            level = Level.CARE
-        yield Node(
+            level = Severity.CARE
+        yield NodeRow(
             level=level,
             name=name,
             address=text(row.get("address")),
@@ -355,38 +365,38 @@ def _nodes(base: Status, views: Mapping[str, View]) -> Iterator[Node]:
         )
 
 
-def _services(base: Status, node: str) -> Iterator[Check]:
+def _services(base: HealthStatus, node: str) -> Iterator[CheckRow]:
     """The services of a node, which are shown like its checks."""
     for service in service_view.services(base.body):
         if place := service.places.get(node):
-            level = Level.WELL if place.state in service_view.UP else Level.NOTE
-            level = Level.CARE if place.state in service_view.BROKEN else level
+            level = Severity.WELL if place.state in service_view.UP else Severity.NOTE
+            level = Severity.CARE if place.state in service_view.BROKEN else level
             failures = f"fail count {place.fail_count}" if place.fail_count else ""
             says = "; ".join(filter(None, (place.why, failures))) or service.agent
-            yield Check(level, service.name, place.state.replace("_", " "), says)
+            yield CheckRow(level, service.name, place.state.replace("_", " "), says)
 
 
-def _no_checks(view: View) -> str:
+def _no_checks(view: NodeReport) -> str:
     return "No checks" if view.status else f"Its checks are not known: {view.why}"
 
 
-def _checks(view: View) -> Iterator[Check]:
+def _checks(view: NodeReport) -> Iterator[CheckRow]:
     lifecheck = view.status.body.get("lifecheck") if view.status else None
     for row in rows(lifecheck.get("checks") if isinstance(lifecheck, dict) else None):
         verdict = text(row.get("verdict")) or "unknown"
         is_elsewhere = verdict == "down" and row.get("on_fail") == ELSEWHERE
         is_bad = bool(row.get("overdue")) or (verdict == "down" and not is_elsewhere)
-        level = Level.CARE if is_bad else Level.WELL if verdict == "up" else Level.NOTE
+        level = Severity.CARE if is_bad else Severity.WELL if verdict == "up" else Severity.NOTE
         says = text(row.get("pending")) or text(row.get("reason"))
         if changed := text(row.get("changed")):
             says = f"{says} (changed by hand: {changed})"
-        yield Check(level, text(row.get("name")), "not here" if is_elsewhere else verdict, says)
+        yield CheckRow(level, text(row.get("name")), "not here" if is_elsewhere else verdict, says)
 
 
 # --- who hears whom, and the rest
 
 
-def _link(listener: View, speaker: str, base: Status | None) -> Link:
+def _link(listener: NodeReport, speaker: str, base: HealthStatus | None) -> LinkRow:
     """From the listener itself, or from the node that answers if that one is the speaker."""
     if listener.status is not None:
         row = _named(listener.status.body.get("nodes"), "name", speaker)
@@ -395,20 +405,20 @@ def _link(listener: View, speaker: str, base: Status | None) -> Link:
         loss = amount(_named(beats, "node", speaker).get("loss_in_percent"))
         is_heard = row.get("reachable")
         if isinstance(is_heard, bool):
-            return Link(is_heard, amount(row.get("rtt_ms")), loss or 0)
+            return LinkRow(is_heard, amount(row.get("rtt_ms")), loss or 0)
     if base is not None and base.local == speaker:
         lifecheck = base.body.get("lifecheck")
         beats = lifecheck.get("heartbeat") if isinstance(lifecheck, dict) else None
         is_heard = _named(beats, "node", listener.name).get("heard_by_it")
-        return Link(is_heard if isinstance(is_heard, bool) else None)
-    return Link(None)
+        return LinkRow(is_heard if isinstance(is_heard, bool) else None)
+    return LinkRow(None)
 
 
 def _named(table: object, key: str, name: str) -> Mapping[str, Any]:
     return next((row for row in rows(table) if row.get(key) == name), {})
 
 
-def _loss_bytes(views: Iterable[View]) -> float | None:
+def _loss_bytes(views: Iterable[NodeReport]) -> float | None:
     """From the node with the primary, which alone knows it."""
     for view in views:
         server = view.status.body.get("postgresql") if view.status else None
@@ -417,35 +427,35 @@ def _loss_bytes(views: Iterable[View]) -> float | None:
     return None
 
 
-def _works(base: Status) -> Iterator[Work]:
+def _works(base: HealthStatus) -> Iterator[MaintenanceRow]:
     for row in rows(base.body.get("planned_work")):
         kind, node, by, reason, until = (
             text(row.get(key)) for key in ("kind", "node", "by", "reason", "until")
         )
-        yield Work(kind, node, by, reason, until)
+        yield MaintenanceRow(kind, node, by, reason, until)
     for service in service_view.services(base.body):
         if service.stop is not None:
-            yield Work("service", service.name, service.stop.by, service.stop.reason, "")
+            yield MaintenanceRow("service", service.name, service.stop.by, service.stop.reason, "")
 
 
-def _leader(base: Status | None) -> str | None:
+def _leader(base: HealthStatus | None) -> str | None:
     if base is None or (base.coordinator is None and not base.has_quorum):
         return None
     return base.coordinator or ""
 
 
-def _successors(base: Status) -> Iterator[str]:
+def _successors(base: HealthStatus) -> Iterator[str]:
     for row in rows(base.body.get("nodes")):
         if row.get("reachable") and row.get("eligible") and row.get("name") != base.coordinator:
             yield text(row.get("name"))
 
 
-def _quorum(base: Status) -> str:
+def _quorum(base: HealthStatus) -> str:
     votes = f"{base.weight_have} vote{'' if base.weight_have == 1 else 's'}"
     return f"{votes}, {base.weight_need} needed"
 
 
-def _vips(base: Status, views: Mapping[str, View]) -> Iterator[Vip]:
+def _vips(base: HealthStatus, views: Mapping[str, NodeReport]) -> Iterator[VipRow]:
     """Each VIP with its holder. A coordinator that says nothing of itself may have them."""
     for vip in rows(base.body.get("vips")):
         address = text(vip.get("address"))
@@ -459,4 +469,4 @@ def _vips(base: Status, views: Mapping[str, View]) -> Iterator[Vip]:
         if not holders and is_silent and base.body.get("coordinator_ready"):
             holders = [leader]
         is_known = bool(holders) or base.has_quorum
-        yield Vip(address.partition("/")[0], ", ".join(holders) if is_known else None)
+        yield VipRow(address.partition("/")[0], ", ".join(holders) if is_known else None)

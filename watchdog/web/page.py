@@ -15,7 +15,16 @@ from urllib.parse import quote
 from watchdog import clock
 from watchdog.history.causes import Explanation
 from watchdog.web.markup import Inside, Markup, element, joined
-from watchdog.web.overview import Check, Level, Link, Node, Overview, Problem, Work, count
+from watchdog.web.overview import (
+    CheckRow,
+    LinkRow,
+    MaintenanceRow,
+    NodeRow,
+    Overview,
+    ProblemRow,
+    Severity,
+    count,
+)
 
 CONTENT_TYPE: Final = "text/html; charset=utf-8"
 STYLE: Final = Path(__file__).with_name("page.css").read_text(encoding="utf-8")
@@ -45,10 +54,10 @@ HEADERS: Final = {
     "Referrer-Policy": "no-referrer",
 }
 CLASSES: Final = {
-    Level.WELL: "well",
-    Level.NOTE: "note",
-    Level.CARE: "care",
-    Level.FAULT: "fault",
+    Severity.WELL: "well",
+    Severity.NOTE: "note",
+    Severity.CARE: "care",
+    Severity.FAULT: "fault",
 }
 SHAPES: Final = {
     "well": "M8 1a7 7 0 1 0 0 14A7 7 0 0 0 8 1zM4.6 8.3l2.4 2.4 4.5-5",
@@ -129,8 +138,8 @@ def _headline(seen: Overview) -> str:
     return problems[0].title if problems else f"{seen.leader} leads"
 
 
-def _urgent(seen: Overview) -> list[Problem]:
-    return [problem for problem in seen.problems if problem.level >= Level.CARE]
+def _urgent(seen: Overview) -> list[ProblemRow]:
+    return [problem for problem in seen.problems if problem.level >= Severity.CARE]
 
 
 def _top(seen: Overview, level: str) -> Markup:
@@ -154,13 +163,13 @@ def _top(seen: Overview, level: str) -> Markup:
 
 def _still(seen: Overview) -> str | None:
     """What works nevertheless: the first thing that an operator wants to know."""
-    is_away = any(problem.level is Level.FAULT for problem in seen.problems)
+    is_away = any(problem.level is Severity.FAULT for problem in seen.problems)
     if is_away or not seen.leader or not seen.is_ready:
         return None
     return f"{seen.leader} leads{' and has the VIPs' if seen.vips else ''}."
 
 
-def _problem(problem: Problem) -> Markup:
+def _problem(problem: ProblemRow) -> Markup:
     why = element("span", *_sentence(problem.text)) if problem.text else None
     return element("div", element("strong", problem.title), why)
 
@@ -173,7 +182,7 @@ def _works(seen: Overview) -> Markup | None:
     return element("section", title, element("ul", *works), class_="work", aria_labelledby="work")
 
 
-def _work(work: Work, seen: Overview) -> Iterator[Inside]:
+def _work(work: MaintenanceRow, seen: Overview) -> Iterator[Inside]:
     until = _moment(work.until, seen.at_ms) if work.until else ""
     title = {
         "drain": f"{work.node} is drained",
@@ -226,12 +235,12 @@ def _nodes(seen: Overview) -> Markup | None:
     return _section("nodes", "Nodes", element("ul", *nodes, class_="nodes"))
 
 
-def _rank(node: Node, seen: Overview) -> str:
+def _rank(node: NodeRow, seen: Overview) -> str:
     leads = " leads" if node.name == seen.leader else ""
     return f"{CLASSES[node.level]}{leads}"
 
 
-def _node(node: Node, seen: Overview) -> Markup:
+def _node(node: NodeRow, seen: Overview) -> Markup:
     checks = [element("li", *_check(check), class_=CLASSES[check.level]) for check in node.checks]
     why = element("p", *_sentence(node.checks_why), class_="none") if node.checks_why else None
     vips = [vip.address for vip in seen.vips if vip.holder == node.name]
@@ -244,7 +253,7 @@ def _node(node: Node, seen: Overview) -> Markup:
     )
 
 
-def _check(check: Check) -> Iterator[Inside]:
+def _check(check: CheckRow) -> Iterator[Inside]:
     yield _sign(CLASSES[check.level])
     yield element("div", element("b", check.name), f" {check.verdict}", element("span", check.says))
 
@@ -288,7 +297,7 @@ def _links(seen: Overview) -> Markup | None:
     return _section("links", "Who hears whom", element("p", _summary(seen), class_="lead"), frame)
 
 
-def _cell(link: Link | None, *, is_planned: bool) -> Markup:
+def _cell(link: LinkRow | None, *, is_planned: bool) -> Markup:
     """`is_planned`: one of the two is drained, so it may be off."""
     if link is None:
         return element("td", class_="self")
@@ -390,7 +399,7 @@ def _notes(seen: Overview) -> Markup | None:
     notes = [
         element("li", element("b", one.text), f": {one.title}")
         for one in seen.problems
-        if one.level == Level.NOTE
+        if one.level == Severity.NOTE
     ]
     return _section("notes", "Remarks", element("ul", *notes, class_="notes")) if notes else None
 

@@ -14,12 +14,12 @@ from aiohttp import web
 
 from watchdog import clock
 from watchdog.web import metrics, page
-from watchdog.web.answers import CHECKS, Answer
-from watchdog.web.collector import Collector
+from watchdog.web.answers import CHECKS, HealthAnswer
+from watchdog.web.collector import PageCollector
 from watchdog.web.history import HistoryClient, history_page, why_page
 from watchdog.web.library_log import LibraryLog
 from watchdog.web.question import NodeClient, StatusResult
-from watchdog.web.visitors import Visitors
+from watchdog.web.visitors import ConnectionLimiter
 
 METHODS: Final = ("GET", "HEAD", "OPTIONS")
 ALLOW: Final = ", ".join(METHODS)
@@ -37,15 +37,15 @@ HEADERS: Final = {
 }
 
 
-class Pages:
+class HttpRoutes:
     """Responses for all paths."""
 
     def __init__(
         self,
         node: NodeClient,
         history: HistoryClient,
-        collector: Collector,
-        visitors: Visitors,
+        collector: PageCollector,
+        visitors: ConnectionLimiter,
         faults: LibraryLog,
     ) -> None:
         """`visitors` and `faults` are used only for their counters."""
@@ -93,14 +93,14 @@ class Pages:
             return HTTPStatus.OK, metrics.CONTENT_TYPE, page
         if path == CLUSTER:
             return _cluster(latest)
-        answer = Answer(False, latest.why)
+        answer = HealthAnswer(False, latest.why)
         if latest.status is not None:
             answer = CHECKS[path](latest.status, age_s)
         code = HTTPStatus.OK if answer.is_yes else HTTPStatus.SERVICE_UNAVAILABLE
         return _line(code, f"{'yes' if answer.is_yes else 'no'}: {answer.why}")
 
-    def _counts(self) -> metrics.Counts:
-        return metrics.Counts(
+    def _counts(self) -> metrics.WebCounters:
+        return metrics.WebCounters(
             requests=self._requests,
             connections=len(self._visitors),
             ended=self._visitors.ended,

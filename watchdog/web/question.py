@@ -16,7 +16,7 @@ from typing import Any, Final
 from ipc.framing import REPLY_SIZE_MAX, Frame, FrameReader, FramingError, pack_request, parse_body
 from ipc.words import AUTH_KEY_FIELD, NATIVE, OK
 from watchdog import clock
-from watchdog.web.status import TEXT_SIZE_MAX, Status, StatusError, parse
+from watchdog.web.status import TEXT_SIZE_MAX, HealthStatus, StatusError, parse
 
 FRESH_S: Final = 0.1
 TIMEOUT_S: Final = 1.0
@@ -29,7 +29,7 @@ class StatusResult:
     """The result of one request: a status, or the reason why there is none."""
 
     asked_s: float
-    status: Status | None
+    status: HealthStatus | None
     why: str = ""
 
     def age_s(self, now_s: float) -> float:
@@ -106,7 +106,7 @@ async def exchange(path: Path, request: bytes) -> Frame:
     raise FramingError("the connection was closed before a full answer")
 
 
-def _status_in(frame: Frame) -> Status:
+def _status_in(frame: Frame) -> HealthStatus:
     body: Mapping[str, Any] = parse_body(frame.data)
     if frame.kind != OK:
         raise StatusError(f"it refused: {str(body.get('MESSAGE', 'no reason'))[:TEXT_SIZE_MAX]}")

@@ -9,27 +9,27 @@ from typing import Final
 
 from ipc.key import clean
 from watchdog.plan import HttpPlan, Listen, NodePlan
-from watchdog.plan_feed import Delivery, Feed
+from watchdog.plan_feed import PlanFeed, PlanUpdate
 from watchdog.web.agent import AgentServer
-from watchdog.web.collector import Collector
+from watchdog.web.collector import PageCollector
 from watchdog.web.history import HistoryClient
 from watchdog.web.library_log import LibraryLog
-from watchdog.web.log import Log
+from watchdog.web.log import WebLog
 from watchdog.web.others import OtherNodes
-from watchdog.web.pages import Pages
+from watchdog.web.pages import HttpRoutes
 from watchdog.web.question import NodeClient
-from watchdog.web.server import HttpServer, ListenError, accept, listen, sweep
-from watchdog.web.visitors import Visitors
+from watchdog.web.server import HttpServer, WebListenError, accept, listen, sweep
+from watchdog.web.visitors import ConnectionLimiter
 
 
 class KeyFileError(Exception):
     """The key of the control socket cannot be read; the text says why."""
 
 
-START_FAULTS: Final = (ListenError, KeyFileError)
+START_FAULTS: Final = (WebListenError, KeyFileError)
 
 
-class Port:
+class PortListener:
     """Runs `serve` for one place at a time. A reload that keeps the place does not disturb it."""
 
     def __init__(
@@ -50,7 +50,7 @@ class Port:
         self._task = None if place is None else self._tasks.create_task(self._serve(place))
 
 
-async def run(plan: NodePlan, log: Log, feed: Feed | None = None) -> None:
+async def run(plan: NodePlan, log: WebLog, feed: PlanFeed | None = None) -> None:
     """Serve until SIGTERM. Raises START_FAULTS."""
     assert plan.http is not None, "started without [http]"
     task = asyncio.current_task()
@@ -64,18 +64,22 @@ async def run(plan: NodePlan, log: Log, feed: Feed | None = None) -> None:
         return  # SIGTERM
 
 
-async def _open(place: Listen, log: Log) -> socket.socket:
+async def _open(place: Listen, log: WebLog) -> socket.socket:
     listener = await listen(place, "listen", log)
     log.info("listening", address=place.address, port=place.port)
     return listener
 
 
 async def serve(
-    listener: socket.socket, plan: NodePlan, key: str | None, log: Log, feed: Feed | None = None
+    listener: socket.socket,
+    plan: NodePlan,
+    key: str | None,
+    log: WebLog,
+    feed: PlanFeed | None = None,
 ) -> None:
     """Answer requests on `listener` with the status of the node."""
     assert plan.http is not None, "started without [http]"
-    visitors, logs = Visitors(), LibraryLog(log)
+    visitors, logs = ConnectionLimiter(), LibraryLog(log)
     logs.install()
     try:
         async with asyncio.TaskGroup() as tasks:
@@ -83,8 +87,8 @@ async def serve(
             history = HistoryClient(Path(plan.ipc.path), key)
             others = OtherNodes(plan.http, plan.peers)
             names = tuple(member.name for member in plan.members)
-            collector = Collector(names, plan.name, node, others, history)
-            pages = Pages(node, history, collector, visitors, logs)
+            collector = PageCollector(names, plan.name, node, others, history)
+            pages = HttpRoutes(node, history, collector, visitors, logs)
             tasks.create_task(sweep(visitors))
             server = HttpServer(pages, visitors)
             opened = [listener]
@@ -93,8 +97,8 @@ async def serve(
                 with opened.pop() if opened else await _open(place, log) as at:
                     await accept(at, server, visitors, log)
 
-            port = Port(tasks, serve_pages)
-            agent = Port(tasks, lambda place: serve_agent(place, node, log))
+            port = PortListener(tasks, serve_pages)
+            agent = PortListener(tasks, lambda place: serve_agent(place, node, log))
 
             def use(http: HttpPlan | None) -> None:
                 assert http is not None, "a plan without [http]"
@@ -102,7 +106,7 @@ async def serve(
                 port.move(Listen(http.address, http.port))
                 agent.move(http.agent)
 
-            def take_plan(delivery: Delivery) -> None:
+            def take_plan(delivery: PlanUpdate) -> None:
                 new = delivery.plan.node
                 log.use_json(is_json=new.log_json)
                 for asker in (node, history):
@@ -112,22 +116,22 @@ async def serve(
             use(plan.http)
             if feed is not None:
                 feed.listen(asyncio.get_running_loop(), take_plan)
-    except* ListenError as faults:
+    except* WebListenError as faults:
         raise faults.exceptions[0] from None
     finally:
         logs.remove()
         listener.close()
 
 
-async def serve_agent(place: Listen, node: NodeClient, log: Log) -> None:
+async def serve_agent(place: Listen, node: NodeClient, log: WebLog) -> None:
     """Answer the agent check of HAProxy. Its faults do not end the health port."""
     try:
         listener = await listen(place, "agent_check", log)
-    except ListenError as error:
+    except WebListenError as error:
         log.warning("agent_check_failed", why=str(error))
         return
     log.info("listening", address=place.address, port=place.port, what="agent_check")
-    visitors = Visitors()
+    visitors = ConnectionLimiter()
     with listener:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(sweep(visitors))
@@ -143,6 +147,6 @@ def read_key(path: str | None) -> str | None:
         raise KeyFileError(f"{why}; the user of the node must be able to") from error
 
 
-def _stop(task: asyncio.Task[None], log: Log) -> None:
+def _stop(task: asyncio.Task[None], log: WebLog) -> None:
     log.info("web_stops")
     task.cancel()

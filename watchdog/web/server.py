@@ -1,4 +1,4 @@
-"""The HTTP server of the health port: accepts connections and passes requests to `Pages`.
+"""The HTTP server of the health port: accepts connections and passes requests to `HttpRoutes`.
 
 Rule: clients can use only limited resources. Connections are accepted one at a time, so that other
 requests are answered even during a flood. Headers are limited, and idle clients or clients that do
@@ -14,9 +14,9 @@ from aiohttp import web
 
 from watchdog import clock
 from watchdog.plan import Listen
-from watchdog.web.log import Log
-from watchdog.web.pages import Pages
-from watchdog.web.visitors import QUIET_S, Visitor, Visitors
+from watchdog.web.log import WebLog
+from watchdog.web.pages import HttpRoutes
+from watchdog.web.visitors import QUIET_S, ClientConnection, ConnectionLimiter
 
 BACKLOG: Final = 512
 LINE_SIZE_MAX: Final = 2048
@@ -37,11 +37,11 @@ FULL: Final = (
 )
 
 
-class ListenError(Exception):
+class WebListenError(Exception):
     """The port cannot be opened, now or later; the text says why and what to do."""
 
 
-async def listen(place: Listen, option: str, log: Log) -> socket.socket:
+async def listen(place: Listen, option: str, log: WebLog) -> socket.socket:
     """Return the listening socket; waits while the port is taken. Raises ListenError.
 
     `option`: the key in [http] that has the place.
@@ -54,7 +54,7 @@ async def listen(place: Listen, option: str, log: Log) -> socket.socket:
         except (OSError, OverflowError) as error:
             why = getattr(error, "strerror", None) or str(error)
             if not isinstance(error, OSError) or error.errno not in NOT_NOW:
-                raise ListenError(
+                raise WebListenError(
                     f"cannot listen on {where}: {why}; see [http] {option}"
                 ) from error
         if attempt & (attempt - 1) == 0:  # log the 1st, 2nd, 4th, 8th, ... attempt
@@ -84,7 +84,7 @@ class HttpServer(web.Server):
 
     full = FULL
 
-    def __init__(self, pages: Pages, visitors: Visitors) -> None:
+    def __init__(self, pages: HttpRoutes, visitors: ConnectionLimiter) -> None:
         """`pages` creates the responses."""
         super().__init__(
             self._answer,
@@ -97,9 +97,9 @@ class HttpServer(web.Server):
         )
         self._pages = pages
         self._visitors = visitors
-        self._by_handler: dict[web.RequestHandler, Visitor] = {}
+        self._by_handler: dict[web.RequestHandler, ClientConnection] = {}
 
-    async def receive(self, connection: socket.socket, visitor: Visitor) -> None:
+    async def receive(self, connection: socket.socket, visitor: ClientConnection) -> None:
         """Serve an accepted connection."""
         handler = self()
         self._by_handler[handler] = visitor
@@ -141,17 +141,19 @@ class HttpServer(web.Server):
             request.protocol.resume_reading(resume_parser=False)
 
 
-class Front(Protocol):
-    """Serves accepted connections, and removes each from its `Visitors` at the end."""
+class ConnectionAcceptor(Protocol):
+    """Serves accepted connections, and removes each from its `ConnectionLimiter` at the end."""
 
     full: bytes
     """The answer if there is no place for a connection."""
 
-    async def receive(self, connection: socket.socket, visitor: Visitor) -> None:
+    async def receive(self, connection: socket.socket, visitor: ClientConnection) -> None:
         """Serve a connection."""
 
 
-async def accept(listener: socket.socket, front: Front, visitors: Visitors, log: Log) -> None:
+async def accept(
+    listener: socket.socket, front: ConnectionAcceptor, visitors: ConnectionLimiter, log: WebLog
+) -> None:
     """Accept connections until cancelled."""
     loop, faults = asyncio.get_running_loop(), 0
     async with asyncio.TaskGroup() as tasks:
@@ -174,7 +176,7 @@ async def accept(listener: socket.socket, front: Front, visitors: Visitors, log:
             await asyncio.sleep(0)
 
 
-async def sweep(visitors: Visitors) -> None:
+async def sweep(visitors: ConnectionLimiter) -> None:
     """Close idle connections until cancelled."""
     while True:
         await asyncio.sleep(SWEEP_S)

@@ -21,7 +21,7 @@ class StatusError(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Status:
+class HealthStatus:
     """The status of this node, with what it knows about the cluster."""
 
     local: str
@@ -43,7 +43,7 @@ class Status:
     """The whole reply as received."""
 
 
-def parse(body: Mapping[str, Any]) -> Status:
+def parse(body: Mapping[str, Any]) -> HealthStatus:
     """Parse a status reply. Raises StatusError."""
     if body.get("schema") != SCHEMA:
         raise StatusError(f"its status has schema {str(body.get('schema'))[:TEXT_SIZE_MAX]}, not 1")
@@ -51,7 +51,7 @@ def parse(body: Mapping[str, Any]) -> Status:
     quorum = body.get("quorum")
     if not isinstance(quorum, dict):
         raise StatusError("its status lacks quorum")
-    return Status(
+    return HealthStatus(
         local=local,
         state=_text(body, "state"),
         phase=_text(body, "phase"),

@@ -24,7 +24,7 @@ def _nothing() -> None:
 
 
 @dataclass(slots=True, eq=False)
-class Visitor:
+class ClientConnection:
     """One connection."""
 
     source: str
@@ -36,19 +36,19 @@ class Visitor:
     """Closes the connection at once."""
 
 
-class Visitors:
+class ConnectionLimiter:
     """All open connections of the health port."""
 
     def __init__(self) -> None:
         """Start without connections."""
-        self._visitors: set[Visitor] = set()
+        self._visitors: set[ClientConnection] = set()
         self.ended: Counter[str] = Counter()
 
     def __len__(self) -> int:
         """Return the number of connections."""
         return len(self._visitors)
 
-    def enter(self, address: str, now_s: float) -> Visitor | None:
+    def enter(self, address: str, now_s: float) -> ClientConnection | None:
         """Add a connection from `address`; None if there is no place for it."""
         source = source_of(address)
         same = [visitor for visitor in self._visitors if visitor.source == source]
@@ -60,11 +60,11 @@ class Visitors:
                 self.ended["refused"] += 1
                 return None
             self._end(min(quiet, key=lambda visitor: visitor.quiet_since_s), "displaced")
-        visitor = Visitor(source, now_s)
+        visitor = ClientConnection(source, now_s)
         self._visitors.add(visitor)
         return visitor
 
-    def leave(self, visitor: Visitor) -> None:
+    def leave(self, visitor: ClientConnection) -> None:
         """Remove a connection."""
         visitor.is_over = True
         self._visitors.discard(visitor)
@@ -75,7 +75,7 @@ class Visitors:
             if not visitor.is_answered and now_s - visitor.quiet_since_s >= QUIET_S:
                 self._end(visitor, "idle")
 
-    def _end(self, visitor: Visitor, reason: str) -> None:
+    def _end(self, visitor: ClientConnection, reason: str) -> None:
         self.ended[reason] += 1
         self.leave(visitor)
         visitor.end()

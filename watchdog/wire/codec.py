@@ -14,7 +14,7 @@ import msgpack
 from watchdog.core.messages import Hello, Message
 from watchdog.wire.errors import ProtocolError
 from watchdog.wire.fields import ITEMS_MAX, U64_MAX, describe
-from watchdog.wire.layouts import LAYOUTS, REQUIRED, Layout
+from watchdog.wire.layouts import LAYOUTS, REQUIRED, MessageLayout
 from watchdog.wire.limits import SHORT_SIZE, check_limits
 
 GROUP: Final = 0
@@ -50,7 +50,7 @@ class Packed(NamedTuple):
         return self.head + _pack(seq) + self.body
 
 
-class _Memory:
+class _CodecCache:
     """A cache of the last messages. It changes no result: the same body always means the same."""
 
     def __init__(self) -> None:
@@ -64,7 +64,7 @@ class _Memory:
         self.hellos[peer] = body, hello
 
 
-_memory: Final = _Memory()
+_memory: Final = _CodecCache()
 
 
 def encode(message: Message, seq: int = 0) -> bytes:
@@ -81,7 +81,7 @@ def pack(message: Message) -> Packed:
     return known[1]
 
 
-def _packed(message: Message, layout: Layout) -> Packed:
+def _packed(message: Message, layout: MessageLayout) -> Packed:
     body = {}
     for key, read, default in layout.readers:
         value = getattr(message, key)
@@ -137,7 +137,7 @@ def _decode(payload: bytes, peer: str) -> tuple[int, Message]:
         _blame(layout, body, peer)
 
 
-def _blame(layout: Layout, body: dict[object, object], peer: str) -> NoReturn:
+def _blame(layout: MessageLayout, body: dict[object, object], peer: str) -> NoReturn:
     """Find the first field that cannot be read, and raise ProtocolError about it."""
     for key, read, default in layout.readers:
         value = body.get(key, default)
@@ -150,7 +150,7 @@ def _blame(layout: Layout, body: dict[object, object], peer: str) -> NoReturn:
     raise AssertionError("a field that could not be read can be read now")
 
 
-def _open(payload: bytes, peer: str) -> tuple[Layout, int, dict[object, object]]:
+def _open(payload: bytes, peer: str) -> tuple[MessageLayout, int, dict[object, object]]:
     """Decode the envelope: layout, seq and body."""
     try:
         if len(payload) > SHORT_SIZE:
@@ -180,7 +180,7 @@ def _open(payload: bytes, peer: str) -> tuple[Layout, int, dict[object, object]]
     return layout, seq, body
 
 
-def _fault(layout: Layout, key: str, error: ValueError, value: object) -> str:
+def _fault(layout: MessageLayout, key: str, error: ValueError, value: object) -> str:
     return f"{layout.name}.{key} must be {error}, but is {describe(value)}"
 
 

@@ -1,4 +1,4 @@
-"""ProtocolError: a peer sent something that the protocol does not allow.
+"""A peer sent something that the protocol does not allow.
 
 It names the peer and the fault, for counters and the log. The frame is dropped, the connection may
 be closed, and this node goes on.

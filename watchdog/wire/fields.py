@@ -10,8 +10,8 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from watchdog.core.membership import SEATS_MAX, Membership, Seat, Seats
-from watchdog.core.messages import INC_SIZE, Tenure, Work
+from watchdog.core.membership import SEATS_MAX, MemberEntry, Membership, Seats
+from watchdog.core.messages import INC_SIZE, MaintenanceEntry, Tenure
 from watchdog.instant import Instant
 
 U64_MAX: Final = 2**64 - 1
@@ -25,7 +25,7 @@ PIECE_SIZE_MAX: Final = 1024
 CONNECTION_SIZE: Final = 36
 TENURE_SIZE: Final = 3
 PAIR_SIZE: Final = 2
-WORK_SIZE: Final = len(Work._fields)
+WORK_SIZE: Final = len(MaintenanceEntry._fields)
 ADDRESS_SIZE_MAX: Final = 39
 U16_MAX: Final = 65_535
 BY_SIZE_MAX: Final = 64
@@ -35,7 +35,7 @@ REASON_SIZE_MAX: Final = 200
 _is_name: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}").fullmatch
 
 
-class Kind(NamedTuple):
+class FieldKind(NamedTuple):
     """A kind of value: its name in docs/protocol.md, and its reader."""
 
     word: str
@@ -123,13 +123,13 @@ def read_tenure(value: object) -> Tenure:
     raise ValueError("a tenure [node, inc, no]")
 
 
-def read_work(value: object) -> Work:
+def read_work(value: object) -> MaintenanceEntry:
     """(kind, node, stamp, author, for_ms, age_ms, by, reason)."""
     if isinstance(value, tuple) and len(value) == WORK_SIZE:
         kind, node, stamp, author, for_ms, age_ms, by, reason = value
         if len(read_text(by)) > BY_SIZE_MAX or len(read_text(reason)) > REASON_SIZE_MAX:
             raise ValueError("planned work with shorter texts")
-        return Work(
+        return MaintenanceEntry(
             read_name(kind),
             None if node is None else read_name(node),
             read_u64(stamp),
@@ -142,12 +142,12 @@ def read_work(value: object) -> Work:
     raise ValueError("planned work [kind, node, stamp, author, for_ms, age_ms, by, reason]")
 
 
-def _read_seat(value: object) -> Seat:
-    if isinstance(value, tuple) and len(value) == len(Seat._fields):
+def _read_seat(value: object) -> MemberEntry:
+    if isinstance(value, tuple) and len(value) == len(MemberEntry._fields):
         name, address, port, weight, witness, joining = value
         if _is_address(address) and max(read_u64(port), read_u64(weight)) <= U16_MAX:
             flags = read_flag(witness), read_flag(joining)
-            return Seat(read_name(name), address, port, weight, *flags)
+            return MemberEntry(read_name(name), address, port, weight, *flags)
     raise ValueError("a seat [name, IP address, port, weight, witness, joining]")
 
 
@@ -189,13 +189,13 @@ def read_instant(value: object) -> Instant:
     raise ValueError("an instant [boot, raw], each from 0 to 2^63-1")
 
 
-def maybe(kind: Kind) -> Kind:
+def maybe(kind: FieldKind) -> FieldKind:
     """The kind, or nil."""
     read = kind.read
-    return Kind(f"{kind.word}, nil", lambda value: None if value is None else read(value))
+    return FieldKind(f"{kind.word}, nil", lambda value: None if value is None else read(value))
 
 
-def added(kind: Kind) -> Kind:
+def added(kind: FieldKind) -> FieldKind:
     """The kind of a field that a later release has added to its message.
 
     While the field has its default, the message has the same bytes as before.
@@ -203,7 +203,7 @@ def added(kind: Kind) -> Kind:
     return kind._replace(is_added=True)
 
 
-def many(kind: Kind) -> Kind:
+def many(kind: FieldKind) -> FieldKind:
     """An array of at most ITEMS_MAX items of the kind."""
     read = kind.read
 
@@ -212,10 +212,10 @@ def many(kind: Kind) -> Kind:
             return tuple([read(item) for item in value])
         raise ValueError(f"an array of at most {ITEMS_MAX} items")
 
-    return Kind(f"array of {kind.word}", read_many)
+    return FieldKind(f"array of {kind.word}", read_many)
 
 
-def pair(first: Kind, second: Kind) -> Kind:
+def pair(first: FieldKind, second: FieldKind) -> FieldKind:
     """An array of exactly these two values."""
 
     def read_pair(value: object) -> tuple[object, object]:
@@ -223,24 +223,24 @@ def pair(first: Kind, second: Kind) -> Kind:
             return first.read(value[0]), second.read(value[1])
         raise ValueError(f"a pair [{first.word}, {second.word}]")
 
-    return Kind(f"[{first.word}, {second.word}]", read_pair)
+    return FieldKind(f"[{first.word}, {second.word}]", read_pair)
 
 
-U64: Final = Kind("u64", read_u64)
-MS: Final = Kind("ms", read_ms)
-FLAG: Final = Kind("flag", read_flag)
-NAME: Final = Kind("name", read_name)
-TEXT: Final = Kind("text", read_text)
-INC: Final = Kind("inc", read_inc)
-DIGEST: Final = Kind("digest", read_digest)
-MARK: Final = Kind("mark", read_mark)
-PIECE: Final = Kind("piece", read_piece)
-CONNECTIONS: Final = Kind("piece", read_connections)
-TENURE: Final = Kind("tenure", read_tenure)
-INSTANT: Final = Kind("instant", read_instant)
-WORK: Final = Kind("work", read_work)
-SEATS: Final = Kind("seats", read_seats)
-MEMBERSHIP: Final = Kind("membership", read_membership)
+U64: Final = FieldKind("u64", read_u64)
+MS: Final = FieldKind("ms", read_ms)
+FLAG: Final = FieldKind("flag", read_flag)
+NAME: Final = FieldKind("name", read_name)
+TEXT: Final = FieldKind("text", read_text)
+INC: Final = FieldKind("inc", read_inc)
+DIGEST: Final = FieldKind("digest", read_digest)
+MARK: Final = FieldKind("mark", read_mark)
+PIECE: Final = FieldKind("piece", read_piece)
+CONNECTIONS: Final = FieldKind("piece", read_connections)
+TENURE: Final = FieldKind("tenure", read_tenure)
+INSTANT: Final = FieldKind("instant", read_instant)
+WORK: Final = FieldKind("work", read_work)
+SEATS: Final = FieldKind("seats", read_seats)
+MEMBERSHIP: Final = FieldKind("membership", read_membership)
 
 
 def describe(value: object) -> str:

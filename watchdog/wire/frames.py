@@ -20,7 +20,7 @@ def pack(payload: bytes) -> bytes:
     return len(payload).to_bytes(LENGTH_SIZE, "big") + payload
 
 
-class Splitter:
+class FrameSplitter:
     """Splits the bytes from one peer into payloads."""
 
     __slots__ = ("_failed", "_kept", "_peer")

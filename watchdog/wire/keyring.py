@@ -14,7 +14,7 @@ import msgpack
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
-from watchdog.core.rotation import RETIRED_MAX, Key, Ring
+from watchdog.core.rotation import RETIRED_MAX, Key, KeyRing
 from watchdog.wire.seal import AUTHKEY_SIZE_MIN, KEY_SIZE, NONCE_SIZE, TAG_SIZE, derive
 
 FILE_NAME: Final = "keys"
@@ -47,7 +47,7 @@ def proof(key: Key, cluster_id: bytes, public_key: bytes) -> bytes:
     return derive(key.secret, "proof", cluster_id, context=hashlib.sha256(public_key).digest())
 
 
-def pack_ring(ring: Ring, configured: Key, cluster_id: bytes, random: bytes) -> bytes:
+def pack_ring(ring: KeyRing, configured: Key, cluster_id: bytes, random: bytes) -> bytes:
     """The whole file. `configured`: from `authkey_file`. `random`: RANDOM_SIZE new bytes."""
     nonce, inner = random[:NONCE_SIZE], random[NONCE_SIZE:]
     keys = [*ring.retired, *ring.accepted]
@@ -64,7 +64,7 @@ def pack_ring(ring: Ring, configured: Key, cluster_id: bytes, random: bytes) -> 
     return body + hashlib.sha256(body).digest()
 
 
-def unpack_ring(data: bytes, configured: Key, cluster_id: bytes) -> Ring | None:
+def unpack_ring(data: bytes, configured: Key, cluster_id: bytes) -> KeyRing | None:
     """The ring; None if the file does not know the key. Raises KeyringError, RetiredKeyError."""
     body = data[:-_SUM_SIZE]
     if len(body) < _HEAD.size or hashlib.sha256(body).digest() != data[-_SUM_SIZE:]:
@@ -86,7 +86,7 @@ def unpack_ring(data: bytes, configured: Key, cluster_id: bytes) -> Ring | None:
     return read_ring(plain, cluster_id)
 
 
-def read_ring(plain: bytes, cluster_id: bytes) -> Ring:
+def read_ring(plain: bytes, cluster_id: bytes) -> KeyRing:
     """The ring in the opened contents. Raises KeyringError."""
 
     def read(value: object) -> Key:
@@ -101,7 +101,7 @@ def read_ring(plain: bytes, cluster_id: bytes) -> Ring:
     match array:
         case [used, new, old, list(retired)] if new is None or old is None:
             newer, older = (None if value is None else read(value) for value in (new, old))
-            return Ring(read(used), newer, older, tuple(map(read, retired)))
+            return KeyRing(read(used), newer, older, tuple(map(read, retired)))
         case _:
             raise KeyringError("it has unknown contents")
 

@@ -29,7 +29,7 @@ from watchdog.wire.fields import (
     TEXT,
     U64,
     WORK,
-    Kind,
+    FieldKind,
     added,
     many,
     maybe,
@@ -41,27 +41,27 @@ REQUIRED: Final = object()
 
 
 @dataclass(frozen=True, slots=True)
-class Layout:
+class MessageLayout:
     """One message: its number, its class, and (key, kind, default) of each field."""
 
     number: int
     make: Callable[..., Message]
     name: str
-    fields: tuple[tuple[str, Kind, object], ...]
+    fields: tuple[tuple[str, FieldKind, object], ...]
     readers: tuple[tuple[str, Callable[[object], object], object], ...]
     """The same with the reader of each kind, which is all that the codec needs."""
     added: frozenset[str]
     """Keys that are left out while the field has its default."""
 
 
-def _layout(number: int, cls: type[Message], **kinds: Kind) -> Layout:
+def _layout(number: int, cls: type[Message], **kinds: FieldKind) -> MessageLayout:
     defaults = {f.name: REQUIRED if f.default is MISSING else f.default for f in fields(cls)}
     assert list(defaults) == list(kinds), f"layout of {cls.__name__} differs from its class"
     rows = tuple((key, kind, defaults[key]) for key, kind in kinds.items())
     readers = tuple((key, kind.read, default) for key, kind, default in rows)
     later = frozenset(key for key, kind in kinds.items() if kind.is_added)
     assert REQUIRED not in [defaults[key] for key in later], "an added field has a default"
-    return Layout(number, cls, cls.__name__, rows, readers, later)
+    return MessageLayout(number, cls, cls.__name__, rows, readers, later)
 
 
 LAYOUTS: Final = (

@@ -1,4 +1,4 @@
-"""Session: seals datagrams from one incarnation of this node to one incarnation of a peer.
+"""Seals datagrams from one incarnation of this node to one incarnation of a peer.
 
 Both incarnations are known from TLS. They make one key for each direction, so the number of a
 datagram, which only rises, can be its nonce. Nothing sealed for or by a process that has ended can
@@ -34,21 +34,21 @@ SIZE_MAX: Final = 1200
 PAYLOAD_SIZE_MAX: Final = SIZE_MAX - OVERHEAD
 
 
-class Head(NamedTuple):
+class DatagramHeader(NamedTuple):
     """What can be read without the key. It is not trusted before the seal was checked."""
 
     tag: bytes
     number: int
 
 
-class Opened(NamedTuple):
+class OpenedDatagram(NamedTuple):
     """The contents of a datagram: the newest number that the sender has received, and a message."""
 
     acknowledged: int
     payload: bytes
 
 
-class Session:
+class DatagramSession:
     """Seals datagrams from one process of this node to one of a peer, and opens the answers."""
 
     def __init__(
@@ -73,7 +73,7 @@ class Session:
         plain = _ACKNOWLEDGED.pack(acknowledged) + payload
         return head + self._sealing.encrypt(_NONCE.pack(number), plain, head)
 
-    def open(self, datagram: bytes, number: int) -> Opened:
+    def open(self, datagram: bytes, number: int) -> OpenedDatagram:
         """The contents of datagram `number`; ProtocolError if the peer did not seal it."""
         head, sealed = datagram[: _HEAD.size], datagram[_HEAD.size :]
         try:
@@ -81,7 +81,7 @@ class Session:
         except InvalidTag:
             raise ProtocolError(UNKNOWN, "round sealed with another key, or damaged") from None
         (acknowledged,) = _ACKNOWLEDGED.unpack_from(plain)
-        return Opened(acknowledged, plain[_ACKNOWLEDGED.size :])
+        return OpenedDatagram(acknowledged, plain[_ACKNOWLEDGED.size :])
 
 
 def is_round(datagram: bytes) -> bool:
@@ -89,7 +89,7 @@ def is_round(datagram: bytes) -> bool:
     return datagram[:1] == b"\x81"
 
 
-def read_head(datagram: bytes) -> Head:
+def read_head(datagram: bytes) -> DatagramHeader:
     """The tag and the number that a datagram claims; ProtocolError if it is no round."""
     if not OVERHEAD < len(datagram) <= SIZE_MAX:
         raise ProtocolError(UNKNOWN, f"no round has this shape: {len(datagram)} bytes")
@@ -97,7 +97,7 @@ def read_head(datagram: bytes) -> Head:
     if (version, key_id) != (VERSION, KEY_ID):
         what = f"round of version {version} with key {key_id}; known is {VERSION} with {KEY_ID}"
         raise ProtocolError(UNKNOWN, what)
-    return Head(tag, number)
+    return DatagramHeader(tag, number)
 
 
 def _material(authkey: bytes, cluster_id: bytes, context: bytes, key_id: int) -> bytes:

@@ -1,4 +1,4 @@
-"""Ways: TCP and UDP to one peer. Which of them a message takes, and which copy of it counts.
+"""TCP and UDP to one peer. Which of them a message takes, and which copy of it counts.
 
 Both copies have the same `seq`; the copy that arrives second, by the other way, is dropped. No
 answer is lost by this: a round is never repeated but followed by a new one, and both ways are used
@@ -24,7 +24,7 @@ from watchdog.core.messages import (
     Vote,
 )
 from watchdog.instant import SECOND
-from watchdog.wire.window import Window
+from watchdog.wire.window import ReplayWindow
 
 ROUNDS: Final = frozenset({Beacon, Grant, Nack})
 """Sent again and again: by UDP alone while it works."""
@@ -41,26 +41,26 @@ BLOCKED_NS: Final = 10 * SECOND
 """After this long without an acknowledgement, a firewall is probably in the way."""
 
 
-class Way(Enum):
+class Transport(Enum):
     """How a message arrived."""
 
     UDP = "udp"
     TCP = "tcp"
 
 
-class Choice(NamedTuple):
+class TransportChoice(NamedTuple):
     """The ways that a message takes."""
 
     udp: bool
     tcp: bool
 
 
-_BOTH: Final = Choice(udp=True, tcp=True)
-_UDP: Final = Choice(udp=True, tcp=False)
-_TCP: Final = Choice(udp=False, tcp=True)
+_BOTH: Final = TransportChoice(udp=True, tcp=True)
+_UDP: Final = TransportChoice(udp=True, tcp=False)
+_TCP: Final = TransportChoice(udp=False, tcp=True)
 
 
-class Ways:
+class TransportSelector:
     """The two ways between this process and one incarnation of a peer. Times are BOOTTIME in ns."""
 
     __slots__ = (
@@ -81,9 +81,9 @@ class Ways:
     def __init__(self, reach_ns: int, sent: int = 0) -> None:
         """`sent`: the last number that was used for an earlier process of this peer."""
         self._reach_ns = reach_ns
-        self._window = Window()
+        self._window = ReplayWindow()
         self._seq = 0
-        self._seen: dict[int, Way] = {}
+        self._seen: dict[int, Transport] = {}
         self._acknowledged = sent
         self._acknowledged_ns: int | None = None
         self._said_ns: int | None = None
@@ -93,7 +93,7 @@ class Ways:
         self.received = 0
         self.copies = 0
         """Messages that were dropped because their other copy came first."""
-        self.last_round: Way | None = None
+        self.last_round: Transport | None = None
         """How the last BEACON or GRANT arrived."""
 
     # --- sending
@@ -103,7 +103,7 @@ class Ways:
         self._seq += 1
         return self._seq
 
-    def choose(self, message: Message, now_ns: int) -> Choice:
+    def choose(self, message: Message, now_ns: int) -> TransportChoice:
         """The ways that `message` takes."""
         kind = type(message)
         if kind in DECISIONS:
@@ -137,7 +137,7 @@ class Ways:
         self._acknowledged, self._acknowledged_ns = acknowledged, now_ns
         self._waiting_ns = None if acknowledged == self.sent else now_ns
 
-    def heard(self, message: Message, seq: int, way: Way) -> bool:
+    def heard(self, message: Message, seq: int, way: Transport) -> bool:
         """A message has arrived; False if it is a copy, because the other way was faster."""
         if type(message) not in TWO_WAYS:
             return True

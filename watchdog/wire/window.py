@@ -1,4 +1,4 @@
-"""Window: which of the newest `SIZE` numbers of a sender have arrived. It stops replays.
+"""Which of the newest `SIZE` numbers of a sender have arrived. It stops replays.
 
 An older number counts as seen: a datagram that is so late may be lost. `is_new` changes nothing, so
 a number is stored only after the seal of its datagram was checked. The algorithm is that of IPsec
@@ -10,7 +10,7 @@ from typing import Final
 SIZE: Final = 64
 
 
-class Window:
+class ReplayWindow:
     """The numbers that have arrived. 0 is never new."""
 
     __slots__ = ("_bits", "_size", "newest")

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgpack
 
-from watchdog.core.messages import Work
+from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.planned_work import WORK_MAX
 from watchdog.wire.fields import describe, read_u64, read_work
 
@@ -21,37 +21,37 @@ SHORTER: Final = (256, 64, 16, 0)
 _ARRAY_SIZE: Final = 3
 
 
-class WorkError(Exception):
+class MaintenanceRecordError(Exception):
     """No valid planned work, although the checksum of the slot is valid: another version."""
 
 
-def pack_work(work: tuple[Work, ...], wall_ms: int) -> bytes:
+def pack_work(work: tuple[MaintenanceEntry, ...], wall_ms: int) -> bytes:
     """Encode the orders."""
     found = [_cut(work, max(0, wall_ms), most) for most in SHORTER]
     return max((packed for packed in found if len(packed) <= SIZE_MAX), key=len)
 
 
-def _cut(work: tuple[Work, ...], wall_ms: int, most: int) -> bytes:
+def _cut(work: tuple[MaintenanceEntry, ...], wall_ms: int, most: int) -> bytes:
     """The orders with texts of at most so many characters."""
     rows = [one._replace(by=one.by[:most], reason=one.reason[:most]) for one in work]
     packed: bytes = msgpack.packb((VERSION, wall_ms, rows))
     return packed
 
 
-def unpack_work(packed: bytes, wall_ms: int) -> tuple[Work, ...]:
+def unpack_work(packed: bytes, wall_ms: int) -> tuple[MaintenanceEntry, ...]:
     """Decode the orders, with their ages at `wall_ms`. Anything else raises WorkError."""
     try:
         array = msgpack.unpackb(packed, use_list=False, max_array_len=WORK_MAX, max_map_len=0)
         if not isinstance(array, tuple) or len(array) != _ARRAY_SIZE or array[0] != VERSION:
-            raise WorkError(f"planned work of another version: {describe(array)}")
+            raise MaintenanceRecordError(f"planned work of another version: {describe(array)}")
         _, stored_ms, rows = array
         passed_ms = max(0, wall_ms - read_u64(stored_ms))
         if not isinstance(rows, tuple):
-            raise WorkError(f"planned work: {describe(rows)} instead of a list")
+            raise MaintenanceRecordError(f"planned work: {describe(rows)} instead of a list")
         return tuple(_older(read_work(row), passed_ms) for row in rows)
     except (ValueError, msgpack.UnpackException) as error:
-        raise WorkError(f"planned work: {error}") from None
+        raise MaintenanceRecordError(f"planned work: {error}") from None
 
 
-def _older(work: Work, ms: int) -> Work:
+def _older(work: MaintenanceEntry, ms: int) -> MaintenanceEntry:
     return work._replace(age_ms=work.age_ms + ms) if work.for_ms else work

@@ -1,4 +1,4 @@
-"""Accelerators: they make the process watch faster where the kernel allows it. None is required.
+"""They make the process watch faster where the kernel allows it. None is required.
 
 Rule: an accelerator only says when to look at a process. A pidfd decides whether the process is
 alive, and /proc decides whether it has begun to exit. So an event does no harm if it is lost, late

@@ -20,10 +20,10 @@ from lifecheck.processes.accelerators import (
 )
 from lifecheck.processes.accelerators.connector import Connector
 from lifecheck.processes.accelerators.exiting import EVERY_S, QUIET_S, ExitingPoll
-from lifecheck.processes.accelerators.tracepoint import Ring
+from lifecheck.processes.accelerators.tracepoint import PerfRingBuffer
 
 
-class Sources:
+class AcceleratorSet:
     """The accelerators in use."""
 
     def __init__(
@@ -39,7 +39,7 @@ class Sources:
         self._lost = lost
         self._loop: asyncio.AbstractEventLoop
         self._connector: Connector | None = None
-        self._rings: list[Ring] = []
+        self._rings: list[PerfRingBuffer] = []
         self._exiting: ExitingPoll | None = None
         self._woken_s: dict[int, float] = {}
         self._resting: dict[int, asyncio.TimerHandle] = {}
@@ -86,7 +86,7 @@ class Sources:
             return
         try:
             for fd in self.accelerators.perf_fds:
-                self._rings.append(Ring(fd))
+                self._rings.append(PerfRingBuffer(fd))
         except OSError as error:
             self._close_rings()
             self.accelerators.refuse(EXIT_TRACEPOINT, str(error))
@@ -116,7 +116,7 @@ class Sources:
         self._listen(fd, drain)
         drain()  # events of the pause may not trigger the reader
 
-    def _drain_ring(self, ring: Ring) -> None:
+    def _drain_ring(self, ring: PerfRingBuffer) -> None:
         self._begun(ring.drain())
 
     def _drain_connector(self) -> None:

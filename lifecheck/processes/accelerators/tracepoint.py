@@ -21,7 +21,7 @@ _SAMPLE: Final = struct.Struct("=II")
 _KIND_SAMPLE: Final = 9
 
 
-class Ring:
+class PerfRingBuffer:
     """The ring buffer of one processor."""
 
     def __init__(self, fd: int) -> None:

@@ -17,10 +17,10 @@ from tests.unit.watchdog.config.samples import GOOD
 from watchdog.config import rules
 from watchdog.config.draft import draft
 from watchdog.config.errors import ConfigError
-from watchdog.config.load import Loaded, _sorted
+from watchdog.config.load import LoadedConfig, _sorted
 from watchdog.config.plan import resolve
 from watchdog.config.positions import positions
-from watchdog.config.source import Source, parse
+from watchdog.config.source import RawConfig, parse
 from watchdog.plan import parse_plan
 
 FAULTS_MAX: Final = 200
@@ -139,7 +139,7 @@ def _judge(data: bytes) -> int:
             tree = json.loads(data[1:].decode())
         except (ValueError, RecursionError):
             return REFUSED
-        return _examine(Source("f", tree)) if isinstance(tree, dict) else REFUSED
+        return _examine(RawConfig("f", tree)) if isinstance(tree, dict) else REFUSED
     try:
         text = data[1:].decode()
     except UnicodeDecodeError:
@@ -149,10 +149,10 @@ def _judge(data: bytes) -> int:
     except ConfigError as error:
         brief(str(error), 1000)
         return REFUSED
-    return _examine(Source("f", found, positions(text)))
+    return _examine(RawConfig("f", found, positions(text)))
 
 
-def _examine(source: Source) -> int:
+def _examine(source: RawConfig) -> int:
     """Validate as `examine` does, but without a file."""
     made = draft(source.data)
     made.faults += rules.faults(made)
@@ -161,11 +161,11 @@ def _examine(source: Source) -> int:
         for fault in _sorted(source, made.faults):
             assert str(fault)
         return PAST
-    loaded = Loaded(made.config(), source, _sorted(source, rules.warnings(made)))
+    loaded = LoadedConfig(made.config(), source, _sorted(source, rules.warnings(made)))
     return _resolve(loaded)
 
 
-def _resolve(loaded: Loaded) -> int:
+def _resolve(loaded: LoadedConfig) -> int:
     """A valid configuration gives a plan that guardian and node process can read."""
     for node in list(loaded.config.nodes)[:1]:
         document = json.dumps(resolve(loaded, node))

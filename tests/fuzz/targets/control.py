@@ -38,7 +38,7 @@ from tests.fuzz.texts import JsonMutator
 from tests.unit.watchdog.web import samples
 from watchdog.web import metrics
 from watchdog.web.answers import CHECKS
-from watchdog.web.overview import View, overview
+from watchdog.web.overview import NodeReport, overview
 from watchdog.web.page import render
 from watchdog.web.question import _status_in
 from watchdog.web.status import StatusError
@@ -199,9 +199,13 @@ def _judge_reply(data: bytes) -> int:
     for check in CHECKS.values():
         check(status, 0.01)
     if len(data) % 64 == 0:  # the pages are long, and equal for most inputs
-        metrics.page(status, 0.01, metrics.Counts({}, 0, {}, 0, 0))
+        metrics.page(status, 0.01, metrics.WebCounters({}, 0, {}, 0, 0))
     if len(data) % 16 == 1:
-        views = [View(status.local, status), View("another", status), View("third", None, "no")]
+        views = [
+            NodeReport(status.local, status),
+            NodeReport("another", status),
+            NodeReport("third", None, "no"),
+        ]
         page = render(overview(status.local, views, (), "", 0))
         assert page.count(b"<script") == 1, "a text became markup"
     return VALID

@@ -13,13 +13,13 @@ from tests.wire.samples import BARE, FULL
 from watchdog.core.events import Event, MessageReceived
 from watchdog.core.messages import GONE_NO, Beacon, Release
 from watchdog.shell.datagrams import Datagrams
-from watchdog.shell.paths import Paths
-from watchdog.shell.refusals import Refusals
+from watchdog.shell.paths import DatagramPaths
+from watchdog.shell.refusals import RefusalCounter
 from watchdog.shell.secret import Secret
 from watchdog.wire import seal
 from watchdog.wire.codec import encode
-from watchdog.wire.session import PAYLOAD_SIZE_MAX, Session
-from watchdog.wire.ways import TWO_WAYS, Ways
+from watchdog.wire.session import PAYLOAD_SIZE_MAX, DatagramSession
+from watchdog.wire.ways import TWO_WAYS, TransportSelector
 
 AUTHKEY: Final = bytes(range(64, 96))
 CLUSTER: Final = bytes.fromhex(CLUSTER_ID)
@@ -56,8 +56,8 @@ class Port:
     def __init__(self) -> None:
         plan = plan_for("alpha", NAMES, 9000)
         self._sink = Sink()
-        self._refusals = Refusals(lambda: 0)
-        self._paths = Paths(plan, Secret(AUTHKEY), OURS, lambda: 0)
+        self._refusals = RefusalCounter(lambda: 0)
+        self._paths = DatagramPaths(plan, Secret(AUTHKEY), OURS, lambda: 0)
         self._port = Datagrams(
             plan, Secret(AUTHKEY), self._sink, self._refusals, self._paths, lambda: 0
         )
@@ -84,7 +84,7 @@ class Port:
         return believed
 
     def _fresh(self) -> None:
-        self._beta.ways = Ways(10**9)
+        self._beta.ways = TransportSelector(10**9)
         self._beta.session = self._session
         self._beta.sessions = {self._session.tag: self._session}
         self._paths._tags[self._session.tag] = self._beta
@@ -147,7 +147,7 @@ def wills() -> Target:
 def rounds() -> Target:
     """Datagrams sealed by a known process: only messages that may come by UDP are accepted."""
     port = Port()
-    beta = Session(AUTHKEY, CLUSTER, INCS[0], OURS)
+    beta = DatagramSession(AUTHKEY, CLUSTER, INCS[0], OURS)
     samples = [sample(encode(message, 5)) for message in (*FULL, *BARE)]
     spoken = [sample(encode(message, 5)) for message in FULL if type(message) in TWO_WAYS]
     mutate = Mutator(
@@ -177,18 +177,18 @@ def rounds() -> Target:
 def unsealed() -> Target:
     """Datagrams of other senders: only correctly sealed ones may be accepted."""
     port = Port()
-    beta = Session(AUTHKEY, CLUSTER, INCS[0], OURS)
+    beta = DatagramSession(AUTHKEY, CLUSTER, INCS[0], OURS)
     beacon = encode(next(message for message in FULL if isinstance(message, Beacon)), 3)
     genuine = [seal.seal_will(AUTHKEY, CLUSTER, node, inc, NONCE) for inc in INCS for node in NAMES]
     genuine += [beta.seal(number, 0, beacon) for number in range(1, 25)]
     others = [seal.seal_will(bytes(32), CLUSTER, "beta", INCS[0], NONCE)]
     others += [seal.seal_will(AUTHKEY, bytes(32), "beta", INCS[0], NONCE)]
     for strange in (
-        Session(bytes(32), CLUSTER, INCS[0], OURS),
-        Session(AUTHKEY, bytes(32), INCS[0], OURS),
-        Session(AUTHKEY, CLUSTER, INCS[1], OURS),
-        Session(AUTHKEY, CLUSTER, INCS[0], INCS[2]),
-        Session(AUTHKEY, CLUSTER, OURS, INCS[0]),
+        DatagramSession(bytes(32), CLUSTER, INCS[0], OURS),
+        DatagramSession(AUTHKEY, bytes(32), INCS[0], OURS),
+        DatagramSession(AUTHKEY, CLUSTER, INCS[1], OURS),
+        DatagramSession(AUTHKEY, CLUSTER, INCS[0], INCS[2]),
+        DatagramSession(AUTHKEY, CLUSTER, OURS, INCS[0]),
     ):
         others.append(strange.seal(1, 0, beacon))
     # The sender has seen the tag of the session, but does not have the key.

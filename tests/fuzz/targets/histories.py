@@ -15,7 +15,7 @@ from watchdog.history.entry import line, read
 from watchdog.history.file import HistoryFile
 from watchdog.history.findings import _SAY
 from watchdog.history.moves import NodeHistory, find, in_order
-from watchdog.history.page import MOVES, PageError, Query, unpacked
+from watchdog.history.page import MOVES, HistoryQuery, PageError, unpacked
 
 EVENTS: Final = (
     *MOVES,
@@ -95,7 +95,12 @@ def files() -> Target:
     def ask(file: HistoryFile, data: bytes) -> int:
         known = read(data).entries
         before = known[len(known) // 2].no if known else 3
-        for query in (Query(200), Query(before=before), Query(until_ms=1005), Query(moves=True)):
+        for query in (
+            HistoryQuery(200),
+            HistoryQuery(before=before),
+            HistoryQuery(until_ms=1005),
+            HistoryQuery(moves=True),
+        ):
             page = file.page(query)
             assert len(page.lines) <= len(data), "more than there is"
             assert page.before >= 0

@@ -12,25 +12,25 @@ from aiohttp.http_exceptions import HttpProcessingError
 from lifecheck.detector import DETAIL_MAX
 from lifecheck.probes import http
 from lifecheck.probes.http import BODY_MAX, HEAD_MAX, HttpProbe
-from lifecheck.probes.pattern import Pattern
+from lifecheck.probes.pattern import BoundedPattern
 from lifecheck.probes.stream import PlainStream
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, noise
 from tests.fuzz.texts import pieces_sample
 from tests.unit.watchdog.web import samples
 from watchdog.history.moves import NodeHistory
-from watchdog.history.reading import Found
+from watchdog.history.reading import MoveDetails
 from watchdog.plan import HttpPlan
-from watchdog.web.collector import Collector
+from watchdog.web.collector import PageCollector
 from watchdog.web.history import HistoryClient
 from watchdog.web.library_log import HTTP, LibraryLog
-from watchdog.web.log import Log
+from watchdog.web.log import WebLog
 from watchdog.web.others import OtherNodes
-from watchdog.web.pages import Pages
+from watchdog.web.pages import HttpRoutes
 from watchdog.web.question import NodeClient, StatusResult
 from watchdog.web.server import HttpServer
 from watchdog.web.status import parse
-from watchdog.web.visitors import Visitor, Visitors
+from watchdog.web.visitors import ClientConnection, ConnectionLimiter
 
 CODES: Final = frozenset({200, 404, 405, 503})
 LOCAL: Final = HttpPlan("127.0.0.1", 8780)
@@ -115,9 +115,9 @@ class FakeHistory:
         """Return nothing."""
         return []
 
-    async def last_move(self) -> Found:
+    async def last_move(self) -> MoveDetails:
         """Return nothing."""
-        return Found(None, 0, False, [])
+        return MoveDetails(None, 0, False, [])
 
 
 class Port:
@@ -131,16 +131,18 @@ class Port:
         self.loop.run_until_complete(self._open())
 
     async def _open(self) -> None:
-        visitors, node = Visitors(), cast("NodeClient", FakeNode())
+        visitors, node = ConnectionLimiter(), cast("NodeClient", FakeNode())
         nowhere = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
-        self.faults = LibraryLog(Log("alpha", fd=nowhere))
+        self.faults = LibraryLog(WebLog("alpha", fd=nowhere))
         library = logging.getLogger(HTTP)
         library.addHandler(self.faults)
         library.setLevel(logging.DEBUG)
         library.propagate = False
         history, others = cast("HistoryClient", FakeHistory()), OtherNodes(LOCAL, ())
-        collector = Collector(("alpha",), "alpha", node, others, history)
-        self._front = HttpServer(Pages(node, history, collector, visitors, self.faults), visitors)
+        collector = PageCollector(("alpha",), "alpha", node, others, history)
+        self._front = HttpServer(
+            HttpRoutes(node, history, collector, visitors, self.faults), visitors
+        )
 
     def _escaped(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         self.escaped.append(context)
@@ -151,7 +153,7 @@ class Port:
 
     async def _ask(self, data: bytes) -> bytes:
         handler, transport = self._front(), FakeTransport()
-        self._front._by_handler[handler] = Visitor("127.0.0.1", 0.0)
+        self._front._by_handler[handler] = ClientConnection("127.0.0.1", 0.0)
         handler.connection_made(transport)
         half = len(data) // 2 if data[-1:] < b"\x20" else len(data)
         for piece in (data[:half], data[half:]):
@@ -247,7 +249,9 @@ class FakeStream:
 
 def answers() -> Target:
     """Answers of a checked service to the http probe."""
-    probe = HttpProbe(http.parse_url("http://127.0.0.1:8080/x"), frozenset({200}), Pattern("ready"))
+    probe = HttpProbe(
+        http.parse_url("http://127.0.0.1:8080/x"), frozenset({200}), BoundedPattern("ready")
+    )
     mutate = Mutator([pieces_sample(data, TOKENS) for data in ANSWERS], POOL, damage=0.2)
 
     def make(rng: Random) -> bytes:

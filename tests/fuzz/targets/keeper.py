@@ -13,7 +13,7 @@ from tests.unit.watchdog.keeper.speech import LET_IN, READY, error, message, row
 from watchdog import postgresql_problems
 from watchdog.keeper import protocol
 from watchdog.keeper.cluster_state import ClusterState
-from watchdog.keeper.protocol import ProtocolError, Splitter
+from watchdog.keeper.protocol import PgMessageSplitter, PgProtocolError
 from watchdog.keeper.rules import note, survey
 from watchdog.keeper.rules.readiness import ReadinessRules, ServerSettings
 from watchdog.postgresql_problems import NodeProblem
@@ -46,10 +46,10 @@ def server_messages() -> Target:
 
     def judge(data: bytes) -> int:
         try:
-            whole = list(Splitter().feed(data))
-        except ProtocolError:
+            whole = list(PgMessageSplitter().feed(data))
+        except PgProtocolError:
             return REFUSED
-        splitter = Splitter()
+        splitter = PgMessageSplitter()
         assert whole == [
             m for at in range(0, len(data), 7) for m in splitter.feed(data[at : at + 7])
         ]
@@ -60,7 +60,7 @@ def server_messages() -> Target:
                     assert sum(4 + len((value or "").encode()) for value in values) < len(body)
                 elif kind == protocol.ERROR:
                     assert "\n" not in protocol.refusal(body).text
-        except ProtocolError:
+        except PgProtocolError:
             return PAST
         return VALID if whole else PAST
 

@@ -24,7 +24,7 @@ from watchdog.guardian.network import arp
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft import batch, listing
 from watchdog.guardian.programs import hook_group
-from watchdog.shell.interfaces import Interfaces, Kind
+from watchdog.shell.interfaces import Interfaces, RtnetlinkType
 
 SEQ: Final = 1
 _V4: Final = network_addresses.Address(3, socket.AF_INET, bytes((10, 0, 0, 100)), 24)
@@ -75,10 +75,12 @@ def _rtnetlink_samples() -> list[Sample]:
         _message(netlink.RTM_NEWADDR, network_addresses.address_body(_V4, 5)),
         _message(netlink.RTM_NEWADDR, network_addresses.address_body(_V6), netlink.NLM_F_DUMP_INTR),
         _message(netlink.RTM_DELADDR, network_addresses.address_body(_V4)),
-        _message(Kind.NEW_LINK, _link(3, b"eth0")),
-        _message(Kind.NEW_LINK, _link(4, b"bond0.100", 0x1) + netlink.attribute(1, bytes(6))),
-        _message(Kind.NEW_LINK, _link(3, b"port", family=socket.AF_BRIDGE)),
-        _message(Kind.DELETE_LINK, _link(3, b"eth0")),
+        _message(RtnetlinkType.NEW_LINK, _link(3, b"eth0")),
+        _message(
+            RtnetlinkType.NEW_LINK, _link(4, b"bond0.100", 0x1) + netlink.attribute(1, bytes(6))
+        ),
+        _message(RtnetlinkType.NEW_LINK, _link(3, b"port", family=socket.AF_BRIDGE)),
+        _message(RtnetlinkType.DELETE_LINK, _link(3, b"eth0")),
         _message(netlink.NLMSG_ERROR, done),
         _message(netlink.NLMSG_ERROR, error),
         _message(netlink.NLMSG_DONE, done),
@@ -106,7 +108,7 @@ def _streams(samples: list[Sample], pool: tuple[bytes, ...]) -> Callable[[Random
 def addresses() -> Target:
     """The guardian's list of addresses, and answers to changes."""
     kernel = Kernel()
-    link = network_addresses.Addresses.__new__(network_addresses.Addresses)
+    link = network_addresses.AddressSocket.__new__(network_addresses.AddressSocket)
     link._socket = cast("socket.socket", kernel)
 
     def judge(data: bytes) -> int:
@@ -289,7 +291,7 @@ def _generation(data: bytes) -> None:
     listing.generation(batch.answers(data, SEQ)[0])
 
 
-def _demand(answers: list[batch.Answer]) -> None:
+def _demand(answers: list[batch.NftReply]) -> None:
     """Without any answer, the input has not got far."""
     if not answers:
         raise ValueError("nf_tables: nothing")

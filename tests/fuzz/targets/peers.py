@@ -10,7 +10,7 @@ from tests.fuzz.packs import POOL, sample
 from tests.wire.samples import BARE, FULL, GROWN
 from watchdog.wire.codec import _decode, decode, decode_numbered, encode
 from watchdog.wire.errors import ProtocolError
-from watchdog.wire.frames import FRAME_SIZE_MAX, LENGTH_SIZE, Splitter, pack
+from watchdog.wire.frames import FRAME_SIZE_MAX, LENGTH_SIZE, FrameSplitter, pack
 from watchdog.wire.layouts import LAYOUTS
 
 PIECES: Final = (1, 2, 3, 4, 5, 7, 64, 1024, 65536, 1 << 20)
@@ -44,7 +44,7 @@ def frames() -> Target:
         return bytes((piece,)) + b"".join(parts)
 
     def weigh(data: bytes) -> None:
-        splitter = Splitter("beta")
+        splitter = FrameSplitter("beta")
         for start in range(1, len(data), READ_SIZE):
             splitter.feed(data[start : start + READ_SIZE])
 
@@ -55,7 +55,7 @@ def _judge_stream(data: bytes) -> int:
     piece, stream = PIECES[data[0] % len(PIECES)] if data else 1, data[1:]
     piece = max(piece, len(stream) // PIECES_MAX)
     expected, is_sound = _reference(stream)
-    splitter, found = Splitter("beta"), list[bytes]()
+    splitter, found = FrameSplitter("beta"), list[bytes]()
     try:
         for start in range(0, len(stream), piece):
             found += splitter.feed(stream[start : start + piece])

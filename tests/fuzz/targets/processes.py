@@ -8,7 +8,7 @@ from typing import Final, cast
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, Sample, damaged, noise, pick
 from watchdog import packets as wire_packets
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs import hook_output
 from watchdog.guardian.programs.hook_output import HookOutput
 from watchdog.instant import Instant
@@ -143,7 +143,7 @@ def hook_lines() -> Target:
         out, feed = os.pipe()
         lines: list[str] = []
         output = HookOutput.__new__(HookOutput)
-        output.is_open, output._fd, output._loop = True, out, cast("Loop", FakeLoop())
+        output.is_open, output._fd, output._loop = True, out, cast("EventLoop", FakeLoop())
         output._line, output._rest = lines.append, b""
         output._left, output._lines_left = hook_output.OUTPUT_MAX, hook_output.LINES_MAX
         try:

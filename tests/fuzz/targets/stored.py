@@ -12,13 +12,13 @@ from tests.fuzz.mutate import Mutator, damaged, noise, pick
 from tests.fuzz.packs import POOL, sample
 from tests.wire.samples import CLUSTER_ID, DRAIN, RECORD, RECORD_WITH_LIST, TERM
 from watchdog import slots
-from watchdog.core.rotation import Ring
+from watchdog.core.rotation import KeyRing
 from watchdog.guardian.ledger import LedgerError, LedgerFile
-from watchdog.guardian.rules.actions import Ledger
-from watchdog.slots import Fault
+from watchdog.guardian.rules.actions import LedgerRecord
+from watchdog.slots import SlotDamage
 from watchdog.wire import keyring
 from watchdog.wire.record import RecordError, pack_record, unpack_record
-from watchdog.wire.work import WorkError, pack_work, unpack_work
+from watchdog.wire.work import MaintenanceRecordError, pack_work, unpack_work
 
 NAME: Final = "alpha"
 
@@ -75,7 +75,7 @@ def _judge_slots(data: bytes) -> int:
     if loaded.payload is None:
         assert loaded.fault is not None, "nothing there, and nothing said about it"
         return REFUSED
-    assert loaded.fault in {None, Fault.DAMAGED}, "a record of somebody else"
+    assert loaded.fault in {None, SlotDamage.DAMAGED}, "a record of somebody else"
     try:
         record = unpack_record(loaded.payload)
     except RecordError:
@@ -101,7 +101,7 @@ def planned_work() -> Target:
     def judge(data: bytes) -> int:
         try:
             found = unpack_work(data, TERM)
-        except WorkError:
+        except MaintenanceRecordError:
             return REFUSED
         assert all(work.age_ms >= 0 for work in found), "an order from the future"
         return VALID
@@ -112,7 +112,7 @@ def planned_work() -> Target:
 def keys() -> Target:
     """The file of keys, mostly with a valid checksum: the daemon's user can write one."""
     first, second, third = (keyring.key_of(bytes([n]) * 32, CLUSTER_ID) for n in range(3))
-    ring = Ring(third, retired=(first, second))
+    ring = KeyRing(third, retired=(first, second))
     bodies = [
         keyring.pack_ring(ring, key, CLUSTER_ID, bytes(keyring.RANDOM_SIZE))[:-32]
         for key in (first, second, third)
@@ -174,7 +174,7 @@ def ledger() -> Target:
             found, note = file.load()
         except LedgerError:
             return REFUSED
-        assert isinstance(found, Ledger)
+        assert isinstance(found, LedgerRecord)
         assert note == "" or found.dirty, "damage, and no hook is owed"
         return VALID if not note else PAST
 

@@ -18,10 +18,10 @@ from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import SEGMENT
 from watchdog.instant import MS
 from watchdog.keeper import files, hand, informant, look, postmaster, recovery, run, shutdown
-from watchdog.keeper.protocol import Refusal
+from watchdog.keeper.protocol import PgErrorResponse
 from watchdog.keeper.rules import control
 from watchdog.keeper.rules.server import text_of
-from watchdog.keeper.session import RefusedError, Session
+from watchdog.keeper.session import PgRefusedError, PgSession
 
 SYSTEM: Final = 7_000_000_000_000_000_001
 REPLAY_STATES: Final = {
@@ -93,7 +93,7 @@ class SimulatedSession:
 
     def _require_recovery(self) -> None:
         if not self._instance.in_recovery:
-            raise RefusedError(Refusal("55000", "recovery is not in progress"))
+            raise PgRefusedError(PgErrorResponse("55000", "recovery is not in progress"))
 
     async def ended(self) -> None:
         """Return when the server has closed the connection."""
@@ -209,7 +209,9 @@ async def _log_in(*_: object) -> SimulatedSession:
     if instance is None or instance is not server.instance:
         raise ConnectionRefusedError("connection refused")
     if not server.accepts_connections:
-        raise RefusedError(Refusal("57P03", "the database system is not accepting connections"))
+        raise PgRefusedError(
+            PgErrorResponse("57P03", "the database system is not accepting connections")
+        )
     return SimulatedSession(server)
 
 
@@ -248,7 +250,7 @@ def _now_ms() -> int:
 
 
 REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
-    (Session, "log_in", _log_in),
+    (PgSession, "log_in", _log_in),
     (postmaster, "find", _find_postmaster),
     (files, "control_of", _control_of),
     (look, "Path", SimulatedPath),

@@ -9,14 +9,14 @@ from tests.simulation.postgresql.event_loop import SimulatedLoop, local_machine
 from tests.simulation.postgresql.interfaces import SimulatedReplication, simulated_io
 from watchdog.core import events
 from watchdog.core.events import KEEPER
-from watchdog.core.report import Council
+from watchdog.core.report import ClusterSnapshot
 from watchdog.instant import MS, SECOND
 from watchdog.keeper import run
-from watchdog.keeper.hand import Hand
-from watchdog.keeper.informant import Informant
-from watchdog.keeper.look import Looker
-from watchdog.keeper.rules.judge import Judge
-from watchdog.keeper.rules.line import Memory
+from watchdog.keeper.hand import ServerController
+from watchdog.keeper.informant import PostmasterRegistration
+from watchdog.keeper.look import ServerMonitor
+from watchdog.keeper.rules.judge import PrimaryValidator
+from watchdog.keeper.rules.line import KeeperRecord
 from watchdog.keeper.rules.takeover import Takeover
 
 DELAY_NS: Final = MS // 2
@@ -34,7 +34,7 @@ class KeeperProcess:
     def __init__(self, machine: Any, observer: Any) -> None:
         self._machine = machine
         self._observer = observer
-        self.memory = Memory()
+        self.memory = KeeperRecord()
         """What is on disk."""
         self.loop: SimulatedLoop | None = None
         self.link: ControlConnection | None = None
@@ -61,7 +61,7 @@ class KeeperProcess:
             self.loop.is_frozen = False
             self.loop.run_ready()
 
-    def look(self, council: Council) -> None:
+    def look(self, council: ClusterSnapshot) -> None:
         """The node process has finished a step."""
         if self.link is not None:
             self.link.push(council)
@@ -78,18 +78,22 @@ class KeeperProcess:
         await asyncio.sleep(machine.rng.uniform(0.05, 0.3) + slowness_s)
         looker = hand = takeover = None
         if machine.has_server:
-            informant = Informant(machine.guardian, may_be_promoting=self.memory.promoted_in > 0)
-            looker = Looker(DATA, USER, informant)
-            hand = Hand(DATA, USER, SimulatedReplication(), informant, machine.jobs)
+            informant = PostmasterRegistration(
+                machine.guardian, may_be_promoting=self.memory.promoted_in > 0
+            )
+            looker = ServerMonitor(DATA, USER, informant)
+            hand = ServerController(DATA, USER, SimulatedReplication(), informant, machine.jobs)
             members = [member.name for member in machine.file.members if not member.witness]
             takeover = Takeover(machine.name, members, DRAIN_MS, machine.database.lag_max)
-        judge = Judge(machine.name, self.memory, has_server=machine.has_server, takeover=takeover)
+        judge = PrimaryValidator(
+            machine.name, self.memory, has_server=machine.has_server, takeover=takeover
+        )
         log = SimpleNamespace(info=self._log, warning=self._log, error=self._log)
         keeper = run.Keeper(judge, SimpleNamespace(save=self._save), looker, log, hand)
         self.link = ControlConnection(machine, keeper)
         await keeper.run(SimpleNamespace(path="", authkey_file=None))
 
-    def _save(self, memory: Memory) -> None:
+    def _save(self, memory: KeeperRecord) -> None:
         if local_machine().disk.fails:
             raise OSError(5, "Input/output error")
         self.memory = memory
@@ -103,7 +107,7 @@ class KeeperProcess:
 
 
 class ControlConnection:
-    """Both ends of the control socket: `NodeLink`, and the node process's `LifecheckDesk`."""
+    """Both ends of the control socket: `NodeLink`, and the node process's `HealthRegistry`."""
 
     def __init__(self, machine: Any, keeper: run.Keeper) -> None:
         self._machine = machine
@@ -111,7 +115,7 @@ class ControlConnection:
         self._loop = machine.keeper.loop
         self._keeper = keeper
         self._node: Any = None
-        self._pushed: Council | None = None
+        self._pushed: ClusterSnapshot | None = None
         self._reports = 0
         self.last_report: Any = None
 
@@ -137,7 +141,7 @@ class ControlConnection:
         self._node = node
         self._keeper.registered()
 
-    def push(self, council: Council) -> None:
+    def push(self, council: ClusterSnapshot) -> None:
         """Send the council to the keeper if it has changed."""
         if self._node is self._machine.node and council != self._pushed:
             self._pushed = council
@@ -176,6 +180,6 @@ class ControlConnection:
             node.post(events.LifecheckLost(KEEPER, "simulated"))
 
 
-def _message(council: Council) -> dict[str, object]:
+def _message(council: ClusterSnapshot) -> dict[str, object]:
     others = [other._asdict() for other in council.others]
     return council._asdict() | {"event": "council", "others": others}

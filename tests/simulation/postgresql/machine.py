@@ -58,7 +58,7 @@ class PostgresGuardian(GuardianProcess):
             await asyncio.sleep(0.05)
 
     async def ask(self, request: FromKeeper) -> str:
-        """Handle a request of the keeper, as `KeeperDesk` does. Return the error, if any."""
+        """Handle a request of the keeper, as `KeeperHandler` does. Return the error, if any."""
         await self.round_trip()
         answer = asyncio.get_running_loop().create_future()
 
@@ -77,7 +77,7 @@ class PostgresGuardian(GuardianProcess):
                 if is_primary and (instance is None or instance.pid != pid):
                     return f"there is no process {pid}"
                 self.machine.kernel.server = str(pid) if is_primary else ""
-                self.post(act.ServerNamed(self.machine.kernel.server))
+                self.post(act.ServerRegistered(self.machine.kernel.server))
             case PromotionWanted(_, epoch):
                 self.post(act.PromotionAnnounced(epoch))
                 return "" if self.deadline.is_server_bound(epoch) else "the guardian refuses"

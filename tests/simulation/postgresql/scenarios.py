@@ -16,7 +16,7 @@ from tests.simulation.stage import Violation
 from watchdog.core.events import Command
 from watchdog.core.planned_work import DRAIN
 from watchdog.instant import MS, SECOND
-from watchdog.keeper.rules.line import Memory
+from watchdog.keeper.rules.line import KeeperRecord
 
 FAILOVER_NS: Final = 20 * SECOND
 EXPECTATION: Final = "the scenario's expectation"
@@ -188,7 +188,7 @@ def reinstalled_node_has_forgotten_a_failover(world, alpha, *standbys):
     world.advance(2 * SECOND)
     primary.machine.lose_power()
     reinstalled.machine.lose_power()
-    reinstalled.machine.keeper.memory = Memory()
+    reinstalled.machine.keeper.memory = KeeperRecord()
     alpha.machine.power_on()
     reinstalled.machine.power_on()
     world.advance(60 * SECOND)

@@ -23,10 +23,10 @@ from tests.shell.plans import TIMING_MS, plan_json
 from tests.system.deadlines import expect_in_time
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.clock import now
-from watchdog.guardian.programs.predecessor import Note, file_of
+from watchdog.guardian.programs.predecessor import RunRecord, file_of
 from watchdog.instant import Instant
 from watchdog.packets import (
-    ArmWill,
+    ArmExitRelease,
     Escalate,
     Escalated,
     Extend,
@@ -168,7 +168,7 @@ class Node:
 
     def arm_will(self, datagram: bytes) -> None:
         """Send a will for the address outside."""
-        self.say(ArmWill(datagram, (("10.77.0.2", WILL_PORT),)))
+        self.say(ArmExitRelease(datagram, (("10.77.0.2", WILL_PORT),)))
 
 
 class Bench:
@@ -332,7 +332,7 @@ class Bench:
         """The sentinel of this guardian, or of the last one; 0 if there is none."""
         try:
             note = file_of(str(self.folder / "run"), str(self.folder / "data"))
-            pid = Note(*map(int, Path(note).read_text().split())).sentinel
+            pid = RunRecord(*map(int, Path(note).read_text().split())).sentinel
             name = Path(f"/proc/{pid}/comm").read_text()
         except OSError:
             return 0

@@ -42,12 +42,12 @@ def replace() -> None:
         hardware_watchdog.control = driver
     fence.trigger_path = os.environ.get(TRIGGER, "/nowhere/sysrq-trigger")
     if stuck := os.environ.get(STUCK):
-        honest = vip.Vips.remove
+        honest = vip.VipSet.remove
 
-        def remove(self: vip.Vips) -> str:
+        def remove(self: vip.VipSet) -> str:
             return "stuck" if Path(stuck).exists() else honest(self)
 
-        vip.Vips.remove = remove  # type: ignore[method-assign]
+        vip.VipSet.remove = remove  # type: ignore[method-assign]
 
 
 def take_plans(folder: Path) -> None:

@@ -19,11 +19,11 @@ from tests.system.guardian.bench import VIP, VIP6, Bench, in_namespace, ip, is_a
 from tests.system.guardian.test_hooks import deescalate, hook
 from watchdog.guardian import locks, stored_vips
 from watchdog.packets import HookEnded, Off
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
-ONE, SIX = Vip("one", VIP, 24, 4, "v0"), Vip("six", VIP6, 64, 6, "v0")
-TWO = Vip("two", "10.77.0.101", 24, 4, "v0")
-FAR = Vip("far", "10.78.0.100", 24, 4, "w0")
+ONE, SIX = VipPlan("one", VIP, 24, 4, "v0"), VipPlan("six", VIP6, 64, 6, "v0")
+TWO = VipPlan("two", "10.77.0.101", 24, 4, "v0")
+FAR = VipPlan("far", "10.78.0.100", 24, 4, "w0")
 TIMING = {"soft": 2500, "ticket": 1500, "deesc": 1500, "hard": 30_000}
 """With such a `hard` no address ends by its own lifetime during a test."""
 PATIENCE_S = 20
@@ -33,7 +33,7 @@ CLEAR_VIPS = Path(__file__).parents[3] / "packaging" / "clear_vips.py"
 class Running:
     """A guardian with a gate. While it leads, its lease is renewed during every wait."""
 
-    def __init__(self, bench: Bench, *vips: Vip, leads: bool = True, **more: Any) -> None:
+    def __init__(self, bench: Bench, *vips: VipPlan, leads: bool = True, **more: Any) -> None:
         self.bench, self.leads = bench, leads
         self._base = {"gate": "nft", "timing_ms": TIMING} | more
         bench.start(vips=[vip._asdict() for vip in vips], **self._base)
@@ -51,7 +51,7 @@ class Running:
 
         wait_for(what, look, PATIENCE_S)
 
-    def change(self, *vips: Vip, **more: Any) -> str:
+    def change(self, *vips: VipPlan, **more: Any) -> str:
         """Give it another plan. Returns why it was refused."""
         plan = self.bench.plan(vips=[vip._asdict() for vip in vips], **self._base | more)
         answer = self.bench.folder / "plans.answer"
@@ -61,7 +61,7 @@ class Running:
         self.wait("the answer", answer.read_text)
         return answer.read_text().strip()
 
-    def has(self, vip: Vip) -> bool:
+    def has(self, vip: VipPlan) -> bool:
         """True if the address is on an interface."""
         return f" {vip.address}/{vip.prefix} " in ip("-n", self.bench.inside, "addr")
 
@@ -69,14 +69,14 @@ class Running:
         """All tables in the kernel."""
         return ip("netns", "exec", self.bench.inside, "nft", "list", "ruleset")
 
-    def covers(self, vip: Vip) -> set[bool]:
+    def covers(self, vip: VipPlan) -> set[bool]:
         """Whether the gate, the stored list and the reservations have the VIP."""
         with in_namespace(self.bench.inside):
             is_reserved = locks.is_reserved(vip)
         stored = stored_vips.read(str(self.bench.folder / "data")) or ()
         return {f" {vip.address} " in self.rules(), vip in stored, is_reserved}
 
-    def answers(self, vip: Vip, patience_s: float = 2) -> bool:
+    def answers(self, vip: VipPlan, patience_s: float = 2) -> bool:
         """True if a single packet from outside is answered."""
         family = socket.AF_INET if vip.family == 4 else socket.AF_INET6
         with in_namespace(self.bench.inside):
@@ -103,7 +103,7 @@ class Running:
 
 
 @contextmanager
-def never_silent(running: Running, vip: Vip) -> Iterator[None]:
+def never_silent(running: Running, vip: VipPlan) -> Iterator[None]:
     """A client asks all the time, and not one packet may be lost."""
     outcomes, end = [], threading.Event()
 
@@ -138,7 +138,7 @@ def test_vips_come_and_go_and_the_one_that_stays_loses_no_packet(bench: Bench) -
 
 
 @pytest.mark.parametrize("before", [(), (SIX,), (TWO,)], ids=["none", "ipv6", "ipv4"])
-def test_an_added_vip_is_announced_and_gated(bench: Bench, before: tuple[Vip, ...]) -> None:
+def test_an_added_vip_is_announced_and_gated(bench: Bench, before: tuple[VipPlan, ...]) -> None:
     """When all processes are frozen the address stays, but it is silent."""
     running = Running(bench, *before)
     ears = Ears(bench.outside, "v1")

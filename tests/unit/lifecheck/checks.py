@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from lifecheck.check import Check
+from lifecheck.check import CheckState
 from watchdog.plan import CheckPlan, OnFail, ProbePlan, When
 
 SECOND = 1000
@@ -47,12 +47,12 @@ def plan(
     return CheckPlan(name, when, on_fail or OnFail("release"), probes or (probe(),))
 
 
-def check(*args: Any, **fields: Any) -> Check:
+def check(*args: Any, **fields: Any) -> CheckState:
     """Return a check of this plan that started at time 0."""
-    return Check(plan(*args, **fields), 0)
+    return CheckState(plan(*args, **fields), 0)
 
 
-def quick(name: str = "web", **fields: Any) -> Check:
+def quick(name: str = "web", **fields: Any) -> CheckState:
     """Return a check with one probe, whose verdict follows each outcome."""
     return check(name, probe(fails=1, rises=1), **fields)
 

@@ -2,19 +2,19 @@
 
 import pytest
 
-from lifecheck.check import Check, Impact
-from lifecheck.detector import Verdict
+from lifecheck.check import CheckImpact, CheckState
+from lifecheck.detector import CheckVerdict
 from lifecheck.settings import SettingError
 from tests.unit.lifecheck.checks import RESTART, check, probe, quick
 from watchdog.plan import OnFail
 
 
-def fail(subject: Check, now_ms: int = 0, detail: str = "refused") -> bool:
+def fail(subject: CheckState, now_ms: int = 0, detail: str = "refused") -> bool:
     """Record one failure of the first probe."""
     return subject.record(now_ms, 0, ok=False, detail=detail)
 
 
-def succeed(subject: Check, now_ms: int = 0) -> bool:
+def succeed(subject: CheckState, now_ms: int = 0) -> bool:
     """Record one success of the first probe."""
     return subject.record(now_ms, 0, ok=True, detail="answered")
 
@@ -23,18 +23,18 @@ def test_it_is_down_as_soon_as_one_probe_is() -> None:
     """A failure of a simple probe needs no confirmation by another one."""
     subject = check("web", probe(fails=1), probe("http", fails=1))
     assert not subject.record(0, 1, ok=True, detail="")
-    assert subject.verdict is Verdict.UNKNOWN
+    assert subject.verdict is CheckVerdict.UNKNOWN
     assert subject.record(1, 0, ok=False, detail="refused")
-    assert subject.verdict is Verdict.DOWN
+    assert subject.verdict is CheckVerdict.DOWN
 
 
 def test_it_is_up_when_all_probes_are() -> None:
     """An open port does not prove that the service works."""
     subject = check("web", probe(), probe("http"))
     subject.record(0, 0, ok=True, detail="")
-    assert subject.verdict is Verdict.UNKNOWN
+    assert subject.verdict is CheckVerdict.UNKNOWN
     subject.record(0, 1, ok=True, detail="")
-    assert subject.verdict is Verdict.UP
+    assert subject.verdict is CheckVerdict.UP
 
 
 def test_the_reason_stays_that_of_the_first_failure() -> None:
@@ -57,20 +57,20 @@ def test_each_fall_is_counted_once() -> None:
 @pytest.mark.parametrize(
     ("on_fail", "impact"),
     [
-        (OnFail("release"), Impact(is_dead=True)),
-        (OnFail("veto"), Impact(is_veto=True)),
-        (OnFail("priority", by=10), Impact(handicap=10)),
-        (OnFail("report"), Impact()),
-        (OnFail("restart", restarts=0), Impact(is_dead=True)),
+        (OnFail("release"), CheckImpact(is_dead=True)),
+        (OnFail("veto"), CheckImpact(is_veto=True)),
+        (OnFail("priority", by=10), CheckImpact(handicap=10)),
+        (OnFail("report"), CheckImpact()),
+        (OnFail("restart", restarts=0), CheckImpact(is_dead=True)),
     ],
 )
-def test_the_impact_depends_on_on_fail(on_fail: OnFail, impact: Impact) -> None:
+def test_the_impact_depends_on_on_fail(on_fail: OnFail, impact: CheckImpact) -> None:
     """The effect depends only on on_fail."""
     subject = quick(on_fail=on_fail)
     fail(subject)
     assert subject.impact() == impact
     succeed(subject)
-    assert subject.impact() == Impact()
+    assert subject.impact() == CheckImpact()
 
 
 @pytest.mark.parametrize("kind", ["release", "restart", "veto", "priority", "report"])
@@ -83,19 +83,19 @@ def test_only_checks_that_can_release_the_node_leave_it_unknown(kind: str) -> No
 def test_a_service_that_is_elsewhere_is_no_fault() -> None:
     """It says where the VIP belongs, and is not a fault of the node."""
     subject = quick("patroni", on_fail=OnFail("elsewhere"))
-    assert subject.impact() == Impact()
+    assert subject.impact() == CheckImpact()
     fail(subject, detail="status 503")
-    assert subject.impact() == Impact(elsewhere="patroni: status 503")
+    assert subject.impact() == CheckImpact(elsewhere="patroni: status 503")
     succeed(subject)
-    assert subject.impact() == Impact(elsewhere="")
+    assert subject.impact() == CheckImpact(elsewhere="")
 
 
 def test_a_disarmed_check_is_no_reason_against_a_standby() -> None:
     """The service runs only on the node with the VIP."""
     subject = quick(when="escalated")
-    assert subject.verdict is Verdict.DISARMED
+    assert subject.verdict is CheckVerdict.DISARMED
     assert not fail(subject)
-    assert (subject.verdict, subject.impact()) == (Verdict.DISARMED, Impact())
+    assert (subject.verdict, subject.impact()) == (CheckVerdict.DISARMED, CheckImpact())
     assert subject.detectors[0].runs == 0
 
 
@@ -103,9 +103,9 @@ def test_an_armed_check_counts_under_its_epoch() -> None:
     """The node ignores results of another epoch."""
     subject = quick(when="escalated")
     assert subject.arm(10, 7)
-    assert subject.verdict is Verdict.UNKNOWN
+    assert subject.verdict is CheckVerdict.UNKNOWN
     fail(subject, 11)
-    assert subject.impact() == Impact(is_dead=True, epoch=7)
+    assert subject.impact() == CheckImpact(is_dead=True, epoch=7)
 
 
 def test_disarming_takes_everything_back() -> None:
@@ -114,7 +114,7 @@ def test_disarming_takes_everything_back() -> None:
     subject.arm(0, 7)
     fail(subject)
     assert subject.arm(5, 0)
-    assert (subject.verdict, subject.impact()) == (Verdict.DISARMED, Impact())
+    assert (subject.verdict, subject.impact()) == (CheckVerdict.DISARMED, CheckImpact())
 
 
 def test_arming_twice_changes_nothing() -> None:
@@ -123,7 +123,7 @@ def test_arming_twice_changes_nothing() -> None:
     subject.arm(0, 7)
     fail(subject)
     assert not subject.arm(9, 7)
-    assert subject.verdict is Verdict.DOWN
+    assert subject.verdict is CheckVerdict.DOWN
 
 
 def test_a_new_epoch_knows_nothing_of_the_old_one() -> None:
@@ -132,7 +132,7 @@ def test_a_new_epoch_knows_nothing_of_the_old_one() -> None:
     subject.arm(0, 7)
     fail(subject)
     assert subject.arm(9, 8)
-    assert subject.verdict is Verdict.UNKNOWN
+    assert subject.verdict is CheckVerdict.UNKNOWN
 
 
 def test_a_check_that_always_counts_is_not_armed() -> None:
@@ -147,12 +147,12 @@ def test_arming_restarts_the_delay() -> None:
     subject = check("db", probe(fails=1, start_delay_ms=1000), when="escalated")
     subject.arm(50_000, 3)
     fail(subject, 50_900)
-    assert subject.verdict is Verdict.UNKNOWN
+    assert subject.verdict is CheckVerdict.UNKNOWN
     fail(subject, 51_000)
-    assert subject.verdict is Verdict.DOWN
+    assert subject.verdict is CheckVerdict.DOWN
 
 
-def restarted(subject: Check, now_ms: int, ticket: int, *, ok: bool = True) -> None:
+def restarted(subject: CheckState, now_ms: int, ticket: int, *, ok: bool = True) -> None:
     """Record a failure, and a restart of the service."""
     fail(subject, now_ms)
     assert subject.restart_is_due(now_ms)
@@ -164,7 +164,7 @@ def test_a_restart_comes_before_a_release() -> None:
     """If a restart helps, it is faster than a move to another node."""
     subject = quick(on_fail=RESTART)
     fail(subject)
-    assert subject.impact() == Impact(is_unknown=True)
+    assert subject.impact() == CheckImpact(is_unknown=True)
     assert subject.restart_is_due(0)
     subject.restarts.started(0, 1)
     assert subject.text() == "web: refused (restart 1 of 2 is running)"
@@ -178,18 +178,18 @@ def test_outcomes_during_a_restart_do_not_count() -> None:
     fail(subject)
     subject.restarts.started(0, 1)
     assert not succeed(subject)
-    assert subject.verdict is Verdict.DOWN
+    assert subject.verdict is CheckVerdict.DOWN
 
 
 def test_after_its_restarts_the_node_is_let_go() -> None:
     """After N restarts within the window the check acts like on_fail = "release"."""
     subject = quick(on_fail=RESTART)
     restarted(subject, 0, 1)
-    assert subject.verdict is Verdict.UNKNOWN
+    assert subject.verdict is CheckVerdict.UNKNOWN
     restarted(subject, 10, 2, ok=False)
     fail(subject, 20)
     assert not subject.restart_is_due(20)
-    assert subject.impact() == Impact(is_dead=True)
+    assert subject.impact() == CheckImpact(is_dead=True)
     assert subject.text() == "web: refused (after 2 restarts, restart failed: exit 3)"
 
 
@@ -198,7 +198,7 @@ def test_a_restart_that_helped_ends_the_matter() -> None:
     subject = quick(on_fail=RESTART)
     restarted(subject, 0, 1)
     succeed(subject, 10)
-    assert (subject.verdict, subject.impact()) == (Verdict.UP, Impact())
+    assert (subject.verdict, subject.impact()) == (CheckVerdict.UP, CheckImpact())
 
 
 def test_the_end_of_a_restart_is_ignored_after_disarming() -> None:
@@ -209,7 +209,7 @@ def test_the_end_of_a_restart_is_ignored_after_disarming() -> None:
     subject.restarts.started(0, 1)
     subject.arm(1, 0)
     assert not subject.restart_ended(2, 1, ok=True, detail="")
-    assert subject.verdict is Verdict.DISARMED
+    assert subject.verdict is CheckVerdict.DISARMED
 
 
 def test_a_reset_clears_counts_and_the_restart_window() -> None:
@@ -230,9 +230,9 @@ def test_changed_numbers_count_from_the_next_outcome() -> None:
     subject = check("web", probe(fails=3))
     fail(subject)
     subject.change([probe(fails=1)])
-    assert subject.verdict is Verdict.UNKNOWN
+    assert subject.verdict is CheckVerdict.UNKNOWN
     fail(subject)
-    assert subject.verdict is Verdict.DOWN
+    assert subject.verdict is CheckVerdict.DOWN
 
 
 def test_a_reset_undoes_all_changes() -> None:
@@ -249,8 +249,8 @@ def test_a_muted_check_has_no_impact_but_keeps_its_verdict() -> None:
     subject = quick(on_fail=RESTART)
     subject.set(0, {"on_fail": "report", "for": "10m"})
     fail(subject, 1)
-    assert subject.verdict is Verdict.DOWN
-    assert subject.impact() == Impact()
+    assert subject.verdict is CheckVerdict.DOWN
+    assert subject.impact() == CheckImpact()
     assert not subject.restart_is_due(1)
     subject.restore()
     assert subject.restart_is_due(2)

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from lifecheck.check import Impact, continued
-from lifecheck.detector import Verdict
+from lifecheck.check import CheckImpact, continued
+from lifecheck.detector import CheckVerdict
 from tests.unit.lifecheck.checks import RESTART, check, plan, probe, quick
 from tests.unit.lifecheck.test_check import fail, succeed
 from watchdog.plan import CheckPlan
@@ -35,7 +35,7 @@ def test_a_corrected_probe_is_up_at_its_first_success() -> None:
     fail(subject)
     subject.take_plan(1, plan("web", probe(options={"port": 81}, rises=9)), 0)
     succeed(subject)
-    assert subject.verdict is Verdict.UP
+    assert subject.verdict is CheckVerdict.UP
 
 
 def test_failures_before_a_reload_count_and_changes_by_hand_end() -> None:
@@ -63,7 +63,7 @@ def test_used_restarts_stay_used() -> None:
 def test_a_new_check_of_the_coordinator_is_armed_only_there() -> None:
     """The node process says the epoch only when it changes."""
     new = plan("web", probe(fails=1), when="escalated")
-    for epoch, impact in ((7, Impact(is_dead=True, epoch=7)), (0, Impact())):
+    for epoch, impact in ((7, CheckImpact(is_dead=True, epoch=7)), (0, CheckImpact())):
         (subject,) = continued([], [new], 0, epoch)
         fail(subject)
         assert subject.impact() == impact

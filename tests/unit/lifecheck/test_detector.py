@@ -1,15 +1,15 @@
 """How outcomes become a verdict: repetitions, windows, and failures that do not count yet."""
 
-from lifecheck.detector import DETAIL_MAX, REPEAT_MS, Detector, Patience, Verdict
+from lifecheck.detector import DETAIL_MAX, REPEAT_MS, CheckVerdict, Detector, Thresholds
 
 EVERY_MS = 5000
 
 
 def patience(
     fails: int = 3, rises: int = 2, window_ms: int = 0, start_delay_ms: int = 0
-) -> Patience:
+) -> Thresholds:
     """Return the settings: by default 3 failures or 2 successes."""
-    return Patience(fails, rises, window_ms, start_delay_ms)
+    return Thresholds(fails, rises, window_ms, start_delay_ms)
 
 
 def feed(detector: Detector, outcomes: str, start_ms: int = 0, step_ms: int = 1000) -> list[str]:
@@ -23,7 +23,7 @@ def feed(detector: Detector, outcomes: str, start_ms: int = 0, step_ms: int = 10
 
 def test_nothing_is_known_before_the_first_outcome() -> None:
     """UNKNOWN never moves the VIP."""
-    assert Detector(patience(), 0).verdict is Verdict.UNKNOWN
+    assert Detector(patience(), 0).verdict is CheckVerdict.UNKNOWN
 
 
 def test_the_first_success_counts_at_once() -> None:
@@ -94,7 +94,7 @@ def test_starting_over_knows_nothing_and_keeps_the_counts() -> None:
     detector = Detector(patience(start_delay_ms=1000), 0)
     feed(detector, "----", start_ms=2000)
     detector.start_over(20_000)
-    assert detector.verdict is Verdict.UNKNOWN
+    assert detector.verdict is CheckVerdict.UNKNOWN
     assert (detector.runs, detector.failures, detector.last_ms) == (4, 4, None)
     assert feed(detector, "---", start_ms=20_000, step_ms=100)[-1] == "unknown"
 
@@ -104,7 +104,7 @@ def test_after_a_reset_the_next_outcome_decides() -> None:
     detector = Detector(patience(), 0)
     feed(detector, "---")
     detector.reset()
-    assert (detector.verdict, detector.failures) == (Verdict.DOWN, 0)
+    assert (detector.verdict, detector.failures) == (CheckVerdict.DOWN, 0)
     assert feed(detector, "+") == ["up"]
     detector.reset()
     assert feed(detector, "-") == ["down"]
@@ -116,7 +116,7 @@ def test_numbers_that_change_leave_the_verdict() -> None:
     detector = Detector(patience(), 0)
     feed(detector, "+--")
     detector.change(patience(fails=2))
-    assert detector.verdict is Verdict.UP
+    assert detector.verdict is CheckVerdict.UP
     assert feed(detector, "--") == ["up", "down"]
 
 

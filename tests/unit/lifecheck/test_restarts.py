@@ -1,9 +1,9 @@
 """How often a service is restarted before the node gives up the VIP."""
 
-from lifecheck.restarts import Restarts
+from lifecheck.restarts import CheckRestarts
 
 
-def run(restarts: Restarts, now_ms: int, ticket: int, *, ok: bool = True) -> None:
+def run(restarts: CheckRestarts, now_ms: int, ticket: int, *, ok: bool = True) -> None:
     """Record a restart that ends at once."""
     restarts.started(now_ms, ticket)
     assert restarts.ended(ticket, ok=ok, detail="exit 1")
@@ -11,7 +11,7 @@ def run(restarts: Restarts, now_ms: int, ticket: int, *, ok: bool = True) -> Non
 
 def test_so_many_restarts_then_no_more() -> None:
     """After that, another node must run the service."""
-    restarts = Restarts(2, 1000)
+    restarts = CheckRestarts(2, 1000)
     for ticket in (1, 2):
         assert restarts.is_due(ticket)
         run(restarts, ticket, ticket)
@@ -21,7 +21,7 @@ def test_so_many_restarts_then_no_more() -> None:
 
 def test_one_at_a_time() -> None:
     """Two starts at the same time would disturb each other."""
-    restarts = Restarts(2, 1000)
+    restarts = CheckRestarts(2, 1000)
     restarts.started(0, 1)
     assert not restarts.is_due(1)
     assert not restarts.has_given_up
@@ -29,7 +29,7 @@ def test_one_at_a_time() -> None:
 
 def test_the_window_moves_on() -> None:
     """One failure per week is no reason to move."""
-    restarts = Restarts(1, 1000)
+    restarts = CheckRestarts(1, 1000)
     run(restarts, 0, 1)
     restarts.service_is_up()
     assert restarts.is_due(1000)
@@ -37,7 +37,7 @@ def test_the_window_moves_on() -> None:
 
 def test_having_given_up_outlasts_the_window() -> None:
     """The service did not recover, so time alone must not bring it back."""
-    restarts = Restarts(1, 1000)
+    restarts = CheckRestarts(1, 1000)
     run(restarts, 0, 1)
     assert not restarts.is_due(500)
     assert not restarts.is_due(5000)
@@ -47,7 +47,7 @@ def test_having_given_up_outlasts_the_window() -> None:
 
 def test_a_service_that_was_up_for_a_moment_still_used_its_restarts() -> None:
     """Otherwise a service that dies every second would be restarted for ever."""
-    restarts = Restarts(1, 1000)
+    restarts = CheckRestarts(1, 1000)
     run(restarts, 0, 1)
     restarts.service_is_up()
     assert not restarts.is_due(500)
@@ -56,7 +56,7 @@ def test_a_service_that_was_up_for_a_moment_still_used_its_restarts() -> None:
 
 def test_an_old_ticket_ends_nothing() -> None:
     """The result may arrive after the check was disarmed and armed again."""
-    restarts = Restarts(2, 1000)
+    restarts = CheckRestarts(2, 1000)
     restarts.started(0, 7)
     assert not restarts.ended(6, ok=True, detail="")
     assert restarts.ticket == 7
@@ -64,7 +64,7 @@ def test_an_old_ticket_ends_nothing() -> None:
 
 def test_a_failed_action_leaves_a_note() -> None:
     """The reason of the move contains the error of the restart."""
-    restarts = Restarts(1, 1000)
+    restarts = CheckRestarts(1, 1000)
     run(restarts, 0, 1, ok=False)
     assert restarts.note == "restart failed: exit 1"
     restarts.forget()
@@ -73,4 +73,4 @@ def test_a_failed_action_leaves_a_note() -> None:
 
 def test_no_restarts_allowed_means_given_up() -> None:
     """`restarts = 0` is the same as on_fail = "release"."""
-    assert Restarts(0, 1000).has_given_up
+    assert CheckRestarts(0, 1000).has_given_up

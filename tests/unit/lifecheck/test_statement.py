@@ -1,10 +1,10 @@
 """The report about this node, made from all its checks."""
 
-from lifecheck.check import REASON_MAX, Check
+from lifecheck.check import REASON_MAX, CheckState
 from lifecheck.statement import (
     VALID_MAX_MS,
     VALID_MIN_MS,
-    NodeHealth,
+    HealthSummary,
     node_health,
     report_body,
     valid_ms,
@@ -12,10 +12,12 @@ from lifecheck.statement import (
 from tests.unit.lifecheck.checks import quick
 from watchdog.plan import OnFail
 
-ALIVE = NodeHealth("alive", "", 0, "", 0)
+ALIVE = HealthSummary("alive", "", 0, "", 0)
 
 
-def failed(name: str, on_fail: OnFail | None = None, epoch: int = 0, why: str = "gone") -> Check:
+def failed(
+    name: str, on_fail: OnFail | None = None, epoch: int = 0, why: str = "gone"
+) -> CheckState:
     """Return a check that is DOWN."""
     check = quick(name, on_fail=on_fail, when="escalated" if epoch else "always")
     if epoch:
@@ -24,14 +26,14 @@ def failed(name: str, on_fail: OnFail | None = None, epoch: int = 0, why: str = 
     return check
 
 
-def passed(name: str = "ok") -> Check:
+def passed(name: str = "ok") -> CheckState:
     """Return a check that is UP."""
     check = quick(name)
     check.record(0, 0, ok=True, detail="")
     return check
 
 
-def health(*checks: Check) -> NodeHealth:
+def health(*checks: CheckState) -> HealthSummary:
     """Return the report for these checks."""
     return node_health(checks)
 
@@ -48,7 +50,7 @@ def test_an_undecided_check_makes_the_node_unknown() -> None:
 
 def test_the_reason_names_check_and_cause() -> None:
     """`status` shows it as the reason of a move."""
-    assert health(failed("postgres", why="no process matches `postgres -D`")) == NodeHealth(
+    assert health(failed("postgres", why="no process matches `postgres -D`")) == HealthSummary(
         "dead", "postgres: no process matches `postgres -D`", 0, "", 0
     )
 
@@ -77,7 +79,7 @@ def test_vetoes_and_handicaps_leave_the_node_alive() -> None:
         failed("disk", OnFail("priority", by=5)),
         failed("load", OnFail("priority", by=7)),
     )
-    assert found == NodeHealth("alive", "", 0, "gateway: gone", 12)
+    assert found == HealthSummary("alive", "", 0, "gateway: gone", 12)
 
 
 def test_the_vip_belongs_where_all_say_so() -> None:
@@ -85,7 +87,7 @@ def test_the_vip_belongs_where_all_say_so() -> None:
     follows = OnFail("elsewhere")
     here, unknown = quick("here", on_fail=follows), quick("unknown", on_fail=follows)
     here.record(0, 0, ok=True, detail="")
-    assert health(here) == NodeHealth("alive", "", 0, "", 0, "")
+    assert health(here) == HealthSummary("alive", "", 0, "", 0, "")
     assert health(here, unknown).elsewhere is None
     assert health(here, unknown, failed("db", follows)).elsewhere == "db: gone"
     assert health(failed("web")).elsewhere is None

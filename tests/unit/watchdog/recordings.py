@@ -6,14 +6,16 @@ from tests.support import at
 from tests.unit.watchdog.shell.samples import plan
 from watchdog import packets
 from watchdog.core import events
-from watchdog.recording import Recording, Start
+from watchdog.recording import RecordedStart, Recording
 from watchdog.shell.recorder import Recorder
 from watchdog.shell.settings import settings_for
 
 
-def start() -> Start:
+def start() -> RecordedStart:
     """The constructor arguments of alpha."""
-    return Start(settings_for(plan(), None), None, True, 42, at(1000), 1_700_000_000_000, b"a" * 16)
+    return RecordedStart(
+        settings_for(plan(), None), None, True, 42, at(1000), 1_700_000_000_000, b"a" * 16
+    )
 
 
 def record(path: Path, count: int = 30) -> None:

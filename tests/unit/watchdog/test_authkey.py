@@ -53,7 +53,7 @@ def test_a_file_that_was_a_key_stays_the_same_key_byte_by_byte(content: bytes) -
 )
 def test_a_text_of_random_bytes_is_the_key_that_it_spells(text: bytes) -> None:
     """From `openssl rand -hex 32`, `wg genkey`, `xxd -p` or `base64 authkey`, however copied."""
-    assert authkey.read(text) == authkey.Reading(KEY)
+    assert authkey.read(text) == authkey.ParsedKey(KEY)
 
 
 def test_random_texts_are_keys_and_no_two_are_the_same() -> None:
@@ -121,7 +121,7 @@ def test_an_old_key_that_is_easily_guessed_or_changed_causes_a_notice(
     content: bytes, notice: str
 ) -> None:
     """The key still works, and the operator gets a notice."""
-    assert authkey.read(content) == authkey.Reading(content, notice=notice)
+    assert authkey.read(content) == authkey.ParsedKey(content, notice=notice)
 
 
 def test_random_keys_raise_no_notice() -> None:

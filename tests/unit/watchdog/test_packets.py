@@ -10,7 +10,7 @@ from watchdog.packets import (
     PACKET_SIZE_MAX,
     REASON_SIZE,
     AbortConnections,
-    ArmWill,
+    ArmExitRelease,
     CheckReady,
     Deescalate,
     Escalate,
@@ -55,8 +55,8 @@ TO_GUARDIAN: list[ToGuardian] = [
     Extend(1, 2, 3, 4, S),
     Escalate(1, 2, 3, 4, S),
     Deescalate(9, "lease ended"),
-    ArmWill(b"\x01sealed\x00", (("10.0.0.1", 9000), ("fe80::1", 65535))),
-    ArmWill(b"x" * 256, tuple(("1" * 48, 1) for _ in range(127))),
+    ArmExitRelease(b"\x01sealed\x00", (("10.0.0.1", 9000), ("fe80::1", 65535))),
+    ArmExitRelease(b"x" * 256, tuple(("1" * 48, 1) for _ in range(127))),
     ProbeVip(1, 60),
     CheckReady(2),
     Reannounce(),
@@ -149,8 +149,14 @@ def test_packets_of_the_keeper_read_back_and_only_at_its_own_socket() -> None:
         (b"\x00", "unknown kind 00"),
         (pack(OpenRound(1, 2))[:-1], "OpenRound of 17 bytes"),
         (pack(OpenRound(1, 2)) + b"\0", "OpenRound of 19 bytes"),
-        (pack(ArmWill(b"", ())).replace(b"\x06\0\x00\x00", b"\x06\0\x01\x01", 1), "will of 257"),
-        (pack(ArmWill(b"", ()))[:260] + b"\x80" + pack(ArmWill(b"", ()))[261:], "128 addresses"),
+        (
+            pack(ArmExitRelease(b"", ())).replace(b"\x06\0\x00\x00", b"\x06\0\x01\x01", 1),
+            "will of 257",
+        ),
+        (
+            pack(ArmExitRelease(b"", ()))[:260] + b"\x80" + pack(ArmExitRelease(b"", ()))[261:],
+            "128 addresses",
+        ),
         (pack(Deescalate(1, ""))[:-1] + b"\xff", "not UTF-8"),
         (b"\x02\x03" + pack(OpenRound(1, 2))[2:], "for group 3, which is not in the plan"),
     ],
@@ -186,7 +192,7 @@ def test_garbage_gives_a_packet_error_and_nothing_else(data: bytes) -> None:
 
 @pytest.mark.parametrize(
     "packet",
-    [NodeUp(b"short"), ArmWill(b"x" * 257, ()), ArmWill(b"", (("h", 1),) * 128)],
+    [NodeUp(b"short"), ArmExitRelease(b"x" * 257, ()), ArmExitRelease(b"", (("h", 1),) * 128)],
     ids=["incarnation", "will", "addresses"],
 )
 def test_an_impossible_field_is_a_bug_of_ours(packet: ToGuardian) -> None:

@@ -8,7 +8,7 @@ import pytest
 from tests.compatibility.freeze import FROZEN
 from tests.shell.plans import TIMING_MS, plan_for, plan_json
 from watchdog.instant import MS
-from watchdog.plan import HttpPlan, Listen, OnFail, PkiPlan, Plan, Vip, parse_plan
+from watchdog.plan import HttpPlan, Listen, OnFail, PkiPlan, Plan, VipPlan, parse_plan
 
 NAMES = ("alpha", "beta", "gamma")
 
@@ -46,7 +46,7 @@ def test_vips_and_hooks_are_read() -> None:
         "user": None,
     }
     group = parsed(hooks=hooks).group
-    assert group.vips == (Vip("db", "10.0.0.100", 24, 4, "lo"),)
+    assert group.vips == (VipPlan("db", "10.0.0.100", 24, 4, "lo"),)
     assert group.hooks.escalation == ("/etc/hook", "a b")
     assert group.hooks.de_escalation == ()
     assert group.hooks.user == ""

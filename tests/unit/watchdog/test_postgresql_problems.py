@@ -5,7 +5,7 @@ import json
 import pytest
 
 from watchdog.keeper.rules import note
-from watchdog.keeper.rules.line import Line
+from watchdog.keeper.rules.line import PrimaryRecord
 from watchdog.postgresql_problems import NodeProblem, encode, in_note, replace_in_note
 
 PROBLEM = NodeProblem("b", "server_down", "it is down", "start it")
@@ -41,7 +41,7 @@ def test_a_note_without_a_record_carries_problems_but_no_claim() -> None:
 
 def test_replacing_problems_keeps_the_rest_of_the_note() -> None:
     """A failover may depend on it."""
-    before = note.Note(Line(1, 2, 3, "a"), reached=5, published={"other": 1})
+    before = note.KeeperPayload(PrimaryRecord(1, 2, 3, "a"), reached=5, published={"other": 1})
     assert in_note(note.write(before)) == []
     after = note.read(replace_in_note(note.write(before), [PROBLEM]), "b")
     assert after == before._replace(published={"other": 1, "problems": encode([PROBLEM])})

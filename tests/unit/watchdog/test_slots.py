@@ -7,7 +7,7 @@ from typing import Final
 import pytest
 
 from watchdog import slots
-from watchdog.slots import FILE_SIZE, SECTOR_SIZE, SLOT_SIZE, Fault, Loaded
+from watchdog.slots import FILE_SIZE, SECTOR_SIZE, SLOT_SIZE, SlotContents, SlotDamage
 
 CLUSTER: Final = bytes(range(32))
 OTHER: Final = bytes(32)
@@ -20,7 +20,7 @@ def encode(seq: int, payload: bytes) -> bytes:
     return slots.encode(seq, payload, CLUSTER, "alpha")
 
 
-def choose(raw: bytes) -> Loaded:
+def choose(raw: bytes) -> SlotContents:
     """What this node reads from the file."""
     return slots.choose(raw, CLUSTER, "alpha")
 
@@ -60,15 +60,15 @@ def test_what_was_written_is_read(payload: bytes) -> None:
     """Also an empty payload, and one that looks blank."""
     for raw, next_slot in ((encode(1, payload) + OTHER, 1), (BLANK_SLOT + encode(1, payload), 0)):
         whole = raw.ljust(FILE_SIZE, b"\0")
-        assert choose(whole) == Loaded(payload, 1, next_slot, None)
+        assert choose(whole) == SlotContents(payload, 1, next_slot, None)
 
 
 def test_the_higher_number_wins_in_either_slot() -> None:
     """The next write goes to the other slot."""
-    assert choose(OLD + NEW) == Loaded(b"new", 8, 0, None)
-    assert choose(NEW + OLD) == Loaded(b"new", 8, 1, None)
+    assert choose(OLD + NEW) == SlotContents(b"new", 8, 0, None)
+    assert choose(NEW + OLD) == SlotContents(b"new", 8, 1, None)
     top = encode(2**64 - 1, b"top")
-    assert choose(top + OLD) == Loaded(b"top", 2**64 - 1, 1, None)
+    assert choose(top + OLD) == SlotContents(b"top", 2**64 - 1, 1, None)
 
 
 @pytest.mark.parametrize("size", [0, 1, SECTOR_SIZE, SLOT_SIZE, FILE_SIZE, FILE_SIZE + 7])
@@ -76,7 +76,7 @@ def test_zeros_are_blank(size: int) -> None:
     """The file was created, perhaps preallocated, but never written."""
     loaded = choose(bytes(size))
     assert (loaded.payload, loaded.seq, loaded.next_slot) == (None, 0, 0)
-    assert loaded.fault is Fault.BLANK
+    assert loaded.fault is SlotDamage.BLANK
     assert loaded.detail == "nothing was ever written"
 
 
@@ -85,7 +85,7 @@ def test_one_valid_beside_a_damaged_slot_is_only_a_floor() -> None:
     wreck = b"?" + bytes(SLOT_SIZE - 1)
     for raw, damaged in ((OLD + wreck, 1), (wreck + OLD, 0)):
         loaded = choose(raw)
-        assert loaded.fault is Fault.DAMAGED
+        assert loaded.fault is SlotDamage.DAMAGED
         assert (loaded.payload, loaded.seq, loaded.next_slot) == (b"old", 7, damaged)
         assert loaded.detail == f"slot {damaged}: not a slot of format 1"
 
@@ -94,14 +94,14 @@ def test_two_damaged_slots_leave_nothing() -> None:
     """The fault names both."""
     loaded = choose(OLD[:80].ljust(SLOT_SIZE, b"!") + b"garbage" * 1000)
     assert (loaded.payload, loaded.seq, loaded.next_slot) == (None, 0, 0)
-    assert loaded.fault is Fault.DAMAGED
+    assert loaded.fault is SlotDamage.DAMAGED
     assert "slot 0: the checksum does not match; slot 1: not a slot" in loaded.detail
 
 
 def test_a_damaged_slot_beside_a_blank_one_is_damage() -> None:
     """The first write was interrupted, or the only record is damaged."""
     loaded = choose(BLANK_SLOT + b"x".ljust(SLOT_SIZE, b"\0"))
-    assert (loaded.payload, loaded.next_slot, loaded.fault) == (None, 0, Fault.DAMAGED)
+    assert (loaded.payload, loaded.next_slot, loaded.fault) == (None, 0, SlotDamage.DAMAGED)
 
 
 def test_two_records_with_one_number_are_damage() -> None:
@@ -109,7 +109,7 @@ def test_two_records_with_one_number_are_damage() -> None:
     first, second = encode(7, b"first"), encode(7, b"second")
     for raw in (first + second, second + first):
         loaded = choose(raw)
-        assert (loaded.payload, loaded.fault) == (b"second", Fault.DAMAGED)
+        assert (loaded.payload, loaded.fault) == (b"second", SlotDamage.DAMAGED)
         assert loaded.detail == "two different records have the same number"
     assert choose(OLD + OLD).fault is None
 
@@ -120,7 +120,7 @@ def test_a_file_of_another_owner_is_foreign(cluster_id: bytes, node: str) -> Non
     theirs = slots.encode(9, b"theirs", cluster_id, node)
     for raw in (theirs + BLANK_SLOT, BLANK_SLOT + theirs, OLD + theirs, b"?" * SLOT_SIZE + theirs):
         loaded = choose(raw)
-        assert (loaded.payload, loaded.seq, loaded.fault) == (None, 0, Fault.FOREIGN)
+        assert (loaded.payload, loaded.seq, loaded.fault) == (None, 0, SlotDamage.FOREIGN)
         assert loaded.detail == f"written by node {node} of cluster {cluster_id.hex()[:16]}"
 
 
@@ -128,7 +128,7 @@ def test_a_file_of_another_owner_is_foreign(cluster_id: bytes, node: str) -> Non
 def test_a_truncated_file_is_damaged(size: int) -> None:
     """A valid slot in it is only a lower bound."""
     loaded = choose((OLD + NEW)[:size])
-    assert loaded.fault is Fault.DAMAGED
+    assert loaded.fault is SlotDamage.DAMAGED
     assert f"the file has {size} bytes instead of 8192" in loaded.detail
     expected = None if size < SECTOR_SIZE // 4 else b"new" if size > SLOT_SIZE + 200 else b"old"
     assert loaded.payload == expected
@@ -137,7 +137,7 @@ def test_a_truncated_file_is_damaged(size: int) -> None:
 def test_a_file_that_has_grown_is_damaged() -> None:
     """Another program has written to it."""
     loaded = choose(OLD + NEW + b"\n")
-    assert (loaded.payload, loaded.fault) == (b"new", Fault.DAMAGED)
+    assert (loaded.payload, loaded.fault) == (b"new", SlotDamage.DAMAGED)
 
 
 @pytest.mark.parametrize("size", [3, 500, 3800])
@@ -153,7 +153,7 @@ def test_every_torn_write_leaves_the_old_record_or_the_new(size: int, place: int
                 assert (loaded.payload, loaded.fault) == (bytes([8]) * size, None)
             else:
                 assert loaded.payload == bytes([7]) * size, f"sectors {persisted:08b}"
-                assert loaded.fault in {None, Fault.DAMAGED}
+                assert loaded.fault in {None, SlotDamage.DAMAGED}
             assert loaded.next_slot == (1 - place if slot == new else place)
 
 
@@ -200,7 +200,7 @@ def test_no_flipped_bit_passes_for_a_record(payload_size: int) -> None:
                 bad = bytearray(good)
                 bad[place] ^= 1 << bit
                 loaded = choose(bytes(bad))
-                assert (loaded.fault, loaded.next_slot) == (Fault.DAMAGED, slot)
+                assert (loaded.fault, loaded.next_slot) == (SlotDamage.DAMAGED, slot)
                 assert loaded.payload == bytes([7 if slot else 8]) * payload_size
 
 
@@ -215,7 +215,7 @@ def test_no_overwritten_byte_passes_for_a_record() -> None:
             bad[place] = value
             loaded = choose(bytes(bad))
             touched = place % SLOT_SIZE < used and good[place] != value
-            assert loaded.fault is (Fault.DAMAGED if touched else None)
+            assert loaded.fault is (SlotDamage.DAMAGED if touched else None)
             assert loaded.payload == b"\x55" * 3900
 
 
@@ -226,7 +226,11 @@ def test_only_the_first_record_stands_beside_a_slot_of_zeros() -> None:
         assert (choose(raw).fault, choose(raw).payload) == (None, b"first")
     for raw, blank in ((OLD + BLANK_SLOT, 1), (BLANK_SLOT + OLD, 0)):
         loaded = choose(raw)
-        assert (loaded.payload, loaded.next_slot, loaded.fault) == (b"old", blank, Fault.DAMAGED)
+        assert (loaded.payload, loaded.next_slot, loaded.fault) == (
+            b"old",
+            blank,
+            SlotDamage.DAMAGED,
+        )
         assert loaded.detail == f"slot {blank} is blank, and had a record once"
 
 
@@ -235,7 +239,7 @@ def test_both_slots_written_after_damage_are_clean_again() -> None:
     raw = b"garbage " * (FILE_SIZE // 8)
     loaded = choose(raw)
     raw = put(raw, loaded.next_slot, NEW)
-    assert (choose(raw).fault, choose(raw).payload) == (Fault.DAMAGED, b"new")
+    assert (choose(raw).fault, choose(raw).payload) == (SlotDamage.DAMAGED, b"new")
     raw = put(raw, 1 - loaded.next_slot, NEW)
     assert (choose(raw).fault, choose(raw).payload) == (None, b"new")
 

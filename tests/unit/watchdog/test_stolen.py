@@ -4,7 +4,7 @@ from pathlib import Path
 
 from watchdog import stolen
 from watchdog.instant import MS, SECOND
-from watchdog.stolen import Meter
+from watchdog.stolen import StealMeter
 
 STAT = b"""cpu  10 0 10 100 0 0 0 65 0 0
 cpu0 5 0 5 50 0 0 0 40 0 0
@@ -41,7 +41,7 @@ def test_the_processor_that_lost_most_counts_and_a_new_one_has_lost_nothing() ->
 def test_a_late_wake_up_is_reported_with_the_time_stolen_since_the_last_reading() -> None:
     """The last reading is at most a second old. Otherwise hours would add up."""
     readings = iter([{b"cpu0": 0}, {b"cpu0": 5000}, {b"cpu0": 5280}])
-    meter = Meter(50 * MS, 0, lambda: next(readings))
+    meter = StealMeter(50 * MS, 0, lambda: next(readings))
     assert meter.look(500 * MS, 49 * MS) is None
     assert meter.look(2 * SECOND, 0) is None, "this one read a new figure"
     assert meter.look(2 * SECOND + 300 * MS, 300 * MS + 1) == (300, 280)

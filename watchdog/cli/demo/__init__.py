@@ -116,7 +116,7 @@ def _run(
 
 def _scene(
     folder: Path, interrupt: Interrupt, *, local: bool, enclosed: bool
-) -> AbstractContextManager[story.Scene]:
+) -> AbstractContextManager[story.DemoContext]:
     scheduling = best_scheduling()
     if local:
         why = "not as root: " if os.geteuid() != 0 else ""
@@ -130,7 +130,7 @@ def _say(text: str) -> None:
     click.echo(f"  ... {text}")
 
 
-def _stay(scene: story.Scene) -> None:
+def _stay(scene: story.DemoContext) -> None:
     click.echo("\nThe nodes run until Ctrl-C. In another terminal:\n")
     for name in scene.cluster.names:
         click.echo(f"  {_quorumdog()} status --watch --config {scene.cluster.config(name)}")

@@ -17,7 +17,7 @@ _SEQ: Final = struct.Struct("!Q")
 _BURST_MAX: Final = 256
 
 
-class Service:
+class EchoService:
     """Answers on the VIP with the name of its node; created in the namespace of that node."""
 
     def __init__(self, vip: str, node: str) -> None:
@@ -39,7 +39,7 @@ class Service:
                 continue
 
 
-class Client:
+class VipClient:
     """Sends questions to the VIP; created in the namespace of the network."""
 
     def __init__(self, vip: str) -> None:

@@ -17,7 +17,7 @@ from typing import Any, Final
 from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.lab import INTERFACE, Lab
-from watchdog.cli.demo.processes import Running, stop_all
+from watchdog.cli.demo.processes import RunningNode, stop_all
 from watchdog.cli.status import exit_code
 
 PORT: Final = 9000
@@ -27,7 +27,7 @@ PIDFILE: Final = "service.pid"
 
 
 @dataclass(frozen=True, slots=True)
-class Layout:
+class ClusterLayout:
     """The content of the configuration; the nodes differ only in their folders."""
 
     addresses: Mapping[str, str]
@@ -68,16 +68,18 @@ class Layout:
         return "\n".join([*lines, self.tables.replace("{home}", str(home)), ""])
 
 
-class Cluster:
+class DemoCluster:
     """The nodes of a layout, in a folder that the caller must remove."""
 
-    def __init__(self, folder: Path, layout: Layout, lab: Lab | None, interrupt: Interrupt) -> None:
+    def __init__(
+        self, folder: Path, layout: ClusterLayout, lab: Lab | None, interrupt: Interrupt
+    ) -> None:
         self.folder = folder
         self.layout = layout
         self.names = tuple(layout.addresses)
         self.lab = lab
         self.interrupt = interrupt
-        self.running: dict[str, Running] = {}
+        self.running: dict[str, RunningNode] = {}
         self._write()
 
     def _write(self) -> None:
@@ -110,10 +112,10 @@ class Cluster:
         argv = [sys.executable, "-I", "-m", "watchdog", *arguments]
         return argv if self.lab is None else self.lab.command(name, argv)
 
-    def start(self, name: str, *options: str, env: Mapping[str, str] | None = None) -> Running:
+    def start(self, name: str, *options: str, env: Mapping[str, str] | None = None) -> RunningNode:
         """Start a new process for a node, with the state that the node had stored."""
         run = self.command(name, "run", "--config", str(self.config(name)), "--node", name)
-        started = Running([*run, *options], self.log(name), env or {})
+        started = RunningNode([*run, *options], self.log(name), env or {})
         self.running[name] = started
         return started
 

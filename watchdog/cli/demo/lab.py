@@ -65,7 +65,7 @@ def run(command: Sequence[str], text: str | None = None) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class NodeNamespace:
     """The namespace and the addresses of a node; `nsid` is its id in the network's namespace."""
 
     name: str
@@ -81,7 +81,7 @@ class Lab:
     def __init__(self, prefix: str, names: Sequence[str]) -> None:
         self.network = f"{prefix}-net"
         self.places = {
-            name: Place(
+            name: NodeNamespace(
                 name,
                 f"{prefix}-{name}",
                 number,
@@ -107,7 +107,7 @@ class Lab:
         for place in self.places.values():
             self._add(place)
 
-    def _add(self, place: Place) -> None:
+    def _add(self, place: NodeNamespace) -> None:
         run(["ip", "netns", "add", place.namespace])
         run(["ip", "-n", self.network, "netns", "set", place.namespace, str(place.nsid)])
         port = _port(place.name)

@@ -16,13 +16,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from watchdog.cli.demo.cluster import Cluster, Layout
+from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import Journal
 from watchdog.cli.demo.lab import LabError, run
 from watchdog.cli.demo.namespaces import end
-from watchdog.cli.demo.services import Services
-from watchdog.cli.demo.story import Scene
+from watchdog.cli.demo.services import DemoServices
+from watchdog.cli.demo.story import DemoContext
 
 TOOLS: Final = {
     "unshare": "util-linux",
@@ -98,7 +98,7 @@ def scene(
     say: Callable[[str], None],
     *,
     enclosed: bool,
-) -> Iterator[Scene]:
+) -> Iterator[DemoContext]:
     """Create everything for the story, and remove it at the end."""
     journal = Journal(folder / "observations.jsonl")
     hook = _write_hook(folder, journal.path)
@@ -106,14 +106,14 @@ def scene(
         run(["ip", "link", "set", "lo", "up"])
         run(["nft", "-f", "-"], _TABLE)
     addresses = {name: f"127.0.0.{number}" for number, name in enumerate(names, 1)}
-    layout = Layout(
+    layout = ClusterLayout(
         addresses,
         scheduling=scheduling,
         tables=f'[hooks]\nescalation = "{hook}"\nde_escalation = "{hook}"',
         has_service=True,
     )
-    cluster = Cluster(folder, layout, None, interrupt)
-    services = Services(cluster, ())
+    cluster = DemoCluster(folder, layout, None, interrupt)
+    services = DemoServices(cluster, ())
 
     def change(verb: str, name: str) -> None:
         run(["nft", verb, "element", "inet", "quorumdog", "cut", f"{{ {addresses[name]} }}"])
@@ -130,7 +130,7 @@ def scene(
     cut = (lambda name: change("add", name)) if enclosed else None
     try:
         heal = partial(change, "delete")
-        yield Scene(cluster, journal, cut, heal, plant, say, services)
+        yield DemoContext(cluster, journal, cut, heal, plant, say, services)
     finally:
         end(cluster, journal)
         services.end()

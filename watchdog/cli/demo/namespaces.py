@@ -7,22 +7,22 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from watchdog.cli.demo.cluster import Cluster, Layout
+from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import Journal
 from watchdog.cli.demo.lab import VIP, VIP6, Lab, LabError
-from watchdog.cli.demo.outside import Spec
-from watchdog.cli.demo.services import Services
-from watchdog.cli.demo.story import Scene
+from watchdog.cli.demo.outside import ObserverSpec
+from watchdog.cli.demo.services import DemoServices
+from watchdog.cli.demo.story import DemoContext
 
 ASK_MS: Final = 5
 END_S: Final = 5.0
 
 
-class Observing:
+class ObserverProcess:
     """The observing process; `close` ends it by closing its standard input."""
 
-    def __init__(self, spec: Spec) -> None:
+    def __init__(self, spec: ObserverSpec) -> None:
         command = [sys.executable, "-I", "-m", "watchdog.cli.demo.observe", spec.to_json()]
         self._process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
@@ -63,7 +63,9 @@ def observed(
 ) -> Iterator[None]:
     """Observe the laboratory from outside. `serves`: also answer on the VIP for the nodes."""
     nodes = {place.nsid: (place.name, place.namespace) for place in lab.places.values()}
-    observing = Observing(Spec(str(journal), lab.network, nodes, vips, ASK_MS, serves))
+    observing = ObserverProcess(
+        ObserverSpec(str(journal), lab.network, nodes, vips, ASK_MS, serves)
+    )
     try:
         yield
     finally:
@@ -78,19 +80,19 @@ def scene(
     interrupt: Interrupt,
     say: Callable[[str], None],
     prefix: str,
-) -> Iterator[Scene]:
+) -> Iterator[DemoContext]:
     """Create everything for the story, and remove it at the end."""
     journal = Journal(folder / "observations.jsonl")
     addresses = (VIP, VIP6)
     with laboratory(prefix, names) as lab:
-        layout = Layout(
+        layout = ClusterLayout(
             {name: place.address for name, place in lab.places.items()},
             vips=(f"{VIP}/24", f"{VIP6}/64"),
             scheduling=scheduling,
             has_service=True,
         )
-        cluster = Cluster(folder, layout, lab, interrupt)
-        services = Services(cluster, (VIP,))
+        cluster = DemoCluster(folder, layout, lab, interrupt)
+        services = DemoServices(cluster, (VIP,))
 
         def plant(name: str, up: bool) -> None:
             change = lab.add_address if up else lab.remove_address
@@ -99,13 +101,13 @@ def scene(
         with observed(lab, journal.path, addresses, serves=False):
             journal.write("start", mode="namespaces", vips=list(addresses), nodes=list(names))
             try:
-                yield Scene(cluster, journal, lab.cut, lab.heal, plant, say, services)
+                yield DemoContext(cluster, journal, lab.cut, lab.heal, plant, say, services)
             finally:
                 end(cluster, journal)
                 services.end()
 
 
-def end(cluster: Cluster, journal: Journal) -> None:
+def end(cluster: DemoCluster, journal: Journal) -> None:
     """Stop the nodes. Outages after this point do not count for the last fault."""
     journal.write("end")
     for name in cluster.stop_all():

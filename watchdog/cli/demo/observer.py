@@ -29,7 +29,7 @@ _ATTRIBUTE: Final = struct.Struct("=HH")
 _TRIES: Final = 256
 
 
-class Change(NamedTuple):
+class AddressChange(NamedTuple):
     """An address was added (`is_up`) or removed in the namespace with this id."""
 
     nsid: int
@@ -47,7 +47,7 @@ def listen(receive_buffer: int = RECEIVE_BUFFER) -> socket.socket:
     return kernel
 
 
-def receive(kernel: socket.socket) -> Iterator[Change | None]:
+def receive(kernel: socket.socket) -> Iterator[AddressChange | None]:
     """Yield the waiting changes in the kernel's order; None if some were lost."""
     for _ in range(_TRIES):
         try:
@@ -66,7 +66,7 @@ def receive(kernel: socket.socket) -> Iterator[Change | None]:
         yield from parse(nsid, datagram)
 
 
-def parse(nsid: int, datagram: bytes) -> Iterator[Change]:
+def parse(nsid: int, datagram: bytes) -> Iterator[AddressChange]:
     """Yield the address changes in one datagram of rtnetlink."""
     offset = 0
     while offset + _HEADER.size <= len(datagram):
@@ -76,7 +76,7 @@ def parse(nsid: int, datagram: bytes) -> Iterator[Change]:
         if kind in {_NEWADDR, _DELADDR}:
             message = datagram[offset + _HEADER.size : offset + length]
             if (address := _address(message)) is not None:
-                yield Change(nsid, kind == _NEWADDR, address)
+                yield AddressChange(nsid, kind == _NEWADDR, address)
         offset += (length + 3) & ~3
 
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from watchdog.cli.demo import observer
-from watchdog.cli.demo.client import Client, Service
+from watchdog.cli.demo.client import EchoService, VipClient
 from watchdog.cli.demo.journal import Journal, now_ns
 
 NETNS_FOLDER: Final = Path("/run/netns")
@@ -30,7 +30,7 @@ _Made = TypeVar("_Made")
 
 
 @dataclass(frozen=True, slots=True)
-class Spec:
+class ObserverSpec:
     """What to observe; `nodes` maps the id of a namespace to (name of the node, namespace)."""
 
     journal: str
@@ -55,7 +55,7 @@ class Spec:
         )
 
     @classmethod
-    def from_json(cls, text: str) -> "Spec":
+    def from_json(cls, text: str) -> "ObserverSpec":
         """Parse the text of `to_json`."""
         journal, network, nodes, vips, every_ms, serves = json.loads(text)
         named = {int(nsid): (str(name), str(space)) for nsid, (name, space) in nodes}
@@ -87,20 +87,20 @@ def _setns(descriptor: int) -> None:
         raise OSError(number, f"setns: {os.strerror(number)}")
 
 
-class Outside:
+class ObserverLoop:
     """All sockets, and the loop over them."""
 
-    def __init__(self, spec: Spec) -> None:
+    def __init__(self, spec: ObserverSpec) -> None:
         self._spec = spec
         self._journal = Journal(Path(spec.journal))
         self._kernel: socket.socket = inside(spec.network, observer.listen)
-        self._client = inside(spec.network, lambda: Client(spec.vips[0])) if spec.vips else None
+        self._client = inside(spec.network, lambda: VipClient(spec.vips[0])) if spec.vips else None
         self._services = [self._service(name, space) for name, space in spec.nodes.values()]
 
-    def _service(self, name: str, space: str) -> Service | None:
+    def _service(self, name: str, space: str) -> EchoService | None:
         if not self._spec.vips or not self._spec.serves:
             return None
-        return inside(space, lambda: Service(self._spec.vips[0], name))
+        return inside(space, lambda: EchoService(self._spec.vips[0], name))
 
     def run(self) -> None:
         """Observe until standard input is closed."""
@@ -144,7 +144,7 @@ class Outside:
             self._change(seen, change) for change in observer.receive(self._kernel)
         )
 
-    def _change(self, seen: int, change: observer.Change | None) -> dict[str, Any]:
+    def _change(self, seen: int, change: observer.AddressChange | None) -> dict[str, Any]:
         if change is None:
             return {"t": seen, "kind": "lost"}
         name, _ = self._spec.nodes.get(change.nsid, ("network", ""))
@@ -164,4 +164,4 @@ def main() -> None:
         os.sched_setscheduler(
             0, os.SCHED_RR, os.sched_param(os.sched_get_priority_min(os.SCHED_RR))
         )
-    Outside(Spec.from_json(sys.argv[1])).run()
+    ObserverLoop(ObserverSpec.from_json(sys.argv[1])).run()

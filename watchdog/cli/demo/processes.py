@@ -20,7 +20,7 @@ MODULES: Final = (NODE_MODULE, "lifecheck", "watchdog.web", "watchdog.guardian")
 POLL_S: Final = 0.02
 
 
-class Running:
+class RunningNode:
     """One started node; its output is written to a file."""
 
     def __init__(self, command: Sequence[str], log: Path, env: Mapping[str, str]) -> None:
@@ -82,7 +82,7 @@ class Running:
         self._process.wait()
 
 
-def stop_all(nodes: Sequence[Running], seconds: float) -> list[Running]:
+def stop_all(nodes: Sequence[RunningNode], seconds: float) -> list[RunningNode]:
     """Stop all nodes with SIGTERM; kill and return those that still run after `seconds`."""
     for node in nodes:
         node.signal(signal.SIGTERM)

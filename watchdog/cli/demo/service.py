@@ -9,13 +9,13 @@ import select
 import sys
 from pathlib import Path
 
-from watchdog.cli.demo.client import Service
+from watchdog.cli.demo.client import EchoService
 
 
 def main() -> None:
     """Run the service."""
     node, pidfile, *vips = sys.argv[1:]
-    services = [Service(vip, node) for vip in vips]
+    services = [EchoService(vip, node) for vip in vips]
     fresh = Path(f"{pidfile}.new")
     fresh.write_text(f"{os.getpid()}\n", encoding="ascii")
     fresh.replace(pidfile)

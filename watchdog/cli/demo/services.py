@@ -4,17 +4,17 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from watchdog.cli.demo.cluster import Cluster
-from watchdog.cli.demo.processes import Running
+from watchdog.cli.demo.cluster import DemoCluster
+from watchdog.cli.demo.processes import RunningNode
 
 
-class Services:
+class DemoServices:
     """One process for each node, which answers on `vips`."""
 
-    def __init__(self, cluster: Cluster, vips: Sequence[str]) -> None:
+    def __init__(self, cluster: DemoCluster, vips: Sequence[str]) -> None:
         self._cluster = cluster
         self._vips = tuple(vips)
-        self._running: dict[str, Running] = {}
+        self._running: dict[str, RunningNode] = {}
 
     def start(self, name: str) -> None:
         """Start the service of a node; it must not be running."""
@@ -23,7 +23,7 @@ class Services:
         argv = [*module, name, str(self._cluster.pidfile(name)), *self._vips]
         command = argv if self._cluster.lab is None else self._cluster.lab.command(name, argv)
         log = Path(self._cluster.folder, name, "service.log")
-        self._running[name] = Running(command, log, {})
+        self._running[name] = RunningNode(command, log, {})
 
     def start_all(self) -> None:
         """Start all services, and wait until each has written its pid file."""

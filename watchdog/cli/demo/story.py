@@ -11,11 +11,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.cli.demo.cluster import Cluster
+from watchdog.cli.demo.cluster import DemoCluster
 from watchdog.cli.demo.journal import Journal, now_ns
 from watchdog.cli.demo.lab import LabError, run
-from watchdog.cli.demo.processes import Running
-from watchdog.cli.demo.services import Services
+from watchdog.cli.demo.processes import RunningNode
+from watchdog.cli.demo.services import DemoServices
 
 CALM_S: Final = 0.7
 CUT_S: Final = 1.0
@@ -25,19 +25,19 @@ AGAIN_S: Final = 0.3
 
 
 @dataclass(frozen=True, slots=True)
-class Scene:
+class DemoContext:
     """The cluster, its journal, functions that cause faults (`cut` may be None), and output."""
 
-    cluster: Cluster
+    cluster: DemoCluster
     journal: Journal
     cut: Callable[[str], None] | None
     heal: Callable[[str], None]
     plant: Callable[[str, bool], None]
     say: Callable[[str], None]
-    services: Services
+    services: DemoServices
 
 
-def begin(scene: Scene) -> str:
+def begin(scene: DemoContext) -> str:
     """Start all nodes and wait for the first coordinator."""
     scene.say("starting three nodes, and a service on each that they watch")
     scene.services.start_all()
@@ -48,7 +48,7 @@ def begin(scene: Scene) -> str:
     return coordinator
 
 
-def play(scene: Scene, coordinator: str) -> None:
+def play(scene: DemoContext, coordinator: str) -> None:
     """Cause all faults, beginning with this coordinator."""
     coordinator = kill_service(scene, coordinator)
     coordinator = kill_node_process(scene, coordinator)
@@ -58,7 +58,7 @@ def play(scene: Scene, coordinator: str) -> None:
     switch_over(scene, following, coordinator, "planned switchover, back")
 
 
-def kill_service(scene: Scene, coordinator: str) -> str:
+def kill_service(scene: DemoContext, coordinator: str) -> str:
     """Kill the service of the coordinator: its lifecheck notices that, and the VIP moves."""
     _mark(scene, f"{coordinator}: the watched service killed (SIGKILL)")
     scene.services.kill(coordinator)
@@ -68,9 +68,9 @@ def kill_service(scene: Scene, coordinator: str) -> str:
     return following
 
 
-def kill_node_process(scene: Scene, coordinator: str) -> str:
+def kill_node_process(scene: DemoContext, coordinator: str) -> str:
     """Kill the node process of the coordinator: its guardian removes the VIP and informs others."""
-    node: Running = scene.cluster.running[coordinator]
+    node: RunningNode = scene.cluster.running[coordinator]
     pid = node.node_pid()
     assert pid is not None, "a healthy node has a node process"
     _mark(scene, f"{coordinator}: node process killed (SIGKILL)")
@@ -78,7 +78,7 @@ def kill_node_process(scene: Scene, coordinator: str) -> str:
     return _recover(scene, coordinator)
 
 
-def cut_off(scene: Scene, coordinator: str) -> str:
+def cut_off(scene: DemoContext, coordinator: str) -> str:
     """Cut the coordinator off: the others notice only that it is silent."""
     assert scene.cut is not None
     _mark(scene, f"{coordinator}: cut off from everything, silently")
@@ -93,7 +93,7 @@ def cut_off(scene: Scene, coordinator: str) -> str:
     return following
 
 
-def switch_over(scene: Scene, giver: str, taker: str | None, title: str) -> str:
+def switch_over(scene: DemoContext, giver: str, taker: str | None, title: str) -> str:
     """Run `quorumdog switchover`; repeat it while the other node is not ready."""
     arguments = ["--to", taker] if taker else []
     config = ["--config", str(scene.cluster.config(giver)), "--reason", "demo"]
@@ -113,7 +113,7 @@ def switch_over(scene: Scene, giver: str, taker: str | None, title: str) -> str:
     return _recover(scene, giver)
 
 
-def plant_two_holders(scene: Scene, coordinator: str) -> None:
+def plant_two_holders(scene: DemoContext, coordinator: str) -> None:
     """Add the VIP or hook to a second node by hand, to show that two holders are reported."""
     second = next(name for name in scene.cluster.names if name != coordinator)
     _mark(scene, f"{second}: holds the service too, by hand (planted)")
@@ -123,17 +123,17 @@ def plant_two_holders(scene: Scene, coordinator: str) -> None:
     scene.cluster.interrupt.pause(PLANT_S)
 
 
-def _mark(scene: Scene, title: str) -> None:
+def _mark(scene: DemoContext, title: str) -> None:
     scene.say(title)
     scene.journal.write("fault", title=title)
 
 
-def _recover(scene: Scene, other_than: str) -> str:
+def _recover(scene: DemoContext, other_than: str) -> str:
     following = scene.cluster.wait_coordinator(other_than=other_than)
     _get_well(scene)
     return following
 
 
-def _get_well(scene: Scene) -> None:
+def _get_well(scene: DemoContext) -> None:
     scene.cluster.wait_healthy()
     scene.cluster.interrupt.pause(CALM_S)

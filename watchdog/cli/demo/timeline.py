@@ -19,7 +19,7 @@ GAP_SHOWN_NS: Final = 50 * NS_PER_MS
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class HolderChange:
     """A node started (`is_up`) or stopped to hold the service; `what` is the address."""
 
     t: int
@@ -48,14 +48,14 @@ class Outage:
     after: str
 
 
-def changes(observations: Sequence[Observation]) -> Iterator[Change]:
+def changes(observations: Sequence[Observation]) -> Iterator[HolderChange]:
     """Yield every start and end of holding, in order."""
     vips = {vip for one in observations if one["kind"] == "start" for vip in one["vips"]}
     for one in observations:
         if one["kind"] == "address" and one["address"] in vips:
-            yield Change(one["t"], one["node"], one["up"], one["address"])
+            yield HolderChange(one["t"], one["node"], one["up"], one["address"])
         elif one["kind"] == "stamp" and one["event"] in {"escalation", "de_escalation"}:
-            yield Change(one["t"], one["node"], one["event"] == "escalation", "the service")
+            yield HolderChange(one["t"], one["node"], one["event"] == "escalation", "the service")
 
 
 def holders(observations: Sequence[Observation]) -> Holders:
@@ -186,7 +186,7 @@ def _story(observations: Sequence[Observation]) -> list[tuple[int, str]]:
     return sorted([*told, *_client(observations)], key=lambda line: line[0])
 
 
-def _first(observations: Sequence[Observation]) -> Iterator[Change]:
+def _first(observations: Sequence[Observation]) -> Iterator[HolderChange]:
     """Yield only real changes: the kernel also reports addresses that are renewed."""
     held: set[tuple[str, str]] = set()
     for change in changes(observations):

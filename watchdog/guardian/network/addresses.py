@@ -34,7 +34,7 @@ from watchdog.netlink import (
     RTM_GETADDR,
     RTM_NEWADDR,
     RTM_SETLINK,
-    Message,
+    NetlinkMessage,
     attribute,
     attributes,
     error_of,
@@ -73,7 +73,7 @@ class Address(NamedTuple):
     prefix: int
 
 
-class Standing(NamedTuple):
+class AddressRank(NamedTuple):
     """The place of an IPv4 address among those of its interface."""
 
     packed: bytes
@@ -85,7 +85,7 @@ class Standing(NamedTuple):
     """The remaining lifetime."""
 
 
-class Listing(NamedTuple):
+class AddressDump(NamedTuple):
     """The result of one list. `is_torn`: it may be incomplete. `fault`: why it ended early."""
 
     addresses: list[Address]
@@ -135,14 +135,14 @@ def parse_address(body: bytes) -> Address | None:
     return Address(index, family, packed, prefix) if is_whole else None
 
 
-def _raise_if_failed(end: Message) -> None:
+def _raise_if_failed(end: NetlinkMessage) -> None:
     # A list that fails in the middle (ENOMEM) has its error in the DONE message.
     code = error_of(end.body) if end.body or end.kind == NLMSG_ERROR else 0
     if code or end.kind == NLMSG_ERROR:
         raise OSError(code, os.strerror(code))
 
 
-def _standing(body: bytes, interface: int) -> Standing | None:
+def _standing(body: bytes, interface: int) -> AddressRank | None:
     """Read one RTM_NEWADDR message. There may be thousands, so each is parsed once."""
     if len(body) < ADDRESS.size:
         return None
@@ -153,10 +153,10 @@ def _standing(body: bytes, interface: int) -> Standing | None:
     packed, times = found.get(IFA_LOCAL, b""), found.get(IFA_CACHEINFO, b"")
     valid_s = _TIMES.unpack_from(times)[1] if len(times) >= _TIMES.size else FOREVER_S
     subnet = prefix, int.from_bytes(packed) >> (32 - prefix)
-    return Standing(packed, subnet, not flags & IFA_F_SECONDARY, valid_s)
+    return AddressRank(packed, subnet, not flags & IFA_F_SECONDARY, valid_s)
 
 
-def _address_of(message: Message, wanted: Collection[bytes]) -> Address | None:
+def _address_of(message: NetlinkMessage, wanted: Collection[bytes]) -> Address | None:
     if message.kind != RTM_NEWADDR:
         return None
     # Parsing costs time. Skip the thousands of messages that cannot contain one of ours.
@@ -166,7 +166,7 @@ def _address_of(message: Message, wanted: Collection[bytes]) -> Address | None:
     return address if address and (not wanted or address.packed in wanted) else None
 
 
-class Addresses:
+class AddressSocket:
     """One socket. Each call waits for the kernel's answer, which comes within the call."""
 
     def __init__(self) -> None:
@@ -219,20 +219,20 @@ class Addresses:
                 return found
         raise OSError(errno.EAGAIN, "netlink: the list of addresses changes all the time")
 
-    def standings(self, interface: int) -> list[Standing]:
+    def standings(self, interface: int) -> list[AddressRank]:
         """All IPv4 addresses of an interface, in the kernel's order. Raises OSError."""
         listed = self._listed(socket.AF_INET, interface)
         found = (_standing(m.body, interface) for m in listed if m.kind == RTM_NEWADDR)
         return [standing for standing in found if standing]
 
-    def look(self, wanted: Collection[bytes]) -> Listing:
+    def look(self, wanted: Collection[bytes]) -> AddressDump:
         """Where these are by one list, even if it is incomplete or fails. Never raises."""
         found: list[Address] = []
         try:
             is_torn = self._dump(found, wanted)
         except OSError as error:
-            return Listing(found, is_torn=True, fault=error.strerror or str(error))
-        return Listing(found, is_torn, fault="")
+            return AddressDump(found, is_torn=True, fault=error.strerror or str(error))
+        return AddressDump(found, is_torn, fault="")
 
     def close(self) -> None:
         """Close the socket."""
@@ -257,7 +257,9 @@ class Addresses:
                 found.append(address)
         return is_torn
 
-    def _listed(self, family: int = socket.AF_UNSPEC, interface: int = 0) -> Iterator[Message]:
+    def _listed(
+        self, family: int = socket.AF_UNSPEC, interface: int = 0
+    ) -> Iterator[NetlinkMessage]:
         """Every message of a list of addresses, including its end. Raises OSError.
 
         Kernels before 4.20 also list those of other interfaces.
@@ -275,7 +277,7 @@ class Addresses:
         self._seq += 1
         self._socket.send(request(kind, flags, self._seq, body))
 
-    def _answers(self) -> Iterator[Message]:
+    def _answers(self) -> Iterator[NetlinkMessage]:
         # Skip late answers to an earlier request that has timed out.
         for _ in range(MESSAGES_MAX):
             for message in messages(self._socket.recv(RECEIVE_SIZE)):

@@ -1,4 +1,4 @@
-"""Changes: reports at once when a VIP was removed, or when its interface has changed.
+"""Reports at once when a VIP was removed, or when its interface has changed.
 
 A message of the kernel only causes a look; the present state counts. A filter in the kernel passes
 only removals and changes of interfaces. Otherwise the renewal of our own addresses would wake the
@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from watchdog.guardian.network.link import attach_filter, hardware_address
 from watchdog.guardian.network.vip import packed_of
 from watchdog.netlink import LINK, RECEIVE_SIZE, RTM_DELADDR, RTM_NEWLINK, messages
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 GROUPS: Final = 0x1 | 0x10 | 0x100
 """RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR."""
@@ -37,7 +37,7 @@ FILTER: Final = b"".join(
 """Classic BPF, as in `arp`."""
 
 
-class State(NamedTuple):
+class InterfaceState(NamedTuple):
     """The state of an interface. A new interface with the same name has another number."""
 
     number: int
@@ -45,7 +45,7 @@ class State(NamedTuple):
     is_running: bool
 
 
-class Changes:
+class AddressMonitor:
     """Calls `removed()` if a VIP may have been removed, and `changed(how, was_down)`.
 
     For the second see InterfaceChanged. Raises OSError if there is no such socket. Then only the
@@ -54,7 +54,7 @@ class Changes:
 
     def __init__(
         self,
-        vips: tuple[Vip, ...],
+        vips: tuple[VipPlan, ...],
         removed: Callable[[], None],
         changed: Callable[[str, bool], None],
     ) -> None:
@@ -78,7 +78,7 @@ class Changes:
         """Readable when there are messages."""
         return self._socket.fileno()
 
-    def follow(self, vips: tuple[Vip, ...]) -> None:
+    def follow(self, vips: tuple[VipPlan, ...]) -> None:
         """Report about other VIPs from now on."""
         self._packed = {packed_of(vip) for vip in vips}
         known, names = self._states, [vip.interface for vip in vips]
@@ -131,7 +131,7 @@ class Changes:
         elif was_down or not before.is_running:
             self._changed(f"{name} is up again", was_down)
 
-    def _look(self, name: str) -> State | None:
+    def _look(self, name: str) -> InterfaceState | None:
         try:
             number = socket.if_nametoindex(name)
             name = socket.if_indextoname(number)  # the configuration may have an alternative name
@@ -139,7 +139,9 @@ class Changes:
             mac = hardware_address(self._socket, name)
         except OSError:
             return None
-        return State(number, mac, bool(struct.unpack_from("@H", answer, 16)[0] & IFF_RUNNING))
+        return InterfaceState(
+            number, mac, bool(struct.unpack_from("@H", answer, 16)[0] & IFF_RUNNING)
+        )
 
     def close(self) -> None:
         """Close the socket."""

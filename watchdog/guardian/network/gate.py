@@ -1,4 +1,4 @@
-"""Gate: the kernel's lock on the traffic of the VIPs. It is open only while the kernel has a lease.
+"""The kernel's lock on the traffic of the VIPs. It is open only while the kernel has a lease.
 
 All calls to nf_tables run in a thread, because the rules of other programs may delay them. Each
 ticket and each arming gets exactly one answer, in order, through `fd`. A lease is never added
@@ -15,12 +15,12 @@ from typing import Final
 
 from watchdog.guardian import scheduling
 from watchdog.guardian.network.nft import ruleset, tables
-from watchdog.guardian.network.nft.backlog import Backlog, Change, End, Job
-from watchdog.guardian.network.nft.kernel import Kernel
+from watchdog.guardian.network.nft.backlog import DeleteTables, GateJobQueue, Job, UpdateTables
+from watchdog.guardian.network.nft.kernel import NftSocket
 from watchdog.guardian.network.nft.leasing import TIMEOUT_MAX_MS, TIMEOUT_MIN_MS
 from watchdog.guardian.rules import actions as act
 from watchdog.instant import MS
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 STACK_SIZE: Final = 256 * 1024
 END_S: Final = 2.0
@@ -38,7 +38,9 @@ REQUIRED: Final = (
 MISSED: Final = "{why}; a frozen machine may answer beyond its lease"
 
 
-def attempt(vips: tuple[Vip, ...], tag: str, scheduling_class: str) -> "tuple[Gate | None, str]":
+def attempt(
+    vips: tuple[VipPlan, ...], tag: str, scheduling_class: str
+) -> "tuple[Gate | None, str]":
     """A new gate, closed; or None, and why this machine cannot have one."""
     why = trial(vips, tag)
     if why:
@@ -49,16 +51,16 @@ def attempt(vips: tuple[Vip, ...], tag: str, scheduling_class: str) -> "tuple[Ga
         return None, error.strerror or str(error)
 
 
-def trial(vips: tuple[Vip, ...], tag: str) -> str:
+def trial(vips: tuple[VipPlan, ...], tag: str) -> str:
     """Why the gate cannot work on this machine; empty if it can. Leaves nothing behind.
 
     It creates all chains for the loopback interface, adds a ticket and a lease, and renews the
     lease with a ticket that was added ahead. Then it tries the used ticket again, which must fail.
     """
     kinds = sorted({vip.family for vip in vips})
-    harmless = tuple(Vip(f"v{kind}", *_TRIAL_VIPS[kind], kind, "lo") for kind in kinds)
-    kernel = Kernel()
-    made = tables.Tables(ruleset.table_name(tag) + _TRIAL, harmless, kernel)
+    harmless = tuple(VipPlan(f"v{kind}", *_TRIAL_VIPS[kind], kind, "lo") for kind in kinds)
+    kernel = NftSocket()
+    made = tables.GateTables(ruleset.table_name(tag) + _TRIAL, harmless, kernel)
     try:
         made.make()
         why = made.open(1, 1, TRIAL_MS).why or made.arm(1, 1, TRIAL_MS, 2, TRIAL_MS).why
@@ -75,7 +77,7 @@ def trial(vips: tuple[Vip, ...], tag: str) -> str:
 
 def clear(tag: str) -> str:
     """Delete the tables that an earlier guardian with this tag has left. Returns the error."""
-    kernel = Kernel()
+    kernel = NftSocket()
     name = ruleset.table_name(tag)
     try:
         for table in (name, name + _TRIAL):
@@ -95,12 +97,12 @@ class Gate:
     The gate begins closed. Raises OSError if the tables cannot be created.
     """
 
-    def __init__(self, vips: tuple[Vip, ...], tag: str, scheduling_class: str) -> None:
-        self._kernel = Kernel()
-        self._tables = tables.Tables(ruleset.table_name(tag), vips, self._kernel)
+    def __init__(self, vips: tuple[VipPlan, ...], tag: str, scheduling_class: str) -> None:
+        self._kernel = NftSocket()
+        self._tables = tables.GateTables(ruleset.table_name(tag), vips, self._kernel)
         self._tables.make()
         self._class = scheduling_class
-        self._backlog = Backlog()
+        self._backlog = GateJobQueue()
         self._lock = _thread.allocate_lock()
         self._answers: deque[act.Input | str] = deque()
         """A text is the outcome of a change."""
@@ -132,11 +134,11 @@ class Gate:
         """Check that the tables are still there. GateChecked follows only if they were not."""
         self._ask(act.CheckMachine())
 
-    def change(self, vips: tuple[Vip, ...], done: Callable[[str], None]) -> None:
+    def change(self, vips: tuple[VipPlan, ...], done: Callable[[str], None]) -> None:
         """Cover these VIPs; the lease stays. `take_answers` calls `done` with the error text."""
         assert not self._changed, "two changes at once"
         self._changed.append(done)
-        self._ask(Change(vips))
+        self._ask(UpdateTables(vips))
 
     def take_answers(self, feed: Callable[[act.Input], None]) -> None:
         """Feed the answers that have come."""
@@ -154,7 +156,7 @@ class Gate:
         """Delete the tables. If the kernel takes too long they stay, and are closed soon."""
         if self._is_ended:
             return
-        self._ask(End())
+        self._ask(DeleteTables())
         self._is_ended = self._running.acquire(timeout=END_S)
         if self._is_ended:
             os.close(self._wake)
@@ -198,11 +200,11 @@ class Gate:
                 self._report(self._tables.close())
             case act.CheckMachine():
                 self._report(self._tables.check())
-            case Change(vips):
+            case UpdateTables(vips):
                 checked = self._tables.check()
                 self._report(checked)
                 self._answer(checked.why or self._tables.change(vips))
-            case End():
+            case DeleteTables():
                 self._remove()
                 return False
         return True
@@ -225,7 +227,7 @@ class Gate:
         answer = act.TicketOpened if isinstance(job, act.OpenTicket) else act.GateArmed
         self._answer(answer(job.no, job.round, not why, why))
 
-    def _report(self, outcome: tables.Outcome) -> None:
+    def _report(self, outcome: tables.GateResult) -> None:
         if outcome.is_lost:
             self._answer(act.GateChecked(False, outcome.why))
         elif outcome.remade:

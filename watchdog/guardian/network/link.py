@@ -1,4 +1,4 @@
-"""PacketSocket: announces and probes the VIPs on one interface, and reads claims of other machines.
+"""Announces and probes the VIPs on one interface, and reads claims of other machines.
 
 There is one AF_PACKET socket per interface and family. It stays open, because closing one waits for
 the kernel (RCU). The hardware address is read before each frame, because that of a bond or a bridge

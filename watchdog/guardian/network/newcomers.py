@@ -8,22 +8,22 @@ from collections.abc import Callable
 from typing import Final
 
 from watchdog import clock
-from watchdog.guardian.network.vip import Vips, missing_capabilities
+from watchdog.guardian.network.vip import VipSet, missing_capabilities
 from watchdog.instant import MS, SECOND
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 PROBES: Final = 3
 PROBE_MIN_NS: Final = 50 * MS
 """No client waits for this probe, so it gives a slow machine more time than that of an election."""
 
 
-def fault(added: tuple[Vip, ...], fresh: tuple[Vip, ...]) -> str:
+def fault(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> str:
     """Why `added` cannot be VIPs here; empty if they can. `fresh`: those with a new address."""
     missing = missing_capabilities() if added else []
     if missing:
         return f"a VIP needs {' and '.join(missing)}: grant that, and restart the daemon"
     for vip in added:
-        with contextlib.closing(Vips.unwatched((vip,))) as one:
+        with contextlib.closing(VipSet.unwatched((vip,))) as one:
             why, present = one.fault(), one.present() if vip in fresh else 0
         if why:
             return why
@@ -37,11 +37,13 @@ def fault(added: tuple[Vip, ...], fresh: tuple[Vip, ...]) -> str:
     return ""
 
 
-def conflict(vips: tuple[Vip, ...], probe_ns: int) -> str:
+def conflict(vips: tuple[VipPlan, ...], probe_ns: int) -> str:
     """Ask the network for these VIPs. Returns why they must not be taken; empty if they may."""
     readers: dict[int, Callable[[], None]] = {}
     claims: list[str] = []
-    asker = Vips(vips, readers.__setitem__, readers.__delitem__, lambda how, _: claims.append(how))
+    asker = VipSet(
+        vips, readers.__setitem__, readers.__delitem__, lambda how, _: claims.append(how)
+    )
     with contextlib.closing(asker):
         for _ in range(PROBES):
             why = asker.probe()

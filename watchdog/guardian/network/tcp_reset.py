@@ -13,7 +13,7 @@ from typing import Final
 from watchdog import tcp_sockets
 from watchdog.guardian.network.arp import checksum_of
 from watchdog.guardian.network.vip import packed_of
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 from watchdog.tcp_sockets import TcpEndpoints
 
 _HEADER: Final = struct.Struct(">HH8xHHH2x")
@@ -22,7 +22,7 @@ _BARE_ACK: Final = 0x5010
 _WINDOW: Final = 1024
 
 
-def tickle(vips: tuple[Vip, ...], records: bytes) -> None:
+def tickle(vips: tuple[VipPlan, ...], records: bytes) -> None:
     """Send each client an ACK outside of its window. Only for the holder of the VIPs.
 
     The client answers with its true sequence numbers (RFC 9293, 3.10.7.4). If this kernel does not
@@ -45,7 +45,7 @@ def tickle(vips: tuple[Vip, ...], records: bytes) -> None:
                 tcp_sockets.abort_half_open_clients(connections, scope[1])
 
 
-def abort(vips: tuple[Vip, ...], records: bytes) -> None:
+def abort(vips: tuple[VipPlan, ...], records: bytes) -> None:
     """Abort the local sockets of these connections. Only for a node without the VIPs."""
     for vip, connections in _by_vip(vips, records):
         with contextlib.suppress(OSError):
@@ -54,7 +54,9 @@ def abort(vips: tuple[Vip, ...], records: bytes) -> None:
                 tcp_sockets.abort(connection, interface)
 
 
-def _by_vip(vips: tuple[Vip, ...], records: bytes) -> Iterator[tuple[Vip, list[TcpEndpoints]]]:
+def _by_vip(
+    vips: tuple[VipPlan, ...], records: bytes
+) -> Iterator[tuple[VipPlan, list[TcpEndpoints]]]:
     connections = list(tcp_sockets.decode(records))
     for vip in vips:
         address = packed_of(vip)

@@ -1,4 +1,4 @@
-"""Vips: adds, renews and removes all VIPs of this node together, and checks that they are gone.
+"""Adds, renews and removes all VIPs of this node together, and checks that they are gone.
 
 Removal begins with the configured interfaces, without a list, because listing may fail. Then it
 checks all interfaces of the machine. Only link-local VIPs are removed from their own interface
@@ -14,43 +14,43 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from watchdog.guardian.network import arp, ipv6
-from watchdog.guardian.network.addresses import Address, Addresses, Standing, is_link_local
+from watchdog.guardian.network.addresses import Address, AddressRank, AddressSocket, is_link_local
 from watchdog.guardian.network.link import PacketSocket
 from watchdog.guardian.rules.actions import VipsAdded, VipsSwitched
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 _GONE: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
 _LOOKS_MAX: Final = 5
 _NEEDED: Final = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
 
 
-class Difference(NamedTuple):
+class VipDiff(NamedTuple):
     """Between two lists of VIPs. One with another prefix or interface is removed and added."""
 
-    added: tuple[Vip, ...]
-    removed: tuple[Vip, ...]
-    fresh: tuple[Vip, ...]
+    added: tuple[VipPlan, ...]
+    removed: tuple[VipPlan, ...]
+    fresh: tuple[VipPlan, ...]
     """Those of `added` whose address was no VIP before."""
 
 
-def difference(old: tuple[Vip, ...], new: tuple[Vip, ...]) -> Difference:
+def difference(old: tuple[VipPlan, ...], new: tuple[VipPlan, ...]) -> VipDiff:
     """What changes on the interfaces from `old` to `new`. The name of a VIP does not count."""
     added, known = _without(new, old), set(map(identity_of, old))
     fresh = tuple(vip for vip in added if identity_of(vip) not in known)
-    return Difference(added, _without(old, new), fresh)
+    return VipDiff(added, _without(old, new), fresh)
 
 
-def _without(vips: tuple[Vip, ...], others: tuple[Vip, ...]) -> tuple[Vip, ...]:
+def _without(vips: tuple[VipPlan, ...], others: tuple[VipPlan, ...]) -> tuple[VipPlan, ...]:
     nameless = {vip._replace(name="") for vip in others}
     return tuple(vip for vip in vips if vip._replace(name="") not in nameless)
 
 
-class Vips:
+class VipSet:
     """`watch` and `forget` are the loop's. `claimed`: called when another machine has a VIP."""
 
     def __init__(
         self,
-        vips: tuple[Vip, ...],
+        vips: tuple[VipPlan, ...],
         watch: Callable[[int, Callable[[], None]], None],
         forget: Callable[[int], None],
         claimed: Callable[[str, bytes], None],
@@ -60,21 +60,21 @@ class Vips:
         self._forget = forget
         self._claimed = claimed
         self._links: dict[tuple[str, int], PacketSocket] = {}
-        self._netlink = Addresses() if vips else None
+        self._netlink = AddressSocket() if vips else None
         self._put_link_locals: set[Address] = set()
         """Link-local VIPs that were added. Their interface may have been renamed since."""
         self._retired: list[PacketSocket] = []
 
     @staticmethod
-    def unwatched(vips: tuple[Vip, ...]) -> "Vips":
+    def unwatched(vips: tuple[VipPlan, ...]) -> "VipSet":
         """For a user that only looks at the addresses, or removes them."""
-        return Vips(vips, lambda *_: None, lambda _: None, lambda *_: None)
+        return VipSet(vips, lambda *_: None, lambda _: None, lambda *_: None)
 
-    def follow(self, vips: tuple[Vip, ...]) -> None:
+    def follow(self, vips: tuple[VipPlan, ...]) -> None:
         """These are the VIPs from now on. No address is added or removed."""
         self._vips = vips
         if vips and not self._netlink:
-            self._netlink = Addresses()
+            self._netlink = AddressSocket()
         for key, link in list(self._links.items()):
             addresses = self._addresses_of(key)
             with contextlib.suppress(OSError):  # then the next use opens another socket
@@ -84,14 +84,14 @@ class Vips:
             self._forget(link.fd)
             self._retired.append(self._links.pop(key))
 
-    def switch(self, vips: tuple[Vip, ...], lifetime_s: int) -> VipsSwitched:
+    def switch(self, vips: tuple[VipPlan, ...], lifetime_s: int) -> VipsSwitched:
         """Perform SwitchVips. The VIPs that stay are not touched.
 
         After a failure an old VIP may be missing. The next refresh puts it back.
         """
         added, removed, fresh = difference(self._vips, vips)
         if added and not self._netlink:
-            self._netlink = Addresses()
+            self._netlink = AddressSocket()
         tried = fresh
         why = self._add_only(fresh, lifetime_s) or self._remove_only(removed)
         if not why:
@@ -106,11 +106,11 @@ class Vips:
             return VipsSwitched(f"{why}; {left}", is_stuck=True)
         return VipsSwitched(why)
 
-    def _add_only(self, vips: tuple[Vip, ...], lifetime_s: int) -> str:
+    def _add_only(self, vips: tuple[VipPlan, ...], lifetime_s: int) -> str:
         with self._only(vips):
             return self.add(lifetime_s).why if lifetime_s else ""
 
-    def _remove_only(self, vips: tuple[Vip, ...]) -> str:
+    def _remove_only(self, vips: tuple[VipPlan, ...]) -> str:
         with self._only(_without(self._vips, vips)):
             staying = self._put_link_locals.intersection(self._configured())
         self._put_link_locals -= staying  # one may have the same address, on another interface
@@ -121,7 +121,7 @@ class Vips:
         return left and f"a VIP cannot be removed: {left}"
 
     @contextlib.contextmanager
-    def _only(self, vips: tuple[Vip, ...]) -> Iterator[None]:
+    def _only(self, vips: tuple[VipPlan, ...]) -> Iterator[None]:
         """Let the other methods act on these VIPs alone."""
         whole, self._vips = self._vips, vips
         try:
@@ -152,7 +152,7 @@ class Vips:
         return _obstacle(self._vips)
 
     @property
-    def usable(self) -> tuple[Vip, ...]:
+    def usable(self) -> tuple[VipPlan, ...]:
         """The VIPs that the kernel accepts: no IPv6 ones where IPv6 is off.
 
         A VIP that cannot work on any node must not block the others. But if all are unusable, all
@@ -180,7 +180,9 @@ class Vips:
     def refresh(self, lifetime_s: int) -> VipsAdded:
         """Renew the lifetime of all usable VIPs. A missing one is added again."""
         put_back, is_moved = [], False
-        standings: dict[int, list[Standing]] = {}  # one list per interface, because it may be long
+        standings: dict[
+            int, list[AddressRank]
+        ] = {}  # one list per interface, because it may be long
         usable = self.usable
         for vip in usable:
             try:
@@ -196,7 +198,7 @@ class Vips:
         return VipsAdded(True, "", ", ".join(put_back), _obstacle(self._vips), is_moved)
 
     def _move_behind_own(
-        self, address: Address, lifetime_s: int, seen: dict[int, list[Standing]]
+        self, address: Address, lifetime_s: int, seen: dict[int, list[AddressRank]]
     ) -> bool:
         """Add a VIP again if it comes before the machine's own addresses. True if that was done.
 
@@ -286,7 +288,7 @@ class Vips:
         return self._each_link(lambda link: link.probe())
 
     @property
-    def _kernel(self) -> Addresses:
+    def _kernel(self) -> AddressSocket:
         assert self._netlink, "no VIP is configured"
         return self._netlink
 
@@ -341,7 +343,7 @@ class Vips:
                 faults.append(_explain(key, error))
         return "; ".join(faults)
 
-    def _use_socket(self, vip: Vip, act: Callable[[PacketSocket], None]) -> None:
+    def _use_socket(self, vip: VipPlan, act: Callable[[PacketSocket], None]) -> None:
         """Try again with a new socket: the interface may have been deleted and created again."""
         try:
             act(self._link(vip))
@@ -349,7 +351,7 @@ class Vips:
             self._close(vip)
             act(self._link(vip))
 
-    def _link(self, vip: Vip) -> PacketSocket:
+    def _link(self, vip: VipPlan) -> PacketSocket:
         key = (vip.interface, vip.family)
         if key not in self._links:
             link = self._links[key] = PacketSocket(vip.interface, self._addresses_of(key))
@@ -359,7 +361,7 @@ class Vips:
     def _addresses_of(self, key: tuple[str, int]) -> list[bytes]:
         return [packed_of(vip) for vip in self._vips if (vip.interface, vip.family) == key]
 
-    def _read_claims(self, vip: Vip, link: PacketSocket) -> None:
+    def _read_claims(self, vip: VipPlan, link: PacketSocket) -> None:
         try:
             claims = link.claims()
         except OSError:
@@ -370,7 +372,7 @@ class Vips:
             detail = f"{_text(claim.packed)} is claimed by {owner} on {vip.interface}"
             self._claimed(detail, arp.key_of(claim))
 
-    def _close(self, vip: Vip) -> None:
+    def _close(self, vip: VipPlan) -> None:
         link = self._links.pop((vip.interface, vip.family), None)
         if link:
             self._forget(link.fd)
@@ -395,13 +397,13 @@ def _keeps_secondaries(interface: int) -> bool:
         return False
 
 
-def _ipv6_fault(vip: Vip) -> str:
+def _ipv6_fault(vip: VipPlan) -> str:
     """Why the kernel would refuse an IPv6 VIP on its interface; empty if it would not."""
     name = _name_of(vip) if vip.family == 6 else ""
     return ipv6.why_off(name) if name else ""  # a missing interface is another fault
 
 
-def _owner_of_port(vip: Vip) -> str:
+def _owner_of_port(vip: VipPlan) -> str:
     """The bridge or bond that takes all frames of the VIP's interface; usually none."""
     links = "/sys/class/net"
     try:
@@ -413,7 +415,7 @@ def _owner_of_port(vip: Vip) -> str:
     return next(owners, "")
 
 
-def _name_of(vip: Vip) -> str:
+def _name_of(vip: VipPlan) -> str:
     """The interface's own name, if an alternative one is configured; empty if it does not exist."""
     try:
         return socket.if_indextoname(socket.if_nametoindex(vip.interface))
@@ -421,7 +423,7 @@ def _name_of(vip: Vip) -> str:
         return ""
 
 
-def _obstacle(vips: Iterable[Vip]) -> str:
+def _obstacle(vips: Iterable[VipPlan]) -> str:
     """Why the first unusable one of these VIPs cannot be reached here; empty if all can be."""
     for vip in vips:
         if fault := _ipv6_fault(vip):
@@ -432,17 +434,17 @@ def _obstacle(vips: Iterable[Vip]) -> str:
     return ""
 
 
-def identity_of(vip: Vip) -> str:
+def identity_of(vip: VipPlan) -> str:
     """The address; with its interface if it is link-local, because each link may have that one."""
     return f"{vip.address}%{vip.interface}" if is_link_local(packed_of(vip)) else vip.address
 
 
-def packed_of(vip: Vip) -> bytes:
+def packed_of(vip: VipPlan) -> bytes:
     """The address in 4 or 16 bytes."""
     return socket.inet_pton(_family(vip), vip.address)
 
 
-def _family(vip: Vip) -> socket.AddressFamily:
+def _family(vip: VipPlan) -> socket.AddressFamily:
     return socket.AF_INET if vip.family == 4 else socket.AF_INET6
 
 
@@ -459,12 +461,12 @@ def _text(packed: bytes) -> str:
     return socket.inet_ntop(socket.AF_INET if len(packed) == 4 else socket.AF_INET6, packed)
 
 
-def _resolve(vip: Vip) -> Address:
+def _resolve(vip: VipPlan) -> Address:
     index = socket.if_nametoindex(vip.interface)
     return Address(index, _family(vip), packed_of(vip), vip.prefix)
 
 
-def _explain(vip: Vip, error: OSError) -> str:
+def _explain(vip: VipPlan, error: OSError) -> str:
     # if_nametoindex raises an error without a text, and "ENODEV" or "ENXIO" helps no operator.
     what = error.strerror or os.strerror(error.errno or 0)
     if error.errno == errno.EEXIST:
@@ -476,5 +478,5 @@ def _explain(vip: Vip, error: OSError) -> str:
     return f"{_title(vip)}: {_ipv6_fault(vip) or what}"
 
 
-def _title(vip: Vip) -> str:
+def _title(vip: VipPlan) -> str:
     return f"VIP {vip.name} {vip.address}/{vip.prefix} on {vip.interface}"

@@ -35,7 +35,7 @@ NODE_OOM_SCORE: Final = -900
 SEND_FLAGS: Final = int(socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL)
 
 
-class Handles(NamedTuple):
+class InheritedDescriptors(NamedTuple):
     """Descriptors that every node process inherits from the guardian."""
 
     plan: SealedPlan
@@ -55,7 +55,7 @@ class NodeProcess:
     def __init__(
         self,
         command: Sequence[str],
-        handles: Handles,
+        handles: InheritedDescriptors,
         account: users.Account | None,
         scheduling_class: str,
     ) -> None:
@@ -122,7 +122,7 @@ class NodeProcess:
 def _spawn(
     command: Sequence[str],
     theirs: socket.socket,
-    handles: Handles,
+    handles: InheritedDescriptors,
     account: users.Account | None,
     *,
     is_leader: bool,

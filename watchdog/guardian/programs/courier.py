@@ -12,7 +12,7 @@ import sys
 
 from watchdog import plan_feed
 from watchdog.guardian import folders
-from watchdog.guardian.log import Log
+from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.programs import children, privileged
 from watchdog.plan import PLAN_SIZE_MAX, NodePlan, parse_plan
 
@@ -20,7 +20,7 @@ from watchdog.plan import PLAN_SIZE_MAX, NodePlan, parse_plan
 def main(arguments: list[str]) -> int:
     """Returns the exit code."""
     node = parse_plan(os.pread(privileged.PLAN_FD, PLAN_SIZE_MAX, 0)).node
-    log = Log(sys.stderr.fileno(), is_json=node.log_json, node=node.name)
+    log = GuardianLog(sys.stderr.fileno(), is_json=node.log_json, node=node.name)
     if children.FEED_OPTION in arguments:
         _deliver(node, log)
     try:
@@ -32,7 +32,7 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
-def _deliver(node: NodePlan, log: Log) -> None:
+def _deliver(node: NodePlan, log: GuardianLog) -> None:
     names: list[str] = []
     fds = [privileged.PLAN_FD]
     for option, opened in privileged.open_all(node.lifecheck, log):

@@ -31,7 +31,7 @@ SEARCH_GAP_NS: Final = 50 * MS
 SEPARATOR: Final = "\t"
 
 
-class Server(NamedTuple):
+class ServerIdentity(NamedTuple):
     """A running server."""
 
     boot: str
@@ -58,19 +58,19 @@ class Server(NamedTuple):
         return text if is_clean and is_whole and len(text.encode()) <= TEXT_SIZE_MAX else ""
 
 
-def read(text: str) -> Server | None:
+def read(text: str) -> ServerIdentity | None:
     """The server in a text; None if it is none, or not of this start of the machine."""
     words = text.split(SEPARATOR)
-    if len(words) != len(Server._fields) or words[0] != _boot():
+    if len(words) != len(ServerIdentity._fields) or words[0] != _boot():
         return None
     boot, *numbers, group, folder = words
     if not all(word.isascii() and word.isdigit() for word in numbers):
         return None
     pid, start, uid, gid, group_id = map(int, numbers)
-    return Server(boot, pid, start, uid, gid, group_id, group, folder)
+    return ServerIdentity(boot, pid, start, uid, gid, group_id, group, folder)
 
 
-def identify(pid: int, owner: int, *, is_alone: bool) -> Server:
+def identify(pid: int, owner: int, *, is_alone: bool) -> ServerIdentity:
     """Everything that is needed to end the server with this postmaster. Raises OSError.
 
     `owner`: the user to whom it must belong; 0: any. `is_alone`: its cgroup may be killed.
@@ -90,13 +90,13 @@ def identify(pid: int, owner: int, *, is_alone: bool) -> Server:
     if again is None or again.start != found.start:
         raise ProcessLookupError(0, f"process {pid} has ended")
     ids = status.st_uid, status.st_gid, group_id
-    return Server(_boot(), pid, found.start, *ids, group, folder)
+    return ServerIdentity(_boot(), pid, found.start, *ids, group, folder)
 
 
-class Ender:
+class ProcessKiller:
     """Ends one server. Create it while the server runs: it holds a descriptor of the postmaster."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: ServerIdentity) -> None:
         self._server = server
         self._pidfd = _open(server.pid, server.start)
         self._killed_at = 0

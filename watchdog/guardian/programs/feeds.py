@@ -1,4 +1,4 @@
-"""Feeds: the guardian's ends of the sockets on which its children get new plans.
+"""The guardian's ends of the sockets on which its children get new plans.
 
 Each process gets a new one (`watchdog.plan_feed`). A child that sends what it may not loses its
 feed, and so counts as one that has not taken the next plan.
@@ -9,17 +9,17 @@ import socket
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.loop import EventLoop
 from watchdog.plan_feed import DRY_RUN, PACKET, RELOAD, TAKEN
 
 NODE: Final = "node"
 """The name of the node process, beside those of the helpers."""
 
 
-class Feeds:
+class PlanFeeds:
     """The feed of each child, by its name."""
 
-    def __init__(self, loop: Loop, *, is_used: bool) -> None:
+    def __init__(self, loop: EventLoop, *, is_used: bool) -> None:
         self._loop = loop
         self._is_used = is_used
         self.ends: dict[str, socket.socket] = {}

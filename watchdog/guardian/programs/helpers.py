@@ -18,18 +18,23 @@ from typing import Final, NamedTuple, assert_never
 
 from watchdog import clock
 from watchdog.guardian import ledger, scheduling
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop, Wakes
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop, WakeupTimer
 from watchdog.guardian.programs import children, processes, users
-from watchdog.guardian.programs.feeds import Feeds
+from watchdog.guardian.programs.feeds import PlanFeeds
 from watchdog.guardian.programs.hook_group import HookGroup
 from watchdog.guardian.programs.hook_start import in_group
-from watchdog.guardian.programs.keeper_desk import KeeperDesk
+from watchdog.guardian.programs.keeper_desk import KeeperHandler
 from watchdog.guardian.programs.reaper import Reaper
-from watchdog.guardian.programs.restarts import Restarts
+from watchdog.guardian.programs.restarts import RestartRunner
 from watchdog.guardian.programs.server_work import is_under_systemd
 from watchdog.guardian.rules.due import Due
-from watchdog.guardian.rules.helper_life import EXIT_REFUSED, STOP_NS, HelperLife, Order
+from watchdog.guardian.rules.helper_life import (
+    EXIT_REFUSED,
+    STOP_NS,
+    HelperAction,
+    HelperSupervisor,
+)
 from watchdog.guardian.sealed_plan import SealedPlan
 from watchdog.instant import MS, SECOND, Instant
 from watchdog.packets import (
@@ -93,7 +98,7 @@ class HelperSetup(NamedTuple):
     keeper: users.Account | None
     """The owner of the database server's data."""
     data_dir: str
-    feeds: Feeds
+    feeds: PlanFeeds
 
 
 class Helper:
@@ -102,16 +107,16 @@ class Helper:
     def __init__(
         self,
         name: str,
-        loop: Loop,
+        loop: EventLoop,
         reaper: Reaper,
-        log: Log,
-        restarts: Restarts,
-        desk: KeeperDesk,
+        log: GuardianLog,
+        restarts: RestartRunner,
+        desk: KeeperHandler,
         tag: str,
         oom_score: int,
     ) -> None:
         self.name = name
-        self.life = HelperLife()
+        self.life = HelperSupervisor()
         self.pid = 0
         self.has_cgroup = False
         self._oom_score = oom_score
@@ -138,11 +143,11 @@ class Helper:
         """Do what is due."""
         for order in self.life.look(clock.now()):
             match order:
-                case Order.START:
+                case HelperAction.START:
                     self._start(given)
-                case Order.TERMINATE:
+                case HelperAction.TERMINATE:
                     self._signal(signal.SIGTERM)
-                case Order.KILL:
+                case HelperAction.KILL:
                     self._log_fault()
                     self._signal(signal.SIGKILL)
                     self.clean()
@@ -336,11 +341,11 @@ class Helpers:
     def __init__(
         self,
         names: tuple[str, ...],
-        loop: Loop,
+        loop: EventLoop,
         reaper: Reaper,
-        log: Log,
-        restarts: Restarts,
-        desk: KeeperDesk,
+        log: GuardianLog,
+        restarts: RestartRunner,
+        desk: KeeperHandler,
         tag: str,
     ) -> None:
         self._helpers: list[Helper] = []
@@ -348,7 +353,7 @@ class Helpers:
         self._is_stopping = False
         self._reaper = reaper
         self._given: HelperSetup | None = None
-        self._wakes = Wakes(loop, self._dues, self._look)
+        self._wakes = WakeupTimer(loop, self._dues, self._look)
         self._add(names)
 
     @property

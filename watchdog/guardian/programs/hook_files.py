@@ -14,7 +14,7 @@ from watchdog import programs
 from watchdog.guardian.programs import users
 
 
-class Refusal(NamedTuple):
+class HookRefusal(NamedTuple):
     """Why a hook cannot be run. `what` follows "the hook FILE"; `advice`, `command`: remedies."""
 
     what: str
@@ -34,7 +34,7 @@ def fault(argv: tuple[str, ...], owners: set[int], account: users.Account | None
 
 def refusal(
     argv: tuple[str, ...], owners: set[int], account: users.Account | None = None
-) -> Refusal | None:
+) -> HookRefusal | None:
     """Why the hook cannot be run; None if it can.
 
     `owners`: trusted uids. `account`: the user who runs it, if not the guardian's own.
@@ -42,24 +42,24 @@ def refusal(
     path = argv[0]
     name = shlex.quote(path)
     if not os.path.isabs(path):
-        return Refusal("must be an absolute path")
+        return HookRefusal("must be an absolute path")
     try:
         real = os.path.realpath(path, strict=True)
         status = os.stat(real)
     except OSError as error:
-        return Refusal(error.strerror or str(error), "put the file there or correct [hooks]")
+        return HookRefusal(error.strerror or str(error), "put the file there or correct [hooks]")
     if not stat.S_ISREG(status.st_mode):
-        return Refusal("is not a regular file")
+        return HookRefusal("is not a regular file")
     if status.st_mode & (stat.S_ISUID | stat.S_ISGID):
-        return Refusal("is setuid or setgid", "remove that", f"chmod ug-s {name}")
+        return HookRefusal("is setuid or setgid", "remove that", f"chmod ug-s {name}")
     flaw = programs.flaw(real, through_shell=True)
     if flaw and flaw.is_fatal:
-        return Refusal(flaw.what, flaw.hint)
+        return HookRefusal(flaw.what, flaw.hint)
     if not os.access(real, os.X_OK):
-        return Refusal("is not executable", "", f"chmod +x {name}")
+        return HookRefusal("is not executable", "", f"chmod +x {name}")
     barrier = users.not_runnable(account, real) if account else ""
     if account and barrier:
-        return Refusal(f"{account.name} may not use {barrier}", f"see `ls -ld {barrier}`")
+        return HookRefusal(f"{account.name} may not use {barrier}", f"see `ls -ld {barrier}`")
     places = [real, *_parents(real), *_parents(path)]
     return next(filter(None, (_writable(place, path, owners) for place in places)), None)
 
@@ -72,14 +72,14 @@ def _parents(path: str) -> list[str]:
     return found
 
 
-def _writable(place: str, path: str, owners: set[int]) -> Refusal | None:
+def _writable(place: str, path: str, owners: set[int]) -> HookRefusal | None:
     status = os.stat(place)
     where = "" if place == path else f"{place} "
     if status.st_uid not in owners:
         what = f"{where}belongs to uid {status.st_uid}, who could change it"
-        return Refusal(what, "chown it to root")
+        return HookRefusal(what, "chown it to root")
     is_protected = stat.S_ISDIR(status.st_mode) and status.st_mode & stat.S_ISVTX
     if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not is_protected:
         what = f"{where}is writable by others than its owner"
-        return Refusal(what, "", f"chmod go-w {shlex.quote(place)}")
+        return HookRefusal(what, "", f"chmod go-w {shlex.quote(place)}")
     return None

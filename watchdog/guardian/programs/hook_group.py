@@ -1,4 +1,4 @@
-"""HookGroup: all processes that hooks, a helper or restart actions have started, to kill together.
+"""All processes that hooks, a helper or restart actions have started, to kill together.
 
 Where possible it is a cgroup v2; it needs no controller, and a daemon that forks twice stays in it.
 Otherwise the group is all descendants of the guardian, which is a subreaper then and so inherits

@@ -1,4 +1,4 @@
-"""HookOutput: writes what a hook prints to the log: the first 64 KiB or 500 lines.
+"""Writes what a hook prints to the log: the first 64 KiB or 500 lines.
 
 The pipe stays open while any process has it, or until `finish`: otherwise a service that the hook
 has started would die of SIGPIPE. Output beyond the limit is discarded in steps, without copying, so
@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.loop import EventLoop
 from watchdog.instant import MS
 
 OUTPUT_MAX: Final = 64 * 1024
@@ -29,7 +29,7 @@ SPLICE_F_NONBLOCK: Final = 2
 class HookOutput:
     """Reads `fd` until all processes have closed it, or `finish`. `line(text)` gets the lines."""
 
-    def __init__(self, fd: int, loop: Loop, line: Callable[[str], None]) -> None:
+    def __init__(self, fd: int, loop: EventLoop, line: Callable[[str], None]) -> None:
         self.is_open = True
         self._fd = fd
         self._loop = loop

@@ -1,4 +1,4 @@
-"""HookStarter: starts a hook with the configured command, its own environment, and JSON on stdin.
+"""Starts a hook with the configured command, its own environment, and JSON on stdin.
 
 The command never contains words from a packet. The file is checked before each start. The hook
 leads a session of its own, and is in its group before any code of it runs. docs/hooks.md describes
@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.guardian import scheduling
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs import hook_files, spawning, users
 from watchdog.guardian.programs.hook_group import HookGroup
 from watchdog.guardian.programs.hook_output import HookOutput
@@ -38,14 +38,14 @@ NOT_KEPT: Final = (
 )
 
 
-class Started(NamedTuple):
+class StartedHook(NamedTuple):
     """The first process of a hook. `output` is None if its output is not kept."""
 
     pid: int
     output: HookOutput | None
 
 
-class Facts(NamedTuple):
+class HookData(NamedTuple):
     """The data for a hook: the same in its environment and as JSON on stdin."""
 
     event: str
@@ -91,7 +91,7 @@ def command(
     return ["/bin/sh", "-c", JOIN, "sh", join_file, *numbers, *whose, *argv]
 
 
-def told(plan: Plan, facts: Facts) -> dict[str, str | int]:
+def told(plan: Plan, facts: HookData) -> dict[str, str | int]:
     """The JSON for a hook's stdin, as a dict."""
     return {
         "schema": 1,
@@ -113,7 +113,7 @@ def environment(said: Mapping[str, str | int]) -> dict[str, str]:
 class HookStarter:
     """Knows the user of the hooks, and keeps their output."""
 
-    def __init__(self, plan: Plan, loop: Loop, log: Log) -> None:
+    def __init__(self, plan: Plan, loop: EventLoop, log: GuardianLog) -> None:
         self._plan = plan
         self._loop = loop
         self._log = log
@@ -134,14 +134,14 @@ class HookStarter:
         return sum(output.is_open for output in self._outputs) >= OUTPUTS_MAX
 
     def start(
-        self, argv: tuple[str, ...], facts: Facts, group: HookGroup, oom_score: int = 0
+        self, argv: tuple[str, ...], facts: HookData, group: HookGroup, oom_score: int = 0
     ) -> int:
         """Start a hook and return its pid. Its output is read while it is open. Raises OSError."""
         return self.begin(argv, facts, group, oom_score).pid
 
     def begin(
-        self, argv: tuple[str, ...], facts: Facts, group: HookGroup, oom_score: int = 0
-    ) -> Started:
+        self, argv: tuple[str, ...], facts: HookData, group: HookGroup, oom_score: int = 0
+    ) -> StartedHook:
         """As `start`, for a caller that ends the output itself because nothing lasting is left."""
         why = self.fault(argv)
         if why:
@@ -157,7 +157,7 @@ class HookStarter:
         finally:
             os.close(stdout)
         scheduling.apply_to_hook(pid, self._plan.node.scheduling)
-        return Started(pid, None if output is None else self._capture(output, facts.event))
+        return StartedHook(pid, None if output is None else self._capture(output, facts.event))
 
     def _pipe(self, event: str) -> tuple[int | None, int]:
         """Our end of the output, and the hook's. Each open pipe needs a place in the loop."""
@@ -166,7 +166,7 @@ class HookStarter:
             return None, os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
         return os.pipe2(os.O_CLOEXEC)
 
-    def _spawn(self, words: list[str], facts: Facts, stdout: int) -> int:
+    def _spawn(self, words: list[str], facts: HookData, stdout: int) -> int:
         stdin, feed = os.pipe2(os.O_CLOEXEC)
         said = told(self._plan, facts)
         try:

@@ -1,4 +1,4 @@
-"""Hooks: runs the hooks, and other programs that must end with the tenure ("guests").
+"""Runs the hooks, and other programs that must end with the tenure ("guests").
 
 The deadline decides when a hook starts and when it is killed. A hook has ended when its first
 process ends. Processes that it leaves running stay in its group and keep its output pipe; those of
@@ -15,12 +15,12 @@ from collections.abc import Callable
 from typing import Final
 
 from watchdog import clock
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop, Wakes
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop, WakeupTimer
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.hook_group import HookGroup
 from watchdog.guardian.programs.hook_output import HookOutput
-from watchdog.guardian.programs.hook_start import Facts, HookStarter
+from watchdog.guardian.programs.hook_start import HookData, HookStarter
 from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.rules.actions import HookExited, HookKind, HooksKilled, Input, StartHook
 from watchdog.guardian.rules.due import Due
@@ -37,15 +37,15 @@ CLOSING_LOOKS_MAX: Final = 200
 CLOSING_PAUSE_S: Final = 0.005
 
 
-class Hooks:
+class HookRunner:
     """`feed` takes the answers for the deadline. `is_spared(pid)`: a child that is no hook."""
 
     def __init__(
         self,
         plan: Plan,
-        loop: Loop,
+        loop: EventLoop,
         reaper: Reaper,
-        log: Log,
+        log: GuardianLog,
         feed: Callable[[Input], None],
         starter: HookStarter,
         is_spared: Callable[[int], bool],
@@ -68,7 +68,7 @@ class Hooks:
         self._notify_pid = 0
         self._notify_output: HookOutput | None = None
         self._notify_due: Due | None = None
-        self._notify_wakes = Wakes(loop, self._notify_dues, self._time_out)
+        self._notify_wakes = WakeupTimer(loop, self._notify_dues, self._time_out)
         self._notifies: deque[tuple[str, Notify]] = deque(maxlen=NOTIFIES_MAX)
         self._group = HookGroup(
             f"quorumdog-hooks-{tag}", self._is_no_hook, is_used=policy_of(plan).has_hooks
@@ -113,7 +113,7 @@ class Hooks:
         plan = self._plan.group.hooks
         is_up = order.kind is HookKind.ESCALATION
         argv = plan.escalation if is_up else plan.de_escalation
-        facts = Facts(order.kind.value, order.epoch, order.bound_ns // MS, order.reason)
+        facts = HookData(order.kind.value, order.epoch, order.bound_ns // MS, order.reason)
         try:
             pid = self._starter.start(argv, facts, self._group)
         except OSError as error:
@@ -170,7 +170,9 @@ class Hooks:
         self._is_scan_due = False
         self.look()
 
-    def run_guest(self, argv: tuple[str, ...], facts: Facts, ended: Callable[[int], None]) -> int:
+    def run_guest(
+        self, argv: tuple[str, ...], facts: HookData, ended: Callable[[int], None]
+    ) -> int:
         """Start another program that must end with the tenure. Returns its pid. Raises OSError."""
         pid = self._starter.start(argv, facts, self._group)
         self._guests.add(pid)
@@ -239,7 +241,7 @@ class Hooks:
         event, packet = self._notifies.popleft()
         old, new, old_coordinator, new_coordinator, epoch, reason = packet
         bound_ns = self._plan.group.timing.escalation_timeout_ns
-        facts = Facts(
+        facts = HookData(
             event,
             epoch,
             bound_ns // MS,

@@ -1,4 +1,4 @@
-"""KeeperDesk: takes the requests of the keeper, which has the rights of the data's owner only.
+"""Takes the requests of the keeper, which has the rights of the data's owner only.
 
 Each request has a ticket, and is answered once. Nothing here may wait.
 """
@@ -6,7 +6,7 @@ Each request has a ticket, and is answered once. Nothing here may wait.
 from collections.abc import Callable
 from typing import assert_never
 
-from watchdog.guardian.programs.server_work import ServerWork
+from watchdog.guardian.programs.server_work import AdminLauncher
 from watchdog.packets import (
     PromotionWanted,
     RequestEnded,
@@ -19,10 +19,10 @@ from watchdog.packets import (
 Answer = Callable[[RequestEnded], None]
 
 
-class KeeperDesk:
+class KeeperHandler:
     """`name_server` stores which server must end with the tenure, and returns an error text."""
 
-    def __init__(self, name_server: Callable[[ServerFound], str], work: ServerWork) -> None:
+    def __init__(self, name_server: Callable[[ServerFound], str], work: AdminLauncher) -> None:
         self._name_server = name_server
         self._work = work
         self.allow_vips: Callable[[int], None] = lambda _: None

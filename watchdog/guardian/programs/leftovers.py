@@ -1,4 +1,4 @@
-"""Leftovers: finds and kills processes of a guardian's hooks from another process.
+"""Finds and kills processes of a guardian's hooks from another process.
 
 The sentinel and the next guardian use it; they are no ancestors of these processes. The hooks'
 cgroup is emptied, if there is one. Processes outside of it (just started, or there is no cgroup)
@@ -23,7 +23,7 @@ RESCAN_NS: Final = SECOND
 HELPERS_MAX: Final = 8
 
 
-class Leftovers:
+class OrphanKiller:
     """`mark` and `guardian` (a pid) are those of the guardian that has started the hooks."""
 
     def __init__(self, plan: Plan, tag: str, mark: int, guardian: int) -> None:

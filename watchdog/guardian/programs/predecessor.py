@@ -17,7 +17,7 @@ EARLIER: Final = "sentinel"
 SIZE_MAX: Final = 4096
 
 
-class Note(NamedTuple):
+class RunRecord(NamedTuple):
     """The mark of all processes. Guardian and sentinel are given by pid and start time, or 0."""
 
     mark: int
@@ -48,12 +48,12 @@ def write(run_dir: str, data_dir: str, mark: int, sentinel: int) -> None:
     os.rename(path + ".new", path)
 
 
-def read(run_dir: str, data_dir: str) -> Note | None:
+def read(run_dir: str, data_dir: str) -> RunRecord | None:
     """The note of a dead guardian of this data directory. Only for the holder of its lock."""
-    numbers = _numbers(file_of(run_dir, data_dir), len(Note._fields))
+    numbers = _numbers(file_of(run_dir, data_dir), len(RunRecord._fields))
     if not numbers:
         return _read_earlier(run_dir)
-    note = Note(*numbers)
+    note = RunRecord(*numbers)
     return None if processes.lives(note.guardian, note.guardian_start) else note
 
 
@@ -72,14 +72,14 @@ def living_earlier(run_dir: str) -> int:
     return found.parent if found and is_there else 0
 
 
-def _read_earlier(run_dir: str) -> Note | None:
+def _read_earlier(run_dir: str) -> RunRecord | None:
     numbers = _numbers(os.path.join(run_dir, EARLIER), 3)
     if not numbers or living_earlier(run_dir):
         return None
     pid, start, mark = numbers
     with contextlib.suppress(OSError):
         os.unlink(os.path.join(run_dir, EARLIER))
-    return Note(mark, 0, 0, pid, start)
+    return RunRecord(mark, 0, 0, pid, start)
 
 
 def _numbers(path: str, count: int) -> list[int]:

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Final
 
 from watchdog.guardian import libc
-from watchdog.guardian.log import Log
+from watchdog.guardian.log import GuardianLog
 from watchdog.plan import PLAN_SIZE_MAX, LifecheckPlan, parse_plan
 
 PLAN_FD: Final = 3
@@ -52,7 +52,7 @@ CPUS_MAX: Final = 1024
 def main(argv: list[str]) -> int:
     """Open everything, and become `argv`. Returns only on an error."""
     node = parse_plan(os.pread(PLAN_FD, PLAN_SIZE_MAX, 0)).node
-    log = Log(sys.stderr.fileno(), is_json=node.log_json, node=node.name)
+    log = GuardianLog(sys.stderr.fileno(), is_json=node.log_json, node=node.name)
     words = [*_without_key(argv), *_arguments(node.lifecheck, log)]
     try:
         os.execv(words[0], words)
@@ -70,7 +70,7 @@ def _without_key(argv: list[str]) -> list[str]:
     return argv[:place] + argv[place + 2 :]
 
 
-def open_all(lifecheck: LifecheckPlan, log: Log) -> list[tuple[str, list[int]]]:
+def open_all(lifecheck: LifecheckPlan, log: GuardianLog) -> list[tuple[str, list[int]]]:
     """Open what the plan needs. Returns the descriptors for each option of lifecheck."""
     kinds = {probe.kind for check in lifecheck.checks for probe in check.probes}
     wanted = set(lifecheck.accelerators) if "process" in kinds else set[str]()
@@ -88,7 +88,7 @@ def open_all(lifecheck: LifecheckPlan, log: Log) -> list[tuple[str, list[int]]]:
     return opened
 
 
-def _arguments(lifecheck: LifecheckPlan, log: Log) -> list[str]:
+def _arguments(lifecheck: LifecheckPlan, log: GuardianLog) -> list[str]:
     """Arguments that name the opened descriptors."""
     opened = open_all(lifecheck, log)
     for fd in (fd for _, fds in opened for fd in fds):
@@ -97,7 +97,7 @@ def _arguments(lifecheck: LifecheckPlan, log: Log) -> list[str]:
     return [word for pair in pairs for word in pair]
 
 
-def _try(what: str, opening: Callable[[], list[int]], log: Log) -> list[int]:
+def _try(what: str, opening: Callable[[], list[int]], log: GuardianLog) -> list[int]:
     try:
         return opening()
     except OSError as error:

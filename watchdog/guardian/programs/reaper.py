@@ -1,4 +1,4 @@
-"""Reaper: waits for children that have ended, and calls the function that was registered for them.
+"""Waits for children that have ended, and calls the function that was registered for them.
 
 Only this file calls waitpid for any child, so that no zombie stays. If the guardian is a subreaper,
 that includes orphans of hooks, for which no function is registered.

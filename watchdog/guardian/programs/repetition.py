@@ -1,4 +1,4 @@
-"""Repetition: runs the escalation hook again after a VIP was added again, to restore its routes.
+"""Runs the escalation hook again after a VIP was added again, to restore its routes.
 
 The VIPs stay, whatever the outcome. What the first run has left running goes on, and a failure is
 only an alarm. The run is a guest of the hooks' group, so it ends before the de-escalation hook
@@ -8,19 +8,23 @@ begins. One runs at a time; requests in the meantime cause one more run (docs/ho
 from collections.abc import Callable
 
 from watchdog import clock
-from watchdog.guardian.loop import Loop, Wakes
-from watchdog.guardian.programs.hook_start import Facts
-from watchdog.guardian.programs.hooks import Hooks, explain, kill_session
+from watchdog.guardian.loop import EventLoop, WakeupTimer
+from watchdog.guardian.programs.hook_start import HookData
+from watchdog.guardian.programs.hooks import HookRunner, explain, kill_session
 from watchdog.guardian.rules.actions import HookKind, HookRepeated, Input, RepeatHook
 from watchdog.guardian.rules.due import Due
 from watchdog.instant import MS
 
 
-class Repetition:
+class HookRepeater:
     """`is_settled()`: whether programs that must end with the tenure may start now."""
 
     def __init__(
-        self, argv: tuple[str, ...], loop: Loop, hooks: Hooks, feed: Callable[[Input], None]
+        self,
+        argv: tuple[str, ...],
+        loop: EventLoop,
+        hooks: HookRunner,
+        feed: Callable[[Input], None],
     ) -> None:
         self.is_settled: Callable[[], bool] = bool
         self._argv = argv
@@ -29,7 +33,9 @@ class Repetition:
         self._pid = 0
         self._kill_at: Due | None = None
         self._next: RepeatHook | None = None
-        self._wakes = Wakes(loop, lambda: [self._kill_at] if self._kill_at else [], self._look)
+        self._wakes = WakeupTimer(
+            loop, lambda: [self._kill_at] if self._kill_at else [], self._look
+        )
 
     def follow(self, argv: tuple[str, ...]) -> None:
         """Run another escalation hook from now on; empty: none."""
@@ -43,7 +49,7 @@ class Repetition:
             self._next = order
             return
         bound_ns = order.bound_ns
-        facts = Facts(HookKind.ESCALATION.value, order.epoch, bound_ns // MS, order.reason)
+        facts = HookData(HookKind.ESCALATION.value, order.epoch, bound_ns // MS, order.reason)
         try:
             self._pid = self._hooks.run_guest(self._argv, facts, self._on_exited)
         except OSError as error:

@@ -1,4 +1,4 @@
-"""Restarts: runs the restart action of a check when lifecheck asks for it.
+"""Runs the restart action of a check when lifecheck asks for it.
 
 Lifecheck only names the check; command, timeout and count come from the guardian's own plan. An
 action of an `always` check may start a service that outlives the tenure, so it has a group of its
@@ -10,12 +10,12 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from watchdog import clock
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop, Wakes
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop, WakeupTimer
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.hook_group import HookGroup
-from watchdog.guardian.programs.hook_start import Facts, HookStarter
-from watchdog.guardian.programs.hooks import Hooks, explain, kill_session
+from watchdog.guardian.programs.hook_start import HookData, HookStarter
+from watchdog.guardian.programs.hooks import HookRunner, explain, kill_session
 from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.rules.due import Due
 from watchdog.guardian.rules.restart_limit import RestartLimit
@@ -35,16 +35,16 @@ class _Running(NamedTuple):
     kill_at: Due
 
 
-class Restarts:
+class RestartRunner:
     """`is_settled()`: whether programs that must end with the tenure may start now."""
 
     def __init__(
         self,
         plan: Plan,
-        loop: Loop,
+        loop: EventLoop,
         reaper: Reaper,
-        log: Log,
-        hooks: Hooks,
+        log: GuardianLog,
+        hooks: HookRunner,
         starter: HookStarter,
         tag: str,
     ) -> None:
@@ -65,7 +65,7 @@ class Restarts:
         self._is_stopping = False
         self._group_name = f"quorumdog-restart-{tag}"
         self._group = HookGroup(self._group_name, lambda _: True, is_used=False)
-        self._wakes = Wakes(loop, self._dues, self._look)
+        self._wakes = WakeupTimer(loop, self._dues, self._look)
         self.take_plan(plan)
 
     def take_plan(self, plan: Plan) -> None:
@@ -139,7 +139,7 @@ class Restarts:
     def _start(self, check: CheckPlan, ticket: int) -> str:
         now = clock.now()
         self._limits[check.name].begin(now)
-        facts = Facts(
+        facts = HookData(
             EVENT,
             epoch=self.epoch(),
             deadline_ms=check.on_fail.timeout_ms,
@@ -160,7 +160,7 @@ class Restarts:
         self._wakes.arm()
         return ""
 
-    def _spawn(self, check: CheckPlan, facts: Facts) -> int:
+    def _spawn(self, check: CheckPlan, facts: HookData) -> int:
         def ended(code: int) -> None:
             self._on_exited(check.name, code)
 

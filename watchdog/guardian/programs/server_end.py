@@ -1,4 +1,4 @@
-"""ServerEnd: knows which database server must end with the tenure, and ends it.
+"""Knows which database server must end with the tenure, and ends it.
 
 The keeper names the server while it runs. It may be dead or hang when the tenure ends.
 """
@@ -6,11 +6,11 @@ The keeper names the server while it runs. It may be dead or hang when the tenur
 from collections.abc import Callable
 from typing import Final
 
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs import database
-from watchdog.guardian.programs.database import Ender
-from watchdog.guardian.rules.actions import Input, ServerEnded, ServerNamed
+from watchdog.guardian.programs.database import ProcessKiller
+from watchdog.guardian.rules.actions import Input, ServerKilled, ServerRegistered
 from watchdog.instant import MS
 from watchdog.packets import ServerFound
 
@@ -18,10 +18,10 @@ LOOK_NS: Final = 2 * MS
 """Pause between two looks at what was killed. The kernel reports no end of all."""
 
 
-class ServerEnd:
+class PostgresTerminator:
     """`feed` takes the inputs for the deadline."""
 
-    def __init__(self, loop: Loop, log: Log, feed: Callable[[Input], None]) -> None:
+    def __init__(self, loop: EventLoop, log: GuardianLog, feed: Callable[[Input], None]) -> None:
         self.owner = 0
         """The user whose servers the keeper may name; 0: any."""
         self.store: Callable[[str], None] = lambda _: None
@@ -29,7 +29,7 @@ class ServerEnd:
         self._loop = loop
         self._log = log
         self._feed = feed
-        self._enders: dict[str, Ender | None] = {}
+        self._enders: dict[str, ProcessKiller | None] = {}
         self._ending = ""
         self._is_waiting = False
 
@@ -49,18 +49,18 @@ class ServerEnd:
             text = server.text
             if not text:
                 return f"its paths are too long, or have odd characters: {server.folder!r}"
-            self._enders[text] = Ender(server)
+            self._enders[text] = ProcessKiller(server)
         for other in self._enders.keys() - {text, self._ending}:
             self._forget(other)
         self.store(text)
-        self._feed(ServerNamed(text))
+        self._feed(ServerRegistered(text))
         return ""
 
     def end(self, text: str) -> None:
         """Kill the server, also one that an earlier guardian has stored. ServerEnded follows."""
         if text != self._ending:
             self._ending = text
-            self._enders.setdefault(text, Ender.of(text))
+            self._enders.setdefault(text, ProcessKiller.of(text))
         self._look()
 
     def _look(self) -> None:
@@ -74,7 +74,7 @@ class ServerEnd:
             return
         ended, self._ending = self._ending, ""
         self._forget(ended)
-        self._feed(ServerEnded(ended))
+        self._feed(ServerKilled(ended))
 
     def _wait(self) -> None:
         if not self._is_waiting:

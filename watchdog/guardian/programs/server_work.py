@@ -1,4 +1,4 @@
-"""ServerWork: starts the program that works on the database server, for the keeper.
+"""Starts the program that works on the database server, for the keeper.
 
 The keeper chooses one of four orders and a node.  All other words come from the plan or the node
 process.  Under systemd the program runs in a unit of its own, because the guardian's unit may not
@@ -12,7 +12,7 @@ from typing import Final
 
 from watchdog import clock
 from watchdog.guardian import scheduling
-from watchdog.guardian.log import Log
+from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.programs import children, processes
 from watchdog.guardian.programs.hook_group import HookGroup
 from watchdog.guardian.programs.hook_start import in_group
@@ -42,10 +42,10 @@ CLOSE_PAUSE_S: Final = 0.005
 Answer = Callable[[RequestEnded], None]
 
 
-class ServerWork:
+class AdminLauncher:
     """Used with `failover = "auto"`."""
 
-    def __init__(self, plan: Plan, reaper: Reaper, log: Log, tag: str) -> None:
+    def __init__(self, plan: Plan, reaper: Reaper, log: GuardianLog, tag: str) -> None:
         self._plan = plan
         self._reaper = reaper
         self._log = log

@@ -1,4 +1,4 @@
-"""ServicesEnd: permits services for one tenure, and kills them when it ends.
+"""Permits services for one tenure, and kills them when it ends.
 
 For the deadline they are a server, as a database is. It needs no help from the service runner,
 except for the services whose stop is owed (`service_groups`).
@@ -6,19 +6,19 @@ except for the services whose stop is owed (`service_groups`).
 
 from collections.abc import Callable
 
-from watchdog.guardian.log import Log
-from watchdog.guardian.loop import Loop
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs.server_end import LOOK_NS
 from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
-from watchdog.guardian.rules.actions import Input, ServerEnded, VipsAdded
+from watchdog.guardian.rules.actions import Input, ServerKilled, VipsAdded
 from watchdog.plan import Plan
 
 
-class ServicesEnd:
+class ServiceTerminator:
     """`feed` takes the inputs for the deadline."""
 
     def __init__(
-        self, plan: Plan, loop: Loop, log: Log, feed: Callable[[Input], None], tag: str
+        self, plan: Plan, loop: EventLoop, log: GuardianLog, feed: Callable[[Input], None], tag: str
     ) -> None:
         self.name = PREFIX + tag
         self.is_ending = False
@@ -54,7 +54,7 @@ class ServicesEnd:
             self._is_waiting = True
             self._loop.call_in(LOOK_NS, lambda: self._look_again(name))
         elif not self.is_ending and not self.is_stop_owed:
-            self._feed(ServerEnded(name))
+            self._feed(ServerKilled(name))
 
     def close(self) -> None:
         """Remove the cgroups that are not needed any more."""

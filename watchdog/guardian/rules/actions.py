@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from watchdog.guardian.rules.policy import Policy
 from watchdog.instant import Instant
-from watchdog.packets import ArmWill, Notify, ToGuardian, ToNode
+from watchdog.packets import ArmExitRelease, Notify, ToGuardian, ToNode
 
 
 class HookKind(Enum):
@@ -22,7 +22,7 @@ class HookKind(Enum):
     DE_ESCALATION = "de_escalation"
 
 
-class Ledger(NamedTuple):
+class LedgerRecord(NamedTuple):
     """The guardian's own durable record. `dirty`: a de-escalation hook still has to run."""
 
     last_epoch: int
@@ -34,15 +34,15 @@ class Ledger(NamedTuple):
 # --- inputs
 
 
-class Started(NamedTuple):
+class GuardianStarted(NamedTuple):
     """The first input. The locks are held, and no node process of this data directory is alive."""
 
 
-class Ticked(NamedTuple):
+class TimerFired(NamedTuple):
     """The timer for `next_deadline` fired. It may be early or late."""
 
 
-class Stalled(NamedTuple):
+class TimerLate(NamedTuple):
     """As Ticked, but this process woke up `late_ms` late; the hypervisor took `stolen_ms`."""
 
     late_ms: int
@@ -122,7 +122,7 @@ class HooksKilled(NamedTuple):
     ticket: int
 
 
-class ServerNamed(NamedTuple):
+class ServerRegistered(NamedTuple):
     """The keeper has named the primary on this machine, which must end when this node goes off.
 
     Empty: the server that runs now is a standby, which may go on.
@@ -143,7 +143,7 @@ class VipsAllowed(NamedTuple):
     epoch: int
 
 
-class ServerEnded(NamedTuple):
+class ServerKilled(NamedTuple):
     """Answer to EndServer: no process of this server is alive any more."""
 
     server: str
@@ -235,7 +235,7 @@ class StopRequested(NamedTuple):
     """SIGTERM: stop in order. A second one kills the node process."""
 
 
-class ChangeAsked(NamedTuple):
+class PlanChangeRequested(NamedTuple):
     """A new plan shall be taken; no other change is in progress. The VIPs are given in words."""
 
     policy: Policy
@@ -245,7 +245,7 @@ class ChangeAsked(NamedTuple):
     """Add a VIP even if another machine answers for it."""
 
 
-class Covered(NamedTuple):
+class VipsProtected(NamedTuple):
     """Answer to Cover. `why`: the error, if it failed. The first VIP may have brought a gate."""
 
     why: str
@@ -266,16 +266,16 @@ class VipsSwitched(NamedTuple):
     """It failed, and an added VIP could not be removed again. RemoveVips includes that one."""
 
 
-class Uncovered(NamedTuple):
+class VipsUnprotected(NamedTuple):
     """Answer to Uncover."""
 
 
-ChangeAnswer = Covered | AddedVipsProbed | VipsSwitched | Uncovered
+ChangeAnswer = VipsProtected | AddedVipsProbed | VipsSwitched | VipsUnprotected
 
 Input = (
-    Started
-    | Ticked
-    | Stalled
+    GuardianStarted
+    | TimerFired
+    | TimerLate
     | FromNode
     | NodeStarted
     | NodeClosed
@@ -286,8 +286,8 @@ Input = (
     | HookExited
     | HookRepeated
     | HooksKilled
-    | ServerNamed
-    | ServerEnded
+    | ServerRegistered
+    | ServerKilled
     | PromotionAnnounced
     | VipsAllowed
     | HooksChecked
@@ -302,7 +302,7 @@ Input = (
     | WatchdogFailed
     | VipClaimed
     | StopRequested
-    | ChangeAsked
+    | PlanChangeRequested
     | ChangeAnswer
 )
 
@@ -310,7 +310,7 @@ Input = (
 # --- actions
 
 
-class Tell(NamedTuple):
+class SendToNode(NamedTuple):
     """Write a packet to the node process, before its next packet is read."""
 
     packet: ToNode
@@ -319,7 +319,7 @@ class Tell(NamedTuple):
 class SaveLedger(NamedTuple):
     """Write the record to disk, without blocking the loop. At most one save is in progress."""
 
-    ledger: Ledger
+    ledger: LedgerRecord
 
 
 class OpenTicket(NamedTuple):
@@ -428,7 +428,7 @@ class PermitServices(NamedTuple):
     epoch: int
 
 
-class EndServer(NamedTuple):
+class KillServer(NamedTuple):
     """SIGKILL every process of this database server. It may be repeated.
 
     A server that was ended in order has none, and the one that was started after it is spared.
@@ -457,10 +457,10 @@ class RunNotify(NamedTuple):
     event: str = "state_change"
 
 
-class SendWill(NamedTuple):
+class SendExitRelease(NamedTuple):
     """Send one copy of the sealed will to every peer."""
 
-    will: ArmWill
+    will: ArmExitRelease
 
 
 class StartNode(NamedTuple):
@@ -484,21 +484,21 @@ class WriteLog(NamedTuple):
     text: str
 
 
-class Alarm(NamedTuple):
+class RaiseAlarm(NamedTuple):
     """Raise an alarm: an operator must look at it."""
 
     name: str
     text: str
 
 
-class Exit(NamedTuple):
+class ExitGuardian(NamedTuple):
     """End the guardian. This is always the last action."""
 
     code: int
     why: str
 
 
-class Cover(NamedTuple):
+class ProtectVips(NamedTuple):
     """Have all backstops cover the VIPs of the new plan, beside those of the old one."""
 
 
@@ -515,24 +515,26 @@ class SwitchVips(NamedTuple):
     lifetime_s: int
 
 
-class TakePlan(NamedTuple):
+class ApplyPlan(NamedTuple):
     """Use the new plan from now on, also for hooks."""
 
 
-class Uncover(NamedTuple):
+class UnprotectVips(NamedTuple):
     """Have the backstops cover only the VIPs of the valid plan. The others are confirmed gone."""
 
 
-class AnswerChange(NamedTuple):
+class ReplyToPlanChange(NamedTuple):
     """Answer ChangeAsked. `why` it was refused; empty if the new plan is valid."""
 
     why: str
 
 
-ChangeAction = Cover | ProbeAddedVips | SwitchVips | TakePlan | Uncover | AnswerChange
+ChangeAction = (
+    ProtectVips | ProbeAddedVips | SwitchVips | ApplyPlan | UnprotectVips | ReplyToPlanChange
+)
 
 Action = (
-    Tell
+    SendToNode
     | SaveLedger
     | OpenTicket
     | ArmGate
@@ -550,17 +552,17 @@ Action = (
     | StartHook
     | RepeatHook
     | KillHooks
-    | EndServer
+    | KillServer
     | PermitServices
     | CheckHooks
     | ProbeVips
     | RunNotify
-    | SendWill
+    | SendExitRelease
     | StartNode
     | KillNode
     | TerminateNode
     | WriteLog
-    | Alarm
-    | Exit
+    | RaiseAlarm
+    | ExitGuardian
     | ChangeAction
 )

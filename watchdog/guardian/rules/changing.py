@@ -1,4 +1,4 @@
-"""Changing: the order in which a running guardian takes a plan with other VIPs or hooks.
+"""The order in which a running guardian takes a plan with other VIPs or hooks.
 
 First all backstops cover the old and the new VIPs. Then the addresses are switched in one action,
 while this node is on or off, never on its way between the two. Only after that the backstops
@@ -12,14 +12,14 @@ from typing import Final, assert_never
 
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.due import Due
-from watchdog.guardian.rules.holding import Holding, Phase
+from watchdog.guardian.rules.holding import ClaimPhase, ClaimState
 from watchdog.instant import SECOND, Instant
 
 LIMIT_NS: Final = 10 * SECOND
 """After this time a change is answered, even if a disk or the kernel still hangs."""
 
 
-class Step(Enum):
+class PlanTransitionStep(Enum):
     """What a change waits for, in words for the operator."""
 
     COVERING = "the data directory, the user database or nf_tables"
@@ -31,26 +31,26 @@ class Step(Enum):
     DONE = "nothing"
 
 
-class Changing:
+class PlanTransition:
     """One change. Its actions go to the `out` of `holding`."""
 
-    def __init__(self, asked: act.ChangeAsked, holding: Holding, now: Instant) -> None:
+    def __init__(self, asked: act.PlanChangeRequested, holding: ClaimState, now: Instant) -> None:
         self._asked = asked
         self._holding = holding
         self._out = holding.out
-        self._step = Step.COVERING
+        self._step = PlanTransitionStep.COVERING
         self._answer_by: Due | None = Due(now, LIMIT_NS)
         self._refusal = ""
         self._has_gate = False
         self._is_armed = False
         """The gate has got a lease since it was changed. A new table has none before that."""
         self._must_probe = bool(asked.added) and not asked.takeover
-        self._out.append(act.Cover())
+        self._out.append(act.ProtectVips())
 
     @property
     def is_done(self) -> bool:
         """True when the next change may begin."""
-        return self._step is Step.DONE
+        return self._step is PlanTransitionStep.DONE
 
     @property
     def dues(self) -> list[Due]:
@@ -60,15 +60,15 @@ class Changing:
     def take(self, event: act.ChangeAnswer) -> None:
         """Process the answer to the last action."""
         match event:
-            case act.Covered(why, has_gate):
+            case act.VipsProtected(why, has_gate):
                 self._has_gate, self._is_armed = has_gate, False
-                self._step, self._refusal = Step.WAITING, self._refusal or why
+                self._step, self._refusal = PlanTransitionStep.WAITING, self._refusal or why
             case act.AddedVipsProbed(why):
-                self._step, self._refusal = Step.WAITING, self._refusal or why
+                self._step, self._refusal = PlanTransitionStep.WAITING, self._refusal or why
             case act.VipsSwitched():
                 self._on_switched(event)
-            case act.Uncovered():
-                self._step = Step.DONE
+            case act.VipsUnprotected():
+                self._step = PlanTransitionStep.DONE
                 self._answer()
             case _:
                 assert_never(event)
@@ -79,21 +79,25 @@ class Changing:
 
     def look(self, now: Instant, *, is_stopping: bool) -> None:
         """Take the next step, if it is possible now."""
-        if self._answer_by and self._answer_by.is_past(now) and self._step is not Step.SWITCHING:
-            if self._step is not Step.UNCOVERING:
+        if (
+            self._answer_by
+            and self._answer_by.is_past(now)
+            and self._step is not PlanTransitionStep.SWITCHING
+        ):
+            if self._step is not PlanTransitionStep.UNCOVERING:
                 waited = f"waited {LIMIT_NS // SECOND} s for {self._step.value}"
                 self._refusal = self._refusal or f"{waited}; see the log, then try again"
             self._answer()
-        if self._step not in (Step.WAITING, Step.ARMING):
+        if self._step not in (PlanTransitionStep.WAITING, PlanTransitionStep.ARMING):
             return
         if is_stopping:
             self._refusal = self._refusal or "the daemon is being stopped"
         if self._refusal:
-            self._begin(Step.UNCOVERING, act.Uncover())
-        elif self._holding.phase in (Phase.OFF, Phase.ON):
+            self._begin(PlanTransitionStep.UNCOVERING, act.UnprotectVips())
+        elif self._holding.phase in (ClaimPhase.OFF, ClaimPhase.ON):
             self._go_on()
         else:
-            self._step = Step.WAITING
+            self._step = PlanTransitionStep.WAITING
 
     def _go_on(self) -> None:
         holding, new = self._holding, self._asked.policy
@@ -106,24 +110,24 @@ class Changing:
             has_gate=self._has_gate,
         )
         holding.follow(wider)
-        is_adding = holding.phase is Phase.ON and bool(self._asked.added)
+        is_adding = holding.phase is ClaimPhase.ON and bool(self._asked.added)
         if is_adding and self._must_probe:
             self._must_probe = False
-            self._begin(Step.PROBING, act.ProbeAddedVips())
+            self._begin(PlanTransitionStep.PROBING, act.ProbeAddedVips())
         elif is_adding and self._has_gate and not self._is_armed:
-            self._step = Step.ARMING
+            self._step = PlanTransitionStep.ARMING
         else:
-            self._begin(Step.SWITCHING, act.SwitchVips(holding.lifetime_s))
+            self._begin(PlanTransitionStep.SWITCHING, act.SwitchVips(holding.lifetime_s))
 
     def _on_switched(self, switched: act.VipsSwitched) -> None:
         self._refusal = switched.why
         if switched.is_stuck:  # the guardian ends; until then the backstops cover all VIPs
-            self._step = Step.UNCOVERING
+            self._step = PlanTransitionStep.UNCOVERING
             self._answer()
             return
         if not switched.why:
             self._take_plan()
-        self._begin(Step.UNCOVERING, act.Uncover())
+        self._begin(PlanTransitionStep.UNCOVERING, act.UnprotectVips())
 
     def _take_plan(self) -> None:
         holding, new = self._holding, self._asked.policy
@@ -135,18 +139,18 @@ class Changing:
             is_hook_first=new.is_hook_first,
         )
         holding.follow(policy)
-        self._out.append(act.TakePlan())
+        self._out.append(act.ApplyPlan())
         parts = (("added", self._asked.added), ("removed", self._asked.removed))
         text = "; ".join(f"{word} {which}" for word, which in parts if which)
         if text:
             self._out.append(act.WriteLog("vips_changed", text))
             holding.on_vips_changed(text, is_any_added=bool(self._asked.added))
 
-    def _begin(self, step: Step, action: act.Action) -> None:
+    def _begin(self, step: PlanTransitionStep, action: act.Action) -> None:
         self._step = step
         self._out.append(action)
 
     def _answer(self) -> None:
         if self._answer_by:
             self._answer_by = None
-            self._out.append(act.AnswerChange(self._refusal))
+            self._out.append(act.ReplyToPlanChange(self._refusal))

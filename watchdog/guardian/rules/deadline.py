@@ -10,16 +10,16 @@ G1-G7, G9).
 from typing import Final, assert_never
 
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.changing import Changing
+from watchdog.guardian.rules.changing import PlanTransition
 from watchdog.guardian.rules.due import wake_for_next_ns
-from watchdog.guardian.rules.holding import WAITING, Holding, Phase
-from watchdog.guardian.rules.node_life import NodeLife
+from watchdog.guardian.rules.holding import WAITING, ClaimPhase, ClaimState
+from watchdog.guardian.rules.node_life import NodeSupervisor
 from watchdog.guardian.rules.policy import Policy
 from watchdog.instant import Instant
 from watchdog.packets import (
     CLAIMS_MAX,
     AbortConnections,
-    ArmWill,
+    ArmExitRelease,
     CheckReady,
     Command,
     Deescalate,
@@ -52,11 +52,11 @@ class Deadline:
     The first input is Started. `next_deadline` says when to step(Ticked()) at the latest.
     """
 
-    def __init__(self, policy: Policy, ledger: act.Ledger, now: Instant) -> None:
+    def __init__(self, policy: Policy, ledger: act.LedgerRecord, now: Instant) -> None:
         self._now = now
-        self._holding = Holding(policy, ledger, now)
-        self._life = NodeLife(policy, now)
-        self._changing: Changing | None = None
+        self._holding = ClaimState(policy, ledger, now)
+        self._life = NodeSupervisor(policy, now)
+        self._changing: PlanTransition | None = None
         self._out = self._holding.out
         self._asked: set[tuple[str, int]] = set()
         self.next_deadline: int | None = None
@@ -67,7 +67,7 @@ class Deadline:
         return self._holding.policy
 
     @property
-    def phase(self) -> Phase:
+    def phase(self) -> ClaimPhase:
         """Where the guardian is between off and on."""
         return self._holding.phase
 
@@ -84,7 +84,7 @@ class Deadline:
     @property
     def is_on(self) -> bool:
         """True if a VIP, a hook or a service started by a hook may exist."""
-        return self.phase not in (Phase.OFF, *WAITING)
+        return self.phase not in (ClaimPhase.OFF, *WAITING)
 
     @property
     def is_settled(self) -> bool:
@@ -102,7 +102,7 @@ class Deadline:
         """Process one input: end what has expired, take the input, then do what is due."""
         self._now = now
         self._out.clear()
-        if isinstance(event, act.Stalled):  # before expire(), whose log line says how late it was
+        if isinstance(event, act.TimerLate):  # before expire(), whose log line says how late it was
             self._holding.lateness.note(event.late_ms, event.stolen_ms, now)
         self._holding.expire(now)
         self._take(event)
@@ -112,18 +112,18 @@ class Deadline:
         self._look_at_node()
         self._holding.check()
         self.next_deadline = self._look_ahead()
-        alarms = [a for a in self._out if isinstance(a, act.Alarm)]
-        self._out += [act.Tell(Warned(alarm.name, alarm.text)) for alarm in alarms]
+        alarms = [a for a in self._out if isinstance(a, act.RaiseAlarm)]
+        self._out += [act.SendToNode(Warned(alarm.name, alarm.text)) for alarm in alarms]
         if self._life.is_up:
             return tuple(self._out)
-        return tuple([a for a in self._out if not isinstance(a, act.Tell)])
+        return tuple([a for a in self._out if not isinstance(a, act.SendToNode)])
 
     def _look_ahead(self) -> int | None:
         changing = self._changing.dues if self._changing else []
         return wake_for_next_ns(self._now, self._life.dues + self._holding.dues + changing)
 
     def _look_at_node(self) -> None:
-        is_off = self.phase is Phase.OFF
+        is_off = self.phase is ClaimPhase.OFF
         if is_off:
             allowed = self._holding.is_will_allowed
             self._out += self._life.on_off(self._now, is_will_allowed=allowed)
@@ -138,7 +138,7 @@ class Deadline:
 
     def _take(self, event: act.Input) -> None:
         match event:
-            case act.Ticked() | act.Stalled():
+            case act.TimerFired() | act.TimerLate():
                 pass
             case act.FromNode(packet):
                 self._take_packet(packet)
@@ -154,16 +154,16 @@ class Deadline:
                 self._holding.on_hook_repeated(ok=ok, detail=detail)
             case act.HooksKilled(ticket):
                 self._holding.on_hooks_killed(ticket)
-            case act.ServerNamed(server):
+            case act.ServerRegistered(server):
                 self._holding.on_server_named(server)
             case act.PromotionAnnounced(epoch):
                 self._holding.on_promotion_announced(epoch)
             case act.VipsAllowed(epoch):
                 self._holding.on_vips_allowed(epoch)
-            case act.ServerEnded(server):
+            case act.ServerKilled(server):
                 self._holding.on_server_ended(server)
             case act.HooksChecked(rid, ok, reason):
-                is_ok = ok and self.phase is Phase.OFF
+                is_ok = ok and self.phase is ClaimPhase.OFF
                 self._answer("ready", rid, ReadyChecked(rid, is_ok, reason))
             case act.VipsProbed(rid, answered, detail, claims):
                 if claims and ("probe", rid) in self._asked and len(claims) <= CLAIMS_MAX:
@@ -184,12 +184,12 @@ class Deadline:
             case act.InterfaceChanged(how, was_down):
                 self._holding.on_interface_changed(how, was_down=was_down)
             case act.WatchdogFailed(why):
-                self._out.append(act.Alarm("watchdog_failed", why))
+                self._out.append(act.RaiseAlarm("watchdog_failed", why))
                 self._on_backstop_lost("the hardware watchdog cannot be petted")
             case act.SentinelLost(why):
-                self._out.append(act.Alarm("sentinel_lost", why))
+                self._out.append(act.RaiseAlarm("sentinel_lost", why))
                 self._on_backstop_lost("the sentinel is gone")
-            case act.Started():
+            case act.GuardianStarted():
                 self._life.begin(self._now)
                 self._holding.clean_leftovers()
             case act.NodeStarted():
@@ -200,10 +200,15 @@ class Deadline:
                 self._on_node_exited(code)
             case act.StopRequested():
                 self._on_stop()
-            case act.ChangeAsked():
+            case act.PlanChangeRequested():
                 assert not self._changing, "two changes at once"
-                self._changing = Changing(event, self._holding, self._now)
-            case act.Covered() | act.AddedVipsProbed() | act.VipsSwitched() | act.Uncovered():
+                self._changing = PlanTransition(event, self._holding, self._now)
+            case (
+                act.VipsProtected()
+                | act.AddedVipsProbed()
+                | act.VipsSwitched()
+                | act.VipsUnprotected()
+            ):
                 self._on_change_answer(event)
             case _:
                 assert_never(event)
@@ -219,7 +224,7 @@ class Deadline:
         if self._changing.is_done:
             self._changing = None
         if isinstance(answer, act.VipsSwitched) and answer.is_stuck:
-            self._out.append(act.Alarm("vip_failed", answer.why))
+            self._out.append(act.RaiseAlarm("vip_failed", answer.why))
             self._on_backstop_lost("a VIP of a refused plan cannot be removed")
 
     def _on_node_started(self) -> None:
@@ -239,10 +244,10 @@ class Deadline:
     def _on_gate_checked(self, *, ok: bool, why: str) -> None:
         """Another program had deleted the gate. A gate that was created again is closed."""
         if ok:
-            self._out.append(act.Alarm("gate_was_gone", why))
+            self._out.append(act.RaiseAlarm("gate_was_gone", why))
             self._holding.on_gate_made_anew()
         else:
-            self._out.append(act.Alarm("gate_failed", why))
+            self._out.append(act.RaiseAlarm("gate_failed", why))
             self._on_backstop_lost("the gate is gone")
 
     def _on_backstop_lost(self, why: str) -> None:
@@ -251,7 +256,7 @@ class Deadline:
         # are threads. So the guardian ends, and the service manager starts it again.
         self._holding.backstops.lose(why)
         self._holding.give_up("backstop_lost")
-        self._life.stop(self._now, act.Exit(EXIT_AGAIN, why))
+        self._life.stop(self._now, act.ExitGuardian(EXIT_AGAIN, why))
         if self._life.is_alive:
             self._out.append(act.TerminateNode())
 
@@ -287,10 +292,10 @@ class Deadline:
             case NodeUp():
                 self._life.is_up = True
                 has = self._policy.has_gate, self._policy.watchdog_ns > 0
-                self._tell(Welcome(self.last_epoch, self.phase is Phase.OFF, *has))
+                self._tell(Welcome(self.last_epoch, self.phase is ClaimPhase.OFF, *has))
             case OpenRound(no, number):
                 self._out += self._holding.gating.open_round(no, number, self._now)
-            case ArmWill():
+            case ArmExitRelease():
                 self._life.arm(packet)
             case Notify():
                 self._out.append(act.RunNotify(packet))
@@ -330,7 +335,7 @@ class Deadline:
             self._out.append(act.ProbeVips(rid, duration_ms))
 
     def _on_check_ready(self, rid: int) -> None:
-        if self.phase is not Phase.OFF:
+        if self.phase is not ClaimPhase.OFF:
             self._tell(ReadyChecked(rid, ok=False, reason=f"guardian is {self.phase.value}"))
         elif self._holding.epochs.durable is None:
             self._out += self._holding.epochs.save()
@@ -352,4 +357,4 @@ class Deadline:
             self._tell(packet)
 
     def _tell(self, packet: ToNode) -> None:
-        self._out.append(act.Tell(packet))
+        self._out.append(act.SendToNode(packet))

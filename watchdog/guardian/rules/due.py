@@ -1,4 +1,4 @@
-"""Due: a point in time at which something must happen, as the holder of a lease counts.
+"""A point in time at which something must happen, as the holder of a lease counts.
 
 The larger elapsed time of the two clocks counts. But a timer can only follow CLOCK_BOOTTIME, and
 CLOCK_MONOTONIC_RAW may run up to a tenth faster while a time daemon slews. So the timer is set to

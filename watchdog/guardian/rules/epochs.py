@@ -1,4 +1,4 @@
-"""Epochs: which epoch a tenure may claim, and what the guardian's ledger on disk says.
+"""Which epoch a tenure may claim, and what the guardian's ledger on disk says.
 
 Nothing goes on before its epoch is durable. So a later guardian on this machine refuses older
 tenures. At most one save is in progress. After a failed save nothing counts as durable. Pure; part
@@ -11,7 +11,7 @@ from watchdog.guardian.rules import actions as act
 class Epochs:
     """The last claimed epoch, and the ledger that has to say so."""
 
-    def __init__(self, ledger: act.Ledger) -> None:
+    def __init__(self, ledger: act.LedgerRecord) -> None:
         self.last = ledger.last_epoch
         self.last_no: int | None = None
         """Number of the tenure that has claimed it; None: a tenure of an earlier node process."""
@@ -19,9 +19,9 @@ class Epochs:
         """A de-escalation hook still has to run."""
         self.server = ledger.server
         """The database server that must be ended before this machine is off; empty: none."""
-        self.durable: act.Ledger | None = ledger
+        self.durable: act.LedgerRecord | None = ledger
         """What the disk has; None after a failed save."""
-        self.saving: act.Ledger | None = None
+        self.saving: act.LedgerRecord | None = None
 
     def fault(self, epoch: int, no: int) -> str:
         """Why the tenure numbered `no` may not claim `epoch`; empty if it may."""
@@ -37,8 +37,8 @@ class Epochs:
         self.is_dirty = self.is_dirty or owes_hook
 
     @property
-    def _wanted(self) -> act.Ledger:
-        return act.Ledger(self.last, self.is_dirty, self.server)
+    def _wanted(self) -> act.LedgerRecord:
+        return act.LedgerRecord(self.last, self.is_dirty, self.server)
 
     @property
     def is_durable(self) -> bool:

@@ -1,4 +1,4 @@
-"""Gating: which rounds can extend a claim, and until when the kernel gate is open.
+"""Which rounds can extend a claim, and until when the kernel gate is open.
 
 A round is opened when the kernel has acknowledged a ticket for it, and is sent after that. The
 ticket can arm the gate until `ticket` after the opening. So the gate closes at `s` + `ticket` +
@@ -56,7 +56,7 @@ class Rounds:
         return len(self._opened)
 
 
-class Ahead(NamedTuple):
+class PreopenedTicket(NamedTuple):
     """A ticket that was added before the node process has opened its round."""
 
     no: int
@@ -67,7 +67,7 @@ class Ahead(NamedTuple):
     """When the kernel had acknowledged it; None: not yet."""
 
 
-class Again(NamedTuple):
+class LeaseRetry(NamedTuple):
     """A second request for a lease, with a ticket that was added after the grants."""
 
     no: int
@@ -76,7 +76,7 @@ class Again(NamedTuple):
     """When the claim, and so the lease, must end."""
 
 
-class Gating:
+class GateState:
     """Without a gate every round is opened at once, and nothing closes."""
 
     def __init__(self, policy: Policy) -> None:
@@ -88,8 +88,8 @@ class Gating:
         """(tenure, round) that the node process has opened last."""
         self._arms = self._answers = 0
         """Requested and answered armings. The answers come in the same order."""
-        self._ahead: Ahead | None = None
-        self._again: Again | None = None
+        self._ahead: PreopenedTicket | None = None
+        self._again: LeaseRetry | None = None
         self._open_until: Due | None = None
 
     @property
@@ -110,9 +110,9 @@ class Gating:
         if self._policy.has_gate and not (ahead and self._opens(ahead, now)):
             return self._ask_for_ticket(no, number)
         self.rounds.open(no, number, now)
-        return [act.Tell(RoundOpened(no, number))]
+        return [act.SendToNode(RoundOpened(no, number))]
 
-    def _opens(self, ahead: Ahead, now: Instant) -> bool:
+    def _opens(self, ahead: PreopenedTicket, now: Instant) -> bool:
         """True if the ticket is for the last round, old enough, and valid until the grants come."""
         if ahead[:2] != self._last or ahead.since is None:
             return False
@@ -136,7 +136,7 @@ class Gating:
         if self._again and self._again[:2] == (answer.no, answer.round):
             is_current = claim and (claim.no, claim.round) == self._again[:2]
             return [self._arm(claim, claim.soft.left_ns(now))] if claim and is_current else []
-        opened = act.Tell(RoundOpened(answer.no, answer.round))
+        opened = act.SendToNode(RoundOpened(answer.no, answer.round))
         if counts:
             self.rounds.open(answer.no, answer.round, now)
         elif answer.why:
@@ -159,7 +159,7 @@ class Gating:
         self._arms += 1
         if not self._policy.lead_ns or self._last != (claim.no, claim.round):
             return act.ArmGate(claim.no, claim.round, timeout_ns)
-        self._ahead = Ahead(claim.no, claim.round + 1, self._arms)
+        self._ahead = PreopenedTicket(claim.no, claim.round + 1, self._arms)
         ahead_ns = self._policy.lead_ns + self._policy.ticket_ns
         return act.ArmGate(claim.no, claim.round, timeout_ns, claim.round + 1, ahead_ns)
 
@@ -170,7 +170,7 @@ class Gating:
         """
         if self._again and self._again[:2] == (claim.no, claim.round):
             return []
-        self._again = Again(claim.no, claim.round, claim.soft)
+        self._again = LeaseRetry(claim.no, claim.round, claim.soft)
         return self._ask_for_ticket(claim.no, claim.round)
 
     def on_answered(self, now: Instant, *, ok: bool) -> None:

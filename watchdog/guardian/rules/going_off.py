@@ -1,4 +1,4 @@
-"""GoingOff: removes everything when a tenure ends: in which order, with a time limit for each part.
+"""Removes everything when a tenure ends: in which order, with a time limit for each part.
 
 First the VIPs (or first the hook, if configured so), then the de-escalation hook within its
 timeout, then SIGKILL for all that is left. A primary database server is killed at once, because the
@@ -13,9 +13,9 @@ from typing import Final
 from watchdog.guardian.rules.actions import (
     Action,
     CloseGate,
-    EndServer,
     HookKind,
     KillHooks,
+    KillServer,
     RemoveVips,
     StartHook,
 )
@@ -28,7 +28,7 @@ AT_START: Final = "start"
 """The `why` of the clean-up at the start, which removes what a previous guardian has left."""
 
 
-class Step(Enum):
+class TeardownStep(Enum):
     """What is being done about the hooks."""
 
     KILL_ESCALATION = "kill the escalation hook"
@@ -37,7 +37,7 @@ class Step(Enum):
     DONE = "done"
 
 
-class GoingOff:
+class Teardown:
     """One going off, of the tenure whose lease began at `s`. `epoch` and `why` are for the hook."""
 
     def __init__(
@@ -69,7 +69,7 @@ class GoingOff:
         self.has_told_failure = False
         self._policy = policy
         must_kill_first = is_escalation_running and is_hook_owed
-        self._step = Step.KILL_ESCALATION if must_kill_first else Step.DE_ESCALATION
+        self._step = TeardownStep.KILL_ESCALATION if must_kill_first else TeardownStep.DE_ESCALATION
         self._now = now
         self._hook_by = self._earlier(
             Due(now, policy.deesc_ns), Due(s, hard_ns - policy.slack_ns - policy.drop_ns)
@@ -97,7 +97,7 @@ class GoingOff:
     @property
     def is_done(self) -> bool:
         """True when everything is confirmed off."""
-        return self._step is Step.DONE and not self.vip_fault and not self.server
+        return self._step is TeardownStep.DONE and not self.vip_fault and not self.server
 
     @property
     def resisting(self) -> str:
@@ -107,7 +107,7 @@ class GoingOff:
             parts.append("services: not all have stopped")
         elif self.server:
             parts.append("database server: it does not end")
-        parts.append("" if self._step is Step.DONE else f"hooks: {self._step.value}")
+        parts.append("" if self._step is TeardownStep.DONE else f"hooks: {self._step.value}")
         return "; ".join(part for part in parts if part)
 
     @property
@@ -116,7 +116,7 @@ class GoingOff:
         dues = [self._retry]
         if not self.has_told_failure:
             dues += [self.off_by, self._report_from]
-        if self._step in (Step.KILL_ESCALATION, Step.DE_ESCALATION):
+        if self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.DE_ESCALATION):
             dues.append(self._hook_by)
         return dues
 
@@ -129,7 +129,7 @@ class GoingOff:
         if not self._policy.is_hook_first:
             actions += self._remove_vips()
         actions += self._end_server()
-        if self._step is Step.KILL_ESCALATION:
+        if self._step is TeardownStep.KILL_ESCALATION:
             actions.append(KillHooks(self.ticket))
             return actions
         return actions + self._start_hook(self._now)
@@ -152,10 +152,10 @@ class GoingOff:
         """No process of the hooks is alive. Ignored unless `ticket` is the latest one."""
         if ticket != self.ticket:
             return []
-        if self._step is Step.KILL_ESCALATION:
+        if self._step is TeardownStep.KILL_ESCALATION:
             return self._start_hook(now)
-        if self._step is Step.KILL_REST:
-            self._step = Step.DONE
+        if self._step is TeardownStep.KILL_REST:
+            self._step = TeardownStep.DONE
         return []
 
     def on_hook_exited(self, *, ok: bool, detail: str) -> list[Action]:
@@ -170,7 +170,7 @@ class GoingOff:
         """What is due: the end of the hook's time, and the next try of what has failed."""
         self._now = now
         actions: list[Action] = []
-        is_early = self._step in (Step.KILL_ESCALATION, Step.DE_ESCALATION)
+        is_early = self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.DE_ESCALATION)
         if is_early and self._hook_by.is_past(now):
             if self.is_hook_owed:
                 self.hook_fault = "not done at its bound"
@@ -181,12 +181,12 @@ class GoingOff:
         if self.vip_fault and self._is_removing:
             actions.append(RemoveVips())
         actions += self._end_server()
-        if self._step in (Step.KILL_ESCALATION, Step.KILL_REST):
+        if self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.KILL_REST):
             actions.append(KillHooks(self.ticket))
         return actions
 
     def _end_server(self) -> list[Action]:
-        return [EndServer(self.server)] if self.server else []
+        return [KillServer(self.server)] if self.server else []
 
     def _remove_vips(self) -> list[Action]:
         if not self._policy.has_vips or self._is_removing:
@@ -196,7 +196,7 @@ class GoingOff:
 
     def _start_hook(self, now: Instant) -> list[Action]:
         self._now = now
-        self._step = Step.DE_ESCALATION
+        self._step = TeardownStep.DE_ESCALATION
         if not self.is_hook_owed:
             return self._kill_rest()
         left = self._hook_by.left_ns(now)
@@ -210,9 +210,9 @@ class GoingOff:
         self._is_hook_running = False
         actions = self._remove_vips()
         if not self._policy.has_hooks:
-            self._step = Step.DONE
+            self._step = TeardownStep.DONE
             return actions
-        self._step = Step.KILL_REST
+        self._step = TeardownStep.KILL_REST
         self._retry = Due(self._now, RETRY_NS)
         self.ticket += 1
         actions.append(KillHooks(self.ticket))

@@ -1,4 +1,4 @@
-"""HelperLife: when a helper process (lifecheck, web) is started, started again, and stopped.
+"""When a helper process (lifecheck, web) is started, started again, and stopped.
 
 No deadline depends on a helper. It is started when the node process is up, and goes on while the
 node process restarts. If it dies it is started again, each time after a longer delay, and only
@@ -21,7 +21,7 @@ STOP_NS: Final = SECOND
 EXIT_REFUSED: Final = 2
 
 
-class Order(Enum):
+class HelperAction(Enum):
     """What to do with the helper now."""
 
     START = "start"
@@ -29,7 +29,7 @@ class Order(Enum):
     KILL = "SIGKILL"
 
 
-class HelperLife:
+class HelperSupervisor:
     """The state of one helper. At most one process of it is alive."""
 
     def __init__(self) -> None:
@@ -100,16 +100,16 @@ class HelperLife:
         if self.is_alive and not self._has_got_sigkill:
             self._kill_at = self._kill_at or Due(now, STOP_NS)
 
-    def look(self, now: Instant) -> list[Order]:
+    def look(self, now: Instant) -> list[HelperAction]:
         """What is due."""
-        orders: list[Order] = []
+        orders: list[HelperAction] = []
         if self._start_at and self._start_at.is_past(now):
             self._start_at = None
-            orders.append(Order.START)
+            orders.append(HelperAction.START)
         if self._is_stopping and self.is_alive and not self._has_got_sigterm:
             self._has_got_sigterm = True
-            orders.append(Order.TERMINATE)
+            orders.append(HelperAction.TERMINATE)
         if self._kill_at and self._kill_at.is_past(now):
             self._kill_at, self._has_got_sigkill = None, True
-            orders.append(Order.KILL)
+            orders.append(HelperAction.KILL)
         return orders

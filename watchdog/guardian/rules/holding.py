@@ -1,4 +1,4 @@
-"""Holding: which tenure has the VIPs, until when, and how they are taken and given up.
+"""Which tenure has the VIPs, until when, and how they are taken and given up.
 
 There is one claim at a time. It is checked when it comes. While it waits for the disk, the gate or
 the addresses, `expire` ends it with its lease, before any answer is processed. Afterwards only
@@ -14,12 +14,12 @@ from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.backstops import Backstops
 from watchdog.guardian.rules.due import Due
 from watchdog.guardian.rules.epochs import Epochs
-from watchdog.guardian.rules.gating import ROUNDS_MAX, Gating
-from watchdog.guardian.rules.going_off import AT_START, GoingOff
+from watchdog.guardian.rules.gating import ROUNDS_MAX, GateState
+from watchdog.guardian.rules.going_off import AT_START, Teardown
 from watchdog.guardian.rules.policy import Claim, Policy
-from watchdog.guardian.rules.presence import Presence
+from watchdog.guardian.rules.presence import VipReconciler
 from watchdog.instant import Instant, elapsed_lo, has_jumped
-from watchdog.lateness import Lateness
+from watchdog.lateness import LagAccumulator
 from watchdog.packets import (
     Escalate,
     Escalated,
@@ -35,7 +35,7 @@ BY_TIME: Final = ("lease_ended", "gate_shut")
 """Only these reasons can be caused by the guardian waking up late."""
 
 
-class Phase(Enum):
+class ClaimPhase(Enum):
     """How far the guardian is between off and on.
 
     OFF -> SAVING -> ARMING -> ADDING -> ON -> GOING_OFF -> OFF. If a claim is refused in SAVING or
@@ -55,28 +55,28 @@ class Phase(Enum):
     """Not off in time. It is tried again and again."""
 
 
-WAITING: Final = (Phase.SAVING, Phase.ARMING)
-CLAIMED: Final = (*WAITING, Phase.ADDING, Phase.ON)
-GOING: Final = (Phase.GOING_OFF, Phase.OFF_FAILED)
+WAITING: Final = (ClaimPhase.SAVING, ClaimPhase.ARMING)
+CLAIMED: Final = (*WAITING, ClaimPhase.ADDING, ClaimPhase.ON)
+GOING: Final = (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
 
 
-class Holding:
+class ClaimState:
     """The claim, and all that is on because of it. Each input is a method; actions go to `out`."""
 
-    def __init__(self, policy: Policy, ledger: act.Ledger, now: Instant) -> None:
-        self.phase = Phase.OFF
-        self.gating = Gating(policy)
+    def __init__(self, policy: Policy, ledger: act.LedgerRecord, now: Instant) -> None:
+        self.phase = ClaimPhase.OFF
+        self.gating = GateState(policy)
         self.backstops = Backstops(policy)
         self.out: list[act.Action] = []
         """Actions of the current step."""
         self.n = 0
         """Number of the last command of the node process."""
         self.epochs = Epochs(ledger)
-        self.lateness = Lateness()
+        self.lateness = LagAccumulator()
         self.policy = policy
         self._now = now
         self._claim: Claim | None = None
-        self._going: GoingOff | None = None
+        self._going: Teardown | None = None
         self._kill_ticket = 0
         self._is_hook_killed = False
         """The escalation hook was killed at its timeout, and its processes may not be gone yet."""
@@ -85,7 +85,7 @@ class Holding:
         self._is_hook_stale = False
         """The routes that the hook made may have been deleted since it began."""
         self._no_will_before: Due | None = None
-        self._presence = Presence(policy, now)
+        self._presence = VipReconciler(policy, now)
         self._are_vips_held = False
         """In ADDING: the VIPs wait for VipsAllowed (G14, G15)."""
         self._promotion_epoch = 0
@@ -103,7 +103,7 @@ class Holding:
     @property
     def is_settled(self) -> bool:
         """True if this node is on and its escalation hook, if there is one, has succeeded."""
-        return self.phase is Phase.ON and self._is_hook_ok
+        return self.phase is ClaimPhase.ON and self._is_hook_ok
 
     @property
     def hard(self) -> Due | None:
@@ -146,7 +146,9 @@ class Holding:
             self._end_hook(ok=False, detail="not done within its bound; killed")
         if self._going:
             self._look_at_going(self._going)
-        self.out += self._presence.look(self._now, is_steady=self.phase in (Phase.OFF, Phase.ON))
+        self.out += self._presence.look(
+            self._now, is_steady=self.phase in (ClaimPhase.OFF, ClaimPhase.ON)
+        )
 
     def check(self) -> None:
         """The invariants; called after every step."""
@@ -158,12 +160,12 @@ class Holding:
             assert self._claim.epoch == self.epochs.last, "a claim below the last epoch"
         durable = self.epochs.durable
         # The claim was durable before. A later save is only about the database server.
-        is_old = self.phase is Phase.ON and durable is None
-        if self.phase in (Phase.ADDING, Phase.ON) and not is_old:
+        is_old = self.phase is ClaimPhase.ON and durable is None
+        if self.phase in (ClaimPhase.ADDING, ClaimPhase.ON) and not is_old:
             assert durable is not None
             assert durable.last_epoch == self.epochs.last, "on before its epoch was durable"
             assert durable.dirty or not self.policy.has_de_escalation
-        if self.phase is not Phase.ON:
+        if self.phase is not ClaimPhase.ON:
             assert self._hook_by is None, "an escalation hook may run only while on"
             assert not self._presence.is_announcing, "announcing what is off"
 
@@ -184,7 +186,7 @@ class Holding:
             return False
         if elapsed_lo(packet.s, claim.s) > 0:
             self._claim = newer
-            if self.phase is not Phase.SAVING:
+            if self.phase is not ClaimPhase.SAVING:
                 self.out += self.backstops.stand_behind(newer, self._now)
                 self.out += self.gating.arm(newer)
         self.out += self._presence.refresh(self._now, claim.lifetime_s)
@@ -194,7 +196,7 @@ class Holding:
         """Begin to take the VIPs, if nothing speaks against it; otherwise Off is the answer."""
         if self.phase in GOING:
             return  # Off follows when everything is off. It has the number of this command
-        if self.phase in (Phase.ARMING, Phase.ADDING, Phase.ON):
+        if self.phase in (ClaimPhase.ARMING, ClaimPhase.ADDING, ClaimPhase.ON):
             self.give_up("escalate_while_on")
             return
         policy = self.policy
@@ -205,7 +207,7 @@ class Holding:
         if fault:
             self._refuse(fault)
             return
-        self._claim, self.phase = claim, Phase.SAVING
+        self._claim, self.phase = claim, ClaimPhase.SAVING
         self.epochs.claim(claim.epoch, claim.no, owes_hook=self.policy.has_de_escalation)
         self.epochs.server = self._server
         self.out += self.epochs.save()
@@ -215,11 +217,11 @@ class Holding:
     def deescalate(self, why: str) -> None:
         """Go off now. If this node is off already, answer again with the new number."""
         match self.phase:
-            case Phase.OFF:
-                self.out.append(act.Tell(Off(self.n)))
-            case Phase.OFF_FAILED:
+            case ClaimPhase.OFF:
+                self.out.append(act.SendToNode(Off(self.n)))
+            case ClaimPhase.OFF_FAILED:
                 assert self._going, "failed without going"
-                self.out.append(act.Tell(OffFailed(self.n, self._going.resisting)))
+                self.out.append(act.SendToNode(OffFailed(self.n, self._going.resisting)))
             case _:
                 self.give_up(why, is_asked=True)
 
@@ -232,11 +234,11 @@ class Holding:
         )
 
     def _refuse(self, why: str) -> None:
-        if self.phase is Phase.ARMING:
+        if self.phase is ClaimPhase.ARMING:
             self.out += [*self.backstops.stand_down(), act.CloseGate()]
             self.gating.close()
-        self._claim, self.phase = None, Phase.OFF
-        self.out += [act.WriteLog("escalate_refused", why), act.Tell(Off(self.n))]
+        self._claim, self.phase = None, ClaimPhase.OFF
+        self.out += [act.WriteLog("escalate_refused", why), act.SendToNode(Off(self.n))]
         if self.epochs.server:  # it had no clients under this claim, so it may go on
             self.epochs.server = ""
             self.out += self.epochs.save()
@@ -257,7 +259,7 @@ class Holding:
 
     def on_vips_changed(self, how: str, *, is_any_added: bool) -> None:
         """While on, inform the hooks. An added VIP needs the same as one that was put back."""
-        if self.phase is not Phase.ON:
+        if self.phase is not ClaimPhase.ON:
             return
         if is_any_added:
             self.reannounce()
@@ -270,7 +272,7 @@ class Holding:
     def on_server_named(self, server: str) -> None:
         """The keeper has found the server, or another one after a restart."""
         self._server = server
-        if self.phase is Phase.ON:
+        if self.phase is ClaimPhase.ON:
             self._store_server()
         elif self._going and not self._going.is_leftover and server:
             self.epochs.server = server
@@ -284,7 +286,11 @@ class Holding:
         """True if this process, the backstops and the next guardian would all kill the server."""
         durable = self.epochs.durable
         is_stored = durable is not None and durable.server == self._server != ""
-        return is_stored and self.phase in (Phase.ADDING, Phase.ON) and epoch == self.epochs.last
+        return (
+            is_stored
+            and self.phase in (ClaimPhase.ADDING, ClaimPhase.ON)
+            and epoch == self.epochs.last
+        )
 
     def on_server_ended(self, server: str) -> None:
         """No process of this server is alive."""
@@ -307,20 +313,24 @@ class Holding:
     def on_gate_made_anew(self) -> None:
         """The gate was created again, closed: clients wait until the lease is back."""
         self.gating.made_anew()
-        if self._claim and self.policy.has_gate and self.phase in (Phase.ADDING, Phase.ON):
+        if (
+            self._claim
+            and self.policy.has_gate
+            and self.phase in (ClaimPhase.ADDING, ClaimPhase.ON)
+        ):
             self.out += self.gating.arm_again(self._claim)
 
     def on_gate_armed(self, no: int, number: int, *, ok: bool, why: str) -> None:
         """Traffic passes for `soft`. If the ticket had expired, another one is tried."""
         self.gating.on_answered(self._now, ok=ok)
         claim = self._claim
-        if not claim or self.phase is Phase.SAVING or no != claim.no:
+        if not claim or self.phase is ClaimPhase.SAVING or no != claim.no:
             return
         # If not current: a newer round has replaced it.
         is_current = number == claim.round
         if ok:
             self.gating.armed(no, number, self._now, claim.soft_ns)
-        if self.phase is Phase.ARMING:
+        if self.phase is ClaimPhase.ARMING:
             if is_current and ok:
                 self._add()
             elif is_current:
@@ -334,19 +344,19 @@ class Holding:
     def on_machine_checked(self, present: int, absent: int) -> None:
         """Correct what differs: a VIP that is missing while on, or there while off."""
         self._presence.checked()
-        if self.phase is Phase.ON and absent and self._claim:
+        if self.phase is ClaimPhase.ON and absent and self._claim:
             self.out.append(act.RefreshVips(self._claim.lifetime_s))
-        elif self.phase is Phase.OFF and present:
+        elif self.phase is ClaimPhase.OFF and present:
             self.out += self._presence.take_away(present)
 
     def on_address_removed(self) -> None:
         """While on, check at once if it was a VIP: clients are waiting for it."""
-        if self.phase is Phase.ON:
+        if self.phase is ClaimPhase.ON:
             self._presence.hurry(self._now)
 
     def on_interface_changed(self, how: str, *, was_down: bool) -> None:
         """While on, announce the VIPs from the changed interface."""
-        if self.phase is Phase.ON:
+        if self.phase is ClaimPhase.ON:
             self.out += [act.WriteLog("interface_changed", how), *self._presence.correct(self._now)]
             self._presence.hurry(self._now)  # a new one has no VIP yet
             if was_down:
@@ -354,7 +364,7 @@ class Holding:
 
     def reannounce(self) -> None:
         """Announce the VIPs again: a part of the network can be reached again."""
-        if self.phase is Phase.ON:
+        if self.phase is ClaimPhase.ON:
             self.out += self._presence.reannounce(self._now)
 
     # --- the way up
@@ -363,11 +373,11 @@ class Holding:
         """Go on with the claim that waited for this."""
         self.out += self.epochs.saved(ok=ok)
         if not ok:
-            self.out.append(act.Alarm("ledger_failed", why))
-            if self.phase is Phase.SAVING:
+            self.out.append(act.RaiseAlarm("ledger_failed", why))
+            if self.phase is ClaimPhase.SAVING:
                 self._refuse("the ledger could not be saved")
             return
-        if self.epochs.is_durable and self.phase is Phase.SAVING:
+        if self.epochs.is_durable and self.phase is ClaimPhase.SAVING:
             self._go_on()
 
     def _go_on(self) -> None:
@@ -378,17 +388,20 @@ class Holding:
             return
         self.out += self.backstops.stand_behind(self._claim, self._now)
         if self.policy.has_gate:
-            self.phase = Phase.ARMING
+            self.phase = ClaimPhase.ARMING
             self.out += self.gating.arm(self._claim)
         else:
             self._add()
 
     def _add(self) -> None:
         assert self._claim, "adding without a claim"
-        self.phase = Phase.ADDING
+        self.phase = ClaimPhase.ADDING
         self._are_vips_held = self.policy.has_services or self._claim.epoch == self._promotion_epoch
         if self.policy.has_services:  # that may take long, so the lease must be extended
-            self.out += [act.PermitServices(self._claim.epoch), act.Tell(Escalated(self._claim.n))]
+            self.out += [
+                act.PermitServices(self._claim.epoch),
+                act.SendToNode(Escalated(self._claim.n)),
+            ]
         if not self._are_vips_held:
             self._add_vips()
 
@@ -396,7 +409,7 @@ class Holding:
         """Go on with the claim that waits for the service runner or the keeper."""
         if epoch == self._promotion_epoch:
             self._promotion_epoch = 0
-        if self.phase is Phase.ADDING and self._are_vips_held and epoch == self.epochs.last:
+        if self.phase is ClaimPhase.ADDING and self._are_vips_held and epoch == self.epochs.last:
             self._are_vips_held = False
             self._add_vips()
 
@@ -409,15 +422,15 @@ class Holding:
 
     def on_vips_added(self, added: act.VipsAdded) -> None:
         """Announce them and run the hook, or go off again. Also the answer to a refresh."""
-        if self.phase not in (Phase.ADDING, Phase.ON):
+        if self.phase not in (ClaimPhase.ADDING, ClaimPhase.ON):
             return
         if not added.ok:
-            self.out.append(act.Alarm("vip_failed", added.why))
+            self.out.append(act.RaiseAlarm("vip_failed", added.why))
             self.give_up("vip_failed")
             return
         if self._are_vips_held:
             return  # a late answer from the tenure before
-        if self.phase is Phase.ADDING:
+        if self.phase is ClaimPhase.ADDING:
             self._is_on()
         elif added.put_back:
             self.out += self._presence.put_back(self._now, added.put_back, self.epochs.last)
@@ -427,14 +440,14 @@ class Holding:
 
     def _is_on(self) -> None:
         assert self._claim, "on without a claim"
-        self.phase, self._is_hook_ok, self._is_hook_stale = Phase.ON, False, False
+        self.phase, self._is_hook_ok, self._is_hook_stale = ClaimPhase.ON, False, False
         if self._server != self.epochs.server:
             self._store_server()
         self.out += self._presence.begin(self._now)
         n, epoch = self._claim.n, self._claim.epoch
         self.out.append(act.WriteLog("escalated", f"epoch {epoch}"))
         if not self.policy.has_services:
-            self.out.append(act.Tell(Escalated(n)))
+            self.out.append(act.SendToNode(Escalated(n)))
         if not self.policy.has_escalation:
             self._end_hook(ok=True, detail="")
             return
@@ -444,7 +457,7 @@ class Holding:
 
     def on_vip_claimed(self, detail: str) -> None:
         """Another machine claims a VIP."""
-        if self.phase is Phase.ON:
+        if self.phase is ClaimPhase.ON:
             self.out += self._presence.on_claimed(self._now, detail, self.epochs.last)
 
     def on_hook_exited(self, kind: act.HookKind, *, ok: bool, detail: str) -> None:
@@ -461,7 +474,7 @@ class Holding:
     def _end_hook(self, *, ok: bool, detail: str) -> None:
         assert self._claim, "a hook without a claim"
         self._is_hook_ok = ok
-        self.out.append(act.Tell(HookEnded(self._claim.n, ok, detail)))
+        self.out.append(act.SendToNode(HookEnded(self._claim.n, ok, detail)))
         self._repeat_hook()
 
     def _lose_routes(self) -> None:
@@ -478,10 +491,10 @@ class Holding:
 
     def on_hook_repeated(self, *, ok: bool, detail: str) -> None:
         """A failure is only an alarm: the VIPs stay here."""
-        if self.phase is not Phase.ON:
+        if self.phase is not ClaimPhase.ON:
             return
-        over = act.Tell(Warned("hook_not_repeated", ""))
-        self.out.append(over if ok else act.Alarm("hook_not_repeated", detail))
+        over = act.SendToNode(Warned("hook_not_repeated", ""))
+        self.out.append(over if ok else act.RaiseAlarm("hook_not_repeated", detail))
 
     # --- the way down
 
@@ -492,7 +505,7 @@ class Holding:
         """
         if self.phase in WAITING:
             self._refuse(why)
-        elif self.phase in (Phase.ADDING, Phase.ON):
+        elif self.phase in (ClaimPhase.ADDING, ClaimPhase.ON):
             assert self._claim, "on without a claim"
             self.epochs.server = self._server or self.epochs.server
             self._begin_going(
@@ -531,8 +544,8 @@ class Holding:
         self.out += self._presence.end()
         self.gating.close()
         self._claim = self._hook_by = None
-        self.phase = Phase.GOING_OFF
-        self._going = GoingOff(
+        self.phase = ClaimPhase.GOING_OFF
+        self._going = Teardown(
             self.policy,
             self._now,
             s=s,
@@ -557,34 +570,37 @@ class Holding:
         if self._going:
             self.out += self._going.on_hooks_killed(ticket, self._now)
 
-    def _look_at_going(self, going: GoingOff) -> None:
+    def _look_at_going(self, going: Teardown) -> None:
         self.out += going.look(self._now)
         if going.is_done:
             self._confirm_off(going)
         elif going.has_failed(self._now):
             going.has_told_failure = True
-            self.phase = Phase.OFF_FAILED
-            self.out.append(act.Tell(OffFailed(self.n, going.resisting)))
-            self.out.append(act.Alarm("off_failed", going.resisting))
+            self.phase = ClaimPhase.OFF_FAILED
+            self.out.append(act.SendToNode(OffFailed(self.n, going.resisting)))
+            self.out.append(act.RaiseAlarm("off_failed", going.resisting))
             self._fence(going)
 
-    def _confirm_off(self, going: GoingOff) -> None:
-        self.phase, self._going, self._kill_ticket = Phase.OFF, None, going.ticket
+    def _confirm_off(self, going: Teardown) -> None:
+        self.phase, self._going, self._kill_ticket = ClaimPhase.OFF, None, going.ticket
         if going.hook_fault:
             # This machine is off. But what the hook should have ended may run elsewhere. So no
             # RELEASE may follow, and no will until the promises have expired by themselves.
             self._no_will_before = going.hard
             self._fence(going)
-            self.out.append(act.Alarm("de_escalation_failed", going.hook_fault))
+            self.out.append(act.RaiseAlarm("de_escalation_failed", going.hook_fault))
             if not going.has_told_failure:
-                self.out.append(act.Tell(OffFailed(self.n, going.hook_fault)))
+                self.out.append(act.SendToNode(OffFailed(self.n, going.hook_fault)))
         else:
             self.epochs.is_dirty = False
         self.epochs.server = ""
         self.out += self.backstops.stand_down(is_hook_failed=bool(going.hook_fault))
-        self.out += [act.WriteLog("off", going.why), act.Tell(Off(self.n, going.why_for_node))]
+        self.out += [
+            act.WriteLog("off", going.why),
+            act.SendToNode(Off(self.n, going.why_for_node)),
+        ]
         self.out += self.epochs.save()
 
-    def _fence(self, going: GoingOff) -> None:
+    def _fence(self, going: Teardown) -> None:
         if not going.is_leftover:  # otherwise a machine that cannot clean up would reset for ever
             self.out += self.backstops.fence()

@@ -1,4 +1,4 @@
-"""NodeLife: start, end and restart of the node process, its will, and the stop of the daemon.
+"""Start, end and restart of the node process, its will, and the stop of the daemon.
 
 The will is a RELEASE of a whole incarnation. It is sent only when that process has certainly ended
 and everything is confirmed off (docs/election.md, G7). The next process starts at that moment, or
@@ -8,11 +8,18 @@ at `hard` if off cannot be confirmed; until it is confirmed, that process stays 
 from collections import deque
 from typing import Final
 
-from watchdog.guardian.rules.actions import Action, Exit, KillNode, SendWill, StartNode, WriteLog
+from watchdog.guardian.rules.actions import (
+    Action,
+    ExitGuardian,
+    KillNode,
+    SendExitRelease,
+    StartNode,
+    WriteLog,
+)
 from watchdog.guardian.rules.due import Due
 from watchdog.guardian.rules.policy import Policy
 from watchdog.instant import MS, SECOND, Instant
-from watchdog.packets import ArmWill
+from watchdog.packets import ArmExitRelease
 
 WILL_COPIES: Final = 3
 WILL_GAP_NS: Final = 20 * MS
@@ -20,12 +27,12 @@ WILLS_MAX: Final = 4
 RESTART_MIN_NS: Final = 50 * MS
 RESTART_MAX_NS: Final = 5 * SECOND
 STEADY_NS: Final = 10 * SECOND
-STOPPED: Final = Exit(0, "stopped as asked")
+STOPPED: Final = ExitGuardian(0, "stopped as asked")
 EXIT_REFUSED: Final = 2
 """Exit code of a node process that refuses its configuration. It is not started again."""
 
 
-class NodeLife:
+class NodeSupervisor:
     """The state of the node process. At most one is alive; wills of earlier ones may wait."""
 
     def __init__(self, policy: Policy, now: Instant) -> None:
@@ -40,12 +47,12 @@ class NodeLife:
         self._started_at = now
         self._failures = 0
         self._start_at: Due | None = None
-        self._will: ArmWill | None = None
-        self._wills_to_send: deque[ArmWill] = deque(maxlen=WILLS_MAX)
-        self._wills_due: deque[tuple[Due, ArmWill]] = deque(maxlen=WILLS_MAX * WILL_COPIES)
+        self._will: ArmExitRelease | None = None
+        self._wills_to_send: deque[ArmExitRelease] = deque(maxlen=WILLS_MAX)
+        self._wills_due: deque[tuple[Due, ArmExitRelease]] = deque(maxlen=WILLS_MAX * WILL_COPIES)
         self._stop_by: Due | None = None
         self._exit_by: Due | None = None
-        self._exit: Exit | None = None
+        self._exit: ExitGuardian | None = None
 
     @property
     def is_stopping(self) -> bool:
@@ -75,7 +82,7 @@ class NodeLife:
         self.is_deaf = self._is_killed = False
         self._started_at = now
 
-    def arm(self, will: ArmWill) -> None:
+    def arm(self, will: ArmExitRelease) -> None:
         """Store the will of the living incarnation."""
         self._will = will
 
@@ -103,11 +110,11 @@ class NodeLife:
         delay = min(RESTART_MIN_NS << min(self._failures, 16), RESTART_MAX_NS)
         self._failures += 1
         if code == EXIT_REFUSED and not self._exit:
-            self._exit = Exit(EXIT_REFUSED, "the node process refuses its configuration")
+            self._exit = ExitGuardian(EXIT_REFUSED, "the node process refuses its configuration")
             self._exit_by = Due(now, self._policy.stop_timeout_ns)
         self._start_at = None if self._exit else Due(now, delay)
 
-    def stop(self, now: Instant, end: Exit = STOPPED) -> None:
+    def stop(self, now: Instant, end: ExitGuardian = STOPPED) -> None:
         """Begin to stop the daemon, within a time limit. `end`: its exit code and reason.
 
         A stop that has begun already keeps its own.
@@ -140,7 +147,7 @@ class NodeLife:
         """What is due. `hard`: when the next process may start although something is still on."""
         actions: list[Action] = []
         while self._wills_due and self._wills_due[0][0].is_past(now):
-            actions.append(SendWill(self._wills_due.popleft()[1]))
+            actions.append(SendExitRelease(self._wills_due.popleft()[1]))
         may_start = is_off or (hard is not None and hard.is_past(now))
         if self._start_at and self._start_at.is_past(now) and may_start:
             self._start_at = None
@@ -157,5 +164,5 @@ class NodeLife:
         if is_off and not self._wills_due:
             return [self._exit]
         if self._exit_by and self._exit_by.is_past(now):
-            return [Exit(1, "could not confirm that everything is off")]
+            return [ExitGuardian(1, "could not confirm that everything is off")]
         return []

@@ -1,4 +1,4 @@
-"""Policy: what the deadline must know of the configuration. Claim: a tenure that wants to be on.
+"""What the deadline must know of the configuration. Claim: a tenure that wants to be on.
 
 `soft` and `hard` come from the guardian's own plan, not from the node process, which may be wrong
 about them. Pure data.

@@ -1,4 +1,4 @@
-"""Presence: keeps the VIPs announced while on, and checks that they are there, or gone while off.
+"""Keeps the VIPs announced while on, and checks that they are there, or gone while off.
 
 Announcements are repeated, because frames get lost (docs/election.md, G9), and also when another
 machine claims a VIP. Once a second the interfaces are checked, because any program of root may have
@@ -27,7 +27,7 @@ CHECK_BY_NS: Final = CHECK_GAP_NS * 10 // 9
 due, so one wake-up is enough."""
 
 
-class Presence:
+class VipReconciler:
     """State of the VIPs on this machine. Its methods return the actions to perform."""
 
     def __init__(self, policy: Policy, now: Instant) -> None:
@@ -99,8 +99,8 @@ class Presence:
         if which == self._left_out:
             return []
         self._left_out = which
-        over = act.Tell(Warned("vip_left_out", ""))
-        return [act.Alarm("vip_left_out", which) if which else over]
+        over = act.SendToNode(Warned("vip_left_out", ""))
+        return [act.RaiseAlarm("vip_left_out", which) if which else over]
 
     def look(self, now: Instant, *, is_steady: bool) -> list[act.Action]:
         """What is due. The machine is checked only in the phases OFF and ON (`is_steady`)."""
@@ -143,7 +143,11 @@ class Presence:
             return actions
         self._next_conflict_alarm = Due(now, CONFLICT_GAP_NS)
         packet = Notify("", "", "", "", epoch, detail)
-        return [*actions, act.Alarm("vip_claimed", detail), act.RunNotify(packet, "conflict_won")]
+        return [
+            *actions,
+            act.RaiseAlarm("vip_claimed", detail),
+            act.RunNotify(packet, "conflict_won"),
+        ]
 
     def checked(self) -> None:
         """The answer to CheckMachine has come."""
@@ -155,11 +159,11 @@ class Presence:
             return self.reannounce(now)  # it was not removed: it could not be here until now
         text = f"{which} was gone: removed by another program, or its interface was down; put back"
         packet = Notify("", "", "", "", epoch, text)
-        alarm, notify = act.Alarm("vip_was_gone", text), act.RunNotify(packet, "vip_put_back")
+        alarm, notify = act.RaiseAlarm("vip_was_gone", text), act.RunNotify(packet, "vip_put_back")
         return [*self.reannounce(now), alarm, notify]
 
     @staticmethod
     def take_away(present: int) -> list[act.Action]:
         """While off, `present` of the VIPs are here: remove them, and raise an alarm."""
         text = f"{present} of the VIPs were here although this node is off; removed"
-        return [act.Alarm("vip_was_left", text), act.RemoveVips()]
+        return [act.RaiseAlarm("vip_was_left", text), act.RemoveVips()]

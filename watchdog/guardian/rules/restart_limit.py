@@ -1,4 +1,4 @@
-"""RestartLimit: how often the restart action of one check may run within a time window.
+"""How often the restart action of one check may run within a time window.
 
 Lifecheck counts too, and treats the check as `release` when its restarts are used up. This second
 count still holds if lifecheck has a bug, or was restarted and has forgotten its own count. Pure.

@@ -18,8 +18,8 @@ from watchdog.keeper import postmaster
 from watchdog.keeper.outside import adoption, archiving, rejoin, standby, starting
 from watchdog.keeper.outside.following import StandbyStarter
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.owner import FailedError, as_root
-from watchdog.keeper.outside.state import StateFile
+from watchdog.keeper.outside.owner import AdminError, as_root
+from watchdog.keeper.outside.state import AdoptionFile
 
 SOUND_S: Final = 30.0
 """How long a server may take to follow, after an operator has replaced half-rewound data."""
@@ -30,10 +30,10 @@ SELECT NOT pg_is_in_recovery()
 """
 
 
-class Work:
+class AdminJob:
     """One order. `primary`: the address to receive from; "" for none."""
 
-    def __init__(self, options: argparse.Namespace, state: StateFile) -> None:
+    def __init__(self, options: argparse.Namespace, state: AdoptionFile) -> None:
         self._options = options
         self._state = state
         self._report = Path(options.report).absolute()
@@ -110,14 +110,14 @@ def main() -> int:
     options = parser.parse_args()
     os.umask(0o077)
     try:
-        file = StateFile.open(options.state)
-    except (FailedError, OSError) as error:
+        file = AdoptionFile.open(options.state)
+    except (AdminError, OSError) as error:
         sys.stderr.write(f"{error}\n")
         return 1
-    work = Work(options, file)
+    work = AdminJob(options, file)
     try:
         work.carry_out()
-    except (FailedError, OSError, ValueError) as error:
+    except (AdminError, OSError, ValueError) as error:
         work.tell(str(error))
         sys.stderr.write(f"{error}\n")
         return 1

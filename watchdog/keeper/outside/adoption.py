@@ -15,8 +15,8 @@ from watchdog.keeper import binaries, files, postmaster
 from watchdog.keeper.outside import durable, installation, rejoin, standby, starting, units
 from watchdog.keeper.outside.commands import run
 from watchdog.keeper.outside.installation import DEBIAN, Installation
-from watchdog.keeper.outside.owner import FailedError, Owner, as_root, owner_of
-from watchdog.keeper.outside.state import FILE, LastStart, StateFile
+from watchdog.keeper.outside.owner import AdminError, DataOwner, as_root, owner_of
+from watchdog.keeper.outside.state import FILE, AdoptionFile, LastStart
 
 START: Final = "start.conf"
 _auto: Final = re.compile(r"^([ \t]*)auto\b", re.MULTILINE)
@@ -32,7 +32,7 @@ _not_inherited: Final = re.compile(
 
 
 @contextmanager
-def opened(data: Path, state: StateFile) -> Iterator[Installation]:
+def opened(data: Path, state: AdoptionFile) -> Iterator[Installation]:
     """Work as the owner of the data, after finishing what an interrupted run has left."""
     owner = pinned_owner(data, state)
     os.chdir("/")
@@ -43,7 +43,7 @@ def opened(data: Path, state: StateFile) -> Iterator[Installation]:
             yield installation.find(data, owner, state.last_start())
 
 
-def _cancel_exclusive_backup(data: Path, state: StateFile) -> None:
+def _cancel_exclusive_backup(data: Path, state: AdoptionFile) -> None:
     """Do what a clean shutdown of version 13 or 14 does with the label of a running backup.
 
     With that label a standby waits for the end of the backup, and never accepts a connection.
@@ -53,13 +53,13 @@ def _cancel_exclusive_backup(data: Path, state: StateFile) -> None:
         durable.rename(data / files.BACKUP_LABEL, data / f"{files.BACKUP_LABEL}.old")
 
 
-def pinned_owner(data: Path, state: StateFile) -> Owner:
+def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
     """The owner can replace the directory, and must not choose as whom programs run that way."""
     old = rejoin.beside(data, rejoin.OLD)
     owner = owner_of(old if old.exists() and not data.exists() else data)
     uid, _, directory = state.changes.owner.partition(":")
     if directory == str(data) and uid != str(owner.uid):
-        raise FailedError(
+        raise AdminError(
             f"the owner of {data} has changed from uid {uid} to {owner.uid}; if that is intended, "
             f'remove "owner" from {FILE} in data_dir'
         )
@@ -69,7 +69,7 @@ def pinned_owner(data: Path, state: StateFile) -> Owner:
     return owner
 
 
-def adopt(site: Installation, state: StateFile, node: str) -> None:
+def adopt(site: Installation, state: AdoptionFile, node: str) -> None:
     """Each change is recorded before it is made. Raises FailedError, OSError.
 
     A server that is down at the first adoption is left alone: it may be the only one.
@@ -106,7 +106,7 @@ def _environment_of(pid: int) -> dict[str, str]:
     }
 
 
-def _take_unit(state: StateFile, pid: int) -> None:
+def _take_unit(state: AdoptionFile, pid: int) -> None:
     """Remember the unit whose main process this is, and let it start the server only for us."""
     found = _unit.search(Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8"))
     unit = found[1] if found else ""
@@ -125,7 +125,7 @@ def _take_unit(state: StateFile, pid: int) -> None:
         run("systemctl", "disable", unit)
 
 
-def _guard_boot(site: Installation, state: StateFile) -> None:
+def _guard_boot(site: Installation, state: AdoptionFile) -> None:
     """Disabling does not cover a unit that another one requires, or that was not used this time."""
     unit = state.changes.guarded or state.changes.unit or units.configured_for(site)
     if unit:
@@ -133,13 +133,13 @@ def _guard_boot(site: Installation, state: StateFile) -> None:
         units.guard(unit, site.data)
 
 
-def give_back(state: StateFile) -> None:
+def give_back(state: AdoptionFile) -> None:
     """Undo it: the next boot starts the server again. Raises FailedError, OSError."""
     changes = state.changes
     uid = changes.owner.partition(":")[0]
     if uid or changes.start_conf:
         with as_root():
-            owner = Owner(int(uid)) if uid else owner_of(Path(changes.data))
+            owner = DataOwner(int(uid)) if uid else owner_of(Path(changes.data))
         with owner.rights():
             if changes.start_conf:
                 _replace(Path(changes.start_conf), _manual, "auto")

@@ -16,8 +16,8 @@ from watchdog.keeper.outside import durable, evidence
 from watchdog.keeper.outside.commands import ExitStatusError
 from watchdog.keeper.outside.installation import Installation
 from watchdog.keeper.outside.local_wal import LocalWal
-from watchdog.keeper.outside.owner import FailedError
-from watchdog.keeper.outside.source import Source
+from watchdog.keeper.outside.owner import AdminError
+from watchdog.keeper.outside.source import SourceServer
 from watchdog.keeper.rules import timelines
 from watchdog.keeper.rules.archive import expand_command
 
@@ -30,7 +30,9 @@ IS_STREAMING: Final = "SELECT true FROM pg_stat_wal_receiver WHERE status = 'str
 Tell = Callable[[str], None]
 
 
-def before_start(site: Installation, source: Source, diverged_at: int | None, tell: Tell) -> None:
+def before_start(
+    site: Installation, source: SourceServer, diverged_at: int | None, tell: Tell
+) -> None:
     """Archive the files that the server shares with the primary. Raises FailedError, OSError."""
     ready = files.unarchived_wal(site.data)
     if ready and site.setting("archive_mode") != "off":
@@ -56,7 +58,7 @@ def _archive(site: Installation, names: Collection[str], tell: Tell) -> None:
     pending = sorted(name for name in names if not (kept / name).exists())
     command, end = site.setting("archive_command"), time.monotonic() + BUDGET_S
     umask = "027" if site.data.stat().st_mode & stat.S_IRGRP else "077"  # as the server's
-    with suppress(FailedError):
+    with suppress(AdminError):
         while pending and command and time.monotonic() < end:
             tell(f"archives {len(pending)} WAL files")
             name = pending[0]
@@ -70,11 +72,11 @@ def _archive(site: Installation, names: Collection[str], tell: Tell) -> None:
             durable.rename(status / f"{name}.ready", status / f"{name}.done")
             del pending[0]
     if pending:
-        with suppress(FailedError, OSError):  # the standby matters more than the copy
+        with suppress(AdminError, OSError):  # the standby matters more than the copy
             _keep(site, pending)
 
 
-def _shared_files(wal: LocalWal, source: Source, diverged_at: int | None) -> set[str]:
+def _shared_files(wal: LocalWal, source: SourceServer, diverged_at: int | None) -> set[str]:
     """Diverged WAL must stay out of the archive: a recovery could replay it."""
     last = timelines.last_shared(wal.lineage, source.lineage).timeline
     names = {timelines.history_name(span.timeline) for span in wal.lineage if span.timeline <= last}

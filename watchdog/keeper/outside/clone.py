@@ -16,8 +16,8 @@ from typing import Final
 from watchdog.keeper import files
 from watchdog.keeper.outside import durable, node_files, standby
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.owner import FailedError
-from watchdog.keeper.outside.source import Source
+from watchdog.keeper.outside.owner import AdminError
+from watchdog.keeper.outside.source import SourceServer
 
 STAGE: Final = "pgsql_tmp.quorumdog"
 """Base backups of this server skip names with this prefix."""
@@ -32,20 +32,20 @@ MIB: Final = 1 << 20
 _progress: Final = re.compile(r"\d+/(\d+) kB \((\d+)%\)")
 
 
-def require_possible(site: Installation, source: Source) -> None:
+def require_possible(site: Installation, source: SourceServer) -> None:
     """Raises FailedError if a clone cannot replace the data."""
     if files.has_tablespaces(site.data) or source.tablespaces():
-        raise FailedError("it has tablespaces, which must be copied by hand")
+        raise AdminError("it has tablespaces, which must be copied by hand")
     for name in _entries(site.data) - node_files.names(site):
         if (site.data / name).is_symlink() or (site.data / name).is_mount():
-            raise FailedError(f"{site.data / name} is a link or a mount point; re-clone by hand")
+            raise AdminError(f"{site.data / name} is a link or a mount point; re-clone by hand")
 
 
 def _entries(directory: Path) -> set[str]:
     return {entry.name for entry in directory.iterdir()} - UNTOUCHED
 
 
-def fetch(site: Installation, source: Source, tell: Callable[[str], None]) -> None:
+def fetch(site: Installation, source: SourceServer, tell: Callable[[str], None]) -> None:
     """Stage a clone and write the journal. After a failure the data is as it was."""
     data = site.data
     remove_stage(data)
@@ -55,7 +55,7 @@ def fetch(site: Installation, source: Source, tell: Callable[[str], None]) -> No
         for size_kib, percent in _progress.findall(output)[-1:]:
             needed = int(int(size_kib) * 1024 * SPARE)
             if free < needed:
-                raise FailedError(
+                raise AdminError(
                     f"no space for a copy beside the old data: {data} has {free // MIB} MiB free, "
                     f"and {needed // MIB} MiB are needed"
                 )
@@ -71,7 +71,7 @@ def fetch(site: Installation, source: Source, tell: Callable[[str], None]) -> No
             durable.sync(directory.parent)
         standby.block_starts(data)  # the entries must not change once they are listed
         durable.write(data / JOURNAL, json.dumps(_renames(site), default=str))
-    except (FailedError, OSError):
+    except (AdminError, OSError):
         remove_stage(data)
         raise
 

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.keeper.outside.owner import FailedError, as_root
+from watchdog.keeper.outside.owner import AdminError, as_root
 
 MARK: Final = "QUORUMDOG_WORKS_ON"
 """In the environment of the programs that work on a data directory, so that orphans are found."""
@@ -26,7 +26,7 @@ Watcher = Callable[[str, float], None]
 """Gets the error output and the seconds without progress. It may raise to cancel the program."""
 
 
-class ExitStatusError(FailedError):
+class ExitStatusError(AdminError):
     """A program has exited with an error."""
 
     def __init__(self, name: str, status: int, output: str) -> None:
@@ -76,7 +76,7 @@ def spawn(argv: Sequence[str], how: Mapping[str, Any] | None = None) -> Iterator
             with as_root():
                 process = subprocess.Popen(argv, start_new_session=True, **streams)
         except OSError as error:
-            raise FailedError(f"{name} cannot be started: {error.strerror}") from None
+            raise AdminError(f"{name} cannot be started: {error.strerror}") from None
         try:
             yield RunningProgram(name, process, out.fileno(), err.fileno())
         finally:
@@ -90,7 +90,7 @@ def run(*argv: str, how: Mapping[str, Any] | None = None, limit_s: float = LIMIT
     """Run a short program, and return its output. Raises FailedError."""
     with spawn(argv, how) as program:
         if not program.has_exited(limit_s):
-            raise FailedError(f"{program.name} did not finish within {limit_s:g} s and was killed")
+            raise AdminError(f"{program.name} did not finish within {limit_s:g} s and was killed")
         return program.result()
 
 
@@ -109,7 +109,7 @@ def run_while_progressing(
                 last, since = activity, time.monotonic()
             idle_s = time.monotonic() - since
             if idle_s > STALL_S:
-                raise FailedError(f"{program.name} stalled for {STALL_S:g} s and was killed")
+                raise AdminError(f"{program.name} stalled for {STALL_S:g} s and was killed")
             if watch is not None:
                 watch(program.errors, idle_s)
         program.result()

@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Final
 
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.owner import FailedError, Owner
+from watchdog.keeper.outside.owner import AdminError, DataOwner
 from watchdog.keeper.remote_login import RemoteLogin
 from watchdog.keeper.rules import conninfo, topology
 
@@ -23,7 +23,7 @@ def read_settings(site: Installation) -> dict[str, str]:
     """Return what the other functions need, including the password. Raises FailedError."""
     values = {name: site.setting(name) for name in REQUIRED}
     for name in OPTIONAL:
-        with suppress(FailedError):
+        with suppress(AdminError):
             values[name] = site.setting(name)
     options = conninfo.read(values["primary_conninfo"])
     if options.get("passfile", "").endswith(f"/{conninfo.PASSFILE}"):
@@ -36,7 +36,7 @@ def read_settings(site: Installation) -> dict[str, str]:
     return values
 
 
-def login(settings: Mapping[str, str], address: str, owner: Owner) -> RemoteLogin:
+def login(settings: Mapping[str, str], address: str, owner: DataOwner) -> RemoteLogin:
     """How `owner` logs in to the member at `address`. Raises OSError, ValueError."""
     with owner.rights():
         return RemoteLogin(topology.routed(settings["primary_conninfo"], _route(settings, address)))

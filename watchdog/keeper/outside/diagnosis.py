@@ -3,8 +3,8 @@
 from typing import NamedTuple
 
 from watchdog.keeper.outside.local_wal import LocalWal
-from watchdog.keeper.outside.owner import FailedError
-from watchdog.keeper.outside.source import Source
+from watchdog.keeper.outside.owner import AdminError
+from watchdog.keeper.outside.source import SourceServer
 from watchdog.keeper.rules import timelines
 from watchdog.keeper.rules.server import text_of
 from watchdog.keeper.rules.timelines import TimelineSpan, history_name
@@ -19,7 +19,7 @@ class RebuildCause(NamedTuple):
     is_rewindable: bool = False
 
 
-def divergence(wal: LocalWal, source: Source) -> RebuildCause | None:
+def divergence(wal: LocalWal, source: SourceServer) -> RebuildCause | None:
     """Compare the timeline histories.
 
     WAL beyond the fork counts although it is not replayed yet: a standby that lacks the new
@@ -40,7 +40,7 @@ def divergence(wal: LocalWal, source: Source) -> RebuildCause | None:
     return RebuildCause(text, shared.end, is_rewindable=True)
 
 
-def hidden_fork(wal: LocalWal, source: Source, *, was_promoted: bool) -> RebuildCause | None:
+def hidden_fork(wal: LocalWal, source: SourceServer, *, was_promoted: bool) -> RebuildCause | None:
     """Compare the last WAL that both should have.
 
     Two standbys that are promoted at the same position write identical histories. Neither
@@ -55,7 +55,7 @@ def hidden_fork(wal: LocalWal, source: Source, *, was_promoted: bool) -> Rebuild
     return None
 
 
-def _is_same_wal(wal: LocalWal, source: Source, shared: TimelineSpan) -> bool | None:
+def _is_same_wal(wal: LocalWal, source: SourceServer, shared: TimelineSpan) -> bool | None:
     """None if one of the servers no longer has the segment."""
     limit = source.position if shared.end is None else shared.end
     end = limit if wal.has_record_from(limit) else min(limit, timelines.replayed(wal.control)[1])
@@ -75,7 +75,7 @@ def _same_number(timeline: int, position: int) -> RebuildCause:
     return RebuildCause(text, position)
 
 
-def missing_wal(wal: LocalWal, source: Source, position: int | None) -> RebuildCause | None:
+def missing_wal(wal: LocalWal, source: SourceServer, position: int | None) -> RebuildCause | None:
     """Look for the next segment of a standby. `position`: how far it is, if it can be queried."""
     number = wal.first_missing(position or wal.replay_start())
     if position and number == position // wal.size + 1:
@@ -88,16 +88,16 @@ def missing_wal(wal: LocalWal, source: Source, position: int | None) -> RebuildC
     return RebuildCause(f"it needs WAL segment {name}, which the primary has removed")
 
 
-def require_matching_archive(wal: LocalWal, source: Source) -> None:
+def require_matching_archive(wal: LocalWal, source: SourceServer) -> None:
     """A standby prefers the archive's history file, so even a new clone would go astray."""
     name = history_name(source.timeline)
     try:
         archived = wal.archived(name) if source.timeline > 1 else None
-    except FailedError:
+    except AdminError:
         return
     text = source.history if archived is None else archived.decode(errors="replace")
     if timelines.lineage(source.timeline, text) != source.lineage:
-        raise FailedError(
+        raise AdminError(
             f"{name} in the WAL archive is not the primary's; remove the files of that timeline "
             "from the archive"
         )

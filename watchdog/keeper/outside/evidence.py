@@ -8,7 +8,7 @@ from watchdog.keeper import diverged_wal
 from watchdog.keeper.outside import durable
 from watchdog.keeper.outside.installation import Installation
 from watchdog.keeper.outside.local_wal import LocalWal
-from watchdog.keeper.outside.owner import FailedError
+from watchdog.keeper.outside.owner import AdminError
 from watchdog.keeper.rules.server import text_of
 from watchdog.keeper.rules.timelines import segment_number
 
@@ -50,7 +50,7 @@ def save(site: Installation, wal: LocalWal, position: int) -> None:
         durable.remove(path)
     kept = min(total, capacity(target, wal.size))
     if not kept:
-        raise FailedError(f"no space to keep the diverged WAL; free some in {target.parent}")
+        raise AdminError(f"no space to keep the diverged WAL; free some in {target.parent}")
     segments = [wal.directory / wal.name_of(number) for number in numbers[:kept]]
     for file in (*segments, *wal.directory.glob("*.history")):
         update_copy(file, target / file.name)

@@ -26,10 +26,10 @@ from watchdog.keeper.outside import (
 from watchdog.keeper.outside.diagnosis import RebuildCause
 from watchdog.keeper.outside.installation import Installation
 from watchdog.keeper.outside.local_wal import LocalWal
-from watchdog.keeper.outside.owner import FailedError
+from watchdog.keeper.outside.owner import AdminError
 from watchdog.keeper.outside.rejoin import DataRebuild, Tell
-from watchdog.keeper.outside.source import ForeignClusterError, Source
-from watchdog.keeper.outside.state import StateFile
+from watchdog.keeper.outside.source import ForeignClusterError, SourceServer
+from watchdog.keeper.outside.state import AdoptionFile
 from watchdog.keeper.rules import archive, timelines
 from watchdog.keeper.rules.control import IN_PRODUCTION
 
@@ -53,7 +53,7 @@ class StandbyStarter:
     def __init__(
         self,
         site: Installation,
-        state: StateFile,
+        state: AdoptionFile,
         node: str,
         primary: str,
         allowed: str,
@@ -84,7 +84,7 @@ class StandbyStarter:
             return
         try:
             self._source()
-        except FailedError as error:
+        except AdminError as error:
             if not isinstance(error, ForeignClusterError) and not self._is_standby():
                 stopping.stop(site.data)
             raise
@@ -99,10 +99,10 @@ class StandbyStarter:
             cause = RebuildCause(text, wal.control.checkpoint)
         self._follow(source, cause)
 
-    def _source(self) -> Source:
+    def _source(self) -> SourceServer:
         site = self._site
         system = files.control_of(site.data).system
-        return Source(site, connection.read_settings(site), self._primary, system)
+        return SourceServer(site, connection.read_settings(site), self._primary, system)
 
     def _is_standby(self) -> bool:
         return (self._site.data / standby.SIGNAL).exists()
@@ -110,7 +110,7 @@ class StandbyStarter:
     def _replace_half_rewound(self) -> None:
         why = self._state.changes.half_done
         if not self._primary:
-            raise FailedError(f"{why}; that needs a running primary")
+            raise AdminError(f"{why}; that needs a running primary")
         wal, source = LocalWal(self._site), self._source()
         # Version 0.2.0 did not save the WAL first, but some of it may be left.
         fork = timelines.last_shared(wal.lineage, source.lineage).end
@@ -122,7 +122,7 @@ class StandbyStarter:
         standby.mark(self._site.data)
         wal, source = LocalWal(self._site), None
         if self._primary:
-            with suppress(FailedError):  # a failover may need this server's WAL
+            with suppress(AdminError):  # a failover may need this server's WAL
                 source = self._source()
         if source is None:
             self._launch(wal.timeline)
@@ -167,14 +167,14 @@ class StandbyStarter:
 
     def _require_standby(self) -> None:
         if not self._is_standby():
-            raise FailedError("the server has been promoted meanwhile")
+            raise AdminError("the server has been promoted meanwhile")
 
     def _stop_standby(self) -> None:
         self._require_standby()
         self._tell("restarts the server")
         stopping.stop(self._site.data)
 
-    def _follow(self, source: Source, cause: RebuildCause | None) -> None:
+    def _follow(self, source: SourceServer, cause: RebuildCause | None) -> None:
         site = self._site
         if not self._state.changes.half_done:
             archiving.before_start(site, source, cause.diverged_at if cause else None, self._tell)
@@ -229,13 +229,13 @@ class StandbyStarter:
             overrides |= raised
             try:
                 starting.start(site, self._state.changes.unit, overrides)
-            except FailedError as error:
+            except AdminError as error:
                 failure = error
             else:
                 return
 
 
-def _can_reach(wal: LocalWal, source: Source, target: str) -> bool:
+def _can_reach(wal: LocalWal, source: SourceServer, target: str) -> bool:
     """False if a standby that was started with `target` needs a restart to follow."""
     if target.isdecimal():
         return int(target) == source.timeline

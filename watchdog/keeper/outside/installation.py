@@ -1,4 +1,4 @@
-"""Installation: the programs, the configuration and the settings of a server that may be down.
+"""The programs, the configuration and the settings of a server that may be down.
 
 Debian keeps the configuration in /etc/postgresql/VERSION/NAME, and calls this a cluster.  Elsewhere
 it is in the data directory, and `postmaster.opts` has the words of the last start.
@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from watchdog.keeper import binaries, diverged_wal, postmaster
 from watchdog.keeper.outside import commands, durable
-from watchdog.keeper.outside.owner import FailedError, Owner, as_root
+from watchdog.keeper.outside.owner import AdminError, DataOwner, as_root
 from watchdog.keeper.outside.state import LastStart
 from watchdog.keeper.remote_login import SESSION_OPTIONS
 from watchdog.keeper.rules import command_line, settings
@@ -28,7 +28,7 @@ class Installation(NamedTuple):
     """One server."""
 
     data: Path
-    owner: Owner
+    owner: DataOwner
     version: str
     programs: Path
     config: Path
@@ -77,7 +77,7 @@ class Installation(NamedTuple):
         extra = {"PGOPTIONS": SESSION_OPTIONS, "PGUSER": self.owner.name}
         try:
             return self.run("psql", *words, extra=extra, limit_s=QUERY_S).strip()
-        except FailedError:
+        except AdminError:
             return ""
 
     def make_workspace(self) -> None:
@@ -88,7 +88,7 @@ class Installation(NamedTuple):
         except PermissionError:
             self._make_as_root(workspace)
         if workspace.lstat().st_uid not in (0, self.owner.uid):
-            raise FailedError(f"{workspace} belongs to another user; move it away")
+            raise AdminError(f"{workspace} belongs to another user; move it away")
 
     def _make_as_root(self, workspace: Path) -> None:
         """Only in a directory that only root can change, and that has the owner's data in it."""
@@ -97,7 +97,7 @@ class Installation(NamedTuple):
             try:
                 status, data = os.fstat(parent), os.lstat(workspace.stem, dir_fd=parent)
                 if status.st_uid != 0 or status.st_mode & 0o022 or data.st_uid != self.owner.uid:
-                    raise FailedError(f"cannot create {workspace}; create it for {self.owner.name}")
+                    raise AdminError(f"cannot create {workspace}; create it for {self.owner.name}")
                 new = f"{workspace.name}.tmp"
                 with suppress(FileExistsError):
                     os.mkdir(new, 0o700, dir_fd=parent)
@@ -108,12 +108,12 @@ class Installation(NamedTuple):
                 os.close(parent)
 
 
-def find(data: Path, owner: Owner, adopted: LastStart) -> Installation:
+def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
     """Raises FailedError, OSError, ValueError."""
     try:
         version = binaries.major_version(data)
     except (OSError, ValueError) as error:
-        raise FailedError(f"{data} has no database server: {error}") from None
+        raise AdminError(f"{data} has no database server: {error}") from None
     words = binaries.last_start(data, owner.uid)
     if not words and adopted.command:  # a clone has no such file, and the keeper needs it too
         words = adopted.command

@@ -13,7 +13,7 @@ from watchdog.keeper.files import BACKUP_LABEL
 from watchdog.keeper.outside import durable
 from watchdog.keeper.outside.commands import ExitStatusError
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.owner import FailedError
+from watchdog.keeper.outside.owner import AdminError
 from watchdog.keeper.rules import archive, timelines
 from watchdog.keeper.rules.server import position_of, text_of
 from watchdog.keeper.rules.timelines import Lineage, history_name
@@ -107,7 +107,7 @@ class LocalWal:
                 if not (self.directory / name).exists() and self.archived(name) is None:
                     return timeline
                 timeline += 1
-        except FailedError:
+        except AdminError:
             return None
 
     @cached_property
@@ -119,7 +119,7 @@ class LocalWal:
         """False if `restore_command` takes longer than that, or fails in a way that ends replay."""
         try:
             self.archived(archive.ABSENT_FILE, limit_s)
-        except FailedError:
+        except AdminError:
             return False
         return True
 
@@ -133,8 +133,8 @@ class LocalWal:
             limit_s = SEGMENT_S if _segment.fullmatch(name) else history_s
             try:
                 self._site.run("/bin/sh", "-c", command, limit_s=limit_s)
-            except FailedError as error:
+            except AdminError as error:
                 if isinstance(error, ExitStatusError) and error.status in NOT_FOUND:
                     return None
-                raise FailedError(f"restore_command failed for {name}: {error}") from None
+                raise AdminError(f"restore_command failed for {name}: {error}") from None
             return file.read_bytes() if file.exists() else None

@@ -13,11 +13,11 @@ from typing import Any, Final
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-class FailedError(Exception):
+class AdminError(Exception):
     """Something cannot be done. The text is for operators."""
 
 
-class Owner:
+class DataOwner:
     """Without root's privileges, everything is done as the current user."""
 
     def __init__(self, uid: int) -> None:
@@ -25,7 +25,7 @@ class Owner:
         try:
             entry = pwd.getpwuid(uid)
         except KeyError:
-            raise FailedError(f"the data directory belongs to the unknown user {uid}") from None
+            raise AdminError(f"the data directory belongs to the unknown user {uid}") from None
         self.name, self.uid, self.gid = entry.pw_name, uid, entry.pw_gid
         self._groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
         self._home = entry.pw_dir
@@ -44,7 +44,7 @@ class Owner:
 
 
 def as_root() -> AbstractContextManager[None]:
-    """Leave `Owner.rights` for a moment. Never use it on a path that the owner controls."""
+    """Leave `DataOwner.rights` for a moment. Never use it on a path that the owner controls."""
     return _acting_as(0, 0, []) if os.getuid() == 0 else nullcontext()
 
 
@@ -65,12 +65,12 @@ def _become(uid: int, gid: int, groups: list[int]) -> None:
     os.seteuid(uid)
 
 
-def owner_of(data: Path) -> Owner:
+def owner_of(data: Path) -> DataOwner:
     """Refuse root, and a user to whom another user's link leads. Raises FailedError, OSError."""
     uid = data.stat().st_uid
     if uid == 0:
-        raise FailedError(f"{data} belongs to root, who may not run PostgreSQL")
+        raise AdminError(f"{data} belongs to root, who may not run PostgreSQL")
     for part in (data, *data.parents):
         if part.is_symlink() and part.lstat().st_uid not in (0, uid):
-            raise FailedError(f"{part} is a link to another user's data; set `data` to its target")
-    return Owner(uid)
+            raise AdminError(f"{part} is a link to another user's data; set `data` to its target")
+    return DataOwner(uid)

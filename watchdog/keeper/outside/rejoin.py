@@ -24,9 +24,9 @@ from watchdog.keeper.outside import (
 from watchdog.keeper.outside.diagnosis import RebuildCause
 from watchdog.keeper.outside.installation import Installation
 from watchdog.keeper.outside.local_wal import LocalWal
-from watchdog.keeper.outside.owner import FailedError
-from watchdog.keeper.outside.source import Source
-from watchdog.keeper.outside.state import StateFile
+from watchdog.keeper.outside.owner import AdminError
+from watchdog.keeper.outside.source import SourceServer
+from watchdog.keeper.outside.state import AdoptionFile
 from watchdog.keeper.rules import timelines
 from watchdog.keeper.rules.control import SHUT_DOWN
 
@@ -52,7 +52,7 @@ def beside(data: Path, ending: str) -> Path:
     return data.with_name(data.name + ending)
 
 
-def finish_interrupted(data: Path, state: StateFile) -> None:
+def finish_interrupted(data: Path, state: AdoptionFile) -> None:
     """Leave the node's own files in place, and the data either usable or marked as `half_done`."""
     commands.kill_orphans(data)
     if not data.exists():
@@ -86,7 +86,12 @@ class DataRebuild:
     """One attempt. `allowed`: the value of `rejoin` in the configuration."""
 
     def __init__(
-        self, site: Installation, source: Source, state: StateFile, allowed: str, tell: Tell
+        self,
+        site: Installation,
+        source: SourceServer,
+        state: AdoptionFile,
+        allowed: str,
+        tell: Tell,
     ) -> None:
         self._site = site
         self._source = source
@@ -98,7 +103,7 @@ class DataRebuild:
         """Stop the server, and leave data that can follow. Raises FailedError, OSError."""
         site = self._site
         if self._allowed == "off":
-            raise FailedError(f'{cause.text}, and rejoin = "off"; {BY_HAND}')
+            raise AdminError(f'{cause.text}, and rejoin = "off"; {BY_HAND}')
         self._require_tablespace_directories()
         obstacle = self._rewind_obstacle(cause)
         if obstacle:
@@ -115,8 +120,8 @@ class DataRebuild:
         self._tell("copies the data")
         try:
             clone.fetch(site, self._source, self._tell)
-        except FailedError as error:
-            raise FailedError(f"{error} (and no pg_rewind: {obstacle})") from None
+        except AdminError as error:
+            raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
         finish_interrupted(site.data, self._state)
 
     def _require_tablespace_directories(self) -> None:
@@ -124,18 +129,18 @@ class DataRebuild:
         for oid, directory in self._source.tablespaces().items():
             is_new = not os.path.lexists(self._site.data / "pg_tblspc" / oid)
             if is_new and not os.access(directory, os.W_OK, effective_ids=True):
-                raise FailedError(
+                raise AdminError(
                     f"the primary has a new tablespace in {directory}; create that directory, "
                     f"owned by {self._site.owner.name}"
                 )
 
     def _require_clone(self, obstacle: str) -> None:
         if self._allowed == "rewind":
-            raise FailedError(f'{obstacle}; set rejoin = "copy", or {BY_HAND}')
+            raise AdminError(f'{obstacle}; set rejoin = "copy", or {BY_HAND}')
         try:
             clone.require_possible(self._site, self._source)
-        except FailedError as error:
-            raise FailedError(f"{error} (and no pg_rewind: {obstacle})") from None
+        except AdminError as error:
+            raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
 
     def _rewind_obstacle(self, cause: RebuildCause) -> str:
         if not cause.is_rewindable:
@@ -146,7 +151,7 @@ class DataRebuild:
             self._source.require_rights()
             self._tell("waits for a checkpoint on the primary")
             self._source.wait_for_checkpoint()
-        except FailedError as error:
+        except AdminError as error:
             return str(error)
         return ""
 
@@ -154,7 +159,7 @@ class DataRebuild:
         """Return why it failed; empty on success."""
         try:
             self._rewind(fork)
-        except (FailedError, OSError) as error:
+        except (AdminError, OSError) as error:
             return str(error)
         finally:
             finish_interrupted(self._site.data, self._state)
@@ -164,7 +169,7 @@ class DataRebuild:
         site, source, wal = self._site, self._source, LocalWal(self._site)
         replayed_timeline, _ = timelines.replayed(wal.control)
         if (site.data / BACKUP_LABEL).exists() or replayed_timeline != wal.timeline:
-            raise FailedError("the server has not replayed far enough for pg_rewind")
+            raise AdminError("the server has not replayed far enough for pg_rewind")
         words = ["--no-ensure-shutdown", "-D", str(site.data)]
         words += [f"--source-server={source.login.database}"]
         if wal.restore_command and int(site.version) >= CONFIG_OPTION_SINCE:
@@ -185,7 +190,7 @@ class DataRebuild:
         archiving.forget_inherited(site.data)
         self._state.update(half_done="")
         if not (site.data / BACKUP_LABEL).exists():
-            raise FailedError("pg_rewind found nothing to rewind")
+            raise AdminError("pg_rewind found nothing to rewind")
 
     def _recover(self, wal: LocalWal) -> None:
         """Replay all local WAL and write a checkpoint, where `pg_rewind` finds the timeline."""
@@ -198,4 +203,4 @@ class DataRebuild:
         commands.run_while_progressing(site.program("postgres"), *words, how=site.how())
         if files.control_of(site.data).checkpoint < wal.control.min_recovery:
             self._state.update(half_done=HALF_DONE)
-            raise FailedError("its WAL ends before the data is consistent")
+            raise AdminError("its WAL ends before the data is consistent")

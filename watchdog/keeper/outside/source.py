@@ -11,7 +11,7 @@ from typing import Final
 from watchdog.keeper.outside import commands, connection
 from watchdog.keeper.outside.commands import ExitStatusError
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.owner import FailedError
+from watchdog.keeper.outside.owner import AdminError
 from watchdog.keeper.remote_login import MAY_REWIND
 from watchdog.keeper.rules import timelines
 from watchdog.keeper.rules.server import position_of, text_of
@@ -27,11 +27,11 @@ CHECKPOINT_TIMELINE: Final = "SELECT timeline_id FROM pg_control_checkpoint()"
 TABLESPACES: Final = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace"
 
 
-class ForeignClusterError(FailedError):
+class ForeignClusterError(AdminError):
     """The local data is not a copy of the primary's, and may exist nowhere else."""
 
 
-class Source:
+class SourceServer:
     """A primary of the same database cluster, as it was when it was queried."""
 
     def __init__(
@@ -50,7 +50,7 @@ class Source:
                 f"{there}; an operator must replace the data"
             )
         if read_only != "off":
-            raise FailedError(f"the server at {address} is not a primary")
+            raise AdminError(f"the server at {address} is not a primary")
         self.timeline, self.position = int(timeline), position_of(position)
         self.history = self.history_of(self.timeline) if self.timeline > 1 else ""
         self.lineage = timelines.lineage(self.timeline, self.history)
@@ -91,12 +91,12 @@ class Source:
                 raise
             for file in Path(scratch).glob(f"{name}*"):
                 return file.read_bytes()[: end - number * size]
-        raise FailedError(f"pg_receivewal did not receive {name}")
+        raise AdminError(f"pg_receivewal did not receive {name}")
 
     def require_rights(self) -> None:
         """Raises FailedError if `pg_rewind` may not read files there."""
         if self._psql(self.login.database, MAY_REWIND).strip() != "t":
-            raise FailedError(
+            raise AdminError(
                 f"pg_rewind may not read the primary's files: user {self.login.user} needs EXECUTE "
                 "on pg_ls_dir, pg_stat_file and pg_read_binary_file (docs/postgresql.md)"
             )
@@ -115,7 +115,7 @@ class Source:
         end = time.monotonic() + CHECKPOINT_S
         while int(self._psql(self.login.database, CHECKPOINT_TIMELINE)) < self.timeline:
             if time.monotonic() > end:
-                raise FailedError("the new primary has written no checkpoint; run CHECKPOINT there")
+                raise AdminError("the new primary has written no checkpoint; run CHECKPOINT there")
             time.sleep(PAUSE_S)
 
     def transfer(self, program: str, *words: str, on_output: Callable[[str], object] = len) -> None:
@@ -124,7 +124,7 @@ class Source:
         def watch(output: str, idle_s: float) -> None:
             on_output(output)
             if idle_s > SILENT_S and not self.responds():
-                raise FailedError(f"the primary stopped responding, so {program} was killed")
+                raise AdminError(f"the primary stopped responding, so {program} was killed")
 
         how = self._site.how(self.login.environment)
         commands.run_while_progressing(self._site.program(program), *words, how=how, watch=watch)
@@ -134,7 +134,7 @@ class Source:
         words = "-t", str(PING_S), "-d", self.login.database
         try:
             self._site.run("pg_isready", *words, extra=self.login.environment)
-        except FailedError:
+        except AdminError:
             return False
         return True
 

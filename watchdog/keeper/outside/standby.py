@@ -11,7 +11,7 @@ from typing import Final
 from watchdog.keeper import files, postmaster
 from watchdog.keeper.outside import durable
 from watchdog.keeper.outside.installation import CHANGED, Installation
-from watchdog.keeper.outside.owner import FailedError
+from watchdog.keeper.outside.owner import AdminError
 from watchdog.keeper.rules import archive, settings
 from watchdog.keeper.rules.control import IN_PRODUCTION, SHUT_DOWN
 
@@ -36,14 +36,14 @@ def mark(data: Path) -> None:
     while postmaster.find(data) is not None and time.monotonic() < end:
         if files.control_of(data).state == IN_PRODUCTION:
             (data / SIGNAL).unlink()
-            raise FailedError("it was started in this moment, as a primary")
+            raise AdminError("it was started in this moment, as a primary")
         time.sleep(POLL_S)
 
 
 def unmark(data: Path) -> None:
     """Let a primary that was shut down cleanly start as one again. Raises FailedError."""
     if files.control_of(data).state != SHUT_DOWN:
-        raise FailedError("it was not shut down cleanly as a primary")
+        raise AdminError("it was not shut down cleanly as a primary")
     (data / SIGNAL).unlink(missing_ok=True)
 
 
@@ -53,7 +53,7 @@ def block_starts(data: Path) -> None:
     durable.sync(data)
     if postmaster.find(data) is not None:
         allow_starts(data)
-        raise FailedError("the server was started during its rejoin; leave that to quorumdog")
+        raise AdminError("the server was started during its rejoin; leave that to quorumdog")
 
 
 def allow_starts(data: Path) -> None:

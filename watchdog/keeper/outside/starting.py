@@ -16,7 +16,7 @@ from watchdog.keeper import postmaster
 from watchdog.keeper.outside import commands, durable, standby, stopping, units
 from watchdog.keeper.outside.commands import RunningProgram
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.owner import FailedError, as_root
+from watchdog.keeper.outside.owner import AdminError, as_root
 
 LOG: Final = "startup.log"
 """In the data directory, for a server that logs to stderr and has neither systemd nor Debian's
@@ -52,7 +52,7 @@ def start(site: Installation, unit: str, overrides: Mapping[str, str]) -> None:
             wait_until_up(site, UP_S)
             if unit and is_up(site):
                 launcher.has_exited(EXIT_S)  # so that the adoption finds the unit's main process
-    except (FailedError, OSError):
+    except (AdminError, OSError):
         if unit:
             units.cancel(unit)
         stopping.stop(site.data)
@@ -65,10 +65,10 @@ def _require_no_upgrade(site: Installation) -> None:
     if not site.cluster or not _is_dpkg_running():
         return
     package, status = f"postgresql-{site.version}", ""
-    with suppress(FailedError):
+    with suppress(AdminError):
         status = commands.run("dpkg-query", "-W", "-f=${db:Status-Status}", package)
     if status.startswith("half-"):
-        raise FailedError(f"dpkg is upgrading {package}; the server will be started afterwards")
+        raise AdminError(f"dpkg is upgrading {package}; the server will be started afterwards")
 
 
 def _is_dpkg_running() -> bool:
@@ -147,9 +147,9 @@ def _wait_for_postmaster(site: Installation, unit: str, launcher: RunningProgram
         if postmaster.find(site.data) is not None:
             return
         if is_over:
-            raise FailedError(f"{_exited(site)} ({commands.last_words(launcher.errors)})")
+            raise AdminError(f"{_exited(site)} ({commands.last_words(launcher.errors)})")
         if time.monotonic() > end:
-            raise FailedError(f"no postmaster appeared within {LAUNCH_S:g} s; see {_log_of(site)}")
+            raise AdminError(f"no postmaster appeared within {LAUNCH_S:g} s; see {_log_of(site)}")
         time.sleep(POLL_S)
 
 
@@ -164,7 +164,7 @@ def wait_until_up(site: Installation, limit_s: float) -> bool:
     end = time.monotonic() + limit_s
     while not is_up(site):
         if postmaster.find(site.data) is None:
-            raise FailedError(_exited(site))
+            raise AdminError(_exited(site))
         if time.monotonic() > end:
             return False
         time.sleep(POLL_S)

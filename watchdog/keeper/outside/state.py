@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
 from watchdog.guardian.ledger import open_own
-from watchdog.keeper.outside.owner import FailedError, as_root
+from watchdog.keeper.outside.owner import AdminError, as_root
 
 FILE: Final = "guardian.server"
 """In the data directory of quorumdog."""
@@ -20,7 +20,7 @@ SIZE_MAX: Final = 1 << 20
 POLL_S: Final = 0.1
 
 
-class Changes(NamedTuple):
+class AdoptionRecord(NamedTuple):
     """What is remembered of the server."""
 
     data: str = ""
@@ -50,7 +50,7 @@ class LastStart(NamedTuple):
     environment: dict[str, str]
 
 
-class StateFile:
+class AdoptionFile:
     """The locked file. Use `open`."""
 
     def __init__(self, path: str, descriptor: int) -> None:
@@ -59,7 +59,9 @@ class StateFile:
         """A file of its own: it spans many sectors, and a torn write must not lose `half_done`."""
         self._fd = descriptor
         found = _load(descriptor)
-        self.changes = Changes(**{key: str(found.get(key, "")) for key in Changes._fields})
+        self.changes = AdoptionRecord(
+            **{key: str(found.get(key, "")) for key in AdoptionRecord._fields}
+        )
 
     @classmethod
     def open(cls, path: str, wait_s: float = 0) -> Self:
@@ -71,7 +73,7 @@ class StateFile:
             except BlockingIOError:
                 if time.monotonic() >= end:
                     os.close(descriptor)
-                    raise FailedError("an earlier order is still being carried out") from None
+                    raise AdminError("an earlier order is still being carried out") from None
                 time.sleep(POLL_S)
             else:
                 return cls(path, descriptor)

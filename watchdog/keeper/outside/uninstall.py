@@ -15,9 +15,9 @@ from watchdog.keeper import files, postmaster
 from watchdog.keeper.outside import adoption, connection, standby, state
 from watchdog.keeper.outside.following import StandbyStarter
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.owner import FailedError
-from watchdog.keeper.outside.source import Source
-from watchdog.keeper.outside.state import StateFile
+from watchdog.keeper.outside.owner import AdminError
+from watchdog.keeper.outside.source import SourceServer
+from watchdog.keeper.outside.state import AdoptionFile
 
 CONFIGURATIONS: Final = Path("/etc/quorumdog")
 DATA_DIR: Final = "/var/lib/quorumdog"
@@ -26,7 +26,7 @@ LOCK_S: Final = 60.0
 
 def release(path: Path, addresses: list[str]) -> None:
     """Undo the adoption that `path` records. Raises FailedError, OSError, ValueError."""
-    file = StateFile.open(str(path), LOCK_S)
+    file = AdoptionFile.open(str(path), LOCK_S)
     if not file.changes.data:
         return
     data = Path(file.changes.data)
@@ -50,8 +50,8 @@ def release(path: Path, addresses: list[str]) -> None:
 def _find_primary(site: Installation, addresses: list[str]) -> str:
     settings, system = connection.read_settings(site), files.control_of(site.data).system
     for address in addresses:
-        with suppress(FailedError):
-            Source(site, settings, address, system)
+        with suppress(AdminError):
+            SourceServer(site, settings, address, system)
             return address
     return ""
 
@@ -85,7 +85,7 @@ def main() -> None:
         try:
             if (data_dir / state.FILE).exists():
                 release(data_dir / state.FILE, addresses)
-        except (FailedError, OSError, ValueError) as error:
+        except (AdminError, OSError, ValueError) as error:
             _print(f"PostgreSQL needs attention: {error}.")
             _print("Check its start.conf or unit and its standby.signal, and start it by hand.")
 

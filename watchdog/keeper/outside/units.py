@@ -12,7 +12,7 @@ from typing import Final
 from watchdog.keeper.outside import durable, standby
 from watchdog.keeper.outside.commands import KILL_S, POLL_S, run
 from watchdog.keeper.outside.installation import Installation
-from watchdog.keeper.outside.owner import FailedError, as_root
+from watchdog.keeper.outside.owner import AdminError, as_root
 
 SYSTEMD: Final = Path("/run/systemd/system")
 PERSISTENT: Final = Path("/etc/systemd/system")
@@ -39,8 +39,8 @@ def cancel(unit: str) -> None:
     end = time.monotonic() + KILL_S
     while not is_down(unit):
         if time.monotonic() > end:
-            raise FailedError(f"{unit} cannot be stopped; see `systemctl status {unit}`")
-        with suppress(FailedError):  # it has no process, or is no longer loaded
+            raise AdminError(f"{unit} cannot be stopped; see `systemctl status {unit}`")
+        with suppress(AdminError):  # it has no process, or is no longer loaded
             run("systemctl", "stop", "--no-block", unit)
             run("systemctl", "kill", "--signal=KILL", unit)
         time.sleep(POLL_S)
@@ -48,7 +48,7 @@ def cancel(unit: str) -> None:
 
 def forget_failure(unit: str) -> None:
     """Let systemd start it again at once. Debian's ExecStop= fails after a kill or a signal."""
-    with suppress(FailedError):  # a unit that has not failed may not be loaded
+    with suppress(AdminError):  # a unit that has not failed may not be loaded
         run("systemctl", "reset-failed", unit)
 
 
@@ -127,7 +127,7 @@ def stop_after_quorumdog(unit: str) -> None:
     if is_down(name):
         words = ["--quiet", "--collect", "--no-block", "--remain-after-exit", f"--unit={name}"]
         words += [f"--property=After={unit}", f"--property=Before={daemons}"]
-        with suppress(FailedError):  # the shutdown has begun
+        with suppress(AdminError):  # the shutdown has begun
             run("systemd-run", *words, f"--description=Stop quorumdog before {unit}", "/bin/true")
 
 

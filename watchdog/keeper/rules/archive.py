@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from watchdog.keeper.cluster_state import Problem
+from watchdog.keeper.cluster_state import ReadinessProblem
 
 SLOW_S: Final = 3.0
 """With slower calls a promotion may exceed its time limit."""
@@ -18,7 +18,7 @@ ABSENT_FILE: Final = "FFFFFFFF.history"
 """What a probe asks for."""
 SUSPENDED: Final = "exit 1 # suspended by quorumdog until the archive responds"
 _LINE: Final = f"restore_command = '{SUSPENDED}'"
-UNRESPONSIVE: Final = Problem(
+UNRESPONSIVE: Final = ReadinessProblem(
     "archive_unresponsive",
     f"restore_command takes more than {SLOW_S:g} s or exits with a status above 125, which can "
     "delay a failover by a minute",

@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 
 from watchdog.keeper.rules import synchronous
 from watchdog.keeper.rules.durability import CommitPolicy
-from watchdog.keeper.rules.line import Line
-from watchdog.keeper.rules.synchronous import Synchronous
+from watchdog.keeper.rules.line import PrimaryRecord
+from watchdog.keeper.rules.synchronous import SynchronousStandbys
 
 TORN_RECORD_MAX: Final = 16 << 20
 """A crashed primary discards an incomplete last record that its standbys may have received. If it
@@ -42,7 +42,7 @@ WORTH_A_TRANSFER: Final = {
 """Rather than promote such a standby, another one fetches its WAL."""
 
 
-class Profile(NamedTuple):
+class CandidateProfile(NamedTuple):
     """What the choice needs to know about a server besides its position."""
 
     drawbacks: Drawback = Drawback.NONE
@@ -56,7 +56,7 @@ class Profile(NamedTuple):
     """The end of its WAL before the promotion; 0 if it is unknown."""
 
 
-class Answer(NamedTuple):
+class Candidate(NamedTuple):
     """The server of a node, after it has stopped receiving."""
 
     node: str
@@ -68,15 +68,15 @@ class Answer(NamedTuple):
     """It has started a timeline that no quorum has confirmed."""
     was_there: bool = True
     """Its keeper has seen the last primary leading, and so knows how far that one got."""
-    profile: Profile | None = None
+    profile: CandidateProfile | None = None
     """None from a keeper of version 0.2.0."""
 
 
-class Last(NamedTuple):
+class LastPrimary(NamedTuple):
     """What is known of the last primary."""
 
-    line: Line
-    synchronous: Synchronous = Synchronous()
+    line: PrimaryRecord
+    synchronous: SynchronousStandbys = SynchronousStandbys()
     """The local copy of its `synchronous_standby_names`."""
     position: int = 0
     """The highest WAL position that it has reported."""
@@ -91,12 +91,12 @@ class Last(NamedTuple):
         return all(policy.is_synchronous for policy in self.policies)
 
     @property
-    def standby_lists(self) -> set[Synchronous]:
+    def standby_lists(self) -> set[SynchronousStandbys]:
         """Every value that its `synchronous_standby_names` may have had."""
         return {self.synchronous, *(synchronous.read(policy.names) for policy in self.policies)}
 
 
-class Choice(NamedTuple):
+class CandidateChoice(NamedTuple):
     """The result of `choose`."""
 
     node: str | None
@@ -105,13 +105,16 @@ class Choice(NamedTuple):
     lost: int | None = None
     """Bytes of the last primary's WAL that the chosen server is known to lack. 0 only if no
     acknowledged commit can be missing; None if the loss is unknown."""
-    transfer: tuple[Answer, str] | None = None
+    transfer: tuple[Candidate, str] | None = None
     """A standby, and the node that should fetch its WAL in order to be promoted instead."""
 
 
 def choose(
-    answers: Sequence[Answer], last: Last, members: Collection[str], lag_max: int | None = None
-) -> Choice:
+    answers: Sequence[Candidate],
+    last: LastPrimary,
+    members: Collection[str],
+    lag_max: int | None = None,
+) -> CandidateChoice:
     """Choose among the answers, which are in the order of preference.
 
     `members`: all nodes with a server. `lag_max`: bytes that a failover may lose.
@@ -129,18 +132,22 @@ def choose(
     promoted = [a for a in ours if a.is_fork and _profile(a).promoted_in]
     latest = max(promoted, key=lambda answer: _profile(answer).promoted_in, default=None)
     if latest and _must_lead(latest, line, end):
-        return Choice(latest.node, "its promotion was interrupted")
+        return CandidateChoice(latest.node, "its promotion was interrupted")
     if not on_line:
-        return Choice(None, f"waits for {line.node}: no other server has timeline {line.timeline}")
+        return CandidateChoice(
+            None, f"waits for {line.node}: no other server has timeline {line.timeline}"
+        )
     # A standby whose WAL ends on an older timeline has acknowledged nothing on this one. One whose
     # promotion was abandoned has acknowledged nothing since.
     abandoned = [answer for answer in promoted if _profile(answer).promoted_at <= end]
     behind = [a for a in ours if a.timeline < line.timeline and a.profile and not a.is_fork]
     if missing := _missing([*on_line, *behind, *abandoned], last, members):
         names = ", ".join(missing)
-        return Choice(None, f"waits for {names} or {line.node}: they may have confirmed commits")
+        return CandidateChoice(
+            None, f"waits for {names} or {line.node}: they may have confirmed commits"
+        )
     if not last.is_synchronous and not any(answer.was_there for answer in on_line):
-        return Choice(
+        return CandidateChoice(
             None, f"waits for {line.node}: after an outage of all nodes rows may be missing"
         )
     on_line = _without_unreachable_wal(on_line, last)
@@ -152,12 +159,12 @@ def choose(
             f"{best} lacks {lag} bytes, and {lag_max} are allowed "
             f"(`quorumdog takeover --accept-loss` on {best} accepts that)"
         )
-        return Choice(None, f"waits for {line.node}: {what}")
+        return CandidateChoice(None, f"waits for {line.node}: {what}")
     is_known = lag > 0 or (bool(last.policies) and last.is_synchronous)
     return _best_of(on_line, lag if is_known else None)
 
 
-def _must_lead(promoted: Answer, line: Line, end: int) -> bool:
+def _must_lead(promoted: Candidate, line: PrimaryRecord, end: int) -> bool:
     """True if it was chosen after the last primary, and no other standby can stand in for it."""
     profile = _profile(promoted)
     is_replaceable = promoted.node != line.node and 0 < profile.promoted_at <= end
@@ -165,28 +172,30 @@ def _must_lead(promoted: Answer, line: Line, end: int) -> bool:
     return profile.promoted_in >= line.epoch and not is_passed_over
 
 
-def _without_unreachable_wal(on_line: list[Answer], last: Last) -> list[Answer]:
+def _without_unreachable_wal(on_line: list[Candidate], last: LastPrimary) -> list[Candidate]:
     """With asynchronous replication, give up WAL that cannot be fetched from an ineligible node."""
     eligible = [a for a in on_line if Drawback.INELIGIBLE not in _profile(a).drawbacks]
     has_tried = any(_profile(answer).has_fetched for answer in eligible)
     return eligible if has_tried and not any(one.need for one in last.standby_lists) else on_line
 
 
-def _with_last_primary(own: Answer, on_line: Sequence[Answer], lost: int | None) -> Choice:
+def _with_last_primary(
+    own: Candidate, on_line: Sequence[Candidate], lost: int | None
+) -> CandidateChoice:
     """The last primary has every commit that it acknowledged, so no other node is awaited."""
-    itself = Choice(own.node, "it was the last primary", lost)
+    itself = CandidateChoice(own.node, "it was the last primary", lost)
     if not own.position or not all(answer.profile for answer in on_line):
         return itself
     best = _best_of([own, *on_line], lost)
     return itself if best.node == own.node else best
 
 
-def _best_of(on_line: Sequence[Answer], lost: int | None) -> Choice:
+def _best_of(on_line: Sequence[Candidate], lost: int | None) -> CandidateChoice:
     """Take the most WAL, then the fewest drawbacks, then the order of preference."""
     why = f"it is ahead on timeline {on_line[0].timeline}"
     if not all(answer.profile for answer in on_line):
         # Choose as version 0.2.0 does. Otherwise two keepers could each wait for the other.
-        return Choice(max(on_line, key=lambda answer: answer.position).node, why, lost)
+        return CandidateChoice(max(on_line, key=lambda answer: answer.position).node, why, lost)
     best = min(on_line, key=lambda answer: (-answer.position, _rank(answer)))
     other = min(on_line, key=lambda answer: (_rank(answer), -answer.position))
     avoidable = _profile(best).drawbacks & ~_profile(other).drawbacks
@@ -195,11 +204,13 @@ def _best_of(on_line: Sequence[Answer], lost: int | None) -> Choice:
     for drawback, state in WORTH_A_TRANSFER.items():
         if drawback in avoidable:
             why = f"waits until {other.node} has the WAL of {best.node}, which {state}"
-            return Choice(None, why, transfer=(best, other.node))
-    return Choice(best.node, why, lost)
+            return CandidateChoice(None, why, transfer=(best, other.node))
+    return CandidateChoice(best.node, why, lost)
 
 
-def _missing(answers: Sequence[Answer], last: Last, members: Collection[str]) -> list[str]:
+def _missing(
+    answers: Sequence[Candidate], last: LastPrimary, members: Collection[str]
+) -> list[str]:
     """Return the absent standbys that may hold the only copy of an acknowledged commit."""
     nodes = [answer.node for answer in answers]
     aliases = {(answer.node, _profile(answer).application_name) for answer in answers}
@@ -215,13 +226,13 @@ def _missing(answers: Sequence[Answer], last: Last, members: Collection[str]) ->
     missing: set[str] = set()
     for need, names in last.standby_lists:
         resolved = tuple(node for name in names for node in resolve(name))
-        missing.update(Synchronous(need, resolved).missing(nodes, last.line.node, members))
+        missing.update(SynchronousStandbys(need, resolved).missing(nodes, last.line.node, members))
     return sorted(missing)
 
 
-def _profile(answer: Answer) -> Profile:
-    return answer.profile or Profile()
+def _profile(answer: Candidate) -> CandidateProfile:
+    return answer.profile or CandidateProfile()
 
 
-def _rank(answer: Answer) -> int:
+def _rank(answer: Candidate) -> int:
     return _profile(answer).drawbacks.value

@@ -33,7 +33,7 @@ FILE_HEAD: Final = 40
 """Bytes at the beginning of each WAL page, and of the first page of a WAL file."""
 
 
-class Control(NamedTuple):
+class ControlData(NamedTuple):
     """The state of a server when it wrote the file last."""
 
     system: int
@@ -55,7 +55,7 @@ class Control(NamedTuple):
     """The primary's values of LIMITS, as of the last replayed record."""
 
 
-def read(output: str) -> Control:
+def read(output: str) -> ControlData:
     """Raises ValueError."""
     if "warning:" in output.lower():  # it prints the values anyway, and exits with 0
         raise ValueError("pg_control is damaged, or pg_controldata is of another major version")
@@ -65,7 +65,7 @@ def read(output: str) -> Control:
         checkpoint = position_of(fields["Latest checkpoint location"])
         segment_size = int(fields["Bytes per WAL segment"])
         has_checksums = fields["Data page checksum version"] != "0"
-        return Control(
+        return ControlData(
             system=int(fields["Database system identifier"]),
             state=STATES.index(fields["Database cluster state"]),
             timeline=int(fields["Latest checkpoint's TimeLineID"]),

@@ -1,10 +1,10 @@
-"""Council: what the node process tells its keeper about the election."""
+"""What the node process tells its keeper about the election."""
 
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
 
-class Delegate(NamedTuple):
+class PeerView(NamedTuple):
     """Another member, by its latest HELLO."""
 
     node: str
@@ -12,7 +12,7 @@ class Delegate(NamedTuple):
     note: str
 
 
-class Council(NamedTuple):
+class ClusterView(NamedTuple):
     """The facts of the election: who leads, and what the other keepers say."""
 
     epoch: int = 0
@@ -20,7 +20,7 @@ class Council(NamedTuple):
     coordinator: str | None = None
     need: int = 1
     """The weight of a quorum."""
-    others: tuple[Delegate, ...] = ()
+    others: tuple[PeerView, ...] = ()
     """Only members that are reachable."""
     weight: int = 0
     """The weight of this node."""
@@ -54,5 +54,5 @@ class Council(NamedTuple):
         return not self.coming or 2 * coming > sum(weight for _, weight in self.coming)
 
 
-NOT_TOLD: Final = Council()
+NOT_TOLD: Final = ClusterView()
 """The state before the first message of the node process."""

@@ -3,17 +3,17 @@
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from watchdog.keeper.cluster_state import Problem
+from watchdog.keeper.cluster_state import ReadinessProblem
 
 SETTLE_MS: Final = 10_000
 """Time for the servers to restart and reconnect after a start, a change of primary or a pause."""
 
 
-class Finding(NamedTuple):
+class ObservedProblem(NamedTuple):
     """A problem as seen in one poll."""
 
     node: str
-    problem: Problem
+    problem: ReadinessProblem
     grace_ms: int = 0
     """0 for a wrong configuration, which neither waiting nor a pause excuses."""
     condition: str = ""
@@ -25,18 +25,23 @@ class GraceFilter:
 
     def __init__(self) -> None:
         self._due_ms: dict[tuple[str, str], int] = {}
-        self._previous: dict[tuple[str, str], list[Finding]] = {}
+        self._previous: dict[tuple[str, str], list[ObservedProblem]] = {}
         self._reported: set[tuple[str, str]] = set()
         self._situation: tuple[str | None, bool] | None = None
         self._settled_ms = 0
 
     def update(
-        self, findings: Iterable[Finding], now_ms: int, primary: str | None, *, is_paused: bool
-    ) -> list[Finding]:
+        self,
+        findings: Iterable[ObservedProblem],
+        now_ms: int,
+        primary: str | None,
+        *,
+        is_paused: bool,
+    ) -> list[ObservedProblem]:
         """Take the findings of one poll and return those to report."""
         if self._situation != (primary, is_paused):
             self._situation, self._settled_ms = (primary, is_paused), now_ms + SETTLE_MS
-        current: dict[tuple[str, str], list[Finding]] = {}
+        current: dict[tuple[str, str], list[ObservedProblem]] = {}
         for finding in dict.fromkeys(findings):
             if not (is_paused and finding.grace_ms):
                 condition = finding.condition or finding.problem.code

@@ -1,4 +1,4 @@
-"""Handover: the coordinator's keeper during a planned switchover.
+"""The coordinator's keeper during a planned switchover.
 
 Three steps, while VIPs and lease stay.  *Ask*: the note has the present position, and every standby
 answers with its replay position, so one that could not be promoted at once is found before anything
@@ -14,11 +14,11 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from watchdog.keeper.rules.choice import Drawback
-from watchdog.keeper.rules.council import Council
-from watchdog.keeper.rules.line import Line
-from watchdog.keeper.rules.note import Note, Place
-from watchdog.keeper.rules.orders import Leave, Order, Resume, ShutDown
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.rules.council import ClusterView
+from watchdog.keeper.rules.line import PrimaryRecord
+from watchdog.keeper.rules.note import KeeperPayload, WalPosition
+from watchdog.keeper.rules.orders import Order, ReleaseServer, RestartPrimary, ShutDown
+from watchdog.keeper.rules.server import ServerRole, ServerState
 
 FOLLOW_MS: Final = 5_000
 """How long a standby may take to answer with a position: before the shutdown, and after it."""
@@ -26,7 +26,7 @@ RESUME_MS: Final = 30_000
 """How long the server may take to run again after a failed switchover."""
 
 
-class Preparation(NamedTuple):
+class HandoverProgress(NamedTuple):
     """The report for the node process (`core.events.PreparationReported`)."""
 
     needed: bool = False
@@ -36,17 +36,17 @@ class Preparation(NamedTuple):
     failure: str = ""
 
 
-class Handover:
+class PrimaryHandover:
     """The preparation of `node`. `members`: all nodes with a server, in the order of the file."""
 
     def __init__(self, node: str, members: Collection[str], drain_ms: int) -> None:
         self._node = node
         self._members = members
         self._drain_ms = drain_ms
-        self._server = Server(Role.STARTING)
-        self._line: Line | None = None
-        self._council = Council()
-        self._notes: Mapping[str, Note] = {}
+        self._server = ServerState(ServerRole.STARTING)
+        self._line: PrimaryRecord | None = None
+        self._council = ClusterView()
+        self._notes: Mapping[str, KeeperPayload] = {}
         self._now_ms = self._since_ms = 0
         """`_since_ms`: when the present step began."""
         self._asked = 0
@@ -58,14 +58,14 @@ class Handover:
         again."""
         self._is_acting = False
         """The order to shut it down, or to start it again, is being carried out."""
-        self._result = Preparation()
+        self._result = HandoverProgress()
 
     def inform(
         self,
-        server: Server,
-        line: Line | None,
-        council: Council,
-        notes: Mapping[str, Note],
+        server: ServerState,
+        line: PrimaryRecord | None,
+        council: ClusterView,
+        notes: Mapping[str, KeeperPayload],
         now_ms: int,
     ) -> None:
         """The present facts. `server`: the last look."""
@@ -74,12 +74,12 @@ class Handover:
             self._asked, self._is_asked_stale = max(self._asked, server.position), False
         self._server, self._line, self._notes, self._now_ms = server, line, notes, now_ms
         if council.epoch != before.epoch:
-            self._ended_in, self._result = 0, Preparation()
-        if server.role is Role.PRIMARY and not self._is_acting:
+            self._ended_in, self._result = 0, HandoverProgress()
+        if server.role is ServerRole.PRIMARY and not self._is_acting:
             self._ended_in = 0
         if council.preparation != before.preparation:
             self._since_ms, self._asked = now_ms, server.position
-            self._is_asked_stale, self._result = True, Preparation()
+            self._is_asked_stale, self._result = True, HandoverProgress()
         if council.preparation and self._leads and not self._is_acting:
             self._result = self._judge()
 
@@ -94,23 +94,23 @@ class Handover:
         is_ours = 0 < self._ended_in == self._council.epoch
         return is_ours and self._server.is_shut_down and not self._is_acting
 
-    def _judge(self) -> Preparation:
+    def _judge(self) -> HandoverProgress:
         """The result of the preparation. It may change until the node resigns."""
         council, known = self._council, self._result
         if not self._is_down:
             if known.failure or council.must or not self._is_late or self._following():
                 return known
-            return Preparation(done=council.preparation, failure=self._why_none())
+            return HandoverProgress(done=council.preparation, failure=self._why_none())
         following = self._following()
         if known.successor in following:
             return known
         if following:
-            return Preparation(done=council.preparation, successor=following[0])
+            return HandoverProgress(done=council.preparation, successor=following[0])
         if council.must and (self._is_late or not self._may_answer):
-            return Preparation(done=council.preparation)
+            return HandoverProgress(done=council.preparation)
         if self._is_late:
-            return Preparation(done=council.preparation, failure=self._why_none())
-        return Preparation()
+            return HandoverProgress(done=council.preparation, failure=self._why_none())
+        return HandoverProgress()
 
     @property
     def _is_late(self) -> bool:
@@ -185,28 +185,28 @@ class Handover:
         if self._is_acting or self._is_down:
             is_resuming = not self._council.preparation
             return not is_resuming or self._now_ms - self._since_ms < RESUME_MS
-        is_coming_back = self._server.role is Role.STARTING or self.is_resumed
+        is_coming_back = self._server.role is ServerRole.STARTING or self.is_resumed
         return is_coming_back and self._now_ms - self._since_ms < RESUME_MS
 
     @property
     def is_resumed(self) -> bool:
         """True if the server is back as a standby after a failed switchover, to be promoted."""
         is_ours = self._leads and self._ended_in == self._council.epoch
-        return is_ours and self._server.role is Role.STANDBY
+        return is_ours and self._server.role is ServerRole.STANDBY
 
     @property
-    def place(self) -> Place | None:
+    def place(self) -> WalPosition | None:
         """The position for the note: the question to the standbys, or the end of the WAL."""
         if self._line is None or not (self._leads and self._council.preparation):
             return None
         if self._is_down:
-            return Place(self._line.timeline, self._server.position, is_final=True)
-        return Place(self._line.timeline, self._asked)
+            return WalPosition(self._line.timeline, self._server.position, is_final=True)
+        return WalPosition(self._line.timeline, self._asked)
 
     @property
-    def report(self) -> Preparation:
+    def report(self) -> HandoverProgress:
         """What the node process gets to know."""
-        is_needed = self._leads and (self._server.role is Role.PRIMARY or self.is_excused)
+        is_needed = self._leads and (self._server.role is ServerRole.PRIMARY or self.is_excused)
         return self._result._replace(needed=is_needed)
 
     def order(self) -> Order | None:
@@ -215,11 +215,15 @@ class Handover:
         if not self._leads or self._is_acting:
             return None
         if self._is_down:
-            return None if council.preparation else Resume(council.epoch)
-        if not council.preparation or self._result.failure or self._server.role is not Role.PRIMARY:
+            return None if council.preparation else RestartPrimary(council.epoch)
+        if (
+            not council.preparation
+            or self._result.failure
+            or self._server.role is not ServerRole.PRIMARY
+        ):
             return None
         if council.must and self._is_last():
-            return None if self._result.done else Leave(council.epoch)
+            return None if self._result.done else ReleaseServer(council.epoch)
         is_checked = bool(self._following()) and not self._is_asked_stale
         if is_checked or (council.must and (self._is_late or not self._may_answer)):
             return ShutDown(council.epoch, self._drain_ms)
@@ -227,17 +231,17 @@ class Handover:
 
     def begun(self, order: Order) -> None:
         """The order is being carried out."""
-        if isinstance(order, ShutDown | Resume):
+        if isinstance(order, ShutDown | RestartPrimary):
             self._is_acting, self._ended_in = True, order.epoch
 
     def ended(self, order: Order, failure: str = "") -> None:
         """The order was carried out, or has failed. The next look shows the server."""
-        if isinstance(order, Leave) and not failure:
-            self._result = Preparation(done=self._council.preparation)
-        if not isinstance(order, ShutDown | Resume):
+        if isinstance(order, ReleaseServer) and not failure:
+            self._result = HandoverProgress(done=self._council.preparation)
+        if not isinstance(order, ShutDown | RestartPrimary):
             return
         self._is_acting = False
         if isinstance(order, ShutDown):
             self._since_ms = self._now_ms
             if failure and self._council.preparation:
-                self._result = Preparation(done=self._council.preparation, failure=failure)
+                self._result = HandoverProgress(done=self._council.preparation, failure=failure)

@@ -1,4 +1,4 @@
-"""Judge: whether the VIP may lead to the server of this node.
+"""Whether the VIP may lead to the server of this node.
 
 The coordinator claims its line in its note. Every other keeper stores the claim, if the line that
 it remembers does not speak against it, and repeats it. The coordinator gives its consent when
@@ -10,15 +10,22 @@ from typing import Final, NamedTuple
 
 from watchdog.keeper.rules import note as notes
 from watchdog.keeper.rules.choice import Drawback
-from watchdog.keeper.rules.council import NOT_TOLD, Council
+from watchdog.keeper.rules.council import NOT_TOLD, ClusterView
 from watchdog.keeper.rules.durability import CommitPolicy, policy_of
-from watchdog.keeper.rules.handover import Preparation
-from watchdog.keeper.rules.line import Line, Memory, is_same, line_of, newest, objection
-from watchdog.keeper.rules.note import Note
-from watchdog.keeper.rules.orders import Order, Promote, Rejoin, Stopped
-from watchdog.keeper.rules.progress import Progress
+from watchdog.keeper.rules.handover import HandoverProgress
+from watchdog.keeper.rules.line import (
+    KeeperRecord,
+    PrimaryRecord,
+    is_same,
+    line_of,
+    newest,
+    objection,
+)
+from watchdog.keeper.rules.note import KeeperPayload
+from watchdog.keeper.rules.orders import DetachResult, Order, Promote, Rejoin
+from watchdog.keeper.rules.progress import WalProgress
 from watchdog.keeper.rules.revival import is_fork, is_outdated, is_rival
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.rules.server import ServerRole, ServerState
 from watchdog.keeper.rules.takeover import Takeover
 from watchdog.keeper.rules.view import KeeperView
 
@@ -27,10 +34,10 @@ START_MS: Final = 30_000
 FORK_LOOKS: Final = 3
 """Looks that must show two nodes with a primary. After the death of a coordinator an operator may
 promote a standby a moment before the election has noticed."""
-NOT_LOOKED: Final = Server(Role.STARTING, "not looked at yet")
+NOT_LOOKED: Final = ServerState(ServerRole.STARTING, "not looked at yet")
 
 
-class Statement(NamedTuple):
+class EligibilityReport(NamedTuple):
     """What the keeper reports to its node process."""
 
     elsewhere: str
@@ -40,17 +47,17 @@ class Statement(NamedTuple):
     """The last epoch in which the node process may escalate; 0 if there was none."""
     warning: str
     """What an operator should look at although nothing moves."""
-    preparation: Preparation = Preparation()
+    preparation: HandoverProgress = HandoverProgress()
     """What must end here before a planned resignation."""
     confirmed: int = 0
     """The last epoch in which a quorum has confirmed our primary, so that the VIPs may come."""
 
 
-class Judge:
+class PrimaryValidator:
     """The decisions of one keeper. `takeover` is None if this node promotes nothing."""
 
     def __init__(
-        self, node: str, memory: Memory, *, has_server: bool, takeover: Takeover | None = None
+        self, node: str, memory: KeeperRecord, *, has_server: bool, takeover: Takeover | None = None
     ) -> None:
         self._node = node
         self._has_server = has_server
@@ -71,31 +78,36 @@ class Judge:
         """Looks in a row at which our server took writes while another node was coordinator."""
         self._was_paused = False
         """A pause has ended since the last look: the server may have been started meanwhile."""
-        self._council = Council()
-        self._notes: dict[str, Note] = {}
+        self._council = ClusterView()
+        self._notes: dict[str, KeeperPayload] = {}
         """Those of the other keepers that are reachable."""
-        self._confirmed: Line | None = None
+        self._confirmed: PrimaryRecord | None = None
         """The last claim of this node that a quorum has stored."""
-        self._progress = Progress(node)
+        self._progress = WalProgress(node)
         self._is_rejoined = False
         """The server was rewound or re-cloned, and its fork is still stored."""
 
     # --- what has happened
 
-    def looked(self, server: Server, now_ms: int) -> None:
+    def looked(self, server: ServerState, now_ms: int) -> None:
         """The server was looked at."""
         server = server.with_idle_carried_over(self._now)
         self._now, self._now_ms = server, now_ms
         self._was_paused = False
-        is_silent = server.role is Role.STARTING
+        is_silent = server.role is ServerRole.STARTING
         self._silent_ms = (self._silent_ms or now_ms) if is_silent else None
         is_late = self._silent_ms is not None and now_ms - self._silent_ms >= START_MS
-        if server.is_known or server.role is Role.ABSENT or is_late or not self._server.is_known:
+        if (
+            server.is_known
+            or server.role is ServerRole.ABSENT
+            or is_late
+            or not self._server.is_known
+        ):
             self._server = server
         self._rival_looks = self._rival_looks + 1 if self._is_rival() else 0
         self._inform()
 
-    def convened(self, council: Council) -> None:
+    def convened(self, council: ClusterView) -> None:
         """The facts of the election have changed."""
         self._was_paused |= self._council.paused and not council.paused
         self._council = council
@@ -103,7 +115,7 @@ class Judge:
         self._notes = {node: note for node, note in read if note is not None}
         self._inform()
 
-    def saved(self, memory: Memory) -> None:
+    def saved(self, memory: KeeperRecord) -> None:
         """This is on the disk now."""
         self._memory = memory
         self._is_rejoined &= memory.fork > 0
@@ -118,10 +130,10 @@ class Judge:
 
     # --- what follows
 
-    def to_save(self) -> Memory | None:
+    def to_save(self) -> KeeperRecord | None:
         """What must be stored now; None if it is on the disk already."""
         line, fork = self._line(), self._fork()
-        wanted = Memory(
+        wanted = KeeperRecord(
             line,
             fork,
             member_in=self._member_in(line),
@@ -144,7 +156,7 @@ class Judge:
         if self._takeover is not None:
             self._takeover.begun(order)
 
-    def done(self, order: Order, result: Stopped | None) -> None:
+    def done(self, order: Order, result: DetachResult | None) -> None:
         """The order was carried out."""
         self._is_rejoined = isinstance(order, Rejoin) and self._memory.fork > 0
         if self._takeover is not None:
@@ -167,7 +179,7 @@ class Judge:
         return is_asked or self._was_paused
 
     @property
-    def council(self) -> Council:
+    def council(self) -> ClusterView:
         """The latest facts of the election."""
         return self._council
 
@@ -202,23 +214,23 @@ class Judge:
         if self._takeover is not None:
             self._takeover.selection.wait_no_longer(epoch)
 
-    def decide(self, published: Mapping[str, object] | None = None) -> Statement:
+    def decide(self, published: Mapping[str, object] | None = None) -> EligibilityReport:
         """The report for the node process. It may give the consent for the present epoch."""
         elsewhere, epoch, line = self._elsewhere(), self._council.epoch, self._memory.line
-        if epoch and not elsewhere and self._now.role is Role.PRIMARY and self._is_agreed():
+        if epoch and not elsewhere and self._now.role is ServerRole.PRIMARY and self._is_agreed():
             self._confirmed = self._own_line()
         confirmed = 0 if self._confirmed is None else self._confirmed.epoch
-        consent, preparation = confirmed, Preparation()
+        consent, preparation = confirmed, HandoverProgress()
         if self._takeover is not None:
             consent = max(confirmed, self._takeover.promotion.registered_in)
             preparation = self._takeover.preparation
         note = notes.NO_LINE if line is None else notes.write(self._note(line, published))
-        return Statement(elsewhere, note, consent, self._warning(), preparation, confirmed)
+        return EligibilityReport(elsewhere, note, consent, self._warning(), preparation, confirmed)
 
-    def _note(self, line: Line, published: Mapping[str, object] | None) -> Note:
+    def _note(self, line: PrimaryRecord, published: Mapping[str, object] | None) -> KeeperPayload:
         takeover = self._takeover
         selection = takeover.selection if takeover else None
-        return Note(
+        return KeeperPayload(
             line,
             answered=selection.answered if selection else None,
             place=takeover.place if takeover else None,
@@ -242,7 +254,7 @@ class Judge:
 
     # --- the memory
 
-    def _line(self) -> Line | None:
+    def _line(self) -> PrimaryRecord | None:
         """The claim of the coordinator, if nothing speaks against it; else the stored line."""
         council, known = self._council, self._memory.line
         if council.epoch:
@@ -268,7 +280,7 @@ class Judge:
             return memory.fork
         if takeover is not None and takeover.next_timeline:
             return memory.fork or takeover.next_timeline
-        if server.role is Role.STANDBY:
+        if server.role is ServerRole.STANDBY:
             # The keeper never points a fork at a primary, so an operator has repaired this one.
             is_repaired = takeover is None or server.is_streaming
             is_intact = server.is_end_known and not is_fork(server, memory)
@@ -286,11 +298,11 @@ class Judge:
     def _promoted_at(self, fork: int) -> int:
         """`fork`: the one that will be remembered."""
         server, stored = self._server, self._memory.promoted_at
-        is_unpromoted = server.role is Role.STANDBY and server.timeline < fork
+        is_unpromoted = server.role is ServerRole.STANDBY and server.timeline < fork
         end = server.position if is_unpromoted and server.is_end_known else 0
         return max(stored, end) if self._promoted_in(fork) else 0
 
-    def _policy(self, line: Line | None) -> CommitPolicy | None:
+    def _policy(self, line: PrimaryRecord | None) -> CommitPolicy | None:
         """`line`: the one that will be remembered."""
         if line is None:
             return None
@@ -319,15 +331,15 @@ class Judge:
             for node, note in self._notes.items()
             if note.profile and note.profile.drawbacks & (Drawback.DELAYED | Drawback.PAUSED)
         ]
-        is_primary = server.role is Role.PRIMARY
+        is_primary = server.role is ServerRole.PRIMARY
         return is_primary and server.policy.lacks_standbys(server.senders, held_back)
 
-    def _member_in(self, line: Line | None) -> int:
+    def _member_in(self, line: PrimaryRecord | None) -> int:
         """`line`: the one that will be remembered."""
         known, server = self._memory, self._server
         if line is None:
             return 0
-        is_following = server.role is Role.STANDBY and server.system == line.system
+        is_following = server.role is ServerRole.STANDBY and server.system == line.system
         if is_following or line.node == self._node:
             return line.epoch
         if known.line is not None and known.line.node == self._node:
@@ -340,7 +352,7 @@ class Judge:
 
     # --- the place
 
-    def _own_line(self) -> Line | None:
+    def _own_line(self) -> PrimaryRecord | None:
         return line_of(self._server, self._node, self._council.epoch)
 
     def _elsewhere(self) -> str:
@@ -372,17 +384,17 @@ class Judge:
         council, line = self._council, self._memory.line
         leads = line is not None and 0 < council.epoch == line.epoch
         is_paused = council.paused or self._was_paused
-        if is_paused and leads and self._server.role is not Role.STANDBY:
+        if is_paused and leads and self._server.role is not ServerRole.STANDBY:
             return True
         return self._takeover is not None and self._takeover.handover.is_excused
 
-    def _was_promoted_after(self, known: Line | None) -> bool:
+    def _was_promoted_after(self, known: PrimaryRecord | None) -> bool:
         """True if this keeper has promoted the server in a tenure, and no node has led since."""
         epoch = self._memory.promoted_in
         return epoch > 0 and (known is None or known.epoch <= epoch)
 
     def _why_no_primary(self) -> str:
-        if self._server.role is Role.STANDBY:
+        if self._server.role is ServerRole.STANDBY:
             return "a standby" if self._takeover is None else self._takeover.objection()
         return self._server.why
 
@@ -395,7 +407,7 @@ class Judge:
         return self._council.has_quorum(agreeing, self._node)
 
     def _warning(self) -> str:
-        if self._council.paused and self._is_excused and self._server.role is Role.ABSENT:
+        if self._council.paused and self._is_excused and self._server.role is ServerRole.ABSENT:
             return f"PostgreSQL: {self._server.why}; nothing moves during the pause"
         if self._rival_looks >= FORK_LOOKS and is_rival(self._server, self._memory, self._council):
             assert self._memory.line is not None, "a rival of no line"
@@ -405,5 +417,5 @@ class Judge:
                     f"PostgreSQL: two primaries run, on {node} and on {leader}, which leads. Stop "
                     f"the server of {node} if its rows are not needed"
                 )
-        is_odd = self._now.role is Role.REFUSING and self._server.is_known
+        is_odd = self._now.role is ServerRole.REFUSING and self._server.is_known
         return f"PostgreSQL does not let the keeper in: {self._now.why}" if is_odd else ""

@@ -7,10 +7,10 @@ the line that it remembers.  So a server with old data finds no quorum that agre
 from typing import NamedTuple
 
 from watchdog.keeper.rules.durability import CommitPolicy
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.rules.server import ServerRole, ServerState
 
 
-class Line(NamedTuple):
+class PrimaryRecord(NamedTuple):
     """The primary on `node` writes on `timeline` of the database cluster `system`."""
 
     epoch: int
@@ -20,10 +20,10 @@ class Line(NamedTuple):
     node: str
 
 
-class Memory(NamedTuple):
+class KeeperRecord(NamedTuple):
     """What a keeper must not forget. It is written as a whole."""
 
-    line: Line | None = None
+    line: PrimaryRecord | None = None
     """The line with the highest epoch that this keeper has agreed to."""
     fork: int = 0
     """0, or the first timeline of this node's server that may lack rows of another node: the server
@@ -37,34 +37,34 @@ class Memory(NamedTuple):
     policy: CommitPolicy | None = None
     """The settings that the primary of `line` reported last."""
     suspended_delay: str = ""
-    """The `Server.apply_delay` that must be restored; "" if none is suspended."""
+    """The `ServerState.apply_delay` that must be restored; "" if none is suspended."""
     promoted_at: int = 0
     """The end of the server's WAL before that promotion; 0 if it is unknown."""
 
 
-def words(line: Line | None) -> str:
+def words(line: PrimaryRecord | None) -> str:
     """Return a line for the log."""
     return "" if line is None else f"{line.node}, timeline {line.timeline}, epoch {line.epoch}"
 
 
-def line_of(server: Server, node: str, epoch: int) -> Line | None:
+def line_of(server: ServerState, node: str, epoch: int) -> PrimaryRecord | None:
     """Return the line of a server that takes writes; None for any other one."""
-    if server.role is not Role.PRIMARY:
+    if server.role is not ServerRole.PRIMARY:
         return None
-    return Line(epoch, server.system, server.timeline, node)
+    return PrimaryRecord(epoch, server.system, server.timeline, node)
 
 
-def is_same(line: Line, other: Line | None) -> bool:
+def is_same(line: PrimaryRecord, other: PrimaryRecord | None) -> bool:
     """True if the same server writes on the same timeline, whatever the epoch."""
     return other is not None and line[1:] == other[1:]
 
 
-def newest(*lines: Line | None) -> Line | None:
+def newest(*lines: PrimaryRecord | None) -> PrimaryRecord | None:
     """Return the line with the highest epoch; None if there is none."""
     return max((line for line in lines if line is not None), default=None)
 
 
-def objection(line: Line, known: Line | None) -> str:
+def objection(line: PrimaryRecord, known: PrimaryRecord | None) -> str:
     """Why the server of `line` must not lead, because of a line that is known; "" if it may."""
     if known is None or is_same(line, known):
         return ""

@@ -9,9 +9,9 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.keeper.rules.choice import Answer, Drawback, Profile
+from watchdog.keeper.rules.choice import Candidate, CandidateProfile, Drawback
 from watchdog.keeper.rules.durability import CommitPolicy, policy_of
-from watchdog.keeper.rules.line import Line
+from watchdog.keeper.rules.line import PrimaryRecord
 
 _LINE: Final = r"1 ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([a-z0-9][a-z0-9_.-]{0,62})"
 _ANSWER: Final = r"(?: ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([0-9a-f]{1,16}) ([0-3]))?"
@@ -25,15 +25,15 @@ NO_LINE: Final = "1"
 _USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
 
 
-class Answered(NamedTuple):
+class DetachedState(NamedTuple):
     """The server of a node after it has stopped receiving for `epoch`."""
 
     epoch: int
-    answer: Answer | None
+    answer: Candidate | None
     """None: the node has no server that could be promoted."""
 
 
-class Place(NamedTuple):
+class WalPosition(NamedTuple):
     """How far the WAL of a server goes, during a planned switchover (`handover`)."""
 
     timeline: int
@@ -42,19 +42,19 @@ class Place(NamedTuple):
     """The server was shut down in order, and this is the end of its WAL."""
 
 
-class Note(NamedTuple):
+class KeeperPayload(NamedTuple):
     """What one keeper tells the others."""
 
-    line: Line
-    answered: Answered | None = None
-    place: Place | None = None
+    line: PrimaryRecord
+    answered: DetachedState | None = None
+    place: WalPosition | None = None
     reached: int = 0
     """How far the WAL of the primary of `line` was, as far as this keeper knows; 0: not said."""
     is_manual: bool = False
     """The node has a server that only an operator promotes: `failover = "off"`."""
     published: Mapping[str, object] | None = None
     """Values for the background tasks of the other keepers (`ClusterState`)."""
-    profile: Profile | None = None
+    profile: CandidateProfile | None = None
     policy: CommitPolicy | None = None
     """The settings of the primary of `line`."""
     is_confirmed: bool = False
@@ -62,13 +62,13 @@ class Note(NamedTuple):
     lacks_standbys: bool = False
     """The sender's commits wait, because too few synchronous standbys confirm them."""
 
-    def has_primary(self, line: Line) -> bool:
+    def has_primary(self, line: PrimaryRecord) -> bool:
         """True if the sender's server runs as a primary on the timeline of `line`."""
         answer = None if self.answered is None else self.answered.answer
         return answer is not None and answer.timeline == line.timeline and not answer.position
 
 
-def write(note: Note) -> str:
+def write(note: KeeperPayload) -> str:
     """Return the text."""
     line, answered, place, reached, is_manual, *_ = note
     text = f"1 {line.epoch} {line.system:x} {line.timeline} {line.node}"
@@ -89,7 +89,7 @@ def write(note: Note) -> str:
     return f"{text} {json.dumps(present, separators=(',', ':'))}" if present else text
 
 
-def _words(answer: Answer | None) -> str:
+def _words(answer: Candidate | None) -> str:
     if answer is None:
         return f"0 0 0 {_NONE}"
     state = _FORK if answer.is_fork else _USABLE if answer.was_there else _LATE
@@ -104,31 +104,31 @@ def _object(text: str | None) -> dict[str, Any]:
     return found if isinstance(found, dict) else {}
 
 
-def _profile(value: object) -> Profile | None:
+def _profile(value: object) -> CandidateProfile | None:
     match value:
         case [int(bits), str(name), int(promoted_in), bool(has_fetched), int(promoted_at), *_]:
             drawbacks = Drawback(bits & (~Drawback.NONE).value)
-            return Profile(drawbacks, name, promoted_in, has_fetched, promoted_at)
+            return CandidateProfile(drawbacks, name, promoted_in, has_fetched, promoted_at)
     return None
 
 
-def read(text: str, node: str) -> Note | None:
+def read(text: str, node: str) -> KeeperPayload | None:
     """Return the note of `node`; None if there is none, or one that this version cannot read."""
     found = _read.fullmatch(text)
     if found is None:
         return None
-    line = Line(int(found[1]), int(found[2], 16), int(found[3]), found[4])
+    line = PrimaryRecord(int(found[1]), int(found[2], 16), int(found[3]), found[4])
     place = None
     if found[10] is not None:
-        place = Place(int(found[10]), int(found[11], 16), is_final=found[12] == "1")
+        place = WalPosition(int(found[10]), int(found[11], 16), is_final=found[12] == "1")
     extension = _object(found[15])
     published, profile = extension.get("published"), _profile(extension.get("profile"))
     answered = None
     if found[5] is not None:
         numbers, state = (int(found[6], 16), int(found[7]), int(found[8], 16)), found[9]
-        answer = Answer(node, *numbers, state == _FORK, state != _LATE, profile)
-        answered = Answered(int(found[5]), None if state == _NONE else answer)
-    return Note(
+        answer = Candidate(node, *numbers, state == _FORK, state != _LATE, profile)
+        answered = DetachedState(int(found[5]), None if state == _NONE else answer)
+    return KeeperPayload(
         line,
         answered,
         place,

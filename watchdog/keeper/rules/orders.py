@@ -7,11 +7,11 @@ done.  An order that cannot be carried out raises an error, whose text is shown 
 
 from typing import NamedTuple
 
-from watchdog.keeper.rules.synchronous import Synchronous
+from watchdog.keeper.rules.synchronous import SynchronousStandbys
 
 
 class Detach(NamedTuple):
-    """Stop receiving WAL from any server. The result is `Stopped`."""
+    """Stop receiving WAL from any server. The result is `DetachResult`."""
 
     epoch: int
 
@@ -37,7 +37,7 @@ class SetApplyDelay(NamedTuple):
     value: str
 
 
-class Register(NamedTuple):
+class RegisterPromotion(NamedTuple):
     """Tell the guardian that this standby is about to be promoted."""
 
     epoch: int
@@ -49,7 +49,7 @@ class AwaitLease(NamedTuple):
     epoch: int
 
 
-class Stop(NamedTuple):
+class StopServer(NamedTuple):
     """Stop the server in immediate mode, and wait until it has exited."""
 
 
@@ -84,13 +84,13 @@ class ShutDown(NamedTuple):
     drain_ms: int
 
 
-class Leave(NamedTuple):
+class ReleaseServer(NamedTuple):
     """Let the primary run on when this daemon has stopped: no other node promotes a server."""
 
     epoch: int
 
 
-class Resume(NamedTuple):
+class RestartPrimary(NamedTuple):
     """Start the server again after ShutDown in this epoch, as a standby of no node.
 
     A promotion follows. A start as a primary could complete after the lease has ended.
@@ -99,7 +99,7 @@ class Resume(NamedTuple):
     epoch: int
 
 
-class Start(NamedTuple):
+class StartStandby(NamedTuple):
     """Start the server, which is down, as a standby: `standby.signal` is written first.
 
     It receives from the server of `node`, or from no server if that is "". A server that cannot
@@ -124,27 +124,27 @@ Order = (
     | TerminateQueries
     | ResumeReplay
     | SetApplyDelay
-    | Register
+    | RegisterPromotion
     | AwaitLease
-    | Stop
+    | StopServer
     | Promote
     | Follow
     | ShutDown
-    | Leave
-    | Resume
-    | Start
+    | ReleaseServer
+    | RestartPrimary
+    | StartStandby
     | Rejoin
 )
 
 
-class Stopped(NamedTuple):
+class DetachResult(NamedTuple):
     """The result of Detach."""
 
     system: int
     timeline: int
     position: int
     """The end of the WAL on its disk."""
-    synchronous: Synchronous
+    synchronous: SynchronousStandbys
     """The setting of this server, which is that of all servers."""
     is_end_known: bool = True
     """As in `Server`."""
@@ -163,11 +163,11 @@ def words(order: Order) -> str:
             return "resume replay"
         case SetApplyDelay(value):
             return f"set recovery_min_apply_delay to {value}"
-        case Register():
+        case RegisterPromotion():
             return "tell the guardian about the promotion"
         case AwaitLease():
             return "wait until the guardian allows the promotion"
-        case Stop():
+        case StopServer():
             return "stop the server after an abandoned promotion"
         case Promote():
             return "promote the server"
@@ -175,11 +175,11 @@ def words(order: Order) -> str:
             return f"follow {node}"
         case ShutDown():
             return "shut the server down"
-        case Leave():
+        case ReleaseServer():
             return "let the server run on"
-        case Resume():
+        case RestartPrimary():
             return "start the server again as the primary"
-        case Start(node):
+        case StartStandby(node):
             return f"start the server as a standby of {node or 'no node'}"
         case Rejoin(node):
             return f"make the server a standby of {node} again"

@@ -3,7 +3,7 @@
 PostgreSQL cannot cancel `pg_promote()`: a request that has timed out may complete at any later
 time. So a server that was asked to promote counts as a primary until it has been seen stopped.
 
-1. The keeper stores the new timeline as unconfirmed (`Memory.fork`).
+1. The keeper stores the new timeline as unconfirmed (`KeeperRecord.fork`).
 2. It registers the server with the guardian, and lets the node process escalate.
 3. The guardian accepts the lease and holds the VIPs back. From now on it kills the server when the
    lease ends, whatever happens to the keeper (docs/election.md, G15).
@@ -14,9 +14,9 @@ If the call fails or the tenure ends first, the keeper stops the server itself.
 
 from typing import Final
 
-from watchdog.keeper.rules.line import Memory
-from watchdog.keeper.rules.orders import AwaitLease, Order, Promote, Register, Stop
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.rules.line import KeeperRecord
+from watchdog.keeper.rules.orders import AwaitLease, Order, Promote, RegisterPromotion, StopServer
+from watchdog.keeper.rules.server import ServerRole, ServerState
 
 FAILURE_MS: Final = 60_000
 """How long other standbys are preferred after a failed promotion."""
@@ -40,14 +40,14 @@ class Promotion:
         self.registered_in = 0
         """The last epoch in which the node process may escalate before there is a primary."""
 
-    def inform(self, server: Server, memory: Memory, epoch: int, now_ms: int) -> None:
+    def inform(self, server: ServerState, memory: KeeperRecord, epoch: int, now_ms: int) -> None:
         """Take the current facts. `server` is the latest poll."""
         if not self._is_informed:  # the previous keeper may have sent the request
             self._is_informed, self.requested_in = True, memory.promoted_in
-        is_confirmed = server.role is Role.PRIMARY and not memory.fork
-        if server.role is Role.ABSENT or is_confirmed:
+        is_confirmed = server.role is ServerRole.PRIMARY and not memory.fork
+        if server.role is ServerRole.ABSENT or is_confirmed:
             self.requested_in = 0
-        if server.role is Role.ABSENT or is_confirmed or epoch != self._epoch:
+        if server.role is ServerRole.ABSENT or is_confirmed or epoch != self._epoch:
             self._chosen, self._steps_done = None, set()
         self._epoch, self._now_ms = epoch, now_ms
 
@@ -74,7 +74,7 @@ class Promotion:
     def next_step(self, promote: Promote) -> Order | None:
         """Begin or continue this promotion. Its timeline must be stored already."""
         self._chosen = promote
-        steps: list[Order] = [Register(promote.epoch), AwaitLease(promote.epoch)]
+        steps: list[Order] = [RegisterPromotion(promote.epoch), AwaitLease(promote.epoch)]
         steps = [*steps, promote] if self._has_guardian_support else [promote]
         return next((step for step in steps if type(step) not in self._steps_done), None)
 
@@ -86,12 +86,12 @@ class Promotion:
     def ended(self, order: Order, *, is_done: bool) -> None:
         """Record the outcome of `order`."""
         match order:
-            case Stop() if is_done:
+            case StopServer() if is_done:
                 self.requested_in = 0
             case Promote(epoch) if not is_done:
                 self._failed_ms = self._now_ms
                 self._failed_in = epoch if self.requested_in else self._failed_in
-            case Register(epoch) | AwaitLease(epoch) | Promote(epoch) if is_done:
+            case RegisterPromotion(epoch) | AwaitLease(epoch) | Promote(epoch) if is_done:
                 if self._chosen is not None and epoch == self._epoch:
                     self._steps_done.add(type(order))
                     self.registered_in = epoch if self._has_guardian_support else 0

@@ -8,9 +8,9 @@ because every change is sent to all nodes and logged.
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.keeper.cluster_state import ClusterState, Problem
+from watchdog.keeper.cluster_state import ClusterState, ReadinessProblem
 from watchdog.keeper.rules import control, requirements, synchronous
-from watchdog.keeper.rules.grace import Finding
+from watchdog.keeper.rules.grace import ObservedProblem
 from watchdog.keeper.rules.synchronous import ANY_NAME
 
 LIMITS_KEY: Final = "limits"
@@ -45,53 +45,53 @@ SELECT json_object_agg(lower(name), setting ORDER BY seqno) FILTER (WHERE {_WANT
 FROM pg_file_settings
 """  # noqa: S608 constants only
 
-DOWN: Final = Problem(
+DOWN: Final = ReadinessProblem(
     "server_down",
     "the server is not running",
     "see `quorumdog status` on that node for a rejoin in progress, and the server log",
 )
-NOT_ACCEPTING: Final = Problem(
+NOT_ACCEPTING: Final = ReadinessProblem(
     "server_starting",
     "the server is starting, recovering or shutting down",
     "wait, or see the server log",
 )
-UNRESPONSIVE: Final = Problem(
+UNRESPONSIVE: Final = ReadinessProblem(
     "server_unresponsive",
     "the server does not respond",
     "check its processes, its socket and its storage, and for locks on system catalogs",
 )
-NOT_SUPERUSER: Final = Problem(
+NOT_SUPERUSER: Final = ReadinessProblem(
     "missing_privileges",
     "the role named after the data directory's owner is not a superuser, which a failover requires",
     "run ALTER ROLE ... SUPERUSER on the primary",
 )
-NOT_STREAMING: Final = Problem(
+NOT_STREAMING: Final = ReadinessProblem(
     "not_streaming",
     "the standby is not streaming from the primary",
     "see its server log, then check the network, pg_hba.conf and whether the WAL it needs exists",
 )
-SECOND_PRIMARY: Final = Problem(
+SECOND_PRIMARY: Final = ReadinessProblem(
     "not_a_standby",
     "the server runs as a primary although another node leads",
     "save any data that only it has, then stop it so that it rejoins",
 )
-ONLY_DELAYED: Final = Problem(
+ONLY_DELAYED: Final = ReadinessProblem(
     NOT_STREAMING.code,
     "the delayed standby has not reconnected yet, and no other standby is streaming",
     "wait for its recovery_min_apply_delay, or set that to 0",
 )
-REPLAY_PAUSED: Final = Problem(
+REPLAY_PAUSED: Final = ReadinessProblem(
     "replay_paused",
     "WAL replay is paused",
     "if the server log reports insufficient parameter settings, raise them and restart the server; "
     "otherwise run SELECT pg_wal_replay_resume()",
 )
-REPLAY_BLOCKED: Final = Problem(
+REPLAY_BLOCKED: Final = ReadinessProblem(
     "replay_blocked",
     f"WAL replay has not advanced for more than {STALL_MS // 1000} s",
     "cancel long queries on the standby or lower max_standby_streaming_delay; check its storage",
 )
-LAGGING: Final = Problem(
+LAGGING: Final = ReadinessProblem(
     "lag_exceeded",
     "the standby lacks more WAL than lag_max_mib allows, so it would not be promoted",
     "check its network and storage, or raise lag_max_mib",
@@ -105,10 +105,10 @@ class ServerSettings(NamedTuple):
     in_files: Mapping[str, str] = {}
     """What the next start would use."""
     is_superuser: bool = True
-    start_problems: tuple[Problem, ...] = ()
+    start_problems: tuple[ReadinessProblem, ...] = ()
 
 
-def login_refused(sqlstate: str, reason: str) -> Problem:
+def login_refused(sqlstate: str, reason: str) -> ReadinessProblem:
     """`reason`: the server's message."""
     remedy = (
         "let the data directory's owner connect to the database postgres without a password "
@@ -116,7 +116,7 @@ def login_refused(sqlstate: str, reason: str) -> Problem:
     )
     if sqlstate == NO_SUCH_DATABASE:
         remedy = "run CREATE DATABASE postgres on the primary"
-    return Problem("login_refused", f"the server refuses the keeper: {reason}", remedy)
+    return ReadinessProblem("login_refused", f"the server refuses the keeper: {reason}", remedy)
 
 
 def limits_of(settings: Mapping[str, str]) -> list[int | None]:
@@ -153,23 +153,25 @@ class ReadinessRules:
         return {node: name for node, name in self._names.items() if node in self._members}
 
     def findings(
-        self, facts: Mapping[str, Any], settings: ServerSettings, failure: Problem | None
-    ) -> Iterator[Finding]:
+        self, facts: Mapping[str, Any], settings: ServerSettings, failure: ReadinessProblem | None
+    ) -> Iterator[ObservedProblem]:
         """`facts`: from `survey.facts`; empty if the server did not answer."""
         node, primary, role = self._node, self._state.primary, facts.get("role")
         for problem in self._configuration(settings, is_primary=role == "primary"):
-            yield Finding(node, problem)
+            yield ObservedProblem(node, problem)
         if failure is not None:
-            yield Finding(node, failure, RECONNECT_MS, UNAVAILABLE)
+            yield ObservedProblem(node, failure, RECONNECT_MS, UNAVAILABLE)
         if primary is None or not settings.is_superuser:  # others cannot see replication
             return
         if role == "standby":
             yield from self._standby(facts)
         elif role == "primary" and primary != node:
-            yield Finding(node, SECOND_PRIMARY, RECONNECT_MS, UNAVAILABLE)
+            yield ObservedProblem(node, SECOND_PRIMARY, RECONNECT_MS, UNAVAILABLE)
         elif role == "primary":
             yield from self._senders(facts)
-            yield from (Finding(node, problem, BRIEF_MS) for problem in self._synchronous(facts))
+            yield from (
+                ObservedProblem(node, problem, BRIEF_MS) for problem in self._synchronous(facts)
+            )
 
     def advice(self, settings: ServerSettings) -> Iterator[str]:
         """Yield warnings about what is deliberate, or not harmful yet."""
@@ -188,7 +190,9 @@ class ReadinessRules:
                     f"restart this server before {node} uses its values as the primary"
                 )
 
-    def _configuration(self, settings: ServerSettings, *, is_primary: bool) -> Iterator[Problem]:
+    def _configuration(
+        self, settings: ServerSettings, *, is_primary: bool
+    ) -> Iterator[ReadinessProblem]:
         if not settings.is_superuser:
             yield NOT_SUPERUSER
         yield from settings.start_problems
@@ -200,22 +204,22 @@ class ReadinessRules:
             yield from requirements.setting_problems(values, len(self._members))
         required = self._state.peers.get(self._state.primary or "", {}).get(LIMITS_KEY)
         if lower := _shortfall(settings.running, required):
-            yield Problem(
+            yield ReadinessProblem(
                 "settings_below_primary",
                 f"settings are lower than on the primary, which stops WAL replay: {lower}",
                 "raise them and restart this server; always raise them on the standbys first",
             )
 
-    def _standby(self, facts: Mapping[str, Any]) -> Iterator[Finding]:
+    def _standby(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
         is_delayed = facts["replay_delayed"]
         if not facts["streaming"] and not is_delayed:
-            yield Finding(self._node, NOT_STREAMING, RECONNECT_MS, UNAVAILABLE)
+            yield ObservedProblem(self._node, NOT_STREAMING, RECONNECT_MS, UNAVAILABLE)
         if facts["replay_paused"]:
-            yield Finding(self._node, REPLAY_PAUSED, BRIEF_MS)
+            yield ObservedProblem(self._node, REPLAY_PAUSED, BRIEF_MS)
         elif facts["replay_behind_bytes"] and not is_delayed:
-            yield Finding(self._node, REPLAY_BLOCKED, STALL_MS, facts["replay_lsn"])
+            yield ObservedProblem(self._node, REPLAY_BLOCKED, STALL_MS, facts["replay_lsn"])
 
-    def _senders(self, facts: Mapping[str, Any]) -> Iterator[Finding]:
+    def _senders(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
         """A frozen WAL receiver still calls itself streaming, and older keepers report nothing."""
         connected = {row["node"]: row for row in facts["standbys"]}
         names = self.standby_names()
@@ -224,17 +228,17 @@ class ReadinessRules:
             published = self._state.peers[node]
             if row is None and published.get(DELAY_KEY):
                 if not connected:
-                    yield Finding(node, ONLY_DELAYED, RECONNECT_MS + BRIEF_MS)
+                    yield ObservedProblem(node, ONLY_DELAYED, RECONNECT_MS + BRIEF_MS)
             elif row is None:
                 may_be_unrecognized = node not in names and facts["other_receivers"]
                 if not published.get("problems") and not may_be_unrecognized:
-                    yield Finding(node, NOT_STREAMING, RECONNECT_MS + BRIEF_MS)
+                    yield ObservedProblem(node, NOT_STREAMING, RECONNECT_MS + BRIEF_MS)
             elif self._lag_max is not None and row["behind_bytes"] > self._lag_max:
-                yield Finding(node, LAGGING, BRIEF_MS)
+                yield ObservedProblem(node, LAGGING, BRIEF_MS)
             elif row["behind_bytes"]:
-                yield Finding(node, NOT_STREAMING, STALL_MS, row["flush_lsn"])
+                yield ObservedProblem(node, NOT_STREAMING, STALL_MS, row["flush_lsn"])
 
-    def _synchronous(self, facts: Mapping[str, Any]) -> Iterator[Problem]:
+    def _synchronous(self, facts: Mapping[str, Any]) -> Iterator[ReadinessProblem]:
         """A standby that is away does not count here: it is reported by itself, or is drained."""
         need, written = synchronous.read(facts["synchronous"])
         if not need:
@@ -256,16 +260,18 @@ class ReadinessRules:
                 f"synchronous_standby_names lets non-members ({', '.join(sorted(strangers))}) "
                 "confirm a commit alone, so a failover would wait for an operator"
             )
-            yield Problem("synchronous_blocks_failover", cause, remedy)
+            yield ReadinessProblem("synchronous_blocks_failover", cause, remedy)
         elif len(facts["outsiders"]) >= need:
             cause = (
                 f"non-members ({', '.join(facts['outsiders'])}) match synchronous_standby_names "
                 "and can confirm a commit alone, so a failover can lose acknowledged commits"
             )
-            yield Problem("synchronous_bypassed", cause, f"{remedy}, or rename these clients")
+            yield ReadinessProblem(
+                "synchronous_bypassed", cause, f"{remedy}, or rename these clients"
+            )
         elif len(eligible) <= need and facts["synchronous_commit"] not in ("local", "off"):
             cause = (
                 f"synchronous_standby_names requires {need} and matches {len(eligible)} of the "
                 "standbys, so commits would hang after a failover"
             )
-            yield Problem("synchronous_blocks_commits", cause, remedy)
+            yield ReadinessProblem("synchronous_blocks_commits", cause, remedy)

@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import Final
 
 from watchdog.keeper.rules.orders import Order, ResumeReplay, SetApplyDelay, TerminateQueries
-from watchdog.keeper.rules.server import Replay, Role, Server
+from watchdog.keeper.rules.server import ReplayState, ServerRole, ServerState
 
 NO_DELAY: Final = "0"
 
@@ -33,28 +33,28 @@ class ReplayControl:
         self._is_restored = False
         """The delay is in effect again, and its stored copy has yet to be removed."""
 
-    def to_store(self, server: Server, urgency: Urgency, suspended: str) -> str:
+    def to_store(self, server: ServerState, urgency: Urgency, suspended: str) -> str:
         """Return the next value of `Memory.suspended_delay`."""
         if self._is_restored:
             return ""
-        if urgency is Urgency.REQUIRED and server.replay is Replay.DELAYED:
+        if urgency is Urgency.REQUIRED and server.replay is ReplayState.DELAYED:
             return server.apply_delay or suspended
         return suspended
 
-    def order(self, server: Server, urgency: Urgency, suspended: str) -> Order | None:
+    def order(self, server: ServerState, urgency: Urgency, suspended: str) -> Order | None:
         """Return what must be done to the server now, if anything."""
         if not suspended:
             self._is_restored = False
         if not server.is_known or self._is_restored:
             return None
         if urgency is Urgency.REQUIRED:
-            if server.replay is Replay.PAUSED:
+            if server.replay is ReplayState.PAUSED:
                 return ResumeReplay()
-            if server.replay is Replay.DELAYED and suspended and server.apply_delay:
+            if server.replay is ReplayState.DELAYED and suspended and server.apply_delay:
                 return SetApplyDelay(NO_DELAY)
         elif suspended:
             return SetApplyDelay(suspended)
-        is_blocked = server.role is Role.STANDBY and server.replay is Replay.BLOCKED
+        is_blocked = server.role is ServerRole.STANDBY and server.replay is ReplayState.BLOCKED
         return TerminateQueries() if urgency and is_blocked else None
 
     def ended(self, order: Order, *, is_done: bool) -> None:

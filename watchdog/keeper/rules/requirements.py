@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from watchdog.keeper.cluster_state import Problem
+from watchdog.keeper.cluster_state import ReadinessProblem
 
 OLDEST: Final = 13
 """Since this version a standby can be pointed at another primary without a restart."""
@@ -40,10 +40,10 @@ PROGRAMS: Final = (
 REJOIN_PROGRAMS: Final = {"copy": ("pg_rewind", "pg_basebackup"), "rewind": ("pg_rewind",)}
 
 
-def version_problems(major: int) -> Iterator[Problem]:
+def version_problems(major: int) -> Iterator[ReadinessProblem]:
     """`major` is 0 if the version is unknown."""
     if major and not OLDEST <= major <= NEWEST:
-        yield Problem(
+        yield ReadinessProblem(
             "unsupported_version",
             f"PostgreSQL {major} is not supported: {OLDEST} is the oldest supported version and "
             f"{NEWEST} the newest",
@@ -51,21 +51,21 @@ def version_problems(major: int) -> Iterator[Problem]:
         )
 
 
-def program_problems(installed: Collection[str], rejoin: str) -> Iterator[Problem]:
+def program_problems(installed: Collection[str], rejoin: str) -> Iterator[ReadinessProblem]:
     """`installed`: the executables in the server's binary directory."""
     needed = (*PROGRAMS, *REJOIN_PROGRAMS.get(rejoin, ()))
     if missing := [name for name in needed if name not in installed]:
-        yield Problem(
+        yield ReadinessProblem(
             "programs_missing",
             f"cannot find {', '.join(missing)} of this PostgreSQL version",
             "install its server and client packages",
         )
 
 
-def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator[Problem]:
+def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator[ReadinessProblem]:
     """Check for both roles, since every server may get either. Missing settings pass."""
     if settings.get("hot_standby", "").lower() in FALSE:
-        yield Problem(
+        yield ReadinessProblem(
             "hot_standby_off",
             "hot_standby is off, so as a standby the server cannot be monitored or promoted",
             "set hot_standby = on; a standby needs a restart",
@@ -74,7 +74,7 @@ def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator
     if settings.get("recovery_target_timeline", "latest") != "latest":
         targets.append("recovery_target_timeline")
     if targets:
-        yield Problem(
+        yield ReadinessProblem(
             "recovery_target_set",
             f"{' and '.join(targets)} can keep the server from following a primary",
             "remove the setting; a standby needs a restart",
@@ -82,17 +82,17 @@ def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator
     # One for each other server, and a second one for the server that runs pg_basebackup.
     senders = number(settings.get("max_wal_senders", ""))
     if senders is not None and senders < server_count:
-        yield Problem(
+        yield ReadinessProblem(
             "too_few_wal_senders",
             f"max_wal_senders = {senders} is too low to serve every standby and a rejoin",
             f"set it to at least {server_count} and restart the servers, standbys first",
         )
 
 
-def space_problems(free: int, segment_size: int) -> Iterator[Problem]:
+def space_problems(free: int, segment_size: int) -> Iterator[ReadinessProblem]:
     """`free`: bytes on the fullest volume. A promotion creates a new WAL segment."""
     if free < 2 * segment_size:
-        yield Problem(
+        yield ReadinessProblem(
             "disk_full",
             "less than two WAL segments are free on its disk, so a promotion would fail",
             "free some space; look for inactive replication slots and a failing archive_command",
@@ -123,19 +123,19 @@ def preloaded_libraries(settings: Mapping[str, str], libdir: str) -> dict[str, l
 
 def rejoin_problems(
     rejoin: str, unreadable: Collection[str], *, can_rewind: bool, has_tablespaces: bool
-) -> Iterator[Problem]:
+) -> Iterator[ReadinessProblem]:
     """`unreadable`: entries of the data directory that its owner cannot read."""
     if rejoin == "off":
         return
     if unreadable:
-        yield Problem(
+        yield ReadinessProblem(
             "rejoin_impossible",
             f"pg_rewind and pg_basebackup cannot read {min(unreadable)} in the data directory",
             "move it elsewhere, or give it to the owner of the directory",
         )
     if not can_rewind and (rejoin == "rewind" or has_tablespaces):
         why = "it has tablespaces" if has_tablespaces else 'rejoin = "rewind"'
-        yield Problem(
+        yield ReadinessProblem(
             "rejoin_impossible",
             f"pg_rewind needs checksums or wal_log_hints, and the server is not re-cloned ({why})",
             "set wal_log_hints = on and restart each server",

@@ -1,4 +1,4 @@
-"""Revival: when a server that is down is started, and one that cannot follow is rebuilt.
+"""When a server that is down is started, and one that cannot follow is rebuilt.
 
 It is only ever started as a standby.  So nothing is started as a primary, or promoted, because a
 daemon has started.  An old primary becomes a standby of the new one; after an outage of all nodes
@@ -11,10 +11,10 @@ are lost later.
 
 from typing import Final
 
-from watchdog.keeper.rules.council import NOT_TOLD, Council
-from watchdog.keeper.rules.line import Memory
-from watchdog.keeper.rules.orders import Order, Rejoin, Start
-from watchdog.keeper.rules.server import Replay, Role, Server
+from watchdog.keeper.rules.council import NOT_TOLD, ClusterView
+from watchdog.keeper.rules.line import KeeperRecord
+from watchdog.keeper.rules.orders import Order, Rejoin, StartStandby
+from watchdog.keeper.rules.server import ReplayState, ServerRole, ServerState
 
 ALONE_MS: Final = 5_000
 """How long a server that is down waits for a primary that it can follow."""
@@ -25,7 +25,7 @@ STUCK_MAX_MS: Final = 30_000
 """How long a server may fail to stream before it is compared with the primary. The time doubles."""
 
 
-class Revival:
+class RecoveryPolicy:
     """What one keeper does with its own server while another node leads, or none."""
 
     def __init__(self) -> None:
@@ -41,7 +41,13 @@ class Revival:
         self._replayed = 0
 
     def order(
-        self, server: Server, memory: Memory, council: Council, now_ms: int, *, is_led: bool
+        self,
+        server: ServerState,
+        memory: KeeperRecord,
+        council: ClusterView,
+        now_ms: int,
+        *,
+        is_led: bool,
     ) -> Order | None:
         """What must be done now; None if nothing.
 
@@ -60,52 +66,55 @@ class Revival:
             return None
         if is_led and line.node == council.coordinator:
             self._alone_ms = None
-            if server.role is Role.PRIMARY:
+            if server.role is ServerRole.PRIMARY:
                 return Rejoin(line.node) if self._rival_looks >= RIVAL_LOOKS else None
-            needs_start = server.role is Role.ABSENT or is_stuck
+            needs_start = server.role is ServerRole.ABSENT or is_stuck
             if memory.fork and (
                 needs_start or (is_fork(server, memory) and not server.is_streaming)
             ):
                 return Rejoin(line.node)
-            return Start(line.node) if needs_start else None
+            return StartStandby(line.node) if needs_start else None
         if self._alone_ms is None:
             self._alone_ms = now_ms
         is_alone = now_ms - self._alone_ms >= ALONE_MS
-        return Start("") if is_alone and server.role is Role.ABSENT else None
+        return StartStandby("") if is_alone and server.role is ServerRole.ABSENT else None
 
-    def _is_stuck(self, server: Server, now_ms: int, *, is_led: bool) -> bool:
+    def _is_stuck(self, server: ServerState, now_ms: int, *, is_led: bool) -> bool:
         """True if the server has been waiting for WAL or its archive, or starting, for too long."""
         replayed, self._replayed = self._replayed, server.position - server.backlog
-        is_waiting = server.role is Role.STANDBY and server.replay in (Replay.IDLE, Replay.RUNNING)
+        is_waiting = server.role is ServerRole.STANDBY and server.replay in (
+            ReplayState.IDLE,
+            ReplayState.RUNNING,
+        )
         if not is_led or server.is_streaming:
             self._stuck_ms, self._patience_ms = None, STUCK_MS
-        elif server.replay is Replay.RUNNING and replayed != self._replayed:
+        elif server.replay is ReplayState.RUNNING and replayed != self._replayed:
             self._stuck_ms = None
-        elif is_waiting or server.role is Role.STARTING:
+        elif is_waiting or server.role is ServerRole.STARTING:
             self._stuck_ms = now_ms if self._stuck_ms is None else self._stuck_ms
             return now_ms - self._stuck_ms >= self._patience_ms
         return False
 
     def done(self, order: Order) -> None:
         """Give a server that was started or examined time to connect."""
-        if isinstance(order, Start | Rejoin):
+        if isinstance(order, StartStandby | Rejoin):
             self._stuck_ms, self._patience_ms = None, min(2 * self._patience_ms, STUCK_MAX_MS)
 
 
-def is_fork(server: Server, memory: Memory) -> bool:
+def is_fork(server: ServerState, memory: KeeperRecord) -> bool:
     """True if the server is on a timeline of its own that no quorum has confirmed."""
     return 0 < memory.fork <= server.timeline
 
 
-def is_rival(server: Server, memory: Memory, council: Council) -> bool:
+def is_rival(server: ServerState, memory: KeeperRecord, council: ClusterView) -> bool:
     """True if the server here takes writes while another node leads to a primary of the cluster."""
     line = memory.line
     is_other = line is not None and line.node == council.coordinator and not council.epoch
     is_ours = line is not None and server.system == line.system
-    return is_other and is_ours and server.role is Role.PRIMARY and not council.paused
+    return is_other and is_ours and server.role is ServerRole.PRIMARY and not council.paused
 
 
-def is_outdated(server: Server, memory: Memory) -> bool:
+def is_outdated(server: ServerState, memory: KeeperRecord) -> bool:
     """True if it is certain that the rows of a second primary are not the right ones.
 
     Its timeline is not newer than that of the leading one, or it began while that one led.  At the

@@ -8,13 +8,28 @@ planned switchover nobody is asked: the successor has proved that it lacks nothi
 from collections.abc import Collection
 
 from watchdog.keeper.rules import synchronous
-from watchdog.keeper.rules.choice import Answer, Choice, Drawback, Last, Profile, choose
+from watchdog.keeper.rules.choice import (
+    Candidate,
+    CandidateChoice,
+    CandidateProfile,
+    Drawback,
+    LastPrimary,
+    choose,
+)
 from watchdog.keeper.rules.council import NOT_TOLD
-from watchdog.keeper.rules.line import Line, Memory, is_same
-from watchdog.keeper.rules.note import Answered, Note
-from watchdog.keeper.rules.orders import Detach, Fetch, Follow, Order, Rejoin, Start, Stopped
+from watchdog.keeper.rules.line import KeeperRecord, PrimaryRecord, is_same
+from watchdog.keeper.rules.note import DetachedState, KeeperPayload
+from watchdog.keeper.rules.orders import (
+    Detach,
+    DetachResult,
+    Fetch,
+    Follow,
+    Order,
+    Rejoin,
+    StartStandby,
+)
 from watchdog.keeper.rules.promotion import Promotion
-from watchdog.keeper.rules.server import Replay, Role
+from watchdog.keeper.rules.server import ReplayState, ServerRole
 from watchdog.keeper.rules.view import KeeperView
 
 
@@ -29,7 +44,7 @@ class Selection:
         self._members = members
         self.lag_max = lag_max
         self._promotion = promotion
-        self._stopped: Stopped | None = None
+        self._stopped: DetachResult | None = None
         self.detached_in = 0
         """The epoch for which the local standby has stopped receiving; 0 if it has not."""
         self._last_asked = 0
@@ -37,9 +52,9 @@ class Selection:
         self._timed_out_in = 0
         """The epoch in which members that have not answered are no longer awaited."""
         self._has_fetched = False
-        self._accepted: Line | None = None
+        self._accepted: PrimaryRecord | None = None
         """An operator has accepted what is lost if this node succeeds the primary of this line."""
-        self.seen_leading: Line | None = None
+        self.seen_leading: PrimaryRecord | None = None
         """The last line whose node led with a primary while this keeper ran."""
 
     def inform(self, view: KeeperView) -> None:
@@ -48,16 +63,16 @@ class Selection:
         self._last_asked = max(self._last_asked, self.asked)
         if line is not None and line.node == view.council.coordinator and view.has_primary(line):
             self.seen_leading = line
-        if view.server.role in (Role.PRIMARY, Role.ABSENT):
+        if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
             self._forget_position()
 
     def begun(self, order: Order) -> None:
         """Record that `order` is being sent. The server may receive WAL again even if it fails."""
-        if isinstance(order, Follow | Start | Rejoin):
+        if isinstance(order, Follow | StartStandby | Rejoin):
             self._forget_position()
             self._has_fetched = False
 
-    def ended(self, order: Order, result: Stopped | None) -> None:
+    def ended(self, order: Order, result: DetachResult | None) -> None:
         """Record the outcome of `order`."""
         if isinstance(order, Fetch):
             self._forget_position()
@@ -72,7 +87,7 @@ class Selection:
         """Choose among those who have answered."""
         self._timed_out_in = epoch
 
-    def accept_loss(self, line: Line) -> None:
+    def accept_loss(self, line: PrimaryRecord) -> None:
         """Choose the local standby as the successor of `line`, whatever it lacks."""
         self._accepted = line
 
@@ -123,38 +138,42 @@ class Selection:
         return Detach(max(asked, self.detached_in)) if is_due or asked > self.detached_in else None
 
     @property
-    def profile(self) -> Profile:
+    def profile(self) -> CandidateProfile:
         """What the other keepers must know in order to rank the local server."""
         node, server, memory, council, *_ = self._view
         facts = {
             Drawback.BACKLOG: not server.has_caught_up,
-            Drawback.PAUSED: server.replay is Replay.PAUSED,
+            Drawback.PAUSED: server.replay is ReplayState.PAUSED,
             Drawback.FAILED: self._promotion.has_failed_recently,
             Drawback.DELAYED: bool(server.apply_delay or memory.suspended_delay),
             Drawback.INELIGIBLE: not council.eligible or bool(server.why),
         }
         drawbacks = Drawback(sum(drawback.value for drawback, is_so in facts.items() if is_so))
         name = (server.policy.application_name or node) if server.is_known else ""
-        return Profile(drawbacks, name, memory.promoted_in, self._has_fetched, memory.promoted_at)
+        return CandidateProfile(
+            drawbacks, name, memory.promoted_in, self._has_fetched, memory.promoted_at
+        )
 
     @property
-    def answered(self) -> Answered | None:
+    def answered(self) -> DetachedState | None:
         """The state of the local server for the note; None while its standby may still receive."""
         view, at = self._view, self._stopped
         server, line = view.server, view.memory.line
         epoch = max(self._last_asked, 0 if line is None else line.epoch)
         if not server.is_known or (self._promotion.is_abandoned and view.council != NOT_TOLD):
-            return Answered(epoch, None)
+            return DetachedState(epoch, None)
         place, was_there = (server.system, server.timeline, 0), True
-        if server.role is Role.STANDBY:
+        if server.role is ServerRole.STANDBY:
             if at is None:
                 return None
             epoch = self.detached_in
             if not at.is_end_known:
-                return Answered(epoch, None)
+                return DetachedState(epoch, None)
             place = at.system, at.timeline, at.position
             was_there = line is not None and line == self.seen_leading
-        return Answered(epoch, Answer(view.node, *place, view.is_fork, was_there, self.profile))
+        return DetachedState(
+            epoch, Candidate(view.node, *place, view.is_fork, was_there, self.profile)
+        )
 
     @property
     def lag(self) -> int:
@@ -180,25 +199,25 @@ class Selection:
     # --- the result
 
     @property
-    def choice(self) -> Choice | None:
+    def choice(self) -> CandidateChoice | None:
         """The result of the last epoch in which positions were asked for; None if unfinished."""
         view, line = self._view, self._view.last_line
         if line is not None and line == self._accepted:
-            return Choice(view.node, "an operator has accepted the loss", self.lag or None)
+            return CandidateChoice(view.node, "an operator has accepted the loss", self.lag or None)
         if self._stopped is None or line is None:
             return None
         if unknown := self._members_without_record():
             why = "too few nodes remember the last primary"
-            return Choice(None, f"waits for {', '.join(unknown)}: {why}")
+            return CandidateChoice(None, f"waits for {', '.join(unknown)}: {why}")
         answers = self._answers()
         if answers is None:
             return None
-        records: list[Memory | Note] = [view.memory, *view.notes.values()]
+        records: list[KeeperRecord | KeeperPayload] = [view.memory, *view.notes.values()]
         policies = {one.policy for one in records if one.policy and is_same(line, one.line)}
-        last = Last(line, self._stopped.synchronous, view.reached, policies)
+        last = LastPrimary(line, self._stopped.synchronous, view.reached, policies)
         return choose(answers, last, self._members, self.lag_max)
 
-    def _answers(self) -> list[Answer] | None:
+    def _answers(self) -> list[Candidate] | None:
         """None while a reachable keeper is still awaited."""
         view, answers = self._view, []
         for name in self._members:

@@ -8,12 +8,12 @@ from watchdog.keeper.rules.durability import CommitPolicy
 BACKLOG_SMALL: Final = 16 << 20
 """Bytes of WAL that a standby replays in well under a second."""
 INHERITED: Final = "default"
-"""`Server.apply_delay` when the delay is set elsewhere than in postgresql.auto.conf."""
+"""`ServerState.apply_delay` when the delay is set elsewhere than in postgresql.auto.conf."""
 HALF: Final = 32
 """Bits after the slash of a position."""
 
 
-class Role(Enum):
+class ServerRole(Enum):
     """What the server does."""
 
     PRIMARY = "primary"
@@ -28,7 +28,7 @@ class Role(Enum):
     """It has no process."""
 
 
-class Replay(Enum):
+class ReplayState(Enum):
     """What the startup process of a standby is doing."""
 
     IDLE = "idle"
@@ -41,10 +41,10 @@ class Replay(Enum):
     """It waits for `recovery_min_apply_delay`."""
 
 
-class Server(NamedTuple):
+class ServerState(NamedTuple):
     """One look at the server."""
 
-    role: Role
+    role: ServerRole
     why: str = ""
     """Why it is STARTING, REFUSING or ABSENT; in another role, why it refuses new connections."""
     system: int = 0
@@ -60,7 +60,7 @@ class Server(NamedTuple):
     keeps the receive position only in memory, so until then `position` is just a lower bound."""
     backlog: int = 0
     """Bytes up to `position` that it has not replayed."""
-    replay: Replay = Replay.IDLE
+    replay: ReplayState = ReplayState.IDLE
     is_streaming: bool = False
     apply_delay: str = ""
     """`recovery_min_apply_delay` or INHERITED; "" if there is no delay."""
@@ -71,21 +71,23 @@ class Server(NamedTuple):
     @property
     def has_caught_up(self) -> bool:
         """True if so little WAL is left to replay that a promotion would be quick."""
-        return self.is_end_known and (self.backlog <= BACKLOG_SMALL or self.replay is Replay.IDLE)
+        return self.is_end_known and (
+            self.backlog <= BACKLOG_SMALL or self.replay is ReplayState.IDLE
+        )
 
-    def with_idle_carried_over(self, earlier: "Server") -> "Server":
+    def with_idle_carried_over(self, earlier: "ServerState") -> "ServerState":
         """Return this poll, corrected by the one before.
 
         A standby whose last record is incomplete reads it again and again, and is rarely seen idle.
         """
         is_unchanged = (self.position, self.backlog) == (earlier.position, earlier.backlog)
-        is_rereading = self.replay is Replay.RUNNING and earlier.replay is Replay.IDLE
-        return self._replace(replay=Replay.IDLE) if is_unchanged and is_rereading else self
+        is_rereading = self.replay is ReplayState.RUNNING and earlier.replay is ReplayState.IDLE
+        return self._replace(replay=ReplayState.IDLE) if is_unchanged and is_rereading else self
 
     @property
     def is_known(self) -> bool:
         """True if the server has answered."""
-        return self.role in (Role.PRIMARY, Role.STANDBY)
+        return self.role in (ServerRole.PRIMARY, ServerRole.STANDBY)
 
 
 def position_of(text: str) -> int:

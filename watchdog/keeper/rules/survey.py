@@ -53,7 +53,7 @@ STEP_MS: Final = 100
 HINTS: Final = "neither data checksums nor wal_log_hints are on, so pg_rewind cannot work"
 
 
-class Limits(NamedTuple):
+class LeaseTimes(NamedTuple):
     """The times of the lease, in ms, after the last round that a quorum has answered."""
 
     soft: int
@@ -151,7 +151,7 @@ def standby_name(settings: Mapping[str, str], node: str, *, is_standby: bool) ->
     return name[:NAME_SIZE_MAX]
 
 
-def hard_needed(memory: int, limits: Limits) -> int:
+def hard_needed(memory: int, limits: LeaseTimes) -> int:
     """The `hard` in ms at which a killed server with so much shared memory is certainly gone."""
     least = limits.soft + limits.slack + memory * FREE_MS // GIB
     return -(-least // STEP_MS) * STEP_MS
@@ -162,7 +162,7 @@ def advice(
     members: Collection[str],
     *,
     memory: int,
-    limits: Limits,
+    limits: LeaseTimes,
     can_rewind: bool,
 ) -> Iterator[str]:
     """What an operator should change, as sentences. `memory`: shared memory in bytes."""

@@ -17,7 +17,7 @@ _name: Final = re.compile(r'\s*(?:"((?:[^"]|"")*)"|([^\s",()]+))\s*(?:,|$)')
 _token: Final = re.compile(r'"((?:[^"]|"")+)"|([^\s",()]+)')
 
 
-class Synchronous(NamedTuple):
+class SynchronousStandbys(NamedTuple):
     """A commit waits for `need` of the standbys `names`. 0: for none."""
 
     need: int = 0
@@ -61,11 +61,11 @@ def turned(text: str, primary: str, node: str) -> str:
     return f"{head}({changed}" if bracket else changed
 
 
-def read(text: str) -> Synchronous:
+def read(text: str) -> SynchronousStandbys:
     """Return the value of the setting. Raises ValueError if it cannot be read."""
     text = text.strip()
     if not text:
-        return Synchronous()
+        return SynchronousStandbys()
     found = _method.fullmatch(text)
     count, rest = (int(found[1]), found[2]) if found else (1, text)
     names: list[str] = []
@@ -76,4 +76,4 @@ def read(text: str) -> Synchronous:
             raise ValueError(f"synchronous_standby_names cannot be read: {text!r}")
         names.append(name[2] if name[1] is None else name[1].replace('""', '"'))
         at = name.end()
-    return Synchronous(count, tuple(names))
+    return SynchronousStandbys(count, tuple(names))

@@ -10,25 +10,25 @@ from typing import Final
 
 from watchdog.keeper.rules import synchronous
 from watchdog.keeper.rules.council import NOT_TOLD
-from watchdog.keeper.rules.handover import Handover, Preparation
-from watchdog.keeper.rules.line import Line
-from watchdog.keeper.rules.note import Place
+from watchdog.keeper.rules.handover import HandoverProgress, PrimaryHandover
+from watchdog.keeper.rules.line import PrimaryRecord
+from watchdog.keeper.rules.note import WalPosition
 from watchdog.keeper.rules.orders import (
     Detach,
+    DetachResult,
     Fetch,
     Follow,
     Order,
     Promote,
     Rejoin,
-    Start,
-    Stop,
-    Stopped,
+    StartStandby,
+    StopServer,
 )
 from watchdog.keeper.rules.promotion import Promotion
 from watchdog.keeper.rules.replay import ReplayControl, Urgency
-from watchdog.keeper.rules.revival import Revival, is_fork
+from watchdog.keeper.rules.revival import RecoveryPolicy, is_fork
 from watchdog.keeper.rules.selection import Selection
-from watchdog.keeper.rules.server import Replay, Role, Server
+from watchdog.keeper.rules.server import ReplayState, ServerRole, ServerState
 from watchdog.keeper.rules.view import KeeperView
 
 LACKING_MS: Final = 3_000
@@ -52,23 +52,23 @@ class Takeover:
         self._view = KeeperView(node)
         self.promotion = Promotion(has_guardian_support=has_guardian_support)
         self.selection = Selection(self._view, members, lag_max, self.promotion)
-        self.handover = Handover(node, members, drain_ms)
+        self.handover = PrimaryHandover(node, members, drain_ms)
         self._replay = ReplayControl()
-        self._revival = Revival()
+        self._revival = RecoveryPolicy()
         self._followed: Follow | None = None
-        self._complete: Line | None = None
+        self._complete: PrimaryRecord | None = None
         """This standby has all WAL of the primary of this line, which was shut down cleanly."""
         self._lacking_ms: int | None = None
         """Since when the primary has reported too few synchronous standbys."""
 
-    def inform(self, view: KeeperView, seen: Server) -> None:
+    def inform(self, view: KeeperView, seen: ServerState) -> None:
         """Take the current facts. `seen` is the latest poll, even if it was not conclusive."""
         self._view = view
         self.handover.inform(seen, view.memory.line, view.council, view.notes, view.now_ms)
         self.promotion.inform(seen, view.memory, view.council.epoch, view.now_ms)
         self.selection.inform(view)
         self._compare(view.memory.line)
-        if view.server.role in (Role.PRIMARY, Role.ABSENT):
+        if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
             self._followed = None
         note = view.coordinator_note
         if note is None or not note.lacks_standbys:
@@ -81,10 +81,10 @@ class Takeover:
         """As in `KeeperView`."""
         return self._view.is_led
 
-    def _compare(self, line: Line | None) -> None:
+    def _compare(self, line: PrimaryRecord | None) -> None:
         """Note whether the local standby has all WAL of a primary that was shut down."""
         view = self._view
-        if self._complete != line or view.server.role is not Role.STANDBY:
+        if self._complete != line or view.server.role is not ServerRole.STANDBY:
             self._complete = None
         note = None if line is None else view.notes.get(line.node)
         if line is None or note is None or note.line != line:
@@ -105,11 +105,11 @@ class Takeover:
         if council == NOT_TOLD:
             return None
         if self.promotion.is_abandoned:
-            return Stop()
+            return StopServer()
         wanted = (
             self.handover.order(),
             self._revival.order(server, memory, council, view.now_ms, is_led=view.is_led),
-            self._standby_order() if server.role is Role.STANDBY else None,
+            self._standby_order() if server.role is ServerRole.STANDBY else None,
             self._replay.order(server, self._urgency(), memory.suspended_delay),
         )
         return next((order for order in wanted if order is not None), None)
@@ -125,7 +125,7 @@ class Takeover:
         choice = self.selection.choice if asked else None
         if choice is not None and choice.transfer is not None:
             source, receiver = choice.transfer
-            can_stream = receiver == view.node and view.server.replay is Replay.IDLE
+            can_stream = receiver == view.node and view.server.replay is ReplayState.IDLE
             return Fetch(source.node, source.position) if can_stream else None
         line = view.memory.line
         if asked or line is None or line.node != view.council.coordinator:
@@ -139,10 +139,10 @@ class Takeover:
         self.handover.begun(order)
         self.promotion.begun(order)
         self.selection.begun(order)
-        if isinstance(order, Follow | Start | Rejoin):
+        if isinstance(order, Follow | StartStandby | Rejoin):
             self._followed = None
 
-    def done(self, order: Order, result: Stopped | None) -> None:
+    def done(self, order: Order, result: DetachResult | None) -> None:
         """Record that `order` has succeeded."""
         self._ended(order, result, "")
         self._revival.done(order)
@@ -155,7 +155,7 @@ class Takeover:
         """Record that `order` has failed."""
         self._ended(order, None, why or "it failed")
 
-    def _ended(self, order: Order, result: Stopped | None, failure: str) -> None:
+    def _ended(self, order: Order, result: DetachResult | None, failure: str) -> None:
         self.handover.ended(order, failure)
         self.promotion.ended(order, is_done=not failure)
         self.selection.ended(order, result)
@@ -166,7 +166,7 @@ class Takeover:
     def _urgency(self) -> Urgency:
         view, selection = self._view, self.selection
         server, line = view.server, view.memory.line
-        if server.role is not Role.STANDBY or line is None:
+        if server.role is not ServerRole.STANDBY or line is None:
             return Urgency.NONE
         if self._promotion() is not None:
             return Urgency.REQUIRED
@@ -196,27 +196,27 @@ class Takeover:
     @property
     def is_urgent(self) -> bool:
         """True if other nodes wait for the result of the next poll."""
-        is_replaying = self._view.server.replay in (Replay.RUNNING, Replay.BLOCKED)
+        is_replaying = self._view.server.replay in (ReplayState.RUNNING, ReplayState.BLOCKED)
         return self.place is not None or (is_replaying and self._urgency() > Urgency.NONE)
 
     # --- a planned switchover
 
     @property
-    def place(self) -> Place | None:
+    def place(self) -> WalPosition | None:
         """The position for our note: asked for by the coordinator, or the answer to it."""
         view = self._view
         if view.council.epoch:
             return self.handover.place
         server, note = view.server, view.coordinator_note
-        if server.role is not Role.STANDBY or note is None or note.place is None:
+        if server.role is not ServerRole.STANDBY or note is None or note.place is None:
             return None
         if note.line != view.memory.line or view.is_fork:
             return None
         backlog = 0 if note.place.is_final else server.backlog
-        return Place(server.timeline, server.position - backlog)
+        return WalPosition(server.timeline, server.position - backlog)
 
     @property
-    def preparation(self) -> Preparation:
+    def preparation(self) -> HandoverProgress:
         """What the node process must know for planned switchovers."""
         view, line = self._view, self._view.memory.line
         is_led_by_other = line is not None and line.node == view.council.coordinator != view.node
@@ -232,7 +232,7 @@ class Takeover:
         """
         view = self._view
         line, server, leader = view.last_line, view.server, view.council.coordinator
-        if server.role is not Role.STANDBY:
+        if server.role is not ServerRole.STANDBY:
             return False, f"the server here is no standby: {server.why or server.role.value}"
         if line is None:
             return False, "no node has led to a primary yet: `select pg_promote()` makes one"
@@ -282,7 +282,7 @@ class Takeover:
         """The promotion that is due in this epoch, if any."""
         view, promotion, selection = self._view, self.promotion, self.selection
         epoch, is_barred = view.council.epoch, promotion.has_failed or promotion.is_abandoned
-        if not epoch or is_barred or view.server.role is not Role.STANDBY:
+        if not epoch or is_barred or view.server.role is not ServerRole.STANDBY:
             return None
         if promotion.chosen is not None:
             return promotion.chosen

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from watchdog.keeper.rules.control import IN_PRODUCTION, SHUT_DOWN, Control
+from watchdog.keeper.rules.control import IN_PRODUCTION, SHUT_DOWN, ControlData
 from watchdog.keeper.rules.server import position_of
 
 _entry: Final = re.compile(r"^\s*(\d+)\s+([0-9A-Fa-f]+/[0-9A-Fa-f]+)", re.MULTILINE)
@@ -43,13 +43,13 @@ def last_shared(ours: Lineage, theirs: Lineage) -> TimelineSpan:
     return TimelineSpan(0, 0, 0)
 
 
-def replayed(control: Control) -> tuple[int, int]:
+def replayed(control: ControlData) -> tuple[int, int]:
     """The timeline and the position that the data files have certainly reached."""
     timeline = max(control.timeline, control.min_recovery_timeline)
     return timeline, max(control.end, control.min_recovery)
 
 
-def newest_reachable(control: Control, on_disk: Iterable[Lineage]) -> int:
+def newest_reachable(control: ControlData, on_disk: Iterable[Lineage]) -> int:
     """The timeline that replays all local WAL. `on_disk`: the timelines that have segments."""
     timeline, position = replayed(control)
     if control.state in (SHUT_DOWN, IN_PRODUCTION):

@@ -4,34 +4,34 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from watchdog.keeper.rules.council import Council
+from watchdog.keeper.rules.council import ClusterView
 from watchdog.keeper.rules.durability import CommitPolicy
-from watchdog.keeper.rules.line import Line, Memory, newest
-from watchdog.keeper.rules.note import NO_LINE, Note
+from watchdog.keeper.rules.line import KeeperRecord, PrimaryRecord, newest
+from watchdog.keeper.rules.note import NO_LINE, KeeperPayload
 from watchdog.keeper.rules.revival import is_fork
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.rules.server import ServerRole, ServerState
 
 
 class KeeperView(NamedTuple):
     """The local server, the stored record, the election, and the notes of reachable keepers."""
 
     node: str
-    server: Server = Server(Role.STARTING)
+    server: ServerState = ServerState(ServerRole.STARTING)
     """The last conclusive poll."""
-    memory: Memory = Memory()
-    council: Council = Council()
-    notes: Mapping[str, Note] = MappingProxyType({})
+    memory: KeeperRecord = KeeperRecord()
+    council: ClusterView = ClusterView()
+    notes: Mapping[str, KeeperPayload] = MappingProxyType({})
     now_ms: int = 0
     reached: int = 0
     """The highest known WAL position of the last primary."""
 
     @property
-    def last_line(self) -> Line | None:
+    def last_line(self) -> PrimaryRecord | None:
         """The newest one that any reachable keeper has stored."""
         return newest(self.memory.line, *(note.line for note in self.notes.values()))
 
     @property
-    def coordinator_note(self) -> Note | None:
+    def coordinator_note(self) -> KeeperPayload | None:
         """None if there is no coordinator, or this node is the coordinator."""
         return self.notes.get(self.council.coordinator or "")
 
@@ -65,13 +65,13 @@ class KeeperView(NamedTuple):
         running = (other.node for other in self.council.others if other.note.startswith(NO_LINE))
         return self.council.has_quorum({self.node, *running}, self.node)
 
-    def has_primary(self, line: Line) -> bool:
+    def has_primary(self, line: PrimaryRecord) -> bool:
         """True if the primary of `line` is on another node, is reachable and accepts writes."""
         note = self.notes.get(line.node)
         return note is not None and note.has_primary(line)
 
-    def is_standby_on(self, line: Line) -> bool:
+    def is_standby_on(self, line: PrimaryRecord) -> bool:
         """True if the local server is a standby on the timeline of `line`."""
         server = self.server
         is_same_timeline = (server.system, server.timeline) == (line.system, line.timeline)
-        return server.role is Role.STANDBY and is_same_timeline and not self.is_fork
+        return server.role is ServerRole.STANDBY and is_same_timeline and not self.is_fork

@@ -1,4 +1,4 @@
-"""Fencing: which node may still use the shared storage, and so must be fenced before a start.
+"""Which node may still use the shared storage, and so must be fenced before a start.
 
 A coordinator starts nothing until a quorum has stored that it is a holder. The notes of that quorum
 have all earlier holders, because two quorums share a member. So no restart loses one.
@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from watchdog.runner.rules.note import Facts, Holder
+from watchdog.runner.rules.note import ElectionState, StorageHolder
 
 PAUSE_MIN_MS: Final = 1_000
 PAUSE_MAX_MS: Final = 30_000
@@ -24,7 +24,12 @@ class Fencing:
     """
 
     def __init__(
-        self, me: str, holders: Mapping[str, Holder], everywhere: Collection[str], *, is_used: bool
+        self,
+        me: str,
+        holders: Mapping[str, StorageHolder],
+        everywhere: Collection[str],
+        *,
+        is_used: bool,
     ) -> None:
         self.holders = dict(holders) if is_used else {}
         self.stored = 0
@@ -48,7 +53,7 @@ class Fencing:
         self._pause_ms = PAUSE_MIN_MS
         self.saved(self.holders)
 
-    def saved(self, holders: Mapping[str, Holder]) -> None:
+    def saved(self, holders: Mapping[str, StorageHolder]) -> None:
         """These are on the disk."""
         self.stored = max((holder.epoch for holder in holders.values()), default=0)
         self._on_disk = _not_over(holders)
@@ -65,7 +70,9 @@ class Fencing:
         epoch = self._informed if self._on_disk == _not_over(self.holders) else 0
         return f"holders {digest} {epoch} "
 
-    def look(self, facts: Facts, silent: Collection[str], now: int, *, is_holding: bool) -> None:
+    def look(
+        self, facts: ElectionState, silent: Collection[str], now: int, *, is_holding: bool
+    ) -> None:
         """Decide. `silent`: reachable nodes whose runner was waited for in vain."""
         if not self._is_used:
             return
@@ -75,12 +82,12 @@ class Fencing:
         for name, holder in self.holders.items():
             has_stopped = name == self._me and not facts.epoch and not is_holding
             if has_stopped or holder.epoch == facts.released:
-                self._learn(name, Holder(holder.epoch, is_over=True))
+                self._learn(name, StorageHolder(holder.epoch, is_over=True))
         if self._failed not in _not_over(self.holders) or now >= self._barred_until_ms:
             self.barred = ""
         self.waiting = ""
         if facts.epoch and facts.epoch != self._cleared:
-            self._learn(self._me, Holder(facts.epoch))
+            self._learn(self._me, StorageHolder(facts.epoch))
             self.waiting = self._obstacle(facts, silent, now)
         if not self.waiting:
             self._cleared, self.target, self.failure = facts.epoch, None, ""
@@ -98,24 +105,24 @@ class Fencing:
             if self._failures >= TRIES:
                 self.barred, self._barred_until_ms = self.failure, now + BARRED_MS
         else:
-            self._learn(machine, Holder(epoch, is_over=True))
+            self._learn(machine, StorageHolder(epoch, is_over=True))
 
-    def confirm(self, name: str, facts: Facts) -> str:
+    def confirm(self, name: str, facts: ElectionState) -> str:
         """An operator says that this node is off. Returns why that is refused, or ""."""
         found = [one for one in _not_over(self.holders) if _name_of(one[0]) == name]
         gone = [one for one in found if not self._is_reachable(one[0], facts)]
         for machine, epoch in gone:
-            self._learn(machine, Holder(epoch, is_over=True))
+            self._learn(machine, StorageHolder(epoch, is_over=True))
         if gone:
             return ""
         if name == _name_of(self._me) or any(peer.name == name for peer in facts.peers):
             return f"{name} is reachable, so it is not off; switch it off first"
         return f"no service waits until {name} is fenced; see `quorumdog status`"
 
-    def _learn(self, machine: str, holder: Holder) -> None:
+    def _learn(self, machine: str, holder: StorageHolder) -> None:
         self.holders[machine] = max(holder, self.holders.get(machine, holder))
 
-    def _is_replaced(self, machine: str, facts: Facts) -> bool:
+    def _is_replaced(self, machine: str, facts: ElectionState) -> bool:
         """True if a member at another address has its name now."""
         name, _, address = machine.partition("@")
         if name == _name_of(self._me):
@@ -125,11 +132,11 @@ class Fencing:
                 return machine != peer.note.machine
         return facts.servers.get(name, address) != address
 
-    def _is_reachable(self, machine: str, facts: Facts) -> bool:
+    def _is_reachable(self, machine: str, facts: ElectionState) -> bool:
         names = {_name_of(self._me), *(peer.name for peer in facts.peers)}
         return _name_of(machine) in names and not self._is_replaced(machine, facts)
 
-    def _obstacle(self, facts: Facts, silent: Collection[str], now: int) -> str:
+    def _obstacle(self, facts: ElectionState, silent: Collection[str], now: int) -> str:
         notes = {peer.name: peer.note for peer in facts.peers}
         agreed = {name for name, note in notes.items() if note and note.stored == facts.epoch}
         if self.stored != facts.epoch or not facts.is_quorum(agreed):
@@ -163,5 +170,5 @@ def _name_of(machine: str) -> str:
     return machine.partition("@")[0]
 
 
-def _not_over(holders: Mapping[str, Holder]) -> list[tuple[str, int]]:
+def _not_over(holders: Mapping[str, StorageHolder]) -> list[tuple[str, int]]:
     return sorted((machine, one.epoch) for machine, one in holders.items() if not one.is_over)

@@ -1,4 +1,4 @@
-"""Life: the state of one service on this node, its failures, and when it is monitored.
+"""The state of one service on this node, its failures, and when it is monitored.
 
 A service is *held* while it does what only one node may do: while it runs, or, if it runs on every
 node, while it is promoted. In doubt it counts as held. Times are milliseconds of BOOTTIME.
@@ -25,7 +25,7 @@ DOUBLINGS_MAX: Final = 6
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Job:
+class AgentJob:
     """One action of the agent."""
 
     verb: Verb
@@ -38,13 +38,13 @@ class Job:
     """The question of the coordinator that was open when it began."""
 
 
-class Life:
+class ServiceState:
     """`epoch`: the one in which an earlier runner has started or promoted it; 0: none."""
 
     def __init__(self, plan: ServicePlan, epoch: int = 0) -> None:
         self.plan = plan
         self.state: State = "unknown"
-        self.job: Job | None = None
+        self.job: AgentJob | None = None
         """What must be in progress. Any other action is cancelled."""
         self.epoch = epoch
         self.starts = 0
@@ -169,7 +169,7 @@ class Life:
         if self.is_up and self.is_held and not self.epoch:
             self.stray_ms = now
 
-    def _raised(self, job: Job, state: State, why: str, now: int) -> None:
+    def _raised(self, job: AgentJob, state: State, why: str, now: int) -> None:
         self.state = state
         if state == "failed":
             self.fail_count += 1

@@ -1,4 +1,4 @@
-"""Note: what a service runner tells the others, in HELLO. Facts: what it knows of the cluster."""
+"""What a service runner tells the others, in HELLO. Facts: what it knows of the cluster."""
 
 import json
 import re
@@ -9,7 +9,7 @@ WHY_SIZE_MAX: Final = 160
 is_machine: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}@[0-9a-f:.]{2,45}").fullmatch
 
 
-class Row(NamedTuple):
+class ServiceRow(NamedTuple):
     """One service on one node."""
 
     state: str = "unknown"
@@ -24,7 +24,7 @@ class Row(NamedTuple):
     """The last question after which the agent has said that it does not run here."""
 
 
-class Order(NamedTuple):
+class OperatorCommand(NamedTuple):
     """What an operator has ordered. The higher one counts."""
 
     stamp: int = 0
@@ -33,7 +33,7 @@ class Order(NamedTuple):
     reason: str = ""
 
 
-class Holder(NamedTuple):
+class StorageHolder(NamedTuple):
     """The last epoch in which a node could start services. The higher one counts."""
 
     epoch: int = 0
@@ -41,12 +41,12 @@ class Holder(NamedTuple):
     """It has stopped them, has sent a RELEASE, or was fenced."""
 
 
-class Note(NamedTuple):
+class ServicesPayload(NamedTuple):
     """A later version may add keys, and items at the end of a row."""
 
-    rows: Mapping[str, Row] = {}
-    orders: Mapping[str, Order] = {}
-    holders: Mapping[str, Holder] = {}
+    rows: Mapping[str, ServiceRow] = {}
+    orders: Mapping[str, OperatorCommand] = {}
+    holders: Mapping[str, StorageHolder] = {}
     """By machine, NAME@ADDRESS: after `node replace` another machine has the same name."""
     stored: int = 0
     """The highest epoch of `holders` that is on the disk."""
@@ -62,12 +62,12 @@ class Note(NamedTuple):
         return json.dumps(self._asdict(), separators=(",", ":"))
 
 
-class Peer(NamedTuple):
+class RunnerPeer(NamedTuple):
     """Another member that is reachable."""
 
     name: str
     weight: int
-    note: Note | None
+    note: ServicesPayload | None
     """None: no runner reports there."""
     is_fit: bool = True
     is_witness: bool = False
@@ -75,13 +75,13 @@ class Peer(NamedTuple):
     """While the voters change: its weight among the next ones."""
 
 
-class Facts(NamedTuple):
+class ElectionState(NamedTuple):
     """The state of the election."""
 
     epoch: int = 0
     """The epoch in which the guardian permits services here; 0: it does not."""
     coordinator: str | None = None
-    peers: tuple[Peer, ...] = ()
+    peers: tuple[RunnerPeer, ...] = ()
     missing: int = 0
     """The weight of other members that this node needs for a quorum."""
     has_vips: bool = False
@@ -105,11 +105,11 @@ class Facts(NamedTuple):
         return is_next and sum(peer.weight for peer in peers) >= self.missing
 
 
-def facts_of(me: str, council: Mapping[str, Any]) -> Facts:
+def facts_of(me: str, council: Mapping[str, Any]) -> ElectionState:
     """The facts in a message of the node process."""
     coming: dict[str, int] = dict(council.get("coming", ()))
     peers = tuple(
-        Peer(
+        RunnerPeer(
             name=row["node"],
             weight=row["weight"],
             note=read(row["note"]),
@@ -119,7 +119,7 @@ def facts_of(me: str, council: Mapping[str, Any]) -> Facts:
         )
         for row in council["others"]
     )
-    return Facts(
+    return ElectionState(
         epoch=council["epoch"] if council["escalated"] else 0,
         coordinator=council["coordinator"],
         peers=peers,
@@ -132,16 +132,22 @@ def facts_of(me: str, council: Mapping[str, Any]) -> Facts:
     )
 
 
-def read(text: str) -> Note | None:
+def read(text: str) -> ServicesPayload | None:
     """The note in a text; None if it is none. `Fencing.heading` may stand before it."""
     try:
         found = json.loads(text[text.index("{") :])
         if not all(map(is_machine, found["holders"])):
             return None
-        return Note(
-            {name: Row(*_like(Row(), row)) for name, row in found["rows"].items()},
-            {name: Order(*_like(Order(), row)) for name, row in found["orders"].items()},
-            {name: Holder(*_like(Holder(), row)) for name, row in found["holders"].items()},
+        return ServicesPayload(
+            {name: ServiceRow(*_like(ServiceRow(), row)) for name, row in found["rows"].items()},
+            {
+                name: OperatorCommand(*_like(OperatorCommand(), row))
+                for name, row in found["orders"].items()
+            },
+            {
+                name: StorageHolder(*_like(StorageHolder(), row))
+                for name, row in found["holders"].items()
+            },
             *_like((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
             *_like(("",), [found["machine"]]),
         )

@@ -1,4 +1,4 @@
-"""Planner: which action each service needs now. It sets `Life.job`, and the runner follows that.
+"""Which action each service needs now. It sets `ServiceState.job`, and the runner follows that.
 
 Services go up in the order of the plan and down in the opposite order, the held ones one at a time.
 One goes up only after every reachable node has answered that it is not held there.
@@ -8,27 +8,33 @@ from collections.abc import Sequence
 from typing import Final
 
 from watchdog.runner.rules.fencing import Fencing
-from watchdog.runner.rules.life import Job, Life, Verb
-from watchdog.runner.rules.note import Facts, Note, Row
-from watchdog.runner.rules.orders import Orders
+from watchdog.runner.rules.life import AgentJob, ServiceState, Verb
+from watchdog.runner.rules.note import ElectionState, ServiceRow, ServicesPayload
+from watchdog.runner.rules.orders import OperatorCommands
 
 SILENT_MS: Final = 10_000
 """How long a reachable node without a runner is waited for. Its guardian starts one sooner."""
 
 
-class Planner:
+class ServicePlanner:
     """`lives` are in the order of the start. `stored` has the orders and holders of the disk."""
 
     def __init__(
-        self, me: str, address: str, lives: Sequence[Life], stored: Note, *, has_fence: bool
+        self,
+        me: str,
+        address: str,
+        lives: Sequence[ServiceState],
+        stored: ServicesPayload,
+        *,
+        has_fence: bool,
     ) -> None:
         self.me = me
         self.machine = f"{me}@{address}"
         self.lives = {life.plan.name: life for life in lives}
-        self.orders = Orders(me, self.lives, stored.orders)
+        self.orders = OperatorCommands(me, self.lives, stored.orders)
         everywhere = {life.plan.name for life in lives if not life.is_exclusive}
         self.fencing = Fencing(self.machine, stored.holders, everywhere, is_used=has_fence)
-        self.facts = Facts()
+        self.facts = ElectionState()
         self.now = 0
         self.waiting = ""
         """What the coordinator waits for."""
@@ -43,7 +49,7 @@ class Planner:
             if life.plan.name in self._needed:
                 self._needed.update(life.plan.after)
 
-    def observe(self, facts: Facts, now: int) -> None:
+    def observe(self, facts: ElectionState, now: int) -> None:
         """Take the facts. Call it before a result is taken, too: a lost lease is no failure."""
         self.facts, self.now = facts, now
         self._silent_ms = {
@@ -83,12 +89,12 @@ class Planner:
     # --- what follows for the election
 
     @property
-    def needed(self) -> list[Life]:
+    def needed(self) -> list[ServiceState]:
         """The services without which a coordinator is of no use."""
         return [life for name, life in self.lives.items() if name in self._needed]
 
     @property
-    def barred(self) -> Life | None:
+    def barred(self) -> ServiceState | None:
         """A needed service because of which another node is preferred."""
         found = (life for life in self.needed if self.now < life.barred_until_ms)
         return next((life for life in found if not self.is_switched_off(life)), None)
@@ -114,7 +120,7 @@ class Planner:
         early = (life for life in self.lives.values() if life.plan.before_vip)
         return self._leads and not self.fencing.waiting and all(map(self._is_settled, early))
 
-    def is_switched_off(self, life: Life) -> bool:
+    def is_switched_off(self, life: ServiceState) -> bool:
         """True if an operator has stopped it, or a service that it needs."""
         names = {life.plan.name}
         for name, other in reversed(self.lives.items()):
@@ -128,27 +134,27 @@ class Planner:
     def _leads(self) -> bool:
         return bool(self.facts.epoch) and not self.facts.is_leaving
 
-    def _is_settled(self, life: Life) -> bool:
+    def _is_settled(self, life: ServiceState) -> bool:
         is_ours = life.epoch == self.facts.epoch or not life.is_exclusive
         return (life.is_complete and is_ours) or self.is_switched_off(life)
 
-    def _before(self, life: Life) -> list[Life]:
+    def _before(self, life: ServiceState) -> list[ServiceState]:
         return [self.lives[name] for name in life.plan.after]
 
-    def _leaders_row(self, life: Life) -> Row:
+    def _leaders_row(self, life: ServiceState) -> ServiceRow:
         for peer in self.facts.peers:
             if peer.name == self.facts.coordinator and peer.note:
-                return peer.note.rows.get(life.plan.name, Row())
-        return Row()
+                return peer.note.rows.get(life.plan.name, ServiceRow())
+        return ServiceRow()
 
-    def _promoted_on(self, life: Life) -> str:
+    def _promoted_on(self, life: ServiceState) -> str:
         """The other node on which it is promoted; "" if there is none."""
         return (self.facts.coordinator or "") if self._leaders_row(life).state == "promoted" else ""
 
-    def _begin(self, life: Life, verb: Verb) -> None:
-        life.job = Job(verb, life.epoch, question=life.question)
+    def _begin(self, life: ServiceState, verb: Verb) -> None:
+        life.job = AgentJob(verb, life.epoch, question=life.question)
 
-    def _ask(self, life: Life) -> None:
+    def _ask(self, life: ServiceState) -> None:
         """The coordinator asks before each start or promotion. The others take its question."""
         if not life.is_exclusive:
             return
@@ -234,7 +240,7 @@ class Planner:
                 return skipped or why
         return skipped
 
-    def _raise_one(self, life: Life, silent: Sequence[str]) -> str:
+    def _raise_one(self, life: ServiceState, silent: Sequence[str]) -> str:
         name, is_promoted = life.plan.name, life.plan.where == "promoted"
         if life.shown == ("running" if is_promoted else "stopped"):
             if why := self._objection(life, silent):
@@ -243,7 +249,7 @@ class Planner:
             self._begin(life, "promote" if is_promoted else "start")
         return f"waiting until {name} has started"
 
-    def _objection(self, life: Life, silent: Sequence[str]) -> str:
+    def _objection(self, life: ServiceState, silent: Sequence[str]) -> str:
         name = life.plan.name
         if not life.plan.before_vip and not self.facts.has_vips:
             return "waiting for the VIPs and the escalation hook"
@@ -257,7 +263,7 @@ class Planner:
                 return f"waiting until {peer.name} confirms that {name} is not active there"
         return "" if life.answer == life.question else f"waiting for the monitor of {name}"
 
-    def _tend(self, life: Life) -> None:
+    def _tend(self, life: ServiceState) -> None:
         """What needs no lease: monitors, and services that run on every node."""
         due_ms, monitor = life.next_monitor
         is_asked = life.question not in ("", life.answer) and not life.is_held
@@ -265,7 +271,7 @@ class Planner:
         if not leader:
             life.followed = ""
         if life.state == "unknown" or is_asked:
-            life.job = Job("monitor", monitor=life.plan.monitors[0], question=life.question)
+            life.job = AgentJob("monitor", monitor=life.plan.monitors[0], question=life.question)
         elif life.state == "stopped" and life.plan.where != "coordinator":
             is_ready = all(
                 other.is_complete and not other.must_restart and not self.is_switched_off(other)
@@ -280,6 +286,6 @@ class Planner:
             and (self.now >= life.again_ms)
         ):
             life.followed = leader
-            life.job = Job("follow", leader=life.followed)
+            life.job = AgentJob("follow", leader=life.followed)
         elif life.is_up and self.now >= due_ms:
-            life.job = Job("monitor", monitor=monitor, question=life.question)
+            life.job = AgentJob("monitor", monitor=monitor, question=life.question)

@@ -3,19 +3,19 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-from watchdog.runner.rules.life import Life
-from watchdog.runner.rules.note import Note, Row, cut
-from watchdog.runner.rules.planner import Planner
+from watchdog.runner.rules.life import ServiceState
+from watchdog.runner.rules.note import ServiceRow, ServicesPayload, cut
+from watchdog.runner.rules.planner import ServicePlanner
 
 STRAY_MS: Final = 60_000
 """How long the alarm about a service in the wrong place stays."""
 WAITING_SIZE_MAX: Final = 300
 
 
-def note_of(planner: Planner, boot_ms: int) -> Note:
+def note_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     """The note of this node. `boot_ms`: the wall clock at which BOOTTIME was 0."""
     rows = {
-        name: Row(
+        name: ServiceRow(
             life.shown,
             life.fail_count,
             life.starts,
@@ -26,7 +26,7 @@ def note_of(planner: Planner, boot_ms: int) -> Note:
         )
         for name, life in planner.lives.items()
     }
-    return Note(
+    return ServicesPayload(
         rows,
         dict(planner.orders.known),
         dict(planner.fencing.holders),
@@ -37,12 +37,12 @@ def note_of(planner: Planner, boot_ms: int) -> Note:
     )
 
 
-def _barred_until(planner: Planner, life: Life) -> int:
+def _barred_until(planner: ServicePlanner, life: ServiceState) -> int:
     """Where the service should run now, the next try counts."""
     return life.retry_ms if planner.facts.epoch or not life.is_exclusive else life.barred_until_ms
 
 
-def alarms_of(planner: Planner) -> dict[str, str]:
+def alarms_of(planner: ServicePlanner) -> dict[str, str]:
     """The alarms of this node, each for the first service that has it."""
     found = {"FENCE_FAILED": planner.fencing.failure} if planner.fencing.failure else {}
     for name, life in reversed(planner.lives.items()):
@@ -64,7 +64,10 @@ def alarms_of(planner: Planner) -> dict[str, str]:
 
 
 def status_of(
-    planner: Planner, own: Note, wall_ms: int, local: Mapping[str, Mapping[str, object]]
+    planner: ServicePlanner,
+    own: ServicesPayload,
+    wall_ms: int,
+    local: Mapping[str, Mapping[str, object]],
 ) -> dict[str, Any]:
     """`services` of `status`. `local`: more fields for each service of this node."""
     notes = {planner.me: own} | {x.name: x.note for x in planner.facts.peers if x.note}
@@ -89,10 +92,10 @@ def status_of(
                 "nodes": {node: _shown(one, wall_ms) for node, one in rows.items()},
             }
         )
-    return {"waiting": notes.get(leader, Note()).waiting, "list": listed}
+    return {"waiting": notes.get(leader, ServicesPayload()).waiting, "list": listed}
 
 
-def _shown(row: Row, wall_ms: int) -> dict[str, object]:
+def _shown(row: ServiceRow, wall_ms: int) -> dict[str, object]:
     left_s = max(1, (row.barred_until_ms - wall_ms) // 1000) if row.barred_until_ms else None
     return {
         "state": row.state,

@@ -1,12 +1,12 @@
 """When a log counts as growing."""
 
-from lifecheck.probes.log_growth import FileState, Growth
+from lifecheck.probes.log_growth import FileState, GrowthTracker
 
 OLD, NEW = (1, 1), (1, 2)
 
 
 def _looks(*states: tuple[float, FileState | None]) -> list[bool]:
-    growth = Growth("/log", 1000)
+    growth = GrowthTracker("/log", 1000)
     return [growth.look(now_ms, current).ok for now_ms, current in states]
 
 
@@ -24,7 +24,7 @@ def test_a_log_that_grows_is_well_and_a_silent_one_is_not() -> None:
 
 def test_a_file_that_was_never_there_fails_at_once() -> None:
     """A misspelt path must not pass for the whole first period."""
-    growth = Growth("/log", 1000)
+    growth = GrowthTracker("/log", 1000)
     outcome = growth.look(0, None)
     assert not outcome.ok
     assert outcome.detail == "/log does not exist"
@@ -62,7 +62,7 @@ def test_a_file_of_the_same_size_that_is_another_one_has_grown() -> None:
 
 def test_a_file_that_stays_away_fails_when_the_time_is_over() -> None:
     """The text says that the file is missing."""
-    growth = Growth("/log", 1000)
+    growth = GrowthTracker("/log", 1000)
     growth.look(0, FileState(OLD, 10))
     outcome = growth.look(2000, None)
     assert not outcome.ok

@@ -2,12 +2,12 @@
 
 import pytest
 
-from lifecheck.probes.resources import Limit, disk_used_percent, memory_used_percent
+from lifecheck.probes.resources import UsageLimit, disk_used_percent, memory_used_percent
 
 
 def test_a_failed_limit_stays_failed_until_the_figure_is_clear() -> None:
     """Otherwise a value close to the limit would move the service back and forth."""
-    limit = Limit(90, 80)
+    limit = UsageLimit(90, 80)
     figures = [89, 90, 91, 90, 81, 80, 85, 90, 91]
     found = [limit.judge(figure, "x").ok for figure in figures]
     assert found == [True, True, False, False, False, True, True, True, False]
@@ -15,7 +15,7 @@ def test_a_failed_limit_stays_failed_until_the_figure_is_clear() -> None:
 
 def test_the_detail_has_value_and_limit() -> None:
     """The text shows the limit that applies now."""
-    limit = Limit(90, 80)
+    limit = UsageLimit(90, 80)
     assert limit.judge(91, "memory 91 % used").detail == "memory 91 % used, at most 90"
     assert limit.judge(85, "memory 85 % used").detail == "memory 85 % used, again well at 80"
 

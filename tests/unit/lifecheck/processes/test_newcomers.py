@@ -9,7 +9,7 @@ from lifecheck.processes.newcomers import (
     UNBORN_MS,
     YOUNG_MAX,
     YOUNG_MS,
-    Newcomers,
+    NewPidTracker,
 )
 
 TOP = 32_768
@@ -17,7 +17,7 @@ TOP = 32_768
 
 def test_new_pids_are_a_range() -> None:
     """Each pid is returned once; none if there is no new one."""
-    new = Newcomers(100, TOP)
+    new = NewPidTracker(100, TOP)
     assert list(new.since(103) or ()) == [101, 102, 103]
     assert list(new.since(103) or ()) == []
     assert list(new.since(104) or ()) == [104]
@@ -25,19 +25,19 @@ def test_new_pids_are_a_range() -> None:
 
 def test_after_the_highest_number_the_kernel_begins_again() -> None:
     """It continues at 300: lower pids belong to processes of the system's start."""
-    new = Newcomers(TOP - 3, TOP)
+    new = NewPidTracker(TOP - 3, TOP)
     assert new.since(302) == [TOP - 2, TOP - 1, 300, 301, 302]
     assert list(new.since(303) or ()) == [303]
 
 
 def test_in_a_small_namespace_it_begins_lower() -> None:
     """If fewer than 300 pids were ever assigned, the kernel starts from the beginning."""
-    assert Newcomers(399, 400).since(5) == [5]
+    assert NewPidTracker(399, 400).since(5) == [5]
 
 
 def test_too_many_are_not_read_one_by_one() -> None:
     """If there are too many, all processes are scanned, and counting continues from there."""
-    new = Newcomers(1, TOP)
+    new = NewPidTracker(1, TOP)
     assert new.since(RANGE_MAX + 2) is None
     assert list(new.since(RANGE_MAX + 3) or ()) == [RANGE_MAX + 3]
 
@@ -45,7 +45,7 @@ def test_too_many_are_not_read_one_by_one() -> None:
 @given(st.lists(st.integers(1, 40), max_size=50))
 def test_no_number_is_missed_or_given_twice(steps: list[int]) -> None:
     """This includes the step from the highest pid to the lowest."""
-    new, last, expected, seen = Newcomers(TOP - 200, TOP), TOP - 200, [], []
+    new, last, expected, seen = NewPidTracker(TOP - 200, TOP), TOP - 200, [], []
     for step in steps:
         for _ in range(step):
             last = last + 1 if last + 1 < TOP else 300
@@ -56,7 +56,7 @@ def test_no_number_is_missed_or_given_twice(steps: list[int]) -> None:
 
 def test_the_young_are_looked_at_again_for_a_while() -> None:
     """The time is long enough for an exec or a new title."""
-    new = Newcomers(1, TOP)
+    new = NewPidTracker(1, TOP)
     new.add(7, 1_000)
     new.add(8, 1_500)
     new.expect(9, 1_500)
@@ -69,7 +69,7 @@ def test_the_young_are_looked_at_again_for_a_while() -> None:
 
 def test_there_are_bounds() -> None:
     """Many forks must not make a look expensive; the newest processes are kept."""
-    new = Newcomers(1, TOP)
+    new = NewPidTracker(1, TOP)
     for pid in range(2 * YOUNG_MAX):
         new.add(pid, 0)
         new.expect(TOP + pid, 0)

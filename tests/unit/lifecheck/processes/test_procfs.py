@@ -2,7 +2,7 @@
 
 import pytest
 
-from lifecheck.processes.procfs import Stat, parse_stat
+from lifecheck.processes.procfs import ProcStat, parse_stat
 
 FIELDS = b"S 1 7 7 0 -1 4194564 100 0 0 0 1 2 0 0 20 0 3 0 4242 1000000 25 18446744073709551615"
 
@@ -12,7 +12,7 @@ def test_a_name_may_hold_anything(name: bytes) -> None:
     """A process may choose any name, with brackets and blanks."""
     found = parse_stat(b"7 (" + name + b") " + FIELDS)
     assert found is not None
-    assert found._replace(rss=0) == Stat("S", 4194564, 3, 0)
+    assert found._replace(rss=0) == ProcStat("S", 4194564, 3, 0)
     assert found.rss % 25 == 0
 
 

@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from watchdog.agents.calls import Site, call_for
+from watchdog.agents.calls import AgentContext, call_for
 from watchdog.service_plan import MonitorPlan, ServicePlan
 
-SITE = Site("beta", {"alpha": "10.0.0.1", "beta": "10.0.0.2"}, "/run/s")
+SITE = AgentContext("beta", {"alpha": "10.0.0.1", "beta": "10.0.0.2"}, "/run/s")
 OCF = ServicePlan("db", "ocf:p:T", "ocf", "/usr/lib/ocf/resource.d/p/T", {"port": "1"})
 SCRIPT = ServicePlan("db", "/db", "program", "/db", {"PORT": "1"})
 UNIT = ServicePlan("db", "systemd:db", "systemd", "db.service")

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.unit.watchdog.agents.test_calls import OCF, SCRIPT, UNIT
-from watchdog.agents.results import Ended, result_of, unit_cgroup
+from watchdog.agents.results import CallExit, result_of, unit_cgroup
 
 
 @pytest.mark.parametrize(
@@ -27,12 +27,12 @@ from watchdog.agents.results import Ended, result_of, unit_cgroup
 )
 def test_a_service_is_stopped_only_if_its_agent_says_so(service, code, output, state) -> None:
     """Only then may it start on another node."""
-    assert result_of(service, "monitor", Ended(code, output, 1)).state == state
+    assert result_of(service, "monitor", CallExit(code, output, 1)).state == state
 
 
 def test_a_failure_is_told_with_the_reason_of_the_agent() -> None:
     """The last line is often a less useful one."""
-    result = result_of(OCF, "start", Ended(5, "ocf-exit-reason:no redis-cli\nINFO: bye\n", 1))
+    result = result_of(OCF, "start", CallExit(5, "ocf-exit-reason:no redis-cli\nINFO: bye\n", 1))
     assert result.text == "exit code 5 (not installed): no redis-cli"
     assert (result.ok, result.is_hard) == (False, True)
 
@@ -40,7 +40,7 @@ def test_a_failure_is_told_with_the_reason_of_the_agent() -> None:
 def test_secrets_are_hidden() -> None:
     """Agents quote the command that failed."""
     service = replace(OCF, params={"passwd": "one two\nthree"}, secrets=("passwd",))
-    ended = Ended(1, "ERROR: mount -o password=x1,ro -p one two\nthree", 1)
+    ended = CallExit(1, "ERROR: mount -o password=x1,ro -p one two\nthree", 1)
     assert result_of(service, "start", ended).text.endswith("mount -o password=***,ro -p ***")
 
 

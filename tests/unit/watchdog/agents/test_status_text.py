@@ -3,14 +3,14 @@
 import pytest
 
 from tests.unit.watchdog.agents.test_calls import SCRIPT
-from watchdog.agents.results import Ended, result_of
+from watchdog.agents.results import CallExit, result_of
 from watchdog.agents.status_text import StatusText
 
 
 def read(answers, script="", mode="auto"):
     """Return the results of one script's answers, each an exit code and a text."""
     reader = StatusText(mode, script)
-    ends = [Ended(code, text, 1) for code, text in answers]
+    ends = [CallExit(code, text, 1) for code, text in answers]
     return [reader.read(ended, result_of(SCRIPT, "monitor", ended)) for ended in ends]
 
 

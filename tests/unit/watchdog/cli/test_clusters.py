@@ -55,7 +55,7 @@ def test_a_new_cluster_gets_free_ports_and_folders(tmp_path: Path) -> None:
     assert made.data_dir == "/var/lib/quorumdog-mail"
     assert made.run_dir == "/run/quorumdog-mail"
     alone = clusters.free_resources("web", tmp_path, found[:1])
-    assert alone == clusters.Resources()
+    assert alone == clusters.ClusterDefaults()
 
 
 UNREAD = ["", "[cluster", "cluster = 3\nvip = 1\n", "x = " + "[" * 9999]

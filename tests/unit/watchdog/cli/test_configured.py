@@ -7,7 +7,7 @@ import pytest
 
 from tests.unit.watchdog.cli.runs import configured
 from watchdog.cli.configured import flags_of, loaded_or_exit, warn
-from watchdog.config.errors import Fault
+from watchdog.config.errors import ConfigDiagnostic
 
 
 def test_flags_are_split_at_the_first_equals_sign() -> None:
@@ -46,5 +46,5 @@ def test_good_file_is_returned(tmp_path: Path) -> None:
 
 def test_warnings_are_marked(capsys: pytest.CaptureFixture[str]) -> None:
     """They go to stderr, so that JSON on stdout stays valid."""
-    warn([Fault("f:1", "odd")])
+    warn([ConfigDiagnostic("f:1", "odd")])
     assert capsys.readouterr().err == "warning: f:1: odd\n"

@@ -22,7 +22,7 @@ def test_the_event_has_the_same_fields_as_a_real_one(kind: str, tmp_path: Path) 
     """A hook that works in the test must find the same names later."""
     event = event_of(plan(tmp_path), kind)
     assert set(event) == {
-        *hook_start.Facts._fields,
+        *hook_start.HookData._fields,
         "schema",
         "cluster",
         "node",

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from tests.unit.watchdog.cli.runs import configured
-from watchdog.cli.clusters import Cluster, known
+from watchdog.cli.clusters import LocalCluster, known
 from watchdog.cli.neighbours import shared
 from watchdog.config.load import load
 
@@ -31,5 +31,5 @@ def test_a_copy_of_the_same_cluster_is_no_neighbour(tmp_path: Path) -> None:
     """People keep a copy of the file before a change."""
     file = Path(configured(tmp_path))
     config = load(str(file)).config
-    kept = Cluster(tmp_path / "before/quorumdog.conf", "c", frozenset({9000}))
+    kept = LocalCluster(tmp_path / "before/quorumdog.conf", "c", frozenset({9000}))
     assert list(shared(config, file, [kept])) == []

@@ -9,7 +9,7 @@ import pytest
 from tests.unit.watchdog.shell.samples import core_status, plan
 from watchdog.cli import planned
 from watchdog.cli.status import exit_code, render
-from watchdog.shell.status_view import Surroundings, view
+from watchdog.shell.status_view import ProcessState, view
 
 LINK = {"connected": True, "rtt_ms": 0.42, "error": ""}
 WALL_MS = int(datetime(2026, 3, 2, 12, 0, tzinfo=UTC).timestamp() * 1000)
@@ -32,7 +32,7 @@ def row(kind: str, node: str | None, left_ms: int | None = HOUR_MS) -> dict[str,
 
 def body(*rows: dict[str, Any], **core: Any) -> dict[str, Any]:
     """The status of a cluster with this planned work."""
-    around = Surroundings({"beta": LINK, "gamma": LINK}, {}, "rt", wall_ms=WALL_MS)
+    around = ProcessState({"beta": LINK, "gamma": LINK}, {}, "rt", wall_ms=WALL_MS)
     found = core_status() | core
     for node in found["nodes"]:
         node["drained"] = any((r["kind"], r["node"]) == ("drain", node["name"]) for r in rows)

@@ -4,10 +4,10 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from watchdog.cli.repeating import Repeating, once
+from watchdog.cli.repeating import RepeatedOptionsCommand, once
 
 
-@click.command(cls=Repeating)
+@click.command(cls=RepeatedOptionsCommand)
 @click.option("--vip", multiple=True)
 @click.option("--name", multiple=True, callback=once, default=["main"])
 def command(vip: tuple[str, ...], name: str) -> None:

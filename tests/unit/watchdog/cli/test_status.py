@@ -8,19 +8,19 @@ import pytest
 from tests.unit.watchdog.shell.samples import core_status, plan
 from watchdog.cli.status import WIDTH, exit_code, render, rough_duration, verdict
 from watchdog.plan import LifecheckPlan
-from watchdog.shell.health_view import Health
-from watchdog.shell.moves import Move
-from watchdog.shell.status_view import Surroundings, view
+from watchdog.shell.health_view import LifecheckState
+from watchdog.shell.moves import LastMove
+from watchdog.shell.status_view import ProcessState, view
 
 LINK = {"connected": True, "rtt_ms": 0.42, "error": ""}
 PATH = {"received": 9, "sent": 9, "copies": 0, "loss_in_percent": 0}
-AROUND = Surroundings({"beta": LINK, "gamma": LINK}, {}, "rt", paths={"beta": PATH})
-MOVE = Move("beta", "alpha", "2026-01-02T03:04:05.678Z", "kernel update")
+AROUND = ProcessState({"beta": LINK, "gamma": LINK}, {}, "rt", paths={"beta": PATH})
+MOVE = LastMove("beta", "alpha", "2026-01-02T03:04:05.678Z", "kernel update")
 
 
 def body(
-    around: Surroundings = AROUND,
-    move: Move | None = MOVE,
+    around: ProcessState = AROUND,
+    move: LastMove | None = MOVE,
     **core: Any,
 ) -> dict[str, Any]:
     """Return a status reply of a healthy cluster, with these changes to the core's part."""
@@ -67,7 +67,7 @@ def test_silent_member_is_explained_below_the_table() -> None:
     core = core_status()
     core["nodes"][1] |= {"reachable": False, "state": None, "last_heard_ms": None}
     link = {"connected": False, "rtt_ms": None, "error": "connection refused by 10.0.0.12:9000"}
-    text = render(body(Surroundings({"beta": link}, {}, "rt"), nodes=core["nodes"]))
+    text = render(body(ProcessState({"beta": link}, {}, "rt"), nodes=core["nodes"]))
     assert "  beta   10.0.0.12:9000  unknown      member       2    -      -    -     no\n" in text
     assert "\nbeta: not reachable: connection refused by 10.0.0.12:9000\n" in text
 
@@ -75,7 +75,7 @@ def test_silent_member_is_explained_below_the_table() -> None:
 def test_all_problems_are_listed() -> None:
     """A lost quorum, missing nodes, refusals, alarms and warnings."""
     refusals = {"wrong_key": {"count": 3, "last_address": "10.0.0.99"}}
-    around = Surroundings({}, refusals, "rt", ["running as root"])
+    around = ProcessState({}, refusals, "rt", ["running as root"])
     lines = render(
         body(
             around,
@@ -143,7 +143,7 @@ def test_an_alarm_that_is_over_is_history() -> None:
 
 def test_no_line_is_wider_than_a_terminal() -> None:
     """Warnings end with the advice, so they are wrapped, not cut; only very long ones are cut."""
-    text = render(body(Surroundings({}, {}, "rt", ["y " * 100 + "do this", "x" * 3000])))
+    text = render(body(ProcessState({}, {}, "rt", ["y " * 100 + "do this", "x" * 3000])))
     lines = text.splitlines()
     assert max(map(len, lines)) == WIDTH
     assert any(line.startswith("    y") and line.endswith("do this") for line in lines)
@@ -164,7 +164,7 @@ def test_no_information_is_repeated() -> None:
 
 def test_text_of_others_cannot_move_the_cursor() -> None:
     """A reason may come from another machine."""
-    text = render(body(Surroundings({}, {}, "rt", ["\x1b[2Jnothing to see"])))
+    text = render(body(ProcessState({}, {}, "rt", ["\x1b[2Jnothing to see"])))
     assert "warning: ?[2Jnothing to see" in text
 
 
@@ -261,8 +261,8 @@ WEB: dict[str, Any] = {
 
 def health_body(core: dict[str, Any] | None = None, **health: Any) -> dict[str, Any]:
     """Return a status with this health."""
-    well = Health({}, is_running=True, is_answering=True, own=("alive", ""))
-    around = Surroundings(AROUND.links, {}, "rt", health=replace(well, **health), now_s=10_000.0)
+    well = LifecheckState({}, is_running=True, is_answering=True, own=("alive", ""))
+    around = ProcessState(AROUND.links, {}, "rt", health=replace(well, **health), now_s=10_000.0)
     return view(plan(), core or core_status(), around, None)
 
 
@@ -347,18 +347,20 @@ def test_ill_health_is_degraded(change: dict[str, Any], core: dict[str, Any], co
 @pytest.mark.parametrize(
     ("health", "code"),
     [
-        (Health({}, is_running=True, own=("alive", "")), 0),
-        (Health({}, is_running=True, own=("unknown", "not decided: web")), 0),
-        (Health({}, is_running=True), 1),
-        (Health({}), 1),
+        (LifecheckState({}, is_running=True, own=("alive", "")), 0),
+        (LifecheckState({}, is_running=True, own=("unknown", "not decided: web")), 0),
+        (LifecheckState({}, is_running=True), 1),
+        (LifecheckState({}), 1),
     ],
 )
-def test_a_cluster_whose_checks_count_for_nothing_is_degraded(health: Health, code: int) -> None:
+def test_a_cluster_whose_checks_count_for_nothing_is_degraded(
+    health: LifecheckState, code: int
+) -> None:
     """If the service failed now, the VIP would stay."""
     expected = LifecheckPlan(
         is_expected=True, method="heartbeat", on_loss="ignore", deadtime_ms=10_000
     )
-    around = Surroundings(AROUND.links, {}, "rt", health=health, now_s=10_000.0)
+    around = ProcessState(AROUND.links, {}, "rt", health=health, now_s=10_000.0)
     assert exit_code(view(plan(lifecheck=expected), core_status(), around, None)) == code
 
 

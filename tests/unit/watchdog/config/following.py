@@ -6,20 +6,20 @@ import tomllib
 
 from watchdog.config import rules
 from watchdog.config.draft import draft
-from watchdog.config.errors import Problem
+from watchdog.config.errors import OptionProblem
 
 _SAID = re.compile(r"(?:write|add)(?: for example| path and arguments apart:| it in quotes:)? (.+)")
 _OPTION = re.compile(r"([a-z_]+) = (.+)")
 MISSING = object()
 
 
-def problems(data: dict) -> list[Problem]:
+def problems(data: dict) -> list[OptionProblem]:
     """Return all faults of the tables."""
     made = draft(data)
     return [*made.faults, *rules.faults(made)]
 
 
-def followed(data: dict, problem: Problem) -> list[dict]:
+def followed(data: dict, problem: OptionProblem) -> list[dict]:
     """Return the tables after each change that a hint offers; [] if it offers none."""
     said = _SAID.search(problem.hint)
     found, rest = [], said[1] if said else ""

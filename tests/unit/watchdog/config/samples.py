@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from watchdog.config.load import Examined, Loaded, examine, load
+from watchdog.config.load import LoadedConfig, ValidationResult, examine, load
 
 GOOD = """\
 [cluster]
@@ -25,12 +25,12 @@ def written(folder: Path, text: str) -> str:
     return str(file)
 
 
-def examined(folder: Path, text: str, env: dict[str, str] | None = None) -> Examined:
+def examined(folder: Path, text: str, env: dict[str, str] | None = None) -> ValidationResult:
     """Return the result of `check` for `text`."""
     return examine(written(folder, text), env=env)
 
 
-def loaded(folder: Path, text: str = GOOD, env: dict[str, str] | None = None) -> Loaded:
+def loaded(folder: Path, text: str = GOOD, env: dict[str, str] | None = None) -> LoadedConfig:
     """Return `text` as a valid configuration."""
     return load(written(folder, text), env=env)
 

@@ -5,14 +5,14 @@ import struct
 import pytest
 
 from watchdog.config.addresses import InterfaceAddress, _read_dump, broadcasts, find_node, is_local
-from watchdog.config.schema import Node
+from watchdog.config.schema import NodeConfig
 
 NODES = {
-    "alpha": Node(address="10.0.0.11"),
-    "beta": Node(address="fd00::12"),
-    "gamma": Node(address="10.0.0.13"),
+    "alpha": NodeConfig(address="10.0.0.11"),
+    "beta": NodeConfig(address="fd00::12"),
+    "gamma": NodeConfig(address="10.0.0.13"),
 }
-LOOPBACK = {"a": Node(address="127.0.0.1"), "b": Node(address="127.0.0.2")}
+LOOPBACK = {"a": NodeConfig(address="127.0.0.1"), "b": NodeConfig(address="127.0.0.2")}
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,9 @@ def test_no_match_names_both_sides() -> None:
     ],
     ids=["two addresses", "loopback"],
 )
-def test_several_matches_need_a_name(nodes: dict[str, Node], machine: set[str], names: str) -> None:
+def test_several_matches_need_a_name(
+    nodes: dict[str, NodeConfig], machine: set[str], names: str
+) -> None:
     """All of 127.0.0.0/8 is local, so tests on one machine must name the node."""
     name, problem = find_node(nodes, None, frozenset(machine))
     assert name is None

@@ -10,14 +10,14 @@ from hypothesis import strategies as st
 from tests.unit.watchdog.config.samples import GOOD, examined, faults, loaded
 from watchdog.config import rules
 from watchdog.config.check_plan import check_row
-from watchdog.config.check_schema import KINDS, Check, CheckOptions, Pace
+from watchdog.config.check_schema import KINDS, CheckConfig, CheckOptions, ProbeTimingOptions
 from watchdog.config.draft import draft
 
 FIRST = GOOD.count("\n") + 1
 """The line at which text added to GOOD begins."""
 
 
-def check_of(folder: Path, text: str) -> Check:
+def check_of(folder: Path, text: str) -> CheckConfig:
     """Return the only check in GOOD + `text`."""
     (check,) = loaded(folder, GOOD + text).config.check.values()
     return check
@@ -144,7 +144,7 @@ VALUES = st.sampled_from(
 KEYS = st.sampled_from(
     [
         *CheckOptions.model_fields,
-        *Pace.model_fields,
+        *ProbeTimingOptions.model_fields,
         *(key for model in KINDS.values() for key in model.model_fields),
         "xyzzy",
     ]

@@ -7,8 +7,8 @@ from watchdog.config.check_schema import (
     KINDS,
     RHYTHMS,
     CheckOptions,
-    Pace,
     ProbeKind,
+    ProbeTimingOptions,
 )
 
 
@@ -30,7 +30,7 @@ def test_kind_of_an_inline_probe_follows_from_exactly_one_key() -> None:
 
 def test_no_key_belongs_to_two_of_check_pace_and_kind() -> None:
     """In an inline probe the keys of all three are in one table."""
-    own, pace = set(CheckOptions.model_fields), set(Pace.model_fields)
+    own, pace = set(CheckOptions.model_fields), set(ProbeTimingOptions.model_fields)
     kinds = {key for model in KINDS.values() for key in model.model_fields}
     assert not own & pace
     assert not (own | pace | {"probe", "kind"}) & kinds

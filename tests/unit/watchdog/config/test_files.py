@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.watchdog.config.samples import GOOD, loaded
-from watchdog.config.errors import Problem
+from watchdog.config.errors import OptionProblem
 from watchdog.config.files import (
     check_warnings,
     hook_warnings,
@@ -21,7 +21,9 @@ RANDOM = bytes(range(7, 250, 7))[:32]
 AUTHKEY = 'authkey_file = "{}"\n[nodes]'
 
 
-def problems_of_key(folder: Path, value: str, env: dict[str, str] | None = None) -> list[Problem]:
+def problems_of_key(
+    folder: Path, value: str, env: dict[str, str] | None = None
+) -> list[OptionProblem]:
     """Return the problems of the key in `authkey_file = value`."""
     text = GOOD.replace("[nodes]", AUTHKEY.format(value))
     return list(key_problems(loaded(folder, text).config, env or {}))
@@ -187,7 +189,7 @@ def test_a_missing_file_of_a_probe_is_a_warning(tmp_path: Path) -> None:
     ]
 
 
-def programs(folder: Path, node: str | None = "alpha") -> list[Problem]:
+def programs(folder: Path, node: str | None = "alpha") -> list[OptionProblem]:
     """Return the warnings about a check's program and a restart action in `folder`."""
     text = f"""{GOOD}
 [check.a]

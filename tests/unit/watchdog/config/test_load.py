@@ -7,7 +7,7 @@ import pytest
 
 from tests.support import REPOSITORY
 from tests.unit.watchdog.config.samples import GOOD, examined, loaded, written
-from watchdog.config.errors import ConfigError, Problem
+from watchdog.config.errors import ConfigError, OptionProblem
 from watchdog.config.load import load
 
 
@@ -66,5 +66,5 @@ def test_examples_in_the_sample_are_valid_and_warn_of_nothing(tmp_path: Path) ->
 def test_problem_without_a_place_names_the_file(tmp_path: Path) -> None:
     """A problem of the whole file has no line."""
     found = loaded(tmp_path)
-    assert found.fault(Problem((), "x")).where == found.file
-    assert found.fault(Problem(("vip", "db"), "x")).where == f"{found.file}:7"
+    assert found.fault(OptionProblem((), "x")).where == found.file
+    assert found.fault(OptionProblem(("vip", "db"), "x")).where == f"{found.file}:7"

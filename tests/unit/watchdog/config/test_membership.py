@@ -22,7 +22,7 @@ from watchdog.config.membership import (
 )
 from watchdog.config.numbers import members_digest
 from watchdog.config.plan import resolve
-from watchdog.core.membership import Membership, Seat
+from watchdog.core.membership import MemberEntry, Membership
 from watchdog.core.settings import LEFT_OUT_STEP
 
 STORED = (("alpha", 1), ("beta", 1), ("gamma", 1))
@@ -206,7 +206,7 @@ def test_address_that_is_no_text_is_passed_over(tmp_path: Path) -> None:
 
 # --- after `quorumdog node`
 
-SEATS = tuple(Seat(name, at, 9000, 1, name == "gamma") for name, at in ADDRESSES.items())
+SEATS = tuple(MemberEntry(name, at, 9000, 1, name == "gamma") for name, at in ADDRESSES.items())
 LISTED = Membership(0, 7, 3, SEATS)
 
 

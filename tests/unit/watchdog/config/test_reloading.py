@@ -8,7 +8,7 @@ import pytest
 
 from tests.unit.watchdog.config.samples import GOOD, loaded
 from watchdog.config.plan import resolve
-from watchdog.config.reloading import Reloaded, obstacles, options_of, reloaded
+from watchdog.config.reloading import ReloadResult, obstacles, options_of, reloaded
 
 SERVER = '[postgresql]\ndata = "/srv/pg"\n'
 DOWN = '[hooks]\nde_escalation = "/bin/true"\n'
@@ -22,7 +22,7 @@ def started(folder: Path, text: str = GOOD) -> dict[str, Any]:
     return json.loads(json.dumps(plan))
 
 
-def after(folder: Path, text: str, running: dict[str, Any] | None = None) -> Reloaded:
+def after(folder: Path, text: str, running: dict[str, Any] | None = None) -> ReloadResult:
     """Reload this file."""
     return reloaded(running or started(folder), started(folder, text), loaded(folder, text).config)
 

@@ -2,14 +2,14 @@
 
 from pydantic import ValidationError
 
-from watchdog.config.schema import Cluster
+from watchdog.config.schema import ClusterConfig
 from watchdog.config.translate import problems, unknown, wrong_type
 
 
 def test_no_message_of_pydantic_reaches_the_user() -> None:
     """`Input should be a valid integer [type=int_type, input_value=...]` does not help users."""
     try:
-        Cluster.model_validate({"port": "x", "scheduling": "y", "foo": 1})
+        ClusterConfig.model_validate({"port": "x", "scheduling": "y", "foo": 1})
     except ValidationError as error:
         found = problems(error, ("cluster",))
     else:

@@ -23,9 +23,9 @@ from tests.unit.watchdog.core.support import (
     settings,
     tenure,
 )
-from watchdog.core.candidacy import Poll
+from watchdog.core.candidacy import CandidacyPhase
 from watchdog.core.messages import PreVote, PreVoteReply, Release, Vote
-from watchdog.core.parts import Parts
+from watchdog.core.parts import NodeComponents
 from watchdog.core.settings import LENT_MAX_MS
 from watchdog.instant import MS
 from watchdog.packets import OpenRound
@@ -35,19 +35,19 @@ SLOT_MS: Final = TIMING.slot_ns / MS
 WINDOW_MS: Final = TIMING.window_ns / MS
 
 
-def free(parts: Parts, ms: float = 0) -> Parts:
+def free(parts: NodeComponents, ms: float = 0) -> NodeComponents:
     """The same node, with its last promise ended at `ms`."""
     parts.voter.free_since = ready(ms)
     hear_all(parts, ready(ms))
     return parts
 
 
-def start_ms(parts: Parts, ms: float = 0) -> float:
+def start_ms(parts: NodeComponents, ms: float = 0) -> float:
     """When the node may ask for pre-votes, in ms after READY."""
     return (parts.candidacy.start_ns(ready(ms)) - READY.boot_ns) / MS
 
 
-def standing(parts: Parts) -> Parts:
+def standing(parts: NodeComponents) -> NodeComponents:
     """The same node as a candidate: its vote is durable, and its first round is sent."""
     parts.stand(READY)
     save_all(parts, READY)
@@ -136,7 +136,7 @@ def test_a_pre_vote_asks_all_members_and_changes_nothing() -> None:
     assert {ask.next_term for _, ask in asked} == {8}
     assert parts.ledger.term == 7
     assert parts.voter.promise is None
-    assert parts.candidacy.poll is Poll.PRE_VOTE
+    assert parts.candidacy.poll is CandidacyPhase.PRE_VOTE
 
 
 def test_a_node_that_is_a_quorum_alone_needs_no_pre_vote() -> None:
@@ -155,7 +155,7 @@ def test_asking_again_waits_for_a_random_retry() -> None:
     assert TIMING.retry_min_ns / MS <= waited <= TIMING.retry_max_ns / MS
 
 
-def reply(parts: Parts, peer: str, *, ok: bool, **changes: Any) -> bool:
+def reply(parts: NodeComponents, peer: str, *, ok: bool, **changes: Any) -> bool:
     """Count the answer of a peer to the present pre-vote."""
     assert parts.candidacy.pre is not None
     made = PreVoteReply(parts.candidacy.pre.rid, ok, 7, "" if ok else "better", 0)
@@ -176,7 +176,7 @@ def test_a_pre_vote_that_cannot_be_won_ends() -> None:
     parts = free(fit_parts())
     parts.candidacy.ask_pre_votes(READY)
     assert not reply(parts, "b", ok=False)
-    assert parts.candidacy.poll is Poll.PRE_VOTE
+    assert parts.candidacy.poll is CandidacyPhase.PRE_VOTE
     assert not reply(parts, "c", ok=False)
     assert parts.candidacy.poll is None
 
@@ -208,7 +208,7 @@ def test_a_refusal_under_a_promise_says_when_to_ask_again() -> None:
 # --- answering a pre-vote
 
 
-def refusal(parts: Parts, ms: float = 0, **changes: Any) -> str:
+def refusal(parts: NodeComponents, ms: float = 0, **changes: Any) -> str:
     """The reason why b would not get the vote of this node."""
     parts.out.drain()
     hear_all(parts, ready(ms))
@@ -220,7 +220,7 @@ def refusal(parts: Parts, ms: float = 0, **changes: Any) -> str:
     return answer.reason
 
 
-def third() -> Parts:
+def third() -> NodeComponents:
     """Node c, which ranks behind a and b, long after the window."""
     return free(fit_parts("c", given=settings("c")), -1000)
 
@@ -314,7 +314,7 @@ def test_a_candidate_promises_itself_and_spends_its_vote_first() -> None:
     assert ballot is not None
     assert parts.voter.is_promised_to(ballot.tenure)
     assert (parts.ledger.term, parts.ledger.voted_for) == (8, "a")
-    assert parts.candidacy.poll is Poll.VOTE
+    assert parts.candidacy.poll is CandidacyPhase.VOTE
 
 
 def test_votes_are_requested_only_when_the_candidates_own_vote_is_durable() -> None:

@@ -5,8 +5,8 @@ from typing import Final
 import pytest
 
 from tests.unit.watchdog.core.support import READY, fit_parts, hello, ready
-from watchdog.core.claimants import CLAIMS_MAX, KEPT_NS, Claimants
-from watchdog.core.parts import Parts
+from watchdog.core.claimants import CLAIMS_MAX, KEPT_NS, VipConflicts
+from watchdog.core.parts import NodeComponents
 from watchdog.instant import MS
 
 VIP: Final = bytes(10) + b"\xff\xff" + bytes((10, 0, 0, 100))
@@ -21,7 +21,7 @@ PRINTER, CAMERA = claim(99), claim(98)
 OWN: Final = (claim(1)[:6], claim(11)[:6])
 
 
-def known(**said: tuple[bytes, ...]) -> tuple[Parts, Claimants]:
+def known(**said: tuple[bytes, ...]) -> tuple[NodeComponents, VipConflicts]:
     """Node a, after coordinator b has listed the printer, and c has said whether it disowns it."""
     parts = fit_parts()
     claimants = parts.claimants

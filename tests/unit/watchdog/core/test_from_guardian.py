@@ -35,7 +35,7 @@ def test_the_will_is_armed_once_at_the_guardians_hello() -> None:
     """Once per incarnation, before the node leaves LOADING."""
     rig = Rig()
     rig.step(packets.Welcome(0, off_clean=True))
-    assert len(all_of(rig.log, fx.SealWill)) == 1
+    assert len(all_of(rig.log, fx.SealExitRelease)) == 1
 
 
 def test_the_term_is_never_below_the_guardians_last_epoch() -> None:
@@ -104,7 +104,7 @@ def test_a_hook_that_succeeds_is_noted() -> None:
     rig.step(packets.HookEnded(escalate.n, ok=True, detail=""))
     rig.step(packets.HookEnded(escalate.n, ok=True, detail="exit 0"))
     assert rig.node.status()["phase"] == "escalated"
-    assert [n.name for n in all_of(rig.log, fx.Note)].count("hook_ended") == 1
+    assert [n.name for n in all_of(rig.log, fx.LogEvent)].count("hook_ended") == 1
 
 
 def test_a_coordinator_is_ready_when_its_hook_has_succeeded() -> None:
@@ -232,9 +232,9 @@ def test_a_vip_that_is_answered_three_times_makes_resign() -> None:
         probe_answers(rig, answered=True)
     assert rig.parts.lead is None
     assert rig.node.status()["unfit"] == "its last escalation failed"
-    assert [dict(n.fields)["reason"] for n in all_of(rig.log, fx.Note) if n.name == "resigns"] == [
-        "vip_conflict"
-    ]
+    assert [
+        dict(n.fields)["reason"] for n in all_of(rig.log, fx.LogEvent) if n.name == "resigns"
+    ] == ["vip_conflict"]
     assert not rig.parts.probe.allows_escalation(rig.now)
 
 

@@ -33,14 +33,14 @@ from watchdog.core.from_operators import (
     WAITING_MAX,
 )
 from watchdog.core.handover import REASON_MAX
-from watchdog.core.lead import Phase
+from watchdog.core.lead import LeadershipPhase
 from watchdog.core.messages import (
+    MaintenanceEntry,
     PreVote,
     Release,
     ResignReply,
     ResignRequest,
     Transfer,
-    Work,
     WorkRequest,
 )
 from watchdog.core.planned_work import DRAIN, FOREVER_MS, PAUSE, SWITCHOVER
@@ -56,7 +56,7 @@ def command(
 
 def replies(rig: Rig) -> list[tuple[int, bool, str]]:
     """All replies to operators so far."""
-    return [(r.rid, r.ok, r.text) for r in all_of(rig.log, fx.Reply)]
+    return [(r.rid, r.ok, r.text) for r in all_of(rig.log, fx.CommandReply)]
 
 
 def following() -> Rig:
@@ -316,12 +316,14 @@ def test_a_node_whose_guardian_is_not_off_exits_with_one() -> None:
 # --- planned work: an order is given out
 
 
-def order(kind: str, node: str | None, for_ms: int = 60_000, stamp: int = WALL_MS) -> Work:
+def order(
+    kind: str, node: str | None, for_ms: int = 60_000, stamp: int = WALL_MS
+) -> MaintenanceEntry:
     """What an operator types on a."""
-    return Work(kind, node, stamp, "a", for_ms, 0, "root", "new disk")
+    return MaintenanceEntry(kind, node, stamp, "a", for_ms, 0, "root", "new disk")
 
 
-def plan(rig: Rig, work: Work, rid: int = 1) -> list[fx.Effect]:
+def plan(rig: Rig, work: MaintenanceEntry, rid: int = 1) -> list[fx.Effect]:
     """An order is typed here. All peers learn it at once and say so."""
     effects = rig.step(ev.CommandReceived(rid, ev.Command.PLAN, work=work))
     confirm(rig)
@@ -349,7 +351,7 @@ def test_a_drained_standby_does_not_lead() -> None:
     assert replies(rig) == []
     confirm(rig, "c")
     assert replies(rig) == [(1, True, "b is drained for 1 min")]
-    assert all_of(rig.log, fx.KeepWork)[-1].work[0].node == "b"
+    assert all_of(rig.log, fx.SaveMaintenance)[-1].work[0].node == "b"
     assert sent(rig.log, Transfer) == []
 
 
@@ -382,7 +384,7 @@ def test_a_drained_coordinator_asks_until_another_node_is_ready() -> None:
 def test_a_drain_ends_a_lead_that_has_nothing_on_yet() -> None:
     """So there is nothing to hand over."""
     rig = elected(Rig(), packets.Escalate, packets.ProbeVip)
-    rig.parts.lead.phase = Phase.ELECTED
+    rig.parts.lead.phase = LeadershipPhase.ELECTED
     rig.hear("b", hello("b", work=(order(DRAIN, "a"),)))
     assert notes(rig, "resigns")[-1]["successor"] == "none"
 
@@ -390,7 +392,7 @@ def test_a_drain_ends_a_lead_that_has_nothing_on_yet() -> None:
 def test_a_lead_that_is_going_on_is_left_to_its_end() -> None:
     """It hands over as soon as the VIPs are up."""
     rig = elected(Rig(), packets.Escalate)
-    assert rig.parts.lead.phase is Phase.ESCALATING
+    assert rig.parts.lead.phase is LeadershipPhase.ESCALATING
     rig.hear("b", hello("b", work=(order(DRAIN, "a"),)))
     assert notes(rig, "resigns") == []
 
@@ -405,7 +407,7 @@ def test_a_lead_that_is_going_on_is_left_to_its_end() -> None:
     ],
 )
 def test_an_order_that_cannot_be_obeyed_is_refused(
-    work: Work, others: dict[str, object], text: str
+    work: MaintenanceEntry, others: dict[str, object], text: str
 ) -> None:
     """At once, and nothing is stored."""
     rig = leader()
@@ -559,13 +561,13 @@ def test_a_node_that_does_not_lead_gives_out_nothing() -> None:
 def test_stored_orders_are_obeyed_and_not_logged_again() -> None:
     """The log of the process before has them."""
     rig = Rig()
-    rig.step(ev.WorkLoaded((order(DRAIN, "a", FOREVER_MS),)))
+    rig.step(ev.MaintenanceLoaded((order(DRAIN, "a", FOREVER_MS),)))
     rig.advance(4000)
     assert state(rig) == "STANDBY"
     assert rig.node.status()["unfit"] == "drained by root: new disk"
     assert rig.node.status()["planned_work"][0]["left_ms"] is None
     assert notes(rig, "planned_work") == []
-    assert all_of(rig.log, fx.KeepWork) == []
+    assert all_of(rig.log, fx.SaveMaintenance) == []
 
 
 # --- planned work: a later switchover

@@ -390,7 +390,9 @@ def test_alarms_of_a_peer_are_noted_when_they_change() -> None:
     rig = standby()
     for alarms in (("X",), ("X",), ("X", "Y"), ()):
         rig.hear("b", hello("b", alarms=alarms))
-    noted = [dict(n.fields)["alarms"] for n in all_of(rig.log, fx.Note) if n.name == "peer_alarms"]
+    noted = [
+        dict(n.fields)["alarms"] for n in all_of(rig.log, fx.LogEvent) if n.name == "peer_alarms"
+    ]
     assert noted == ["X", "X,Y"]
 
 

@@ -51,7 +51,7 @@ def ask(rig: Rig, target: str | None = "b", rid: int = 1) -> list[fx.Effect]:
 
 def replies(rig: Rig) -> list[tuple[int, bool, str]]:
     """All replies to operators so far."""
-    return [(r.rid, r.ok, r.text) for r in all_of(rig.log, fx.Reply)]
+    return [(r.rid, r.ok, r.text) for r in all_of(rig.log, fx.CommandReply)]
 
 
 # --- the leader

@@ -34,7 +34,7 @@ from watchdog import packets
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
 from watchdog.core.guard import LeaseRound
-from watchdog.core.lead import PROBE_GRACE_NS, Phase
+from watchdog.core.lead import PROBE_GRACE_NS, LeadershipPhase
 from watchdog.core.messages import Beacon, Nack, PreVote, Release, Vote
 from watchdog.instant import MS
 
@@ -282,7 +282,7 @@ def test_a_resigning_leader_counts_nothing_any_more() -> None:
     assert sent(rig.log[start:], Beacon) == []
     lead = rig.parts.lead
     assert lead is not None
-    assert lead.phase is Phase.RESIGNING
+    assert lead.phase is LeadershipPhase.RESIGNING
     assert lead.fault(rig.now) == ""
 
 
@@ -362,7 +362,7 @@ def test_a_resigning_leader_acts_on_no_lease() -> None:
     assert lead is not None
     rig.parts.out.drain()
     lead.act_on_lease(rig.now._replace(boot_ns=rig.now.boot_ns + TIMING.soft_ns))
-    lead.phase = Phase.RESIGNING
+    lead.phase = LeadershipPhase.RESIGNING
     lead.act_on_lease(rig.now)
     assert rig.parts.out.drain() == ()
 

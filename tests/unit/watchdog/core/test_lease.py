@@ -17,13 +17,13 @@ from tests.unit.watchdog.core.support import (
 )
 from watchdog.core.lease import ROUNDS_MAX, VOTERS_NAMED_MAX, Lease
 from watchdog.core.messages import Grant, Tenure
-from watchdog.core.parts import Parts
+from watchdog.core.parts import NodeComponents
 from watchdog.instant import MS, Instant
 
 MINE = Tenure("a", inc_of("a"), 1)
 
 
-def lease_of(names: str = "abc", **weights: int) -> tuple[Parts, Lease]:
+def lease_of(names: str = "abc", **weights: int) -> tuple[NodeComponents, Lease]:
     """The lease of node a, which has promised itself."""
     changes: dict[str, dict[str, Any]] = {n: {"weight": w} for n, w in weights.items()}
     parts = fit_parts(given=settings(names=names, members=members(names, **changes)))

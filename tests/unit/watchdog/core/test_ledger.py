@@ -15,13 +15,13 @@ from tests.unit.watchdog.core.support import (
     settings,
 )
 from watchdog.core.effects import HardState
-from watchdog.core.ledger import BAD_DISK_EXIT_NS, Ledger
+from watchdog.core.ledger import BAD_DISK_EXIT_NS, StableStore
 from watchdog.instant import MS
 
 
-def ledger_of(loaded: HardState | None = None) -> Ledger:
+def ledger_of(loaded: HardState | None = None) -> StableStore:
     """The ledger of a node that started with this record."""
-    return Ledger(settings(), loaded or record(), START)
+    return StableStore(settings(), loaded or record(), START)
 
 
 def test_a_node_starts_from_what_it_loaded() -> None:
@@ -35,7 +35,7 @@ def test_a_node_starts_from_what_it_loaded() -> None:
 
 def test_a_blank_node_has_nothing_durable() -> None:
     """So no message that relies on the disk may leave."""
-    ledger = Ledger(settings(), None, START)
+    ledger = StableStore(settings(), None, START)
     assert ledger.durable_seq == 0
     assert not ledger.holds_term(0)
     assert not ledger.holds_vote(0, "a")
@@ -216,11 +216,13 @@ def test_the_seq_is_raised_above_what_peers_remember() -> None:
 def test_the_old_list_is_kept_until_the_new_one_is_accepted() -> None:
     """So a restart in the middle continues the change."""
     old = (("a", 1), ("b", 1))
-    ledger = Ledger(settings(old_members=old), record(), START)
+    ledger = StableStore(settings(old_members=old), record(), START)
     assert ledger.old_members == old
-    again = Ledger(settings(), replace(record(), old_members=old), START)
+    again = StableStore(settings(), replace(record(), old_members=old), START)
     assert again.old_members == old
-    foreign = Ledger(settings(), replace(record(), old_members=old, digest=OTHER_DIGEST), START)
+    foreign = StableStore(
+        settings(), replace(record(), old_members=old, digest=OTHER_DIGEST), START
+    )
     assert foreign.old_members == ()
     again.membership_accepted()
     save = again.next_save(START)

@@ -7,8 +7,8 @@ import pytest
 from tests.unit.watchdog.core.cluster import Cluster
 from watchdog.core.events import KeeperReported, MessageReceived
 from watchdog.core.member_changes import BUSY, LINE_WORDS, NO_LEADER, OUTDATED, UNCONFIRMED
-from watchdog.keeper.rules.line import Line
-from watchdog.keeper.rules.note import Note, write
+from watchdog.keeper.rules.line import PrimaryRecord
+from watchdog.keeper.rules.note import KeeperPayload, write
 
 
 @pytest.mark.parametrize(
@@ -112,10 +112,12 @@ def test_a_single_node_gets_two_more() -> None:
 
 def remember(cluster: Cluster, names: str, epoch: int = 9) -> None:
     """The keepers of these nodes have stored that a has the primary."""
-    line = Line(epoch, 0xABC, 2, "a")
-    assert len(write(Note(line)).split()) == LINE_WORDS
+    line = PrimaryRecord(epoch, 0xABC, 2, "a")
+    assert len(write(KeeperPayload(line)).split()) == LINE_WORDS
     for name in names:
-        cluster.story.machine(name).post(KeeperReported(write(Note(line, reached=ord(name))), 0))
+        cluster.story.machine(name).post(
+            KeeperReported(write(KeeperPayload(line, reached=ord(name))), 0)
+        )
     cluster.do("tick 100ms")
 
 

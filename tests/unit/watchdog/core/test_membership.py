@@ -4,15 +4,15 @@ import pytest
 
 from watchdog.core.membership import (
     SEATS_MAX,
+    MemberEntry,
+    MemberRole,
     Membership,
-    Seat,
-    Standing,
     are_same,
     members_digest,
     objection_to,
 )
 
-A, B, C = (Seat(name, f"10.0.0.{i}", 9000, 1) for i, name in enumerate("abc", 1))
+A, B, C = (MemberEntry(name, f"10.0.0.{i}", 9000, 1) for i, name in enumerate("abc", 1))
 NEW_C = C._replace(address="10.0.0.24", joining=True)
 
 
@@ -39,7 +39,7 @@ def test_every_part_of_a_changed_list_is_in_its_digest() -> None:
 def test_a_machine_with_the_same_name_at_another_address_is_another_member() -> None:
     """It has not given the promises of the former one."""
     joint = Membership(0, 7, 2, (A, NEW_C), (A, C))
-    assert [joint.standing_of(seat) for seat in (A, NEW_C, C, B)] == list(Standing)
+    assert [joint.standing_of(seat) for seat in (A, NEW_C, C, B)] == list(MemberRole)
     assert not are_same(joint.seats, joint.before)
     assert are_same((A, B), (B._replace(joining=True), A))
 

@@ -5,7 +5,7 @@ from itertools import permutations
 import pytest
 
 from tests.unit.watchdog.core.support import START, after
-from watchdog.core.messages import Work
+from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.planned_work import (
     CONFIRMED_NS,
     DRAIN,
@@ -15,7 +15,7 @@ from watchdog.core.planned_work import (
     STAMP_MAX,
     SWITCHOVER,
     WORK_MAX,
-    PlannedWork,
+    Maintenance,
     has_ended,
     is_known,
     lasting,
@@ -26,15 +26,17 @@ from watchdog.instant import MS
 MINUTE_MS = 60_000
 
 
-def order(kind: str = DRAIN, node: str | None = "a", stamp: int = 5, **changes: object) -> Work:
+def order(
+    kind: str = DRAIN, node: str | None = "a", stamp: int = 5, **changes: object
+) -> MaintenanceEntry:
     """An order of root on b, for a minute."""
-    made = Work(kind, node, stamp, "b", MINUTE_MS, 0, "root", "new disk")
+    made = MaintenanceEntry(kind, node, stamp, "b", MINUTE_MS, 0, "root", "new disk")
     return made._replace(**changes)
 
 
-def knowing(*orders: Work) -> PlannedWork:
+def knowing(*orders: MaintenanceEntry) -> Maintenance:
     """What node a has learnt at START."""
-    planned = PlannedWork("a")
+    planned = Maintenance("a")
     for work in orders:
         planned.learn(work, START)
     return planned
@@ -52,7 +54,7 @@ def test_a_drain_concerns_its_node_and_a_pause_all() -> None:
 
 def test_an_order_about_a_removed_member_is_forgotten() -> None:
     """No command could end it, because they accept only names of members."""
-    planned = PlannedWork("a", ["a", "b"])
+    planned = Maintenance("a", ["a", "b"])
     for work in (order(node="c"), order(SWITCHOVER, "c"), order(PAUSE, None), order(node="b")):
         planned.learn(work, START)
     assert [(work.kind, work.node) for work in planned.valid(START)] == [
@@ -115,7 +117,7 @@ def test_an_ended_order_never_comes_back() -> None:
 
 def test_the_age_counts_and_not_the_clock_of_the_sender() -> None:
     """The oldest age that is known is right: messages take time."""
-    planned = PlannedWork("a")
+    planned = Maintenance("a")
     planned.learn(order(age_ms=20_000), START)
     planned.learn(order(age_ms=50_000), START)
     planned.learn(order(age_ms=10_000), START)
@@ -135,7 +137,7 @@ def test_an_order_that_is_over_on_arrival_changes_nothing() -> None:
 
 def test_a_wrong_clock_at_the_boot_ends_no_order() -> None:
     """After a boot only the wall clock can tell the age of a stored order."""
-    planned = PlannedWork("a")
+    planned = Maintenance("a")
     planned.learn(order(age_ms=3 * MINUTE_MS), START, is_from_disk=True)
     assert planned.drain is not None
     assert planned.told == ()
@@ -148,7 +150,7 @@ def test_a_wrong_clock_at_the_boot_ends_no_order() -> None:
 
 def test_without_a_peer_that_knows_it_a_stored_order_ends_by_the_clock() -> None:
     """All nodes were off, and the time of the order has passed."""
-    planned = PlannedWork("a")
+    planned = Maintenance("a")
     planned.learn(order(age_ms=3 * MINUTE_MS), START, is_from_disk=True)
     planned.expire(after(CONFIRMED_NS / MS))
     assert planned.drain is None

@@ -10,7 +10,7 @@ from watchdog import packets
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
 from watchdog.core.events import PreparationReported
-from watchdog.core.messages import Hello, Ready, Release, Transfer, Work
+from watchdog.core.messages import Hello, MaintenanceEntry, Ready, Release, Transfer
 from watchdog.core.preparation import HANDOVER_FAILED, PAUSE_MIN_NS
 from watchdog.instant import MS, SECOND
 
@@ -178,7 +178,7 @@ def test_a_second_switchover_is_refused_meanwhile() -> None:
     rig = working()
     ask(rig)
     ask(rig, "c")
-    last = all_of(rig.log, fx.Reply)[-1]
+    last = all_of(rig.log, fx.CommandReply)[-1]
     assert (last.ok, last.text) == (False, "the coordinator is already handing over")
     assert rig.node.council().successor == "b"
 
@@ -248,7 +248,9 @@ def test_the_successor_knows_what_was_prepared_for_it() -> None:
 
 def pause(rig: Rig) -> None:
     """The node learns of a pause."""
-    rig.step(ev.WorkLoaded((Work("pause", None, 1, "a", 60_000, 0, "root", ""),)))
+    rig.step(
+        ev.MaintenanceLoaded((MaintenanceEntry("pause", None, 1, "a", 60_000, 0, "root", ""),))
+    )
 
 
 def test_a_pause_ends_the_preparation_of_an_unhealthy_node() -> None:

@@ -9,20 +9,22 @@ import pytest
 
 from watchdog.core import rotation
 from watchdog.core.messages import KeyOffer, KeyState
-from watchdog.core.rotation import Key, Peer, Ring, advanced
+from watchdog.core.rotation import Key, KeyRing, PeerKeys, advanced
 
 OLD, NEW, HIGHER = (Key(bytes([n]), b"secret%d" % n) for n in (1, 2, 3))
-SINGLE, OFFERED = Ring(OLD), Ring(OLD, new=NEW)
-SWITCHED, DONE = Ring(NEW, old=OLD), Ring(NEW, retired=(OLD,))
-AWAY = Peer("c", absence="is away")
+SINGLE, OFFERED = KeyRing(OLD), KeyRing(OLD, new=NEW)
+SWITCHED, DONE = KeyRing(NEW, old=OLD), KeyRing(NEW, retired=(OLD,))
+AWAY = PeerKeys("c", absence="is away")
 
 
-def peer(ring: Ring, name: str = "b", fault: str = "") -> Peer:
+def peer(ring: KeyRing, name: str = "b", fault: str = "") -> PeerKeys:
     """A member that has reported this ring."""
     last = ring.retired[-1] if ring.retired else None
     marks = [key and key.mark for key in (ring.used, ring.new, ring.old, last)]
     state = KeyState(*marks, proofs=(), saved=True, fault=fault)
-    return Peer(name, state, proven=frozenset(key.mark for key in ring.accepted), offer=ring.new)
+    return PeerKeys(
+        name, state, proven=frozenset(key.mark for key in ring.accepted), offer=ring.new
+    )
 
 
 def test_the_new_key_is_used_only_when_every_member_has_stored_it() -> None:
@@ -49,21 +51,21 @@ def test_a_report_without_a_proof_advances_nothing() -> None:
 
 def test_a_machine_that_never_had_the_old_key_does_not_end_it() -> None:
     """Only a command does."""
-    assert advanced(SWITCHED, [peer(Ring(NEW))]) == SWITCHED
+    assert advanced(SWITCHED, [peer(KeyRing(NEW))]) == SWITCHED
 
 
 def test_a_retired_key_is_not_taken_again() -> None:
     """And the list of retired keys has a limit."""
     assert advanced(DONE, [replace(peer(DONE), offer=OLD)]) == DONE
     full = replace(OFFERED, retired=(HIGHER,) * rotation.RETIRED_MAX)
-    assert rotation.retired(full) == Ring(NEW, retired=(*full.retired[1:], OLD))
+    assert rotation.retired(full) == KeyRing(NEW, retired=(*full.retired[1:], OLD))
 
 
 def test_a_key_is_sent_only_before_it_is_in_use() -> None:
     """Afterwards the old key must not be enough to get it."""
     assert rotation.offer_for(OFFERED, peer(SINGLE).state) == NEW
     assert rotation.offer_for(SWITCHED, peer(SINGLE).state) is None
-    for other in (AWAY, peer(OFFERED), peer(Ring(OLD, new=HIGHER)), peer(Ring(HIGHER))):
+    for other in (AWAY, peer(OFFERED), peer(KeyRing(OLD, new=HIGHER)), peer(KeyRing(HIGHER))):
         assert rotation.offer_for(OFFERED, other.state) is None
 
 
@@ -79,7 +81,7 @@ def test_a_key_is_sent_only_before_it_is_in_use() -> None:
         (DONE, peer(SWITCHED), "b still accepts the old key"),
     ],
 )
-def test_a_member_that_is_behind_is_named(ring: Ring, other: Peer, expected: str) -> None:
+def test_a_member_that_is_behind_is_named(ring: KeyRing, other: PeerKeys, expected: str) -> None:
     """With the reason."""
     assert rotation.listed(rotation.waiting_for(ring, [other])) == expected
 
@@ -121,7 +123,7 @@ def test_members_accept_each_other_in_any_order_of_events(seed: int) -> None:
         (sender, node), chance = rng.choice(list(wires)), rng.random()
         wire = wires[sender, node]
         if chance < 0.3 and rings[node] == SINGLE:
-            rings[node] = Ring(OLD, new=Key(rng.randbytes(4), b""))
+            rings[node] = KeyRing(OLD, new=Key(rng.randbytes(4), b""))
         elif chance < 0.1 and step < 300:
             wire.clear()
             known[node][sender] = AWAY
@@ -131,4 +133,4 @@ def test_members_accept_each_other_in_any_order_of_events(seed: int) -> None:
             known[node][sender] = wire.popleft()
         rings[node] = advanced(rings[node], list(known[node].values()))
         assert all(rings[one].used in rings[other].accepted for one, other in wires)
-    assert set(rings.values()) == {Ring(rings["a"].used, old=OLD)}
+    assert set(rings.values()) == {KeyRing(rings["a"].used, old=OLD)}

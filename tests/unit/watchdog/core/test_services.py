@@ -5,15 +5,15 @@ from dataclasses import replace
 from tests.wire.samples import FULL
 from watchdog.core.events import ServicesReported
 from watchdog.core.messages import Beacon, Hello, Tenure
-from watchdog.core.outbox import Outbox
-from watchdog.core.services import SHORT_NOTE_SIZE, Services, rest_of, whole_note
+from watchdog.core.outbox import EffectBuffer
+from watchdog.core.services import SHORT_NOTE_SIZE, ServiceSummary, rest_of, whole_note
 from watchdog.wire.codec import decode, encode
 
 
 def test_only_the_release_of_the_followed_tenure_ends_its_epoch() -> None:
     """A late RELEASE of an earlier tenure must not spare a node the fence."""
     beacon = next(message for message in FULL if isinstance(message, Beacon))
-    services = Services(Outbox(), is_used=True)
+    services = ServiceSummary(EffectBuffer(), is_used=True)
     services.followed = replace(beacon, tenure=Tenure("a", b"1" * 16, 2), epoch=7)
     for other in (Tenure("a", b"1" * 16, 1), Tenure("a", b"2" * 16, 9)):
         services.release_received(other)
@@ -24,8 +24,8 @@ def test_only_the_release_of_the_followed_tenure_ends_its_epoch() -> None:
 
 def test_an_alarm_lasts_while_the_runner_reports_it() -> None:
     """It cannot raise those of the election."""
-    out = Outbox()
-    services = Services(out, is_used=True)
+    out = EffectBuffer()
+    services = ServiceSummary(out, is_used=True)
     services.reported(ServicesReported(alarms=(("FENCE_FAILED", "no"), ("SPLIT_BRAIN", "no"))))
     assert list(out.alarms) == ["FENCE_FAILED"]
     services.reported(ServicesReported())

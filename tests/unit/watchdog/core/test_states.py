@@ -4,12 +4,14 @@ from itertools import product
 
 import pytest
 
-from watchdog.core.states import ROWS_MAX, TABLE, Facts, NodeState, State
+from watchdog.core.states import ROWS_MAX, TABLE, NodeState, State, StateInputs
 
-PAIRS = [(state, Facts(*bits)) for state, bits in product(State, product((False, True), repeat=4))]
+PAIRS = [
+    (state, StateInputs(*bits)) for state, bits in product(State, product((False, True), repeat=4))
+]
 
 
-def settle(state: State, facts: Facts) -> tuple[State, int]:
+def settle(state: State, facts: StateInputs) -> tuple[State, int]:
     """Follow the facts until no row applies. Returns (state, number of rows)."""
     node = NodeState(state)
     for rows in range(ROWS_MAX + 1):
@@ -35,15 +37,15 @@ def test_no_pair_ends_as_coordinator_without_network_or_tenure() -> None:
 @pytest.mark.parametrize(
     ("facts", "end"),
     [
-        (Facts(uplink_up=False, loaded=True, quorum=True, leading=True), State.IN_NW_TROUBLE),
-        (Facts(uplink_up=True, loaded=False, quorum=True, leading=True), State.LOADING),
-        (Facts(True, True, quorum=False, leading=False), State.WAITING_FOR_QUORUM),
-        (Facts(True, True, quorum=True, leading=False), State.STANDBY),
-        (Facts(True, True, quorum=True, leading=True), State.COORDINATOR),
-        (Facts(True, True, quorum=False, leading=True), State.COORDINATOR),
+        (StateInputs(uplink_up=False, loaded=True, quorum=True, leading=True), State.IN_NW_TROUBLE),
+        (StateInputs(uplink_up=True, loaded=False, quorum=True, leading=True), State.LOADING),
+        (StateInputs(True, True, quorum=False, leading=False), State.WAITING_FOR_QUORUM),
+        (StateInputs(True, True, quorum=True, leading=False), State.STANDBY),
+        (StateInputs(True, True, quorum=True, leading=True), State.COORDINATOR),
+        (StateInputs(True, True, quorum=False, leading=True), State.COORDINATOR),
     ],
 )
-def test_the_end_depends_on_the_facts_alone(facts: Facts, end: State) -> None:
+def test_the_end_depends_on_the_facts_alone(facts: StateInputs, end: State) -> None:
     """The state before does not matter."""
     assert {settle(state, facts)[0] for state in State} == {end}
 
@@ -62,7 +64,7 @@ def test_the_first_row_of_a_state_whose_conditions_hold_is_taken() -> None:
 
 def test_facts_without_a_row_are_checked_again_in_another_state() -> None:
     """The node remembers them only for the state in which no row applied."""
-    lost, found = Facts(True, True, False, False), Facts(True, True, True, False)
+    lost, found = StateInputs(True, True, False, False), StateInputs(True, True, True, False)
     node = NodeState(State.WAITING_FOR_QUORUM)
     assert [node.follow(lost), node.follow(lost)] == [None, None]
     assert node.follow(found)

@@ -13,12 +13,12 @@ from tests.unit.watchdog.core.support import (
     tenure,
 )
 from watchdog.core.messages import ResignRequest
-from watchdog.core.parts import Parts
+from watchdog.core.parts import NodeComponents
 from watchdog.core.verdicts import WANDERING
 from watchdog.instant import MS
 
 
-def parts_with(*, own: bool, c_says: bool = False, at_ms: float = 0) -> Parts:
+def parts_with(*, own: bool, c_says: bool = False, at_ms: float = 0) -> NodeComponents:
     """Node a, which follows b. `own`: a calls b dead. `c_says`: so does c."""
     parts = fit_parts()
     parts.voter.give(tenure("b"), 1, ready(at_ms))

@@ -16,7 +16,7 @@ from tests.unit.watchdog.core.support import (
     vote,
 )
 from watchdog.core import events as ev
-from watchdog.core.effects import BLOCKED, Deescalate, Exit, Reply, Save
+from watchdog.core.effects import BLOCKED, CommandReply, Deescalate, Exit, Save
 from watchdog.core.membership import members_digest
 
 ALONE = (("a", 1), ("b", 0), ("c", 0))
@@ -52,7 +52,7 @@ def test_a_survivor_stores_the_list_without_the_lost_nodes_and_restarts() -> Non
     assert record.members == ALONE
     assert record.digest == members_digest(CLUSTER, ALONE)
     assert record.voted_for == BLOCKED
-    assert Reply(7, True, "done: the election begins anew") in rig.log
+    assert CommandReply(7, True, "done: the election begins anew") in rig.log
     assert made(rig, Exit)[0].code == 1
 
 
@@ -68,7 +68,7 @@ def test_an_order_that_would_not_help_is_refused(names: tuple[str, ...], objecti
     """The answer says what would help."""
     rig = survivor()
     leave_out(rig, *names)
-    (reply,) = made(rig, Reply)
+    (reply,) = made(rig, CommandReply)
     assert not reply.ok
     assert objection in reply.text
 
@@ -78,7 +78,7 @@ def test_a_node_that_is_reached_is_not_off() -> None:
     rig = survivor()
     rig.step(ev.LinkOpened("b"))
     leave_out(rig, "b", "c")
-    assert "b can be reached, and so is not off" in made(rig, Reply)[0].text
+    assert "b can be reached, and so is not off" in made(rig, CommandReply)[0].text
 
 
 def test_a_node_without_a_vote_cannot_take_the_last_one_away() -> None:
@@ -86,21 +86,21 @@ def test_a_node_without_a_vote_cannot_take_the_last_one_away() -> None:
     given = settings(members=members(b={"weight": 0}, a={"weight": 0}), digest=b"1" * 32)
     rig = Rig(given)
     leave_out(rig, "c")
-    assert "this node has no vote itself" in made(rig, Reply)[0].text
+    assert "this node has no vote itself" in made(rig, CommandReply)[0].text
 
 
 def test_a_change_of_members_is_finished_or_undone_first() -> None:
     """A lost node with the list from before that change could not take this one over."""
     rig = Rig(settings(members=members("abd"), old_members=(("a", 1), ("b", 1), ("c", 1))))
     leave_out(rig, "b")
-    assert "put the old file back" in made(rig, Reply)[0].text
+    assert "put the old file back" in made(rig, CommandReply)[0].text
 
 
 def test_a_working_cluster_refuses_the_order() -> None:
     """There is a quorum, or a coordinator."""
     rig = standby()
     leave_out(rig, "b", "c")
-    assert "the cluster needs no help" in made(rig, Reply)[0].text
+    assert "the cluster needs no help" in made(rig, CommandReply)[0].text
 
 
 def test_a_node_without_a_network_refuses_the_order() -> None:
@@ -110,7 +110,7 @@ def test_a_node_without_a_network_refuses_the_order() -> None:
     rig.cut |= {"b", "c"}
     rig.advance(5000)
     leave_out(rig, "b", "c")
-    assert "this node has no network itself" in made(rig, Reply)[0].text
+    assert "this node has no network itself" in made(rig, CommandReply)[0].text
 
 
 def shrunk(*left_out: str, term: int = 99) -> Any:

@@ -9,7 +9,7 @@ from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import Policy
 from watchdog.instant import MS, SECOND
 from watchdog.packets import (
-    ArmWill,
+    ArmExitRelease,
     Deescalate,
     Escalate,
     Extend,
@@ -21,7 +21,7 @@ from watchdog.packets import (
 )
 
 INC = b"i" * 16
-WILL = ArmWill(b"sealed", (("10.0.0.2", 9000),))
+WILL = ArmExitRelease(b"sealed", (("10.0.0.2", 9000),))
 SOFT_MS, HARD_MS = 900, 1800
 A = TypeVar("A")
 
@@ -47,10 +47,14 @@ class Rig:
     Actions are answered at once, unless a test changes that.
     """
 
-    def __init__(self, the_policy: Policy | None = None, ledger: act.Ledger | None = None) -> None:
+    def __init__(
+        self, the_policy: Policy | None = None, ledger: act.LedgerRecord | None = None
+    ) -> None:
         self.ms = 0.0
         self.raw_ms = 0.0
-        self.deadline = Deadline(the_policy or policy(), ledger or act.Ledger(0, False), at(0))
+        self.deadline = Deadline(
+            the_policy or policy(), ledger or act.LedgerRecord(0, False), at(0)
+        )
         self.seen: list[act.Action] = []
         self.silent: set[type] = set()
         self.vip_fault = self.gate_fault = ""
@@ -87,8 +91,8 @@ class Rig:
                 return [act.VipsRemoved(not self.vip_fault, self.vip_fault)]
             case act.KillHooks(ticket):
                 return [act.HooksKilled(ticket)]
-            case act.EndServer(server):
-                return [act.ServerEnded(server)]
+            case act.KillServer(server):
+                return [act.ServerKilled(server)]
             case act.StartHook(kind):
                 return [act.HookExited(kind, True, "exit code 0")]
             case act.CheckHooks(rid):
@@ -116,9 +120,9 @@ class Rig:
                 break
             self.pass_to(wake / MS)
             self.wakes += 1
-            got += self.feed(act.Ticked())
+            got += self.feed(act.TimerFired())
         self.pass_to(end)
-        return got + self.feed(act.Ticked())
+        return got + self.feed(act.TimerFired())
 
     def pass_to(self, ms: float) -> None:
         """Set both clocks forward."""
@@ -130,7 +134,7 @@ class Rig:
 
     def start(self) -> "Rig":
         """Start the guardian, and a node process that has sent NodeUp and its will."""
-        self.feed(act.Started())
+        self.feed(act.GuardianStarted())
         self.say(NodeUp(INC))
         self.say(WILL)
         return self
@@ -187,13 +191,13 @@ class Said(list[ToNode]):
 
 def told(actions: Iterable[act.Action]) -> Said:
     """The packets to the node process among some actions, except repeated alarms (see `warned`)."""
-    packets = (action.packet for action in actions if isinstance(action, act.Tell))
+    packets = (action.packet for action in actions if isinstance(action, act.SendToNode))
     return Said(packet for packet in packets if not isinstance(packet, Warned))
 
 
 def warned(actions: Iterable[act.Action]) -> list[str]:
     """The names of the alarms that the node process gets."""
-    packets = (action.packet for action in actions if isinstance(action, act.Tell))
+    packets = (action.packet for action in actions if isinstance(action, act.SendToNode))
     return [packet.name for packet in packets if isinstance(packet, Warned)]
 
 
@@ -205,8 +209,9 @@ def only(kind: type[A], actions: Iterable[act.Action]) -> list[A]:
 def names(actions: Iterable[act.Action]) -> list[str]:
     """The types of the actions that change the machine, in order."""
     touching = (
-        act.AddVips, act.RemoveVips, act.StartHook, act.KillHooks, act.SendWill, act.StartNode,
+        act.AddVips, act.RemoveVips, act.StartHook, act.KillHooks, act.SendExitRelease,
+        act.StartNode,
         act.SaveLedger, act.Announce, act.ArmGate, act.CloseGate, act.WatchClaim,
-        act.UnwatchClaim, act.PetWatchdog, act.CloseWatchdog, act.Fence, act.EndServer,
+        act.UnwatchClaim, act.PetWatchdog, act.CloseWatchdog, act.Fence, act.KillServer,
     )  # fmt: skip
     return [type(action).__name__ for action in actions if isinstance(action, touching)]

@@ -11,20 +11,20 @@ from watchdog.guardian.page import (
     NODE_SIZE,
     SERVER_SIZE,
     NodeRecord,
-    Page,
-    Record,
-    Watched,
+    SharedPage,
+    SharedRecord,
+    WatchedClaim,
     record_size,
 )
 from watchdog.instant import SECOND
-from watchdog.packets import ArmWill, pack
+from watchdog.packets import ArmExitRelease, pack
 
 SIZE = 40
 
 
-def _record() -> tuple[bytearray, Record]:
+def _record() -> tuple[bytearray, SharedRecord]:
     memory = bytearray(record_size(SIZE))
-    return memory, Record(memoryview(memory), SIZE)
+    return memory, SharedRecord(memoryview(memory), SIZE)
 
 
 def test_nothing_written_is_nothing_read() -> None:
@@ -53,7 +53,7 @@ def test_a_write_that_stopped_anywhere_leaves_the_one_before() -> None:
         torn = bytearray(before)
         for where in changed[:count]:
             torn[where] = after[where]
-        assert Record(memoryview(torn), SIZE).read() == b"older" * 8, count
+        assert SharedRecord(memoryview(torn), SIZE).read() == b"older" * 8, count
 
 
 @pytest.mark.slow
@@ -71,7 +71,7 @@ def test_any_mixture_of_two_writes_is_one_of_them(
     mixed = bytearray(
         new if is_new else old for old, new, is_new in zip(before, after, arrived, strict=True)
     )
-    assert Record(memoryview(mixed), SIZE).read() in (first, second)
+    assert SharedRecord(memoryview(mixed), SIZE).read() in (first, second)
 
 
 def test_an_impossible_size_is_not_followed() -> None:
@@ -93,18 +93,18 @@ def test_a_payload_too_long_is_our_own_fault() -> None:
 
 def test_a_new_page_says_off_and_has_no_node_process() -> None:
     """The sentinel reads it before the first write of the guardian."""
-    page = Page()
+    page = SharedPage()
     assert page.read_watched() == NEVER
     assert page.read_node() == NOBODY
 
 
 def test_a_page_returns_the_written_records() -> None:
     """Also the largest possible will."""
-    page = Page()
-    watched = Watched(is_on=True, s=at(1000, 1001), hard_ns=SECOND)
+    page = SharedPage()
+    watched = WatchedClaim(is_on=True, s=at(1000, 1001), hard_ns=SECOND)
     page.write_watched(watched)
     assert page.read_watched() == watched
-    node = NodeRecord(4711, 2**40, pack(ArmWill(b"w" * 256, (("::1", 9000),) * 15)))
+    node = NodeRecord(4711, 2**40, pack(ArmExitRelease(b"w" * 256, (("::1", 9000),) * 15)))
     page.write_node(node)
     assert page.read_node() == node
     assert len(node.will) + 16 <= NODE_SIZE
@@ -112,7 +112,7 @@ def test_a_page_returns_the_written_records() -> None:
 
 def test_the_database_server_is_read_back_and_has_room_for_long_paths() -> None:
     """The sentinel ends it if the guardian cannot."""
-    page = Page()
+    page = SharedPage()
     assert page.read_server() == ""
     page.write_server("s" * SERVER_SIZE)
     assert page.read_server() == "s" * SERVER_SIZE

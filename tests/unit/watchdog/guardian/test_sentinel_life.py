@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support import at
-from watchdog.guardian.page import NEVER, Watched
+from watchdog.guardian.page import NEVER, WatchedClaim
 from watchdog.guardian.sentinel_life import may_send_will
 from watchdog.instant import SECOND
 
@@ -11,13 +11,13 @@ from watchdog.instant import SECOND
 @pytest.mark.parametrize("is_on", [True, False])
 def test_without_a_de_escalation_hook_off_is_all_there_is(*, is_on: bool) -> None:
     """All VIPs and all processes of hooks are gone."""
-    watched = Watched(is_on, at(0), SECOND)
+    watched = WatchedClaim(is_on, at(0), SECOND)
     assert may_send_will(watched, at(1), has_de_escalation=False)
 
 
 def test_with_a_de_escalation_hook_no_will_is_sent_before_hard() -> None:
     """What the hook ends may run elsewhere, and the sentinel cannot run it."""
-    watched = Watched(is_on=True, s=at(0), hard_ns=SECOND)
+    watched = WatchedClaim(is_on=True, s=at(0), hard_ns=SECOND)
     assert not may_send_will(watched, at(999), has_de_escalation=True)
     assert may_send_will(watched, at(1000), has_de_escalation=True)
     assert not may_send_will(watched._replace(is_on=False), at(999), has_de_escalation=True)

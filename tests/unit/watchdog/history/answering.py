@@ -6,7 +6,7 @@ from typing import Any
 
 from watchdog.history.entry import line, pack
 from watchdog.history.moves import NodeHistory
-from watchdog.history.page import MOVES, Page, packed
+from watchdog.history.page import MOVES, HistoryPage, packed
 
 
 class FakeDaemon:
@@ -39,6 +39,6 @@ class FakeDaemon:
         lines = b"".join(
             line(e.no, pack(e.part, e.level, e.event, e.fields, e.at_ms, e.boot_ms)) for e in page
         )
-        data = base64.b64encode(packed(Page(lines, 0)).lines).decode()
+        data = base64.b64encode(packed(HistoryPage(lines, 0)).lines).decode()
         older = page[0].no if len(wanted) > len(page) else 0
         return {"ahead_ms": history.ahead_ms, "before": older, "page": data}

@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from watchdog.history.entry import Entry
+from watchdog.history.entry import HistoryEntry
 from watchdog.history.moves import NodeHistory
 
 START_MS: Final = 1_000_000_000
@@ -19,7 +19,7 @@ class Node:
         self.clock = clock
         self.ahead_ms = ahead_ms
         self.booted_ms = clock.ms - 86_400_000
-        self.entries: list[Entry] = []
+        self.entries: list[HistoryEntry] = []
         self.start()
 
     def start(self) -> None:
@@ -36,7 +36,7 @@ class Node:
         at_ms = self.clock.ms + self.ahead_ms
         no = len(self.entries) + 1
         boot_ms = self.clock.ms - self.booted_ms
-        self.entries.append(Entry(no, at_ms, boot_ms, part, "info", event, fields))
+        self.entries.append(HistoryEntry(no, at_ms, boot_ms, part, "info", event, fields))
 
     def history(self) -> NodeHistory:
         """What this node tells."""

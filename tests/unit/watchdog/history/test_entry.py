@@ -3,7 +3,7 @@
 import json
 
 from watchdog.history import entry
-from watchdog.history.entry import SIZE_MAX, Entries, head, line, pack, read
+from watchdog.history.entry import SIZE_MAX, HistoryEntries, head, line, pack, read
 
 PACKED = pack("node", "info", "elected", {"term": "7", "votes": "b"}, 1000, 20)
 
@@ -48,7 +48,7 @@ def test_more_places_in_an_entry_are_ignored() -> None:
 def test_an_entry_of_another_shape_is_damaged() -> None:
     """Its checksum is right, but this version cannot use it."""
     for packed in (b"{}", b"[1,2]", b'[1,2,"a","b","c",null]', b"[" * 5000):
-        assert read(line(1, packed)) == Entries((), 1, 0)
+        assert read(line(1, packed)) == HistoryEntries((), 1, 0)
 
 
 def test_a_long_text_keeps_its_beginning_and_its_end() -> None:

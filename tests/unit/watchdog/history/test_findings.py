@@ -2,13 +2,13 @@
 
 import pytest
 
-from watchdog.history.entry import Entry
+from watchdog.history.entry import HistoryEntry
 from watchdog.history.findings import ending, finding
 
 
 def said(event: str, /, **fields: str | float | bool | None) -> str:
     """The finding of one entry."""
-    return finding(Entry(1, 1, 1, "node", "info", event, fields))
+    return finding(HistoryEntry(1, 1, 1, "node", "info", event, fields))
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import zlib
 import pytest
 
 from watchdog.history.entry import line, pack
-from watchdog.history.page import LOCAL_SIZE, PACKED_MAX, Page, PageError, packed, unpacked
+from watchdog.history.page import LOCAL_SIZE, PACKED_MAX, HistoryPage, PageError, packed, unpacked
 
 
 def lines(count: int, text: str = "") -> bytes:
@@ -20,7 +20,7 @@ def lines(count: int, text: str = "") -> bytes:
 
 def test_a_page_is_read_as_it_was_packed() -> None:
     """Ordinary entries are much alike, so 64 KiB of them fit."""
-    data, before = packed(Page(lines(800, "postgres: no process"), 7))
+    data, before = packed(HistoryPage(lines(800, "postgres: no process"), 7))
     assert before == 7
     assert len(unpacked(data).entries) == 800
     assert len(data) < PACKED_MAX
@@ -28,7 +28,7 @@ def test_a_page_is_read_as_it_was_packed() -> None:
 
 def test_a_page_that_is_too_long_leaves_its_oldest_lines_for_the_next() -> None:
     """Texts from outside may be anything."""
-    data, before = packed(Page(lines(170), 0))
+    data, before = packed(HistoryPage(lines(170), 0))
     found = unpacked(data).entries
     assert len(data) <= PACKED_MAX
     assert (found[0].no, found[-1].no) == (before, 170)

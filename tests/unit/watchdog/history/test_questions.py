@@ -2,10 +2,10 @@
 
 import pytest
 
-from watchdog.history.page import Page, Query
+from watchdog.history.page import HistoryPage, HistoryQuery
 from watchdog.history.questions import (
-    Answer,
-    Question,
+    PageReply,
+    PageRequest,
     pack_answer,
     pack_question,
     read_answer,
@@ -15,14 +15,14 @@ from watchdog.history.questions import (
 
 def test_a_question_is_read_as_it_was_packed() -> None:
     """The history process gets it from the node process."""
-    question = Question(7, 123, Query(1024, 9, 1_700_000_000_000, moves=True))
+    question = PageRequest(7, 123, HistoryQuery(1024, 9, 1_700_000_000_000, moves=True))
     assert read_question(pack_question(question)) == question
 
 
 @pytest.mark.parametrize("lines", [b"", b"x\n\0\n{}"])
 def test_an_answer_is_read_as_it_was_packed(lines: bytes) -> None:
     """Its page may contain any bytes."""
-    answer = Answer(7, Page(lines, 5), "", "No space left on device")
+    answer = PageReply(7, HistoryPage(lines, 5), "", "No space left on device")
     assert read_answer(pack_answer(answer)) == answer
 
 

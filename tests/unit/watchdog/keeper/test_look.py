@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from watchdog.keeper import look, postmaster
-from watchdog.keeper.look import SIGNAL, Looker
+from watchdog.keeper.look import SIGNAL, ServerMonitor
 from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.protocol import Refusal
-from watchdog.keeper.rules.server import Role
-from watchdog.keeper.session import RefusedError
+from watchdog.keeper.protocol import PgErrorResponse
+from watchdog.keeper.rules.server import ServerRole
+from watchdog.keeper.session import PgRefusedError
 
 
 class Told:
@@ -32,13 +32,13 @@ def test_a_primary_ends_with_the_lease_also_if_it_refuses_the_keeper(
     """It may have been restarted, and the guardian would know only the process before it."""
 
     async def refuse(*_: object) -> None:
-        raise RefusedError(Refusal("53300", "too many clients"))
+        raise PgRefusedError(PgErrorResponse("53300", "too many clients"))
 
     if is_standby:
         (tmp_path / SIGNAL).touch()
     monkeypatch.setattr(postmaster, "find", lambda _: Postmaster(42, 5432, "", "127.0.0.1"))
-    monkeypatch.setattr(look.Session, "log_in", refuse)
+    monkeypatch.setattr(look.PgSession, "log_in", refuse)
     told = Told()
-    found = asyncio.run(Looker(str(tmp_path), "postgres", told).look())
-    assert found.role is Role.REFUSING
+    found = asyncio.run(ServerMonitor(str(tmp_path), "postgres", told).look())
+    assert found.role is ServerRole.REFUSING
     assert told.primaries == ([] if is_standby else [42])

@@ -4,7 +4,7 @@ import pytest
 
 from tests.unit.watchdog.keeper.speech import error, message, row_of
 from watchdog.keeper import protocol
-from watchdog.keeper.protocol import Message, ProtocolError, Refusal, Splitter
+from watchdog.keeper.protocol import PgErrorResponse, PgMessage, PgMessageSplitter, PgProtocolError
 
 
 def test_a_connection_begins_with_its_user_and_database() -> None:
@@ -19,16 +19,16 @@ def test_a_connection_begins_with_its_user_and_database() -> None:
 def test_messages_are_found_however_they_are_cut() -> None:
     """A socket may give any piece."""
     data = message(b"D", b"abc") + message(b"Z", b"I")
-    splitter = Splitter()
+    splitter = PgMessageSplitter()
     found = [m for at in range(len(data)) for m in splitter.feed(data[at : at + 1])]
-    assert found == [Message(b"D", b"abc"), Message(b"Z", b"I")]
+    assert found == [PgMessage(b"D", b"abc"), PgMessage(b"Z", b"I")]
 
 
 @pytest.mark.parametrize("data", [b"HTTP/1.1 400", b"D\0\0\0\3", b"D\xff\xff\xff\xff"])
 def test_another_protocol_is_refused(data: bytes) -> None:
     """Another program may have taken the port."""
-    with pytest.raises(ProtocolError, match="a message of"):
-        list(Splitter().feed(data))
+    with pytest.raises(PgProtocolError, match="a message of"):
+        list(PgMessageSplitter().feed(data))
 
 
 def test_a_row_has_texts_and_nulls() -> None:
@@ -39,12 +39,14 @@ def test_a_row_has_texts_and_nulls() -> None:
 @pytest.mark.parametrize("body", [b"", b"\0\2\0\0\0\1a", b"\0\1\0\0\0\1\xff", b"\0\1\0\0\0\2a"])
 def test_a_damaged_row_is_refused(body: bytes) -> None:
     """Its values would be wrong."""
-    with pytest.raises(ProtocolError, match="cannot be read"):
+    with pytest.raises(PgProtocolError, match="cannot be read"):
         protocol.row(body)
 
 
 def test_an_error_has_its_code_and_its_text() -> None:
     """The code is the same in every language of the server."""
     said = error("57P03", "the database system\nis starting up")
-    assert protocol.refusal(said[5:]) == Refusal("57P03", "the database system is starting up")
-    assert protocol.refusal(b"") == Refusal("", "no reason")
+    assert protocol.refusal(said[5:]) == PgErrorResponse(
+        "57P03", "the database system is starting up"
+    )
+    assert protocol.refusal(b"") == PgErrorResponse("", "no reason")

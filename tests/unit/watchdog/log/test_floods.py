@@ -1,11 +1,11 @@
 """The limits of the log: no event can fill it or hide another one."""
 
-from watchdog.log.floods import EVENTS_MAX, STOCK, Floods
+from watchdog.log.floods import EVENTS_MAX, STOCK, EventRateLimiter
 
 
 def test_a_flood_is_cut_and_counted() -> None:
     """The next line says how many are missing."""
-    floods = Floods()
+    floods = EventRateLimiter()
     assert [floods.admit("inform", 5.0) for _ in range(STOCK)] == [0] * STOCK
     assert [floods.admit("inform", 5.0) for _ in range(1000)] == [None] * 1000
     assert floods.admit("inform", 6.0) == 1000
@@ -15,7 +15,7 @@ def test_a_flood_is_cut_and_counted() -> None:
 
 def test_a_flood_of_one_event_hides_no_other() -> None:
     """A client that causes many lines must not hide an important one."""
-    floods = Floods()
+    floods = EventRateLimiter()
     for _ in range(2 * STOCK):
         floods.admit("inform", 5.0)
     assert floods.admit("escalated", 5.0) == 0
@@ -23,7 +23,7 @@ def test_a_flood_of_one_event_hides_no_other() -> None:
 
 def test_in_the_long_run_it_is_one_line_in_a_second() -> None:
     """However long the flood lasts. A clock that stands still adds nothing."""
-    floods = Floods()
+    floods = EventRateLimiter()
     written = [floods.admit("inform", step / 100) is not None for step in range(360_000)]
     assert sum(written) == STOCK + 3599
     assert floods.admit("inform", 0.0) is None
@@ -31,7 +31,7 @@ def test_in_the_long_run_it_is_one_line_in_a_second() -> None:
 
 def test_memory_is_bounded() -> None:
     """Even if the names of events ever came from input."""
-    floods = Floods()
+    floods = EventRateLimiter()
     for number in range(10 * EVENTS_MAX):
         floods.admit(f"event{number}", 1.0)
     assert len(floods._stock) <= EVENTS_MAX + 1

@@ -7,7 +7,7 @@ import pytest
 from watchdog.log.line import (
     PIPE_LINE_MAX,
     VALUE_SIZE_MAX,
-    Style,
+    LogStyle,
     Value,
     cut_for_pipe,
     line,
@@ -59,9 +59,11 @@ def test_long_value_is_cut_and_says_so() -> None:
 
 def test_no_field_replaces_the_first_ones() -> None:
     """The first fields of a line are always true, whatever names the others have."""
-    said = line(Style("a", "web", as_json=False), "info", "off", {"node": "b", "part": "x"}, "now")
+    said = line(
+        LogStyle("a", "web", as_json=False), "info", "off", {"node": "b", "part": "x"}, "now"
+    )
     assert said == b"event=off level=info node=a part=web at=now\n"
-    said = line(Style("a", "web", as_json=True), "info", "off", {"count": 3}, "now")
+    said = line(LogStyle("a", "web", as_json=True), "info", "off", {"count": 3}, "now")
     assert json.loads(said) == {
         "event": "off", "level": "info", "node": "a", "part": "web", "count": 3, "at": "now",
     }  # fmt: skip

@@ -4,7 +4,7 @@ import os
 
 from tests.unit.watchdog.shell.samples import plan
 from watchdog.log.writer import LogWriter
-from watchdog.shell.distances import Distances
+from watchdog.shell.distances import RttMonitor
 
 
 def test_long_round_trips_at_two_looks_are_reported_until_they_are_short() -> None:
@@ -12,7 +12,7 @@ def test_long_round_trips_at_two_looks_are_reported_until_they_are_short() -> No
     links: dict[str, dict[str, float | None]] = {"beta": {"rtt_ms": None}, "gamma": {"rtt_ms": 0.1}}
     read, write = os.pipe()
     log = LogWriter("alpha", "node", fd=write)
-    distances = Distances(plan(), lambda: links, log)
+    distances = RttMonitor(plan(), lambda: links, log)
     said = []
     for rtt_ms in (150.0, 0.2, 150.0, 151.0, 151.0, 0.3, None):
         links["beta"] = {"rtt_ms": rtt_ms}

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from watchdog.plan import NO_LIFECHECK
-from watchdog.shell.health_view import NOTHING, Health, checks, lifecheck, rows
+from watchdog.shell.health_view import NOTHING, LifecheckState, checks, lifecheck, rows
 
 ROW: dict[str, Any] = {
     "name": "postgres",
@@ -25,7 +25,7 @@ ROW: dict[str, Any] = {
 
 def test_stamps_become_ages() -> None:
     """The age of the verdict, and the time since the last look."""
-    found: Any = checks(Health({"checks": [ROW]}), 100.0)["postgres"]
+    found: Any = checks(LifecheckState({"checks": [ROW]}), 100.0)["postgres"]
     assert (found["age_s"], found["last_s"], found["fail_count"]) == (60.0, 0.5, 2)
     assert [probe["last_s"] for probe in found["probes"]] == [0.5, None]
     assert "since_boot_s" not in found
@@ -35,7 +35,7 @@ def test_the_lifecheck_part_has_all_known_data() -> None:
     """The same rows as a list, for programs."""
     body = lifecheck(
         NO_LIFECHECK,
-        Health(
+        LifecheckState(
             {"checks": [ROW], "accelerators": ["process_connector"]},
             is_running=True,
             is_answering=True,
@@ -79,7 +79,7 @@ def test_without_a_lifecheck_everything_is_there_and_empty() -> None:
 )
 def test_odd_answers_of_the_helper_end_nothing(details: dict[str, object]) -> None:
     """A bug in lifecheck must not stop the node process."""
-    body = lifecheck(NO_LIFECHECK, Health(details), 1.0)
+    body = lifecheck(NO_LIFECHECK, LifecheckState(details), 1.0)
     assert (body["checks"], body["accelerators"]) == ([], [])
 
 
@@ -89,7 +89,7 @@ def test_odd_answers_of_the_helper_end_nothing(details: dict[str, object]) -> No
 def test_odd_stamps_have_no_age(stamp: object) -> None:
     """Python's JSON accepts NaN, for example."""
     row = {"name": "x", "since_boot_s": stamp, "last_boot_s": stamp, "probes": 5}
-    found = checks(Health({"checks": [row]}), 100.0)["x"]
+    found = checks(LifecheckState({"checks": [row]}), 100.0)["x"]
     assert (found["age_s"], found["last_s"], found["probes"]) == (None, None, [])
 
 
@@ -98,7 +98,7 @@ def test_values_of_other_types_are_left_out() -> None:
     odd = {"rtt_ms": 10**400, "heard_s": [[]], "verdict": {"a": 1}}
     body: Any = lifecheck(
         NO_LIFECHECK,
-        Health({"checks": [{**ROW, **odd, "fail_count": -(10**400)}]}),
+        LifecheckState({"checks": [{**ROW, **odd, "fail_count": -(10**400)}]}),
         100.0,
     )
     assert not {"rtt_ms", "heard_s", "verdict", "fail_count"} & body["checks"][0].keys()

@@ -19,9 +19,9 @@ from tests.shell.handshakes import (
 )
 from watchdog.shell import identity as shell_identity
 from watchdog.shell.identity import Identity, WrongNameError
-from watchdog.shell.refusals import Refusal
+from watchdog.shell.refusals import RefusalKind
 from watchdog.shell.secret import Secret
-from watchdog.shell.tls import Channel
+from watchdog.shell.tls import TlsChannel
 from watchdog.wire import seal
 
 SUFFIX = ".pg-prod.wd.invalid"
@@ -63,7 +63,7 @@ def test_another_authkey_is_another_cluster() -> None:
     )
     assert listener.fault is not None
     assert dialler.fault is not None
-    assert listener.fault.kind is dialler.fault.kind is Refusal.WRONG_KEY
+    assert listener.fault.kind is dialler.fault.kind is RefusalKind.WRONG_KEY
 
 
 def test_the_same_authkey_under_another_cluster_name_is_another_key() -> None:
@@ -72,7 +72,7 @@ def test_the_same_authkey_under_another_cluster_name_is_another_key() -> None:
         node("alpha").server_context, node("beta", cluster_id=b"x" * 32).client_context
     )
     assert listener.fault is not None
-    assert listener.fault.kind is Refusal.WRONG_KEY
+    assert listener.fault.kind is RefusalKind.WRONG_KEY
 
 
 def test_a_leaf_satisfies_strict_verification_for_both_roles() -> None:
@@ -125,8 +125,8 @@ def test_contexts_offer_one_version_and_no_tickets() -> None:
 
 def test_no_name_is_sent_in_clear() -> None:
     """Recorded traffic must not show the names of the nodes."""
-    server = Side(Channel(node("alpha").server_context, is_server=True))
-    client = Side(Channel(node("beta").client_context, is_server=False))
+    server = Side(TlsChannel(node("alpha").server_context, is_server=True))
+    client = Side(TlsChannel(node("beta").client_context, is_server=False))
     client.channel.start()
     recorded = b""
     for _ in range(3):

@@ -4,7 +4,7 @@ import errno
 import socket
 import struct
 
-from watchdog.shell.interfaces import Interfaces, Kind, dump_request
+from watchdog.shell.interfaces import Interfaces, RtnetlinkType, dump_request
 
 UP, RUNNING = 0x1, 0x40
 INTERRUPTED = 0x10
@@ -18,12 +18,12 @@ def message(kind: int, body: bytes, seq: int = 0, flags: int = 0) -> bytes:
 
 def done(seq: int, code: int = 0, flags: int = 0) -> bytes:
     """The end of the dump `seq`."""
-    return message(Kind.DONE, struct.pack("=i", -code), seq, flags)
+    return message(RtnetlinkType.DONE, struct.pack("=i", -code), seq, flags)
 
 
 def refused(seq: int, code: int) -> bytes:
     """The kernel refuses question `seq`; 0 is an acknowledgement."""
-    return message(Kind.ERROR, struct.pack("=i", -code) + bytes(16), seq)
+    return message(RtnetlinkType.ERROR, struct.pack("=i", -code) + bytes(16), seq)
 
 
 def attribute(number: int, value: bytes) -> bytes:
@@ -31,14 +31,14 @@ def attribute(number: int, value: bytes) -> bytes:
     return struct.pack("=HH", 4 + len(value), number) + value + bytes(-len(value) % 4)
 
 
-def link(index: int, flags: int, kind: int = Kind.NEW_LINK, family: int = 0) -> bytes:
+def link(index: int, flags: int, kind: int = RtnetlinkType.NEW_LINK, family: int = 0) -> bytes:
     """Interface `index`, called eth<index>."""
     head = struct.pack("=BxHiII", family, 1, index, flags, 0)
     return message(kind, head + attribute(3, f"eth{index}\0".encode()))
 
 
 def address(
-    index: int, text: str, kind: int = Kind.NEW_ADDRESS, prefix: int = 24, flags: int = 0
+    index: int, text: str, kind: int = RtnetlinkType.NEW_ADDRESS, prefix: int = 24, flags: int = 0
 ) -> bytes:
     """`text` on interface `index`."""
     family = socket.AF_INET6 if ":" in text else socket.AF_INET
@@ -68,10 +68,10 @@ def test_a_removed_address_or_interface_makes_it_unusable() -> None:
     """For example by `ip addr del`, or because a card was removed."""
     interfaces = Interfaces()
     interfaces.feed(link(2, UP | RUNNING) + address(2, "10.0.0.11"))
-    interfaces.feed(address(2, "10.0.0.11", Kind.DELETE_ADDRESS))
+    interfaces.feed(address(2, "10.0.0.11", RtnetlinkType.DELETE_ADDRESS))
     assert interfaces.judge("10.0.0.11") == (False, "no interface has the address 10.0.0.11")
     interfaces.feed(address(2, "10.0.0.11"))
-    interfaces.feed(link(2, 0, Kind.DELETE_LINK))
+    interfaces.feed(link(2, 0, RtnetlinkType.DELETE_LINK))
     assert not interfaces.judge("10.0.0.11")[0]
 
 
@@ -80,10 +80,10 @@ def test_an_address_whose_prefix_length_is_changed_stays() -> None:
     interfaces = Interfaces()
     interfaces.feed(link(2, UP | RUNNING) + address(2, "10.0.0.11"))
     interfaces.feed(address(2, "10.0.0.11", prefix=16))
-    interfaces.feed(address(2, "10.0.0.11", Kind.DELETE_ADDRESS))
+    interfaces.feed(address(2, "10.0.0.11", RtnetlinkType.DELETE_ADDRESS))
     assert interfaces.judge("10.0.0.11")[0]
     assert interfaces.has(2, "10.0.0.11")
-    interfaces.feed(address(2, "10.0.0.11", Kind.DELETE_ADDRESS, prefix=16))
+    interfaces.feed(address(2, "10.0.0.11", RtnetlinkType.DELETE_ADDRESS, prefix=16))
     assert not interfaces.judge("10.0.0.11")[0]
 
 
@@ -103,7 +103,7 @@ def test_the_local_end_of_a_point_to_point_link_is_the_address() -> None:
     head = struct.pack("=BBBBI", socket.AF_INET, 32, 0, 0, 5)
     both = attribute(1, bytes([10, 0, 0, 12])) + attribute(2, bytes([10, 0, 0, 11]))
     interfaces = Interfaces()
-    interfaces.feed(link(5, UP | RUNNING) + message(Kind.NEW_ADDRESS, head + both))
+    interfaces.feed(link(5, UP | RUNNING) + message(RtnetlinkType.NEW_ADDRESS, head + both))
     assert interfaces.judge("10.0.0.11")[0]
     assert not interfaces.judge("10.0.0.12")[0]
 
@@ -113,7 +113,7 @@ def test_a_bridge_ports_message_does_not_count_as_the_interfaces() -> None:
     interfaces = Interfaces()
     interfaces.feed(link(2, UP | RUNNING) + address(2, "10.0.0.11"))
     interfaces.feed(link(2, 0, family=socket.AF_BRIDGE))
-    interfaces.feed(link(2, 0, Kind.DELETE_LINK, family=socket.AF_BRIDGE))
+    interfaces.feed(link(2, 0, RtnetlinkType.DELETE_LINK, family=socket.AF_BRIDGE))
     assert interfaces.judge("10.0.0.11")[0]
 
 
@@ -123,7 +123,7 @@ def test_unknown_and_cut_messages_are_skipped() -> None:
     interfaces.feed(message(99, b"news") + link(2, UP | RUNNING) + address(2, "10.0.0.11"))
     interfaces.feed(b"\1\2\3")
     interfaces.feed(bytes(64))
-    for kind in Kind:
+    for kind in RtnetlinkType:
         interfaces.feed(message(kind, b"") + message(kind, b"\0\0\0"))
     assert interfaces.judge("10.0.0.11")[0]
 
@@ -131,15 +131,15 @@ def test_unknown_and_cut_messages_are_skipped() -> None:
 def test_the_picture_is_whole_after_links_and_addresses() -> None:
     """The two lists are requested one after the other, each with its own number."""
     interfaces = Interfaces()
-    assert interfaces.question() == dump_request(Kind.GET_LINK, 1)
+    assert interfaces.question() == dump_request(RtnetlinkType.GET_LINK, 1)
     interfaces.feed(done(1))
     assert (interfaces.done, interfaces.is_whole) == (1, False)
-    assert interfaces.question() == dump_request(Kind.GET_ADDRESS, 2)
+    assert interfaces.question() == dump_request(RtnetlinkType.GET_ADDRESS, 2)
     interfaces.feed(done(2))
     interfaces.feed(done(2) + done(3) + refused(3, errno.EBUSY))
     assert (interfaces.done, interfaces.is_whole, interfaces.has_failed) == (2, True, False)
-    size, kind, flags, seq = struct.unpack_from("=IHHI", dump_request(Kind.GET_ADDRESS, 2))
-    assert (size, kind, flags, seq) == (32, Kind.GET_ADDRESS, 0x301, 2)
+    size, kind, flags, seq = struct.unpack_from("=IHHI", dump_request(RtnetlinkType.GET_ADDRESS, 2))
+    assert (size, kind, flags, seq) == (32, RtnetlinkType.GET_ADDRESS, 0x301, 2)
 
 
 def test_the_end_of_another_dump_does_not_count() -> None:
@@ -153,7 +153,7 @@ def test_the_end_of_another_dump_does_not_count() -> None:
 
 def test_a_refused_or_torn_dump_never_makes_a_whole_picture() -> None:
     """Missing entries would look like deleted interfaces."""
-    torn = message(Kind.NEW_LINK, link(2, UP)[16:], 1, INTERRUPTED)
+    torn = message(RtnetlinkType.NEW_LINK, link(2, UP)[16:], 1, INTERRUPTED)
     faults = (
         refused(1, errno.EBUSY),
         done(1, errno.ENOBUFS),
@@ -169,7 +169,7 @@ def test_a_refused_or_torn_dump_never_makes_a_whole_picture() -> None:
 def test_an_acknowledgement_is_no_failure() -> None:
     """It is an NLMSG_ERROR with the code 0. A message that is too short is no failure either."""
     interfaces = Interfaces()
-    interfaces.feed(refused(1, 0) + message(Kind.ERROR, b"", 1))
+    interfaces.feed(refused(1, 0) + message(RtnetlinkType.ERROR, b"", 1))
     assert not interfaces.has_failed
 
 
@@ -177,7 +177,7 @@ def test_every_hardware_address_of_the_machine_is_known() -> None:
     """A port of a bond has the address of the bond, and its own for the time after."""
     shared, own, tunnel = bytes(range(1, 7)), bytes(range(7, 13)), b"\x0a\0\0\x01"
 
-    def port(index: int, *more: bytes, kind: int = Kind.NEW_LINK) -> bytes:
+    def port(index: int, *more: bytes, kind: int = RtnetlinkType.NEW_LINK) -> bytes:
         head = struct.pack("=BxHiII", 0, 1, index, UP, 0)
         return message(kind, head + b"".join(more))
 
@@ -189,5 +189,5 @@ def test_every_hardware_address_of_the_machine_is_known() -> None:
         port(2)
     )  # a wireless event contains no address, and must not remove the known one
     assert interfaces.macs == {shared, own}
-    interfaces.feed(port(2, kind=Kind.DELETE_LINK))
+    interfaces.feed(port(2, kind=RtnetlinkType.DELETE_LINK))
     assert interfaces.macs == {shared}

@@ -1,11 +1,11 @@
 """`status` names each step of a rotation that is still to do."""
 
 from tests.unit.watchdog.core.test_rotation import AWAY, DONE, SWITCHED
-from watchdog.core.rotation import Ring
+from watchdog.core.rotation import KeyRing
 from watchdog.shell import key_view
 
 
-def warnings(ring: Ring, unsaved: list[str], fault: str) -> list[str]:
+def warnings(ring: KeyRing, unsaved: list[str], fault: str) -> list[str]:
     """The warnings of a node whose peer is away."""
     key = key_view.view(
         ring, [AWAY], lambda key: key and key.mark.hex(), unsaved=unsaved, fault=fault, pki=False

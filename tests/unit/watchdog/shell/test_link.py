@@ -9,13 +9,13 @@ from watchdog.shell.link import (
     NEVER_TRIED,
     REPLACED_MAX,
     Backoff,
-    Link,
+    PeerLink,
 )
 
 
-def link() -> Link:
+def link() -> PeerLink:
     """The link of alpha to beta."""
-    return Link("beta", "10.0.0.12", 9000, "alpha", Backoff(random.Random(1)))
+    return PeerLink("beta", "10.0.0.12", 9000, "alpha", Backoff(random.Random(1)))
 
 
 def test_an_incarnation_that_gave_way_is_remembered_and_the_current_one_is_not() -> None:

@@ -1,7 +1,7 @@
 """How many datagrams were lost, computed from their numbers, without extra packets."""
 
 from watchdog.instant import MS, SECOND
-from watchdog.shell.losses import RECENT_NS, WINDOW, Losses
+from watchdog.shell.losses import RECENT_NS, WINDOW, PacketLoss
 
 RTT = 4 * MS
 REACH = 700 * MS
@@ -12,7 +12,7 @@ class Pair:
     """A coordinator that sends rounds, and a peer that answers each. Some datagrams are lost."""
 
     def __init__(self) -> None:
-        self.leader, self.peer = Losses(RTT, REACH), Losses(RTT, REACH)
+        self.leader, self.peer = PacketLoss(RTT, REACH), PacketLoss(RTT, REACH)
         self.now = 0
         self.numbers = [0, 0]
         self.newest = [0, 0]
@@ -23,7 +23,7 @@ class Pair:
         if self._say(0, self.leader, self.peer, is_lost=is_lost):
             self._say(1, self.peer, self.leader, is_lost=is_answer_lost)
 
-    def _say(self, side: int, sender: Losses, receiver: Losses, *, is_lost: bool) -> bool:
+    def _say(self, side: int, sender: PacketLoss, receiver: PacketLoss, *, is_lost: bool) -> bool:
         self.numbers[side] += 1
         sender.sent(self.numbers[side], self.now)
         if not is_lost:
@@ -68,7 +68,7 @@ def test_lost_answers_are_losses_of_the_other_way() -> None:
 
 def test_two_datagrams_with_one_answer_are_no_loss() -> None:
     """They left within one round trip, so the answer may be for both."""
-    losses = Losses(RTT, REACH)
+    losses = PacketLoss(RTT, REACH)
     losses.sent(1, 0)
     losses.sent(2, MS)
     losses.came(1, 2, 2 * MS)
@@ -77,7 +77,7 @@ def test_two_datagrams_with_one_answer_are_no_loss() -> None:
 
 def test_datagrams_without_an_acknowledgement_count_as_lost() -> None:
     """One direction is cut: the peer sends, but receives nothing."""
-    losses = Losses(RTT, REACH)
+    losses = PacketLoss(RTT, REACH)
     for number in range(1, 21):
         losses.sent(number, number * BEACON)
         losses.came(number, 0, number * BEACON)
@@ -87,7 +87,7 @@ def test_datagrams_without_an_acknowledgement_count_as_lost() -> None:
 
 def test_messages_that_come_by_tcp_alone_are_lost_datagrams() -> None:
     """A firewall drops UDP. Only the newest datagram may just be late."""
-    losses = Losses(RTT, REACH)
+    losses = PacketLoss(RTT, REACH)
     losses.came(1000, 0, 0)
     losses.came_by_tcp(BEACON)
     assert losses.into_percent(BEACON) == 0
@@ -100,7 +100,7 @@ def test_messages_that_come_by_tcp_alone_are_lost_datagrams() -> None:
 
 def test_a_datagram_that_was_overtaken_is_not_lost() -> None:
     """One from before the first received number does not count."""
-    losses = Losses(RTT, REACH)
+    losses = PacketLoss(RTT, REACH)
     for number in (10, 9, 12, 11, 13):
         losses.came(number, 0, 0)
     assert losses.into_percent(0) == 0
@@ -108,7 +108,7 @@ def test_a_datagram_that_was_overtaken_is_not_lost() -> None:
 
 def test_an_old_loss_is_no_news() -> None:
     """Standbys rarely exchange datagrams."""
-    losses = Losses(RTT, REACH)
+    losses = PacketLoss(RTT, REACH)
     losses.came(1, 0, 0)
     assert losses.into_percent(RECENT_NS) == 0
     assert losses.into_percent(RECENT_NS + SECOND) is None

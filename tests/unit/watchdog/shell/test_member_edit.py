@@ -12,14 +12,14 @@ from tests.unit.watchdog.shell import samples
 from watchdog.config.plan import resolve
 from watchdog.core.membership import are_same
 from watchdog.plan import parse_plan
-from watchdog.shell.member_edit import EditError, Table, edited, lines, remarks, table_of
+from watchdog.shell.member_edit import EditError, MemberTable, edited, lines, remarks, table_of
 from watchdog.shell.members import seats_of
 
 PLAN = samples.plan()
 DELTA = {"add": {"delta": "10.0.0.14"}}
 
 
-def after(fields: dict[str, Any], weights: tuple[int, ...] = (1, 1, 1)) -> Table:
+def after(fields: dict[str, Any], weights: tuple[int, ...] = (1, 1, 1)) -> MemberTable:
     """The table after a request, in a cluster with these final weights."""
     pairs = zip(seats_of(PLAN.node.members), weights, strict=False)
     seats = tuple(seat._replace(weight=weight) for seat, weight in pairs)

@@ -5,10 +5,10 @@ import pytest
 from ipc.messages import ChangeMembers
 from tests.unit.watchdog.shell import samples
 from watchdog.shell.member_edit import EditError
-from watchdog.shell.member_order import Order, prepare
+from watchdog.shell.member_order import PreparedChange, prepare
 
 
-def removing(name: str, beta: dict[str, bool] | None = None, **facts: object) -> Order:
+def removing(name: str, beta: dict[str, bool] | None = None, **facts: object) -> PreparedChange:
     """The order to remove a node while alpha leads."""
     core = samples.core_status() | facts
     core["nodes"][1].update(beta or {})

@@ -1,13 +1,13 @@
 """The plan of the node process has the present members."""
 
 from tests.unit.watchdog.shell import samples
-from watchdog.core.membership import Membership, Seat
+from watchdog.core.membership import MemberEntry, Membership
 from watchdog.plan import STORED_NOTICE
 from watchdog.shell.members import in_file, is_outside, seats_of, with_members
 
 PLAN = samples.plan(notices=(f"{STORED_NOTICE}delta is in the file", "the disk is full"))
 ALPHA, BETA, GAMMA = seats_of(PLAN.node.members)
-DELTA = Seat("delta", "10.0.0.14", 9000, 1)
+DELTA = MemberEntry("delta", "10.0.0.14", 9000, 1)
 
 
 def test_without_a_stored_list_the_plan_stays() -> None:

@@ -4,18 +4,18 @@ from tests.unit.watchdog.core.support import hello
 from tests.unit.watchdog.shell import samples
 from watchdog.core.messages import GONE_NO, Beacon, Release, Tenure
 from watchdog.instant import SECOND, Instant
-from watchdog.shell.paths import Paths
+from watchdog.shell.paths import DatagramPaths
 from watchdog.shell.secret import Secret
-from watchdog.wire.ways import Way
+from watchdog.wire.ways import Transport
 
 OURS, FIRST, SECOND_INC = b"o" * 16, b"1" * 16, b"2" * 16
 NOW_NS = 100 * SECOND
 BEACON = Beacon(1, Tenure("beta", FIRST, 1), 1, Instant(1, 1), 1200, b"d" * 32, 1)
 
 
-def paths(inc: bytes = OURS) -> Paths:
+def paths(inc: bytes = OURS) -> DatagramPaths:
     """The paths of a process to its peers."""
-    return Paths(samples.plan(), Secret(b"k" * 32), inc, lambda: NOW_NS)
+    return DatagramPaths(samples.plan(), Secret(b"k" * 32), inc, lambda: NOW_NS)
 
 
 def test_before_a_hello_there_is_no_session() -> None:
@@ -71,12 +71,12 @@ def test_a_farewell_ends_the_session_of_that_process_only() -> None:
     old, new = (
         Release(Tenure("beta", inc, GONE_NO), 1, None, gone=True) for inc in (FIRST, SECOND_INC)
     )
-    assert mine.heard(path, 1, old, Way.TCP)
+    assert mine.heard(path, 1, old, Transport.TCP)
     assert path.session is not None
-    assert mine.heard(path, 2, new, Way.TCP)
+    assert mine.heard(path, 2, new, Transport.TCP)
     assert path.session is None
     mine.ended("beta", SECOND_INC)
-    assert not mine.heard(path, 2, new, Way.UDP)
+    assert not mine.heard(path, 2, new, Transport.UDP)
 
 
 def test_a_message_that_comes_by_tcp_alone_is_a_lost_datagram() -> None:
@@ -84,10 +84,10 @@ def test_a_message_that_comes_by_tcp_alone_is_a_lost_datagram() -> None:
     mine = paths()
     mine.introduced("beta", FIRST)
     for seq in range(1, 6):
-        assert mine.heard(mine.to("beta"), seq, BEACON, Way.TCP)
+        assert mine.heard(mine.to("beta"), seq, BEACON, Transport.TCP)
     assert mine.stats()["beta"]["loss_in_percent"] == 100
     other = paths()
-    assert other.heard(other.to("beta"), 1, hello(), Way.TCP)
+    assert other.heard(other.to("beta"), 1, hello(), Transport.TCP)
     assert other.stats()["beta"]["loss_in_percent"] is None
 
 
@@ -98,8 +98,8 @@ def test_counters_add_up_over_the_processes_of_a_peer() -> None:
     path = mine.to("beta")
     path.ways.next_datagram(NOW_NS)
     path.ways.arrived(1, 1, NOW_NS)
-    assert mine.heard(path, 1, BEACON, Way.UDP)
-    assert not mine.heard(path, 1, BEACON, Way.TCP)
+    assert mine.heard(path, 1, BEACON, Transport.UDP)
+    assert not mine.heard(path, 1, BEACON, Transport.TCP)
     row = mine.stats()["beta"]
     assert (row["udp"], row["is_blocked"], row["last_round"]) == (True, False, "udp")
     mine.introduced("beta", SECOND_INC)
@@ -113,7 +113,7 @@ def test_the_last_message_of_a_peer_is_remembered_after_its_end() -> None:
     ours = paths()
     assert ours.silent_ms("beta") is None
     ours.introduced("beta", FIRST)
-    ours.heard(ours.to("beta"), 1, BEACON, Way.TCP)
+    ours.heard(ours.to("beta"), 1, BEACON, Transport.TCP)
     ours.ended("beta", FIRST)
     assert ours.silent_ms("beta") == 0
     assert ours.silent_ms("") is None

@@ -11,7 +11,7 @@ from watchdog.shell.pgpool_view import (
     LOST_NUMBERS,
     NUMBERS,
     STATE_NAMES,
-    Variable,
+    PgpoolVariable,
     node_list,
     quorum_status,
     state_number,
@@ -145,12 +145,12 @@ def test_quorum_status_is_a_number(is_ok: bool, coordinator: str | None, status:
 @pytest.mark.parametrize(
     ("name", "expected"),
     [
-        ("WDState", Variable(1, 4)),
-        ("quorumSTATE", Variable(1, 1)),
-        ("Escalated", Variable(3, 1)),
+        ("WDState", PgpoolVariable(1, 4)),
+        ("quorumSTATE", PgpoolVariable(1, 1)),
+        ("Escalated", PgpoolVariable(3, 1)),
         ("Foo", None),
     ],
 )
-def test_variables_are_found_in_any_case(name: str, expected: Variable | None) -> None:
+def test_variables_are_found_in_any_case(name: str, expected: PgpoolVariable | None) -> None:
     """As pgpool finds them."""
     assert variable(plan(), core_status(), name) == expected

@@ -5,8 +5,8 @@ import os
 from watchdog.core.events import Stalled, Ticked
 from watchdog.instant import MS
 from watchdog.log.writer import LogWriter
-from watchdog.shell.punctuality import Punctuality
-from watchdog.stolen import Meter
+from watchdog.shell.punctuality import LoopLagMonitor
+from watchdog.stolen import StealMeter
 
 
 def test_a_late_tick_is_another_event_a_line_and_a_count() -> None:
@@ -15,7 +15,9 @@ def test_a_late_tick_is_another_event_a_line_and_a_count() -> None:
     log = LogWriter("alpha", "node", fd=writer)
     instants = iter([10 * MS, 100 * MS, 700 * MS])
     stolen = iter([{b"cpu0": 0}, {b"cpu0": 40}, {b"cpu0": 340}])
-    ticks = Punctuality(Meter(50 * MS, 0, lambda: next(stolen)), log, lambda: next(instants))
+    ticks = LoopLagMonitor(
+        StealMeter(50 * MS, 0, lambda: next(stolen)), log, lambda: next(instants)
+    )
     assert ticks.tick(5 * MS) == Ticked()
     assert ticks.tick(20 * MS) == Stalled(80, 40)
     assert ticks.tick(200 * MS) == Stalled(500, 300)

@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.shell.samples import core_status, plan
-from watchdog.shell.health_view import Health
-from watchdog.shell.moves import Move
-from watchdog.shell.status_view import Surroundings, heartbeat, view, warnings
+from watchdog.shell.health_view import LifecheckState
+from watchdog.shell.moves import LastMove
+from watchdog.shell.status_view import ProcessState, heartbeat, view, warnings
 
-AROUND = Surroundings(
+AROUND = ProcessState(
     links={
         "beta": {
             "connected": False,
@@ -98,7 +98,7 @@ def test_alarms_and_a_wrong_scheduling_class_become_warnings() -> None:
     """`warnings` has all that an operator should look at."""
     core = core_status() | {"alarms": [["SPLIT_BRAIN", "two leaders met"]]}
     core["nodes"][1] |= {"alarms": ["STORAGE_BAD"], "config_differs": ["timing", "vip"]}
-    around = Surroundings({}, {}, "normal", ["running as root"])
+    around = ProcessState({}, {}, "normal", ["running as root"])
     assert warnings(plan(), core, around) == [
         "SPLIT_BRAIN: two leaders met",
         "beta has alarms: STORAGE_BAD",
@@ -111,7 +111,7 @@ def test_alarms_and_a_wrong_scheduling_class_become_warnings() -> None:
 def test_an_alarm_that_is_over_has_the_time_at_which_it_was_raised() -> None:
     """The core counts from the start of the machine. The status shows wall clock time."""
     past = {"name": "GATE_WAS_GONE", "text": "flushed", "ago_ms": 61_000, "times": 2}
-    around = Surroundings({}, {}, "rt", wall_ms=1_770_000_061_000)
+    around = ProcessState({}, {}, "rt", wall_ms=1_770_000_061_000)
     body = view(plan(), core_status() | {"past_alarms": [past]}, around, None)
     at = "2026-02-02T02:40:00.000Z"
     assert body["past_alarms"] == [
@@ -122,7 +122,9 @@ def test_an_alarm_that_is_over_has_the_time_at_which_it_was_raised() -> None:
 
 def test_last_move_is_shown_with_its_four_facts() -> None:
     """From, to, when and why: the questions after each failover."""
-    body = view(plan(), core_status(), AROUND, Move("beta", "alpha", "2026-01-02", "switchover"))
+    body = view(
+        plan(), core_status(), AROUND, LastMove("beta", "alpha", "2026-01-02", "switchover")
+    )
     assert body["last_move"] == {
         "from": "beta",
         "to": "alpha",
@@ -145,7 +147,7 @@ def test_each_node_shows_the_nodes_that_call_it_dead() -> None:
 def test_checks_are_those_of_the_node_that_answers() -> None:
     """For the checks of another node, ask that node."""
     row = {"name": "db", "verdict": "up", "since_boot_s": 90.0, "last_boot_s": 99.9}
-    around = Surroundings({}, {}, "rt", health=Health({"checks": [row]}), now_s=100.0)
+    around = ProcessState({}, {}, "rt", health=LifecheckState({"checks": [row]}), now_s=100.0)
     rows: Any = view(plan(), core_status(), around, None)["nodes"]
     assert rows[0]["checks"]["db"] == {
         "name": "db", "verdict": "up", "age_s": 10.0, "last_s": 0.1, "probes": [],

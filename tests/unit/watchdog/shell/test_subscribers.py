@@ -5,10 +5,12 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.shell.channels import FakeChannel
-from watchdog.core.report import Council, Delegate, Glance
+from watchdog.core.report import ClusterSnapshot, PeerSnapshot, StatusSummary
 from watchdog.shell.subscribers import Subscribers, changes
 
-CALM = Glance("STANDBY", False, "beta", True, False, 0, ("COORDINATOR", "STANDBY"), is_ready=True)
+CALM = StatusSummary(
+    "STANDBY", False, "beta", True, False, 0, ("COORDINATOR", "STANDBY"), is_ready=True
+)
 
 
 class Stage:
@@ -17,10 +19,10 @@ class Stage:
     def __init__(self) -> None:
         self.glance = CALM
         self.glances = self.listings = 0
-        self.council = Council(0, "beta", 2, (Delegate("beta", 1, ""),), 1)
+        self.council = ClusterSnapshot(0, "beta", 2, (PeerSnapshot("beta", 1, ""),), 1)
         self.subscribers = Subscribers(self._glance, self._listing, lambda: self.council)
 
-    def _glance(self) -> Glance:
+    def _glance(self) -> StatusSummary:
         self.glances += 1
         return self.glance
 
@@ -121,7 +123,7 @@ def test_the_keeper_alone_is_informed_of_the_notes_of_others() -> None:
     stage.subscribers.add(keeper, native=True, is_keeper=True)
     stage.subscribers.add(other, native=True)
     stage.subscribers.look()
-    stage.council = stage.council._replace(others=(Delegate("beta", 1, "line 2"),))
+    stage.council = stage.council._replace(others=(PeerSnapshot("beta", 1, "line 2"),))
     stage.subscribers.look()
     stage.subscribers.look()
     councils = [body for kind, body in keeper.pushed if body["event"] == "council"]

@@ -5,8 +5,8 @@ import ssl
 import pytest
 
 from tests.shell.handshakes import Side, converse, node, shake, stranger
-from watchdog.shell.refusals import Refusal
-from watchdog.shell.tls import Channel, TlsFaultError
+from watchdog.shell.refusals import RefusalKind
+from watchdog.shell.tls import TlsChannel, TlsError
 
 GARBAGE = {
     "text": b"GET / HTTP/1.1\r\nHost: alpha\r\n\r\n",
@@ -23,7 +23,7 @@ GARBAGE = {
 
 def listener() -> Side:
     """The side that accepts the connection."""
-    return Side(Channel(node("alpha").server_context, is_server=True))
+    return Side(TlsChannel(node("alpha").server_context, is_server=True))
 
 
 def linked() -> tuple[Side, Side]:
@@ -69,16 +69,16 @@ def test_a_foreign_certificate_is_a_wrong_key_also_when_the_client_trusts_us() -
     """A scanner may accept any server. So the server must check the client."""
     server, client = shake(node("alpha").server_context, stranger())
     assert server.fault is not None
-    assert server.fault.kind is Refusal.WRONG_KEY
+    assert server.fault.kind is RefusalKind.WRONG_KEY
     assert client.fault is not None
-    assert client.fault.kind is Refusal.WRONG_KEY, "in TLS 1.3 the client learns it later"
+    assert client.fault.kind is RefusalKind.WRONG_KEY, "in TLS 1.3 the client learns it later"
 
 
 def test_a_client_without_certificate_is_named() -> None:
     """For example a TLS scanner."""
     server, _ = shake(node("alpha").server_context, stranger(certificate=False))
     assert server.fault is not None
-    assert server.fault.kind is Refusal.NO_CERTIFICATE
+    assert server.fault.kind is RefusalKind.NO_CERTIFICATE
 
 
 def test_an_older_tls_is_refused_by_version() -> None:
@@ -86,9 +86,9 @@ def test_an_older_tls_is_refused_by_version() -> None:
     old = stranger(version=ssl.TLSVersion.TLSv1_2)
     server, client = shake(node("alpha").server_context, old)
     assert server.fault is not None
-    assert server.fault.kind is Refusal.TLS_VERSION
+    assert server.fault.kind is RefusalKind.TLS_VERSION
     assert client.fault is not None
-    assert client.fault.kind is Refusal.TLS_VERSION
+    assert client.fault.kind is RefusalKind.TLS_VERSION
 
 
 def test_another_application_is_refused_after_the_handshake() -> None:
@@ -97,7 +97,7 @@ def test_another_application_is_refused_after_the_handshake() -> None:
     client.set_alpn_protocols(["h2"])
     server, _ = shake(node("alpha").server_context, client)
     assert server.fault is not None
-    assert server.fault.kind is Refusal.PROTOCOL
+    assert server.fault.kind is RefusalKind.PROTOCOL
 
 
 @pytest.mark.parametrize("name", GARBAGE)
@@ -106,15 +106,15 @@ def test_garbage_is_not_tls(name: str) -> None:
     side = listener()
     side.feed(GARBAGE[name])
     assert side.fault is not None
-    assert side.fault.kind is Refusal.NOT_TLS
+    assert side.fault.kind is RefusalKind.NOT_TLS
     assert len(side.channel.outgoing()) <= 7
 
 
 def test_a_replayed_recording_stays_out() -> None:
     """The server's part of the key is new each time, so recorded data cannot be decrypted."""
     alpha, beta = node("alpha"), node("beta")
-    server = Side(Channel(alpha.server_context, is_server=True))
-    client = Side(Channel(beta.client_context, is_server=False))
+    server = Side(TlsChannel(alpha.server_context, is_server=True))
+    client = Side(TlsChannel(beta.client_context, is_server=False))
     client.channel.start()
     flights = []
     for _ in range(3):
@@ -122,13 +122,13 @@ def test_a_replayed_recording_stays_out() -> None:
         server.feed(flights[-1])
         client.feed(server.channel.outgoing())
     assert server.channel.is_up
-    again = Side(Channel(alpha.server_context, is_server=True))
+    again = Side(TlsChannel(alpha.server_context, is_server=True))
     for flight in flights:
         if again.fault is None:
             again.feed(flight)
     assert not again.channel.is_up
     assert again.fault is not None
-    assert again.fault.kind is Refusal.BAD_RECORD
+    assert again.fault.kind is RefusalKind.BAD_RECORD
 
 
 def test_an_altered_record_ends_a_link() -> None:
@@ -139,14 +139,14 @@ def test_an_altered_record_ends_a_link() -> None:
     record[-1] ^= 1
     server.feed(bytes(record))
     assert server.fault is not None
-    assert server.fault.kind is Refusal.BAD_RECORD
+    assert server.fault.kind is RefusalKind.BAD_RECORD
     assert server.heard == b""
 
 
 def test_a_fault_has_a_readable_text() -> None:
     """`status` shows this text."""
     server, _ = shake(node("alpha").server_context, stranger())
-    assert isinstance(server.fault, TlsFaultError)
+    assert isinstance(server.fault, TlsError)
     assert (
         server.fault.text
         == "certificate: signed with another authkey or CA, or for another cluster.name"

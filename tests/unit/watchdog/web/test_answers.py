@@ -5,17 +5,19 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.web.samples import status
-from watchdog.web.answers import CHECKS, Answer, agent
+from watchdog.web.answers import CHECKS, HealthAnswer, agent
 
 
-def ask(path: str, age_s: float = 0.01, own: Any = None, **changes: Any) -> Answer:
+def ask(path: str, age_s: float = 0.01, own: Any = None, **changes: Any) -> HealthAnswer:
     """Return the answer of `path` for alpha's status with some changes."""
     return CHECKS[path](status(own, **changes), age_s)
 
 
 def test_a_coordinator_that_is_on_is_the_leader() -> None:
     """The text has the name, the epoch, and the rest of the lease."""
-    assert ask("/leader", 0.012) == Answer(True, "alpha is the coordinator, epoch 7, lease 0.800 s")
+    assert ask("/leader", 0.012) == HealthAnswer(
+        True, "alpha is the coordinator, epoch 7, lease 0.800 s"
+    )
 
 
 @pytest.mark.parametrize(

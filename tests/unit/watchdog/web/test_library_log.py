@@ -7,7 +7,7 @@ import sys
 from aiohttp.http_exceptions import BadHttpMessage, HttpProcessingError
 
 from watchdog.web.library_log import LibraryLog
-from watchdog.web.log import Log
+from watchdog.web.log import WebLog
 
 
 def record(error: Exception | None = None) -> logging.LogRecord:
@@ -24,7 +24,7 @@ def record(error: Exception | None = None) -> logging.LogRecord:
 def lines_of(*records: logging.LogRecord) -> tuple[LibraryLog, list[str]]:
     """Return the lines that these records cause."""
     read, write = os.pipe()
-    taker = LibraryLog(Log("alpha", fd=write))
+    taker = LibraryLog(WebLog("alpha", fd=write))
     for one in records:
         taker.emit(one)
     os.close(write)

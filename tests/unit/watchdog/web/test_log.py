@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from watchdog.log.line import PIPE_LINE_MAX
-from watchdog.web.log import Log
+from watchdog.web.log import WebLog
 
 
 @pytest.fixture(name="pipe")
@@ -22,14 +22,14 @@ def fixture_pipe() -> Iterator[tuple[int, int]]:
 
 def test_a_field_cannot_replace_the_name_of_the_process(pipe: tuple[int, int]) -> None:
     """All processes begin their lines with the same fields."""
-    Log("alpha", fd=pipe[1]).info("listening", port=8780, part="node")
+    WebLog("alpha", fd=pipe[1]).info("listening", port=8780, part="node")
     line = os.read(pipe[0], PIPE_LINE_MAX).decode()
     assert line.startswith("event=listening level=info node=alpha part=web port=8780 at=")
 
 
 def test_a_json_line_is_an_object(pipe: tuple[int, int]) -> None:
     """`log_json` is for programs."""
-    Log("alpha", as_json=True, fd=pipe[1]).error("web_crashed", why="x" * 5000)
+    WebLog("alpha", as_json=True, fd=pipe[1]).error("web_crashed", why="x" * 5000)
     found = json.loads(os.read(pipe[0], PIPE_LINE_MAX))
     assert (found["event"], found["level"]) == ("web_crashed", "error")
     assert found["why"].endswith("(5000 characters)")
@@ -38,7 +38,7 @@ def test_a_json_line_is_an_object(pipe: tuple[int, int]) -> None:
 def test_a_stuck_reader_costs_lines_which_are_counted(pipe: tuple[int, int]) -> None:
     """The next line that can be written has the number of missing lines."""
     fcntl.fcntl(pipe[1], fcntl.F_SETPIPE_SZ, 4096)
-    log = Log("alpha", fd=pipe[1])
+    log = WebLog("alpha", fd=pipe[1])
     for _ in range(50):
         log.warning("port_taken", why="x" * 1000)
     assert log.dropped >= 40
@@ -52,7 +52,7 @@ def test_without_a_reader_logging_does_not_wait() -> None:
     """The pipe has no reader."""
     read, write = os.pipe()
     os.close(read)
-    log = Log("alpha", fd=write)
+    log = WebLog("alpha", fd=write)
     log.info("listening")
     os.close(write)
     assert log.dropped == 1

@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.watchdog.web import samples
 from watchdog.cli.status import exit_code
-from watchdog.web.overview import Level, Link, Overview, View, Work, overview
+from watchdog.web.overview import LinkRow, MaintenanceRow, NodeReport, Overview, Severity, overview
 from watchdog.web.status import parse
 
 NAMES = ("alpha", "beta", "gamma")
@@ -29,7 +29,7 @@ def of(name: str, body: dict[str, Any]) -> dict[str, Any]:
 def look(*bodies: dict[str, Any] | None) -> Overview:
     """The page of alpha. None: that node does not answer."""
     views = [
-        View(name, parse(body), "") if body else View(name, None, "it is silent")
+        NodeReport(name, parse(body), "") if body else NodeReport(name, None, "it is silent")
         for name, body in zip(NAMES, (*bodies, None, None), strict=False)
     ]
     return overview("alpha", views, (), "", 0)
@@ -37,7 +37,7 @@ def look(*bodies: dict[str, Any] | None) -> Overview:
 
 def titles(seen: Overview) -> list[str]:
     """The titles of the problems."""
-    return [problem.title for problem in seen.problems if problem.level >= Level.CARE]
+    return [problem.title for problem in seen.problems if problem.level >= Severity.CARE]
 
 
 def row(body: dict[str, Any], name: str, /, **changes: Any) -> dict[str, Any]:
@@ -63,7 +63,7 @@ def test_no_coordinator_is_the_first_problem() -> None:
     row(body, "gamma", reachable=False)
     seen = look(body)
     assert titles(seen) == ["No coordinator", "gamma is not reachable"]
-    assert seen.problems[0].level is Level.FAULT
+    assert seen.problems[0].level is Severity.FAULT
     assert "alpha: unhealthy: pg" in seen.problems[0].text
     assert seen.leader == ""
 
@@ -119,7 +119,7 @@ def test_a_direction_that_does_not_work_is_a_problem() -> None:
     gamma = row(of("gamma", well()), "beta", reachable=False)
     seen = look(body, beta, gamma)
     assert titles(seen) == ["beta and gamma do not hear each other"]
-    assert seen.links["alpha", "beta"] == Link(True, 0.5, 12.5)
+    assert seen.links["alpha", "beta"] == LinkRow(True, 0.5, 12.5)
 
 
 def test_without_the_others_only_the_own_directions_are_known() -> None:
@@ -172,7 +172,7 @@ def test_a_drained_node_may_be_off() -> None:
     body = row(well(planned_work=[drain]), "beta", drained=True, reachable=False, alarms=["X"])
     seen = look(body, None, row(of("gamma", body), "beta", reachable=False))
     assert titles(seen) == []
-    assert seen.works == (Work("drain", "beta", "eve", "disk", ""),)
+    assert seen.works == (MaintenanceRow("drain", "beta", "eve", "disk", ""),)
     assert seen.nodes[1].state == "Drained: not reachable"
 
 
@@ -200,4 +200,4 @@ def test_a_service_that_does_not_run_is_a_problem_unless_it_is_planned_work() ->
     assert (titles(look(body)), exit_code(body)) == (["The service app has failed on alpha"], 1)
     app["stopped"] = {"by": "ann", "reason": "upgrade"}
     assert (titles(look(body)), exit_code(body)) == ([], 0)
-    assert Work("service", "app", "ann", "upgrade", "") in look(body).works
+    assert MaintenanceRow("service", "app", "ann", "upgrade", "") in look(body).works

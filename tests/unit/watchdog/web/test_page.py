@@ -10,7 +10,7 @@ from tests.unit.watchdog.history.nodes import Cluster
 from tests.unit.watchdog.web.test_overview import NAMES, of, row, well
 from watchdog.history.causes import explain
 from watchdog.history.moves import find
-from watchdog.web.overview import Overview, View, overview
+from watchdog.web.overview import NodeReport, Overview, overview
 from watchdog.web.page import HEADERS, render
 from watchdog.web.status import parse
 
@@ -56,7 +56,11 @@ def seen_with(body: dict[str, Any], beta: dict[str, Any], name: str = "a") -> Ov
     cluster.elect("b", 6, "a", f"unhealthy: {name}")
     histories = cluster.histories()
     moves = [explain(move, histories) for move in find(histories)]
-    views = [View("alpha", parse(body)), View("beta", parse(beta)), View("gamma", None, name)]
+    views = [
+        NodeReport("alpha", parse(body)),
+        NodeReport("beta", parse(beta)),
+        NodeReport("gamma", None, name),
+    ]
     return overview("alpha", views, moves, name, cluster.clock.ms)
 
 

@@ -2,24 +2,31 @@
 
 import pytest
 
-from watchdog.web.visitors import PER_SOURCE_MAX, QUIET_S, TOTAL_MAX, Visitor, Visitors, source_of
+from watchdog.web.visitors import (
+    PER_SOURCE_MAX,
+    QUIET_S,
+    TOTAL_MAX,
+    ClientConnection,
+    ConnectionLimiter,
+    source_of,
+)
 
 
 class Crowd:
     """Connections, and a list of those that were closed."""
 
     def __init__(self) -> None:
-        self.visitors = Visitors()
-        self.ended: list[Visitor] = []
+        self.visitors = ConnectionLimiter()
+        self.ended: list[ClientConnection] = []
 
-    def enter(self, address: str, now_s: float = 0.0) -> Visitor | None:
+    def enter(self, address: str, now_s: float = 0.0) -> ClientConnection | None:
         """Add a connection that records its end."""
         visitor = self.visitors.enter(address, now_s)
         if visitor is not None:
             visitor.end = lambda: self.ended.append(visitor)
         return visitor
 
-    def must_enter(self, address: str, now_s: float = 0.0) -> Visitor:
+    def must_enter(self, address: str, now_s: float = 0.0) -> ClientConnection:
         """Add a connection that must be accepted."""
         visitor = self.enter(address, now_s)
         assert visitor is not None

@@ -3,7 +3,7 @@
 import pytest
 
 from watchdog.wire.errors import ProtocolError
-from watchdog.wire.frames import FRAME_SIZE_MAX, Splitter, pack
+from watchdog.wire.frames import FRAME_SIZE_MAX, FrameSplitter, pack
 
 PAYLOADS = [b"a", b"bc" * 40, b"\0" * 5, b"x" * FRAME_SIZE_MAX, b"last"]
 
@@ -24,7 +24,7 @@ def test_a_payload_that_no_peer_would_take_is_not_packed(size: int) -> None:
 def test_payloads_survive_every_cut(cut: int) -> None:
     """TCP keeps only the order of the bytes."""
     stream = b"".join(pack(payload) for payload in PAYLOADS)
-    splitter = Splitter("beta")
+    splitter = FrameSplitter("beta")
     out = []
     for start in range(0, len(stream), cut):
         out += splitter.feed(stream[start : start + cut])
@@ -34,12 +34,12 @@ def test_payloads_survive_every_cut(cut: int) -> None:
 
 def test_nothing_in_gives_nothing_out() -> None:
     """An empty read does not end a frame."""
-    assert Splitter("beta").feed(b"") == []
+    assert FrameSplitter("beta").feed(b"") == []
 
 
 def test_an_unfinished_frame_shows_as_pending() -> None:
     """The shell closes a connection if a frame stays unfinished for too long."""
-    splitter = Splitter("beta")
+    splitter = FrameSplitter("beta")
     splitter.feed(pack(b"abcdef")[:7])
     assert splitter.pending == 7
     assert splitter.feed(b"def" + b"\0") == [b"abcdef"]
@@ -49,7 +49,7 @@ def test_an_unfinished_frame_shows_as_pending() -> None:
 @pytest.mark.parametrize("length", [0, FRAME_SIZE_MAX + 1, 2**31, 2**32 - 1])
 def test_an_impossible_length_is_refused_before_its_frame_is_kept(length: int) -> None:
     """Four bytes of a peer must not reserve 4 GiB."""
-    splitter = Splitter("beta")
+    splitter = FrameSplitter("beta")
     with pytest.raises(ProtocolError, match=f"beta: frame of {length} bytes") as caught:
         splitter.feed(length.to_bytes(4, "big") + b"x" * 100)
     assert caught.value.peer == "beta"
@@ -58,7 +58,7 @@ def test_an_impossible_length_is_refused_before_its_frame_is_kept(length: int) -
 
 def test_after_an_impossible_length_nothing_is_read_any_more() -> None:
     """The start of the next frame is unknown, so the rest could only be garbage."""
-    splitter = Splitter("beta")
+    splitter = FrameSplitter("beta")
     with pytest.raises(ProtocolError):
         splitter.feed(bytes(4))
     with pytest.raises(ProtocolError, match="frame of 0 bytes"):
@@ -68,7 +68,7 @@ def test_after_an_impossible_length_nothing_is_read_any_more() -> None:
 
 def test_a_splitter_never_keeps_more_than_one_unfinished_frame() -> None:
     """So a slow or hostile sender does no harm."""
-    splitter = Splitter("beta")
+    splitter = FrameSplitter("beta")
     frame = pack(b"x" * FRAME_SIZE_MAX)
     for _ in range(20):
         assert len(splitter.feed(frame[:-1])) <= 1

@@ -6,15 +6,15 @@ import msgpack
 import pytest
 
 from tests.wire.samples import CLUSTER_ID
-from watchdog.core.rotation import RETIRED_MAX, Key, Ring
+from watchdog.core.rotation import RETIRED_MAX, Key, KeyRing
 from watchdog.wire import keyring
 from watchdog.wire.keyring import KeyringError, RetiredKeyError, key_of, unpack_ring
 
 A, B, C, D, OTHER = (key_of(bytes([letter]) * 32, CLUSTER_ID) for letter in b"abcde")
-RING = Ring(C, new=D, retired=(A, B))
+RING = KeyRing(C, new=D, retired=(A, B))
 
 
-def packed(ring: Ring = RING, configured: Key = B) -> bytes:
+def packed(ring: KeyRing = RING, configured: Key = B) -> bytes:
     """The file of a daemon that was started with `configured`."""
     return keyring.pack_ring(ring, configured, CLUSTER_ID, bytes(range(keyring.RANDOM_SIZE)))
 
@@ -35,7 +35,7 @@ def test_the_file_shows_no_key() -> None:
 def test_the_configured_key_opens_the_file_after_any_number_of_rotations() -> None:
     """Also when the list of retired keys has forgotten it."""
     later = [key_of(bytes([n]) * (32 if n else 4096), CLUSTER_ID) for n in range(RETIRED_MAX)]
-    ring = Ring(C, old=B, retired=tuple(later))
+    ring = KeyRing(C, old=B, retired=tuple(later))
     assert unpack_ring(packed(ring, A)[: keyring.SIZE_MAX], A, CLUSTER_ID) == ring
 
 

@@ -9,7 +9,7 @@ import pytest
 from tests.wire.samples import DIGEST, RECORD, RECORD_WITH_LIST, SEATS
 from watchdog import slots
 from watchdog.core.effects import BLOCKED, HardState
-from watchdog.core.membership import SEATS_MAX, Membership, Seat, votes_of
+from watchdog.core.membership import SEATS_MAX, MemberEntry, Membership, votes_of
 from watchdog.wire.record import RecordError, pack_record, unpack_record
 
 
@@ -50,7 +50,7 @@ def test_every_field_of_the_state_is_in_the_record() -> None:
 def test_the_longest_joint_list_fits_a_slot() -> None:
     """A record that does not fit would end every node process that gets the list."""
     record, address = wide(SEATS_MAX, 63), ":".join(["fd00"] * 8)
-    seats = tuple(Seat(name, address, 65_535, 65_535) for name, _ in record.members)
+    seats = tuple(MemberEntry(name, address, 65_535, 65_535) for name, _ in record.members)
     joint = Membership(2**61, 2**61, 2**61, seats, seats)
     packed = pack_record(replace(record, members=votes_of(seats), membership=joint))
     assert len(slots.encode(1, packed, DIGEST, seats[0].name)) == slots.SLOT_SIZE

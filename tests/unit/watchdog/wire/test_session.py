@@ -12,16 +12,16 @@ from watchdog.wire.session import (
     OVERHEAD,
     PAYLOAD_SIZE_MAX,
     SIZE_MAX,
-    Opened,
-    Session,
+    DatagramSession,
+    OpenedDatagram,
     is_round,
     read_head,
 )
 from watchdog.wire.ways import TWO_WAYS
 
 PAYLOAD = b"grant"
-ALPHA = Session(AUTHKEY, CLUSTER_ID, INC, OTHER_INC)
-BETA = Session(AUTHKEY, CLUSTER_ID, OTHER_INC, INC)
+ALPHA = DatagramSession(AUTHKEY, CLUSTER_ID, INC, OTHER_INC)
+BETA = DatagramSession(AUTHKEY, CLUSTER_ID, OTHER_INC, INC)
 THIRD_INC = bytes(range(32, 48))
 FROZEN = (
     "8100bbbce8d1f639caa50000000000000007cb0067f4795a7704f91ad0e3aba1ab9ec8171004ae51af95a51f2cdd7c"
@@ -38,7 +38,7 @@ def test_a_round_opens_to_its_message() -> None:
     datagram = sealed()
     head = read_head(datagram)
     assert head == (BETA.tag, 7)
-    assert BETA.open(datagram, head.number) == Opened(3, PAYLOAD)
+    assert BETA.open(datagram, head.number) == OpenedDatagram(3, PAYLOAD)
 
 
 def test_both_directions_have_keys_and_tags_of_their_own() -> None:
@@ -52,15 +52,15 @@ def test_both_directions_have_keys_and_tags_of_their_own() -> None:
 @pytest.mark.parametrize(
     "other",
     [
-        Session(AUTHKEY, CLUSTER_ID, THIRD_INC, INC),
-        Session(AUTHKEY, CLUSTER_ID, OTHER_INC, THIRD_INC),
-        Session(AUTHKEY, bytes(32), OTHER_INC, INC),
-        Session(bytes(32), CLUSTER_ID, OTHER_INC, INC),
-        Session(AUTHKEY, CLUSTER_ID, OTHER_INC, INC, key_id=1),
+        DatagramSession(AUTHKEY, CLUSTER_ID, THIRD_INC, INC),
+        DatagramSession(AUTHKEY, CLUSTER_ID, OTHER_INC, THIRD_INC),
+        DatagramSession(AUTHKEY, bytes(32), OTHER_INC, INC),
+        DatagramSession(bytes(32), CLUSTER_ID, OTHER_INC, INC),
+        DatagramSession(AUTHKEY, CLUSTER_ID, OTHER_INC, INC, key_id=1),
     ],
     ids=["our incarnation", "theirs", "cluster", "secret", "key id"],
 )
-def test_another_process_cluster_or_key_opens_nothing(other: Session) -> None:
+def test_another_process_cluster_or_key_opens_nothing(other: DatagramSession) -> None:
     """Not even the tag is known there."""
     assert other.tag != BETA.tag
     with pytest.raises(ProtocolError, match="sealed with another key"):

@@ -7,7 +7,14 @@ import pytest
 from tests.wire.samples import FULL
 from watchdog.core.messages import Beacon, Grant, Hello, Message, Nack, Release, Vote
 from watchdog.instant import MS, SECOND
-from watchdog.wire.ways import BLOCKED_NS, SEEN_MAX, TRIED_NS, TWO_WAYS, Way, Ways
+from watchdog.wire.ways import (
+    BLOCKED_NS,
+    SEEN_MAX,
+    TRIED_NS,
+    TWO_WAYS,
+    Transport,
+    TransportSelector,
+)
 
 REACH_NS = 700 * MS
 BEACON_NS = 200 * MS
@@ -45,8 +52,8 @@ BY_TCP_ONLY = {
 class Pair:
     """A leader and a voter, and what the network does to datagrams in each direction."""
 
-    leader: Ways
-    voter: Ways
+    leader: TransportSelector
+    voter: TransportSelector
     now_ns: int = 50 * SECOND
     passes_out: bool = True
     passes_back: bool = True
@@ -62,7 +69,7 @@ class Pair:
             self.carry(self.voter, self.leader, passes=self.passes_back)
         return asked, answered
 
-    def carry(self, source: Ways, sink: Ways, *, passes: bool) -> None:
+    def carry(self, source: TransportSelector, sink: TransportSelector, *, passes: bool) -> None:
         """Send one datagram."""
         number, acknowledged = source.next_datagram(self.now_ns)
         if passes and sink.is_new(number):
@@ -76,7 +83,7 @@ class Pair:
 @pytest.fixture
 def pair() -> Pair:
     """Two processes that have just connected."""
-    return Pair(Ways(REACH_NS), Ways(REACH_NS))
+    return Pair(TransportSelector(REACH_NS), TransportSelector(REACH_NS))
 
 
 # --- the ways
@@ -86,7 +93,7 @@ def pair() -> Pair:
 def test_every_kind_has_its_ways(message: Message) -> None:
     """At first, decisions go both ways, and messages that introduce or restore a node by TCP."""
     expected = TCP if type(message).__name__ in BY_TCP_ONLY else BOTH
-    assert Ways(REACH_NS).choose(message, SECOND) == expected
+    assert TransportSelector(REACH_NS).choose(message, SECOND) == expected
     assert (type(message) in TWO_WAYS) is (expected == BOTH)
 
 
@@ -135,7 +142,7 @@ def test_udp_must_be_proven_again_after_a_silence(pair: Pair) -> None:
 
 def test_an_acknowledgement_of_what_was_never_sent_proves_nothing() -> None:
     """A bug of a peer must not prevent the use of TCP."""
-    ways = Ways(REACH_NS)
+    ways = TransportSelector(REACH_NS)
     number, _ = ways.next_datagram(SECOND)
     ways.arrived(1, number + 1, SECOND)
     assert not ways.works(SECOND)
@@ -145,7 +152,7 @@ def test_an_acknowledgement_of_what_was_never_sent_proves_nothing() -> None:
 
 def test_an_older_acknowledgement_proves_nothing() -> None:
     """Datagrams may change places. Only the newest one counts, when it is acknowledged."""
-    ways = Ways(REACH_NS)
+    ways = TransportSelector(REACH_NS)
     ways.next_datagram(SECOND)
     ways.next_datagram(SECOND)
     ways.arrived(1, 1, SECOND)
@@ -157,11 +164,11 @@ def test_an_older_acknowledgement_proves_nothing() -> None:
 
 def test_numbers_go_on_for_a_new_process_of_the_peer() -> None:
     """The number is the nonce, and must never be used twice."""
-    first = Ways(REACH_NS)
+    first = TransportSelector(REACH_NS)
     used = {first.next_datagram(SECOND)[0] for _ in range(5)}
-    second = Ways(REACH_NS, first.sent)
+    second = TransportSelector(REACH_NS, first.sent)
     assert used.isdisjoint(second.next_datagram(SECOND)[0] for _ in range(5))
-    assert not Ways(REACH_NS, first.sent).works(SECOND)
+    assert not TransportSelector(REACH_NS, first.sent).works(SECOND)
 
 
 def test_a_replayed_number_is_not_new(pair: Pair) -> None:
@@ -175,11 +182,11 @@ def test_a_replayed_number_is_not_new(pair: Pair) -> None:
 # --- the copies
 
 
-@pytest.mark.parametrize("first", list(Way))
-def test_the_first_copy_counts_whichever_way_it_came(first: Way) -> None:
+@pytest.mark.parametrize("first", list(Transport))
+def test_the_first_copy_counts_whichever_way_it_came(first: Transport) -> None:
     """The other copy is dropped, once."""
-    ways = Ways(REACH_NS)
-    other = Way.TCP if first is Way.UDP else Way.UDP
+    ways = TransportSelector(REACH_NS)
+    other = Transport.TCP if first is Transport.UDP else Transport.UDP
     assert ways.heard(BEACON, 1, first)
     assert not ways.heard(BEACON, 1, other)
     assert ways.last_round is first
@@ -188,36 +195,38 @@ def test_the_first_copy_counts_whichever_way_it_came(first: Way) -> None:
 
 def test_a_message_that_is_sent_again_is_no_copy() -> None:
     """Each of three RELEASEs has two copies. Three messages are delivered."""
-    sender, receiver = Ways(REACH_NS), Ways(REACH_NS)
+    sender, receiver = TransportSelector(REACH_NS), TransportSelector(REACH_NS)
     release = sample(Release)
     handed_on = 0
     for _ in range(3):
         seq = sender.next_seq()
-        handed_on += receiver.heard(release, seq, Way.UDP) + receiver.heard(release, seq, Way.TCP)
+        handed_on += receiver.heard(release, seq, Transport.UDP) + receiver.heard(
+            release, seq, Transport.TCP
+        )
     assert handed_on == 3
 
 
 def test_messages_of_a_sender_that_counts_anew_are_accepted() -> None:
     """An older version starts at 0 with every connection, and sends no datagrams."""
-    ways = Ways(REACH_NS)
-    assert all(ways.heard(BEACON, seq, Way.TCP) for seq in [*range(40), *range(40)])
+    ways = TransportSelector(REACH_NS)
+    assert all(ways.heard(BEACON, seq, Transport.TCP) for seq in [*range(40), *range(40)])
 
 
 def test_a_message_that_goes_one_way_is_never_a_copy() -> None:
     """A HELLO has no second copy, whatever its number."""
-    ways = Ways(REACH_NS)
-    assert ways.heard(BEACON, 1, Way.UDP)
-    assert ways.heard(sample(Hello), 1, Way.TCP)
+    ways = TransportSelector(REACH_NS)
+    assert ways.heard(BEACON, 1, Transport.UDP)
+    assert ways.heard(sample(Hello), 1, Transport.TCP)
 
 
 def test_the_memory_of_copies_is_bounded() -> None:
     """A copy that is later than all remembered messages is delivered."""
-    ways = Ways(REACH_NS)
+    ways = TransportSelector(REACH_NS)
     for seq in range(10 * SEEN_MAX):
-        assert ways.heard(BEACON, seq, Way.UDP)
+        assert ways.heard(BEACON, seq, Transport.UDP)
     newest = 10 * SEEN_MAX - 1
-    assert not ways.heard(BEACON, newest, Way.TCP)
-    assert ways.heard(BEACON, 0, Way.TCP)
+    assert not ways.heard(BEACON, newest, Transport.TCP)
+    assert ways.heard(BEACON, 0, Transport.TCP)
 
 
 # --- for `status` and alarms

@@ -4,12 +4,12 @@ import itertools
 
 import pytest
 
-from watchdog.wire.window import SIZE, Window
+from watchdog.wire.window import SIZE, ReplayWindow
 
 
 def taken(numbers: tuple[int, ...], size: int) -> list[int]:
     """The numbers that a window of this size accepts."""
-    window, passed = Window(size), []
+    window, passed = ReplayWindow(size), []
     for number in numbers:
         if window.is_new(number):
             window.add(number)
@@ -38,13 +38,13 @@ def test_every_order_of_a_few_numbers_gives_the_expected_result(size: int) -> No
 
 def test_zero_is_never_new() -> None:
     """The first number of a sender is 1."""
-    assert not Window().is_new(0)
-    assert Window().newest == 0
+    assert not ReplayWindow().is_new(0)
+    assert ReplayWindow().newest == 0
 
 
 def test_is_new_changes_nothing() -> None:
     """A forged header must not use up a number."""
-    window = Window()
+    window = ReplayWindow()
     assert all(window.is_new(9) for _ in range(3))
     window.add(9)
     assert not window.is_new(9)
@@ -53,7 +53,7 @@ def test_is_new_changes_nothing() -> None:
 
 def test_late_numbers_pass_within_the_window_only() -> None:
     """Older ones count as seen."""
-    window = Window()
+    window = ReplayWindow()
     window.add(1000)
     assert window.is_new(1000 - SIZE + 1)
     assert not window.is_new(1000 - SIZE)
@@ -61,7 +61,7 @@ def test_late_numbers_pass_within_the_window_only() -> None:
 
 def test_a_jump_to_the_end_costs_no_memory() -> None:
     """Numbers have 64 bits, and no machine could shift by that many."""
-    window = Window()
+    window = ReplayWindow()
     window.add(1)
     window.add(2**64 - 1)
     assert window.newest == 2**64 - 1

@@ -7,7 +7,7 @@ from tests.wire.samples import DRAIN
 from watchdog import slots
 from watchdog.core.planned_work import WORK_MAX
 from watchdog.wire.fields import read_work
-from watchdog.wire.work import WorkError, pack_work, unpack_work
+from watchdog.wire.work import MaintenanceRecordError, pack_work, unpack_work
 
 NOW_MS = 1_770_000_000_000
 
@@ -59,5 +59,5 @@ def test_texts_that_are_too_long_for_hello_are_refused() -> None:
 )
 def test_anything_else_is_refused(packed: bytes) -> None:
     """With one kind of error."""
-    with pytest.raises(WorkError):
+    with pytest.raises(MaintenanceRecordError):
         unpack_work(packed, NOW_MS)

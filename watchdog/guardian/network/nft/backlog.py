@@ -1,4 +1,4 @@
-"""Backlog: the jobs that wait for the gate's thread, the urgent ones first.
+"""The jobs that wait for the gate's thread, the urgent ones first.
 
 The order is: end, close, arm, tickets, change, check. A newer arming replaces a waiting one.
 Closing refuses all armings and tickets that wait, so none of them can open the gate again
@@ -9,34 +9,34 @@ from collections import deque
 from typing import Final, NamedTuple
 
 from watchdog.guardian.rules import actions as act
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 TICKETS_MAX: Final = 64
 REFUSED_MAX: Final = 1024
 
 
-class End(NamedTuple):
+class DeleteTables(NamedTuple):
     """Delete the tables, and end the thread."""
 
 
-class Change(NamedTuple):
+class UpdateTables(NamedTuple):
     """Give the tables the rules for these VIPs."""
 
-    vips: tuple[Vip, ...]
+    vips: tuple[VipPlan, ...]
 
 
-Job = act.OpenTicket | act.ArmGate | act.CloseGate | act.CheckMachine | Change | End
+Job = act.OpenTicket | act.ArmGate | act.CloseGate | act.CheckMachine | UpdateTables | DeleteTables
 Refused = tuple[act.OpenTicket | act.ArmGate, str]
 
 
-class Backlog:
+class GateJobQueue:
     """`refused`: jobs that will not be done, with the reason, oldest first."""
 
     def __init__(self) -> None:
         self.refused: deque[Refused] = deque(maxlen=REFUSED_MAX)
         self._arm: act.ArmGate | None = None
         self._tickets: deque[act.OpenTicket] = deque()
-        self._change: Change | None = None
+        self._change: UpdateTables | None = None
         self._closes = False
         self._checks = False
         self._ends = False
@@ -57,16 +57,16 @@ class Backlog:
                 self._drop("the gate was closed meanwhile")
             case act.CheckMachine():
                 self._checks = True
-            case Change():
+            case UpdateTables():
                 self._change = job
-            case End():
+            case DeleteTables():
                 self._ends = True
                 self._drop("the guardian ends")
 
     def take(self) -> Job | None:
         """The next job; None if there is none."""
         if self._ends:
-            return End()
+            return DeleteTables()
         if self._closes:
             self._closes = False
             return act.CloseGate()

@@ -44,7 +44,7 @@ _GENERIC: Final = struct.Struct(">BBH")
 _MESSAGES_MAX: Final = 4096
 
 
-class Request(NamedTuple):
+class NftRequest(NamedTuple):
     """One message: its kind (`NEWTABLE`...), flags, family of the table, and attributes."""
 
     kind: int
@@ -59,7 +59,7 @@ class Request(NamedTuple):
         return netlink.request(kind, self.flags | more_flags, seq, body)
 
 
-class Answer(NamedTuple):
+class NftReply(NamedTuple):
     """One message from the kernel: kind, family and attributes."""
 
     kind: int
@@ -67,7 +67,7 @@ class Answer(NamedTuple):
     attributes: bytes
 
 
-def batch(requests: Sequence[Request]) -> bytes:
+def batch(requests: Sequence[NftRequest]) -> bytes:
     """Bytes of one transaction. Its messages are numbered from 1."""
     assert 0 < len(requests) < _MESSAGES_MAX, "an empty or endless transaction"
     last = len(requests)
@@ -104,12 +104,12 @@ def outcome(data: bytes) -> list[tuple[int, int]]:
     return found
 
 
-def answers(data: bytes, seq: int) -> tuple[list[Answer], bool]:
+def answers(data: bytes, seq: int) -> tuple[list[NftReply], bool]:
     """Read the answers to question `seq`. True: no more will come.
 
     Raises OSError with the kernel's errno, and ValueError if it is no such answer.
     """
-    found: list[Answer] = []
+    found: list[NftReply] = []
     for message in _split(data):
         if message.seq != seq:
             raise ValueError(f"nf_tables: an answer to {message.seq}, asked was {seq}")
@@ -129,14 +129,14 @@ def was_torn(data: bytes) -> bool:
     return any(message.flags & netlink.NLM_F_DUMP_INTR for message in _split(data))
 
 
-def _answer(message: netlink.Message) -> Answer:
+def _answer(message: netlink.NetlinkMessage) -> NftReply:
     if message.kind >> 8 != SUBSYSTEM or len(message.body) < _GENERIC.size:
         raise ValueError(f"nf_tables: message {message.kind:#x} of {len(message.body)} bytes")
     family = message.body[0]
-    return Answer(message.kind & 0xFF, family, message.body[_GENERIC.size :])
+    return NftReply(message.kind & 0xFF, family, message.body[_GENERIC.size :])
 
 
-def _split(data: bytes) -> list[netlink.Message]:
+def _split(data: bytes) -> list[netlink.NetlinkMessage]:
     try:
         found = list(netlink.messages(data))
     except OSError as error:

@@ -1,4 +1,4 @@
-"""Kernel: a socket to nf_tables, for transactions and questions.
+"""A socket to nf_tables, for transactions and questions.
 
 The kernel does everything within `send`, and has answered when `send` returns. So a call waits only
 for the kernel's own lock. After an answer that cannot be read, the socket is closed, so that later
@@ -12,7 +12,7 @@ from typing import Final
 
 from watchdog import netlink
 from watchdog.guardian.network.nft import batch
-from watchdog.guardian.network.nft.batch import Answer, Request
+from watchdog.guardian.network.nft.batch import NftReply, NftRequest
 
 NETLINK_NETFILTER: Final = 12
 SOL_NETLINK: Final = 270
@@ -23,7 +23,7 @@ ANSWERS_MAX: Final = 4096
 DUMPS_MAX: Final = 8
 
 
-class RefusedError(OSError):
+class NftRefusedError(OSError):
     """The kernel has refused a transaction. `faults`: (number of the message, errno)."""
 
     def __init__(self, faults: list[tuple[int, int]]) -> None:
@@ -32,7 +32,7 @@ class RefusedError(OSError):
         self.faults = faults
 
 
-class Kernel:
+class NftSocket:
     """The socket is opened at the first use."""
 
     def __init__(self) -> None:
@@ -48,16 +48,16 @@ class Kernel:
             raise OSError(errno.EBADMSG, str(error)) from None
         faults = [(seq, code) for seq, code in outcomes if code]
         if faults:
-            raise RefusedError(faults)
+            raise NftRefusedError(faults)
         if outcomes != [(size, 0)]:
             self.close()
             raise OSError(errno.EBADMSG, f"nf_tables: {len(outcomes)} acknowledgements, not one")
 
-    def do(self, requests: list[Request]) -> None:
+    def do(self, requests: list[NftRequest]) -> None:
         """Send a transaction. Raises as `transact`."""
         self.transact(batch.batch(requests), len(requests))
 
-    def ask(self, request: Request) -> list[Answer]:
+    def ask(self, request: NftRequest) -> list[NftReply]:
         """The answer to a question, or the list that it asks for. Raises OSError."""
         for _ in range(DUMPS_MAX):
             try:
@@ -86,12 +86,12 @@ class Kernel:
                 return found
         raise ValueError("nf_tables: no end of outcomes")
 
-    def _ask(self, request: Request) -> list[Answer] | None:
+    def _ask(self, request: NftRequest) -> list[NftReply] | None:
         link = self._open()
         self._seq += 1
         is_list = request.flags & netlink.NLM_F_DUMP == netlink.NLM_F_DUMP
         link.send(request.pack(self._seq, 0 if is_list else netlink.NLM_F_ACK))
-        found: list[Answer] = []
+        found: list[NftReply] = []
         is_torn = False
         for _ in range(ANSWERS_MAX):
             data = link.recv(RECEIVE_SIZE, socket.MSG_DONTWAIT)

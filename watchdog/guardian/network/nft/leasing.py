@@ -16,7 +16,7 @@ from watchdog.guardian.network.nft.batch import (
     INET,
     NEWSETELEM,
     NLM_F_CREATE,
-    Request,
+    NftRequest,
     batch,
 )
 from watchdog.guardian.network.nft.expressions import ELEMENT, ZERO, value
@@ -36,17 +36,17 @@ _AHEAD_TIME: Final = int.from_bytes(bytes.fromhex("6bd44d3e2f107a98"), "big")
 _WORDS: Final = 0xFFFFFFFF
 
 
-class Places(NamedTuple):
+class BatchOffsets(NamedTuple):
     """Offsets of a ticket's key and of its timeout in a batch."""
 
     tickets: list[int]
     timeouts: list[int]
 
 
-class Template:
+class BatchTemplate:
     """A batch with places for the key of a ticket and for timeouts."""
 
-    def __init__(self, requests: Sequence[Request]) -> None:
+    def __init__(self, requests: Sequence[NftRequest]) -> None:
         self.size = len(requests)
         self.data = bytearray(batch(requests))
         self._own = _places(self.data, _MARK, _MARK_TIME)
@@ -61,7 +61,7 @@ class Template:
             self._put(self._ahead, ticket_key(no, ahead), ahead_ms)
         return self.data
 
-    def _put(self, places: Places, key: bytes, timeout_ms: int) -> None:
+    def _put(self, places: BatchOffsets, key: bytes, timeout_ms: int) -> None:
         assert TIMEOUT_MIN_MS <= timeout_ms <= TIMEOUT_MAX_MS, f"a timeout of {timeout_ms} ms"
         for at in places.tickets:
             self.data[at : at + len(key)] = key
@@ -74,15 +74,15 @@ def ticket_key(no: int, round_no: int) -> bytes:
     return TICKET.pack(no & _WORDS, round_no & _WORDS)
 
 
-def opening(table: str) -> list[Request]:
+def opening(table: str) -> list[NftRequest]:
     """Add the ticket of a round. An existing one is replaced."""
     ticket = elements(table, TICKETS, element(_MARK, _MARK_TIME))
-    put = Request(NEWSETELEM, NLM_F_CREATE, INET, ticket)
-    old = Request(DELSETELEM, 0, INET, elements(table, TICKETS, element(_MARK)))
+    put = NftRequest(NEWSETELEM, NLM_F_CREATE, INET, ticket)
+    old = NftRequest(DELSETELEM, 0, INET, elements(table, TICKETS, element(_MARK)))
     return [put, old, put]
 
 
-def arming(table: str, families: Sequence[int], *, is_ahead: bool = False) -> list[Request]:
+def arming(table: str, families: Sequence[int], *, is_ahead: bool = False) -> list[NftRequest]:
     """Add the lease to all tables, and delete the ticket of its round in the last message.
 
     `is_ahead`: the ticket of a later round is added as well; an existing one stays.
@@ -90,24 +90,24 @@ def arming(table: str, families: Sequence[int], *, is_ahead: bool = False) -> li
     requests = []
     if is_ahead:
         ticket = elements(table, TICKETS, element(_AHEAD, _AHEAD_TIME))
-        requests.append(Request(NEWSETELEM, NLM_F_CREATE, INET, ticket))
+        requests.append(NftRequest(NEWSETELEM, NLM_F_CREATE, INET, ticket))
     for family in families:
         lease = elements(table, LEASE, element(ZERO, _MARK_TIME))
-        put = Request(NEWSETELEM, NLM_F_CREATE, family, lease)
-        old = Request(DELSETELEM, 0, family, elements(table, LEASE, element(ZERO)))
+        put = NftRequest(NEWSETELEM, NLM_F_CREATE, family, lease)
+        old = NftRequest(DELSETELEM, 0, family, elements(table, LEASE, element(ZERO)))
         requests += [put, old, put]
-    return [*requests, Request(DELSETELEM, 0, INET, elements(table, TICKETS, element(_MARK)))]
+    return [*requests, NftRequest(DELSETELEM, 0, INET, elements(table, TICKETS, element(_MARK)))]
 
 
-def closing(table: str, families: Sequence[int]) -> list[Request]:
+def closing(table: str, families: Sequence[int]) -> list[NftRequest]:
     """Delete the lease and all tickets, if there are any."""
-    requests = [Request(DELSETELEM, 0, family, elements(table, LEASE)) for family in families]
-    return [*requests, Request(DELSETELEM, 0, INET, elements(table, TICKETS))]
+    requests = [NftRequest(DELSETELEM, 0, family, elements(table, LEASE)) for family in families]
+    return [*requests, NftRequest(DELSETELEM, 0, INET, elements(table, TICKETS))]
 
 
-def question(table: str, family: int) -> Request:
+def question(table: str, family: int) -> NftRequest:
     """Ask for the lease in the kernel."""
-    return Request(GETSETELEM, 0, family, elements(table, LEASE, element(ZERO)))
+    return NftRequest(GETSETELEM, 0, family, elements(table, LEASE, element(ZERO)))
 
 
 def elements(table: str, name: str, *found: bytes) -> bytes:
@@ -121,8 +121,8 @@ def element(key: bytes, timeout_ms: int = 0) -> bytes:
     return nest(ELEMENT, timeout, nest(1, value(key)))
 
 
-def _places(data: bytearray, key: bytes, timeout: int) -> Places:
-    return Places(_find(data, key), _find(data, timeout.to_bytes(8, "big")))
+def _places(data: bytearray, key: bytes, timeout: int) -> BatchOffsets:
+    return BatchOffsets(_find(data, key), _find(data, timeout.to_bytes(8, "big")))
 
 
 def _find(data: bytearray, mark: bytes) -> list[int]:

@@ -23,12 +23,12 @@ from watchdog.guardian.network.nft.batch import (
     NEWRULE,
     NEWSET,
     NEWTABLE,
-    Answer,
-    Request,
+    NftReply,
+    NftRequest,
 )
 from watchdog.guardian.network.nft.ruleset import LEASE, TICKETS, chains
 
-GENERATION: Final = Request(GETGEN, 0, 0, b"")
+GENERATION: Final = NftRequest(GETGEN, 0, 0, b"")
 
 
 class _Shape(NamedTuple):
@@ -48,33 +48,33 @@ _SHAPES: Final = {
 _TABLE: Final = 1
 
 
-class Thing(NamedTuple):
+class NftObject(NamedTuple):
     """One table, chain, set or rule: a text for messages, and the values that identify it."""
 
     text: str
     known_by: tuple[bytes, ...]
 
 
-def questions(table: str, families: Sequence[int], interfaces: Sequence[str]) -> list[Request]:
+def questions(table: str, families: Sequence[int], interfaces: Sequence[str]) -> list[NftRequest]:
     """The questions that list all objects of our tables."""
     found = []
     of_table = attribute.text(_TABLE, table)
     for family in families:
         sets = (LEASE, TICKETS) if family == INET else (LEASE,)
         names = () if family == NETDEV and not interfaces else chains(family)
-        found += [Request(GETCHAIN, 0, family, of_table + attribute.text(3, n)) for n in names]
-        found += [Request(GETSET, 0, family, of_table + attribute.text(2, n)) for n in sets]
-        found.append(Request(GETRULE, netlink.NLM_F_DUMP, family, of_table))
+        found += [NftRequest(GETCHAIN, 0, family, of_table + attribute.text(3, n)) for n in names]
+        found += [NftRequest(GETSET, 0, family, of_table + attribute.text(2, n)) for n in sets]
+        found.append(NftRequest(GETRULE, netlink.NLM_F_DUMP, family, of_table))
         found.append(table_question(table, family))  # last, to see additions
     return found
 
 
-def table_question(table: str, family: int) -> Request:
+def table_question(table: str, family: int) -> NftRequest:
     """Ask for one table."""
-    return Request(GETTABLE, 0, family, attribute.text(_TABLE, table))
+    return NftRequest(GETTABLE, 0, family, attribute.text(_TABLE, table))
 
 
-def things(answers: Sequence[Answer], table: str) -> list[Thing]:
+def things(answers: Sequence[NftReply], table: str) -> list[NftObject]:
     """The objects of our table in these answers. Raises ValueError."""
     found = []
     for answer in answers:
@@ -86,11 +86,11 @@ def things(answers: Sequence[Answer], table: str) -> list[Thing]:
             continue
         handle = attribute.only(attributes, shape.handle)
         other = tuple(attribute.only(attributes, kind) for kind in shape.other)
-        found.append(Thing(_text(answer.kind, answer.family, attributes), (handle, *other)))
+        found.append(NftObject(_text(answer.kind, answer.family, attributes), (handle, *other)))
     return found
 
 
-def generation(answers: Sequence[Answer]) -> int:
+def generation(answers: Sequence[NftReply]) -> int:
     """Number of the present generation of the rules. Raises ValueError."""
     for answer in answers:
         if answer.kind == NEWGEN:
@@ -98,7 +98,7 @@ def generation(answers: Sequence[Answer]) -> int:
     raise ValueError("nf_tables: no generation")
 
 
-def difference(made: Sequence[Thing], found: Sequence[Thing]) -> str:
+def difference(made: Sequence[NftObject], found: Sequence[NftObject]) -> str:
     """How the tables differ from what was created, as text."""
     if not found:
         return "all its tables are gone"
@@ -108,7 +108,7 @@ def difference(made: Sequence[Thing], found: Sequence[Thing]) -> str:
     return "something was added to its tables"
 
 
-def describe(request: Request) -> str:
+def describe(request: NftRequest) -> str:
     """What a request was about, for an error message."""
     if request.kind not in _SHAPES:
         return f"{FAMILIES[request.family]}, request {request.kind}"

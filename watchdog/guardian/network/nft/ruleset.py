@@ -27,9 +27,9 @@ from watchdog.guardian.network.nft.batch import (
     NEWTABLE,
     NLM_F_APPEND,
     NLM_F_CREATE,
-    Request,
+    NftRequest,
 )
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
 LEASE: Final = "lease"
 TICKETS: Final = "tickets"
@@ -65,11 +65,11 @@ _CHAINS: Final = {
 }
 
 
-class Setup(NamedTuple):
+class GateSetup(NamedTuple):
     """What the tables are made for. Interfaces that do not exist yet get no chain."""
 
     table: str
-    vips: tuple[Vip, ...]
+    vips: tuple[VipPlan, ...]
     interfaces: tuple[str, ...]
 
     @property
@@ -89,12 +89,12 @@ def table_name(tag: str) -> str:
     return f"quorumdog_{tag}"
 
 
-def removal(table: str, families: Iterable[int]) -> list[Request]:
+def removal(table: str, families: Iterable[int]) -> list[NftRequest]:
     """Delete tables that exist."""
-    return [Request(DELTABLE, 0, family, text(1, table)) for family in families]
+    return [NftRequest(DELTABLE, 0, family, text(1, table)) for family in families]
 
 
-def creation(setup: Setup) -> list[Request]:
+def creation(setup: GateSetup) -> list[NftRequest]:
     """Create all tables, closed. Old ones of that name are deleted in the same transaction."""
     requests = []
     for family in setup.families:
@@ -104,17 +104,17 @@ def creation(setup: Setup) -> list[Request]:
     return requests + _inet(setup) + _arp(setup) + _netdev(setup)
 
 
-def replacement(old: Setup, new: Setup) -> list[Request]:
+def replacement(old: GateSetup, new: GateSetup) -> list[NftRequest]:
     """Give the tables of `old` the rules of `new`. A table that is added has no lease."""
     table = text(1, new.table)
     kept = [family for family in old.families if family in new.families]
     requests = removal(old.table, [family for family in old.families if family not in kept])
-    requests += [Request(DELRULE, 0, family, table) for family in kept]
+    requests += [NftRequest(DELRULE, 0, family, table) for family in kept]
     kept_chains = set(kept)
     if set(old.interfaces) != set(new.interfaces):
         kept_chains.remove(NETDEV)  # on older kernels the interfaces of a chain cannot change
         names = chains(NETDEV) if old.interfaces else ()
-        requests += [Request(DELCHAIN, 0, NETDEV, table + text(3, name)) for name in names]
+        requests += [NftRequest(DELCHAIN, 0, NETDEV, table + text(3, name)) for name in names]
     return requests + [
         request
         for request in creation(new)
@@ -123,13 +123,13 @@ def replacement(old: Setup, new: Setup) -> list[Request]:
     ]
 
 
-def _table(table: str, family: int) -> Request:
+def _table(table: str, family: int) -> NftRequest:
     words = _COMMENT.encode("ascii") + b"\0"
     comment = raw(6, bytes((0, len(words))) + words)
-    return Request(NEWTABLE, NLM_F_CREATE, family, text(1, table) + u32(2, 0) + comment)
+    return NftRequest(NEWTABLE, NLM_F_CREATE, family, text(1, table) + u32(2, 0) + comment)
 
 
-def _set(setup: Setup, family: int, name: str) -> Request:
+def _set(setup: GateSetup, family: int, name: str) -> NftRequest:
     key_type, key_size = (_TYPE_MARK, 4) if name == LEASE else (_TWO_MARKS, TICKET.size)
     number = 1 if name == LEASE else 2
     attributes = (
@@ -140,10 +140,10 @@ def _set(setup: Setup, family: int, name: str) -> Request:
         u32(5, key_size),
         u32(10, number),
     )
-    return Request(NEWSET, NLM_F_CREATE, family, b"".join(attributes))
+    return NftRequest(NEWSET, NLM_F_CREATE, family, b"".join(attributes))
 
 
-def _inet(setup: Setup) -> list[Request]:
+def _inet(setup: GateSetup) -> list[NftRequest]:
     requests = _chains(setup, INET)
     for vip in setup.vips:
         if is_link_local(_packed(vip)):
@@ -157,7 +157,7 @@ def _inet(setup: Setup) -> list[Request]:
     return requests
 
 
-def _arp(setup: Setup) -> list[Request]:
+def _arp(setup: GateSetup) -> list[NftRequest]:
     if ARP not in setup.families:
         return []
     claims = [
@@ -168,7 +168,7 @@ def _arp(setup: Setup) -> list[Request]:
     return _chains(setup, ARP) + claims
 
 
-def _netdev(setup: Setup) -> list[Request]:
+def _netdev(setup: GateSetup) -> list[NftRequest]:
     if not setup.interfaces:
         return []
     requests = _chains(setup, NETDEV)
@@ -186,11 +186,11 @@ def _netdev(setup: Setup) -> list[Request]:
     return requests
 
 
-def _chains(setup: Setup, family: int) -> list[Request]:
+def _chains(setup: GateSetup, family: int) -> list[NftRequest]:
     return [_chain(setup, family, name, hook) for name, hook in _CHAINS[family].items()]
 
 
-def _chain(setup: Setup, family: int, name: str, hook: int) -> Request:
+def _chain(setup: GateSetup, family: int, name: str, hook: int) -> NftRequest:
     where = u32(1, hook) + s32(2, PRIORITY)
     if family == NETDEV:
         where += nest(4, *(text(1, interface) for interface in setup.interfaces))
@@ -201,20 +201,20 @@ def _chain(setup: Setup, family: int, name: str, hook: int) -> Request:
         u32(5, _POLICY_ACCEPT),
         nest(4, where),
     )
-    return Request(NEWCHAIN, NLM_F_CREATE, family, b"".join(attributes))
+    return NftRequest(NEWCHAIN, NLM_F_CREATE, family, b"".join(attributes))
 
 
-def _rule(setup: Setup, family: int, chain: str, match: bytes) -> Request:
+def _rule(setup: GateSetup, family: int, chain: str, match: bytes) -> NftRequest:
     steps = match + on.unless_in(LEASE) + on.drop()
     attributes = text(1, setup.table) + text(2, chain) + nest(4, steps)
-    return Request(NEWRULE, NLM_F_CREATE | NLM_F_APPEND, family, attributes)
+    return NftRequest(NEWRULE, NLM_F_CREATE | NLM_F_APPEND, family, attributes)
 
 
-def _address(vip: Vip, offset: dict[int, int]) -> bytes:
+def _address(vip: VipPlan, offset: dict[int, int]) -> bytes:
     return on.payload(on.NETWORK, offset[vip.family], _packed(vip))
 
 
-def _advertises(vip: Vip) -> bytes:
+def _advertises(vip: VipPlan) -> bytes:
     return (
         on.meta(on.META_L4PROTO, _ICMPV6)
         + on.payload(on.TRANSPORT, 0, _ADVERTISEMENT)
@@ -222,6 +222,6 @@ def _advertises(vip: Vip) -> bytes:
     )
 
 
-def _packed(vip: Vip) -> bytes:
+def _packed(vip: VipPlan) -> bytes:
     family = socket.AF_INET if vip.family == 4 else socket.AF_INET6
     return socket.inet_pton(family, vip.address)

@@ -1,4 +1,4 @@
-"""Tables: the gate's tables in the kernel. Creates, opens, closes, checks and deletes them.
+"""The gate's tables in the kernel. Creates, opens, closes, checks and deletes them.
 
 Only one thread uses them, and calls wait only for the kernel. New tables are closed. Tables that
 another program has changed are not repaired but created again. An empty `why` means success.
@@ -12,15 +12,15 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.guardian.network.nft import batch, leasing, listing, ruleset
-from watchdog.guardian.network.nft.kernel import Kernel, RefusedError
-from watchdog.plan import Vip
+from watchdog.guardian.network.nft.kernel import NftRefusedError, NftSocket
+from watchdog.plan import VipPlan
 
 BLIND_MAX: Final = 5
 """After so many checks in a row without an answer, the gate counts as lost."""
 _GENERATIONS: Final = 1 << 32
 
 
-class Outcome(NamedTuple):
+class GateResult(NamedTuple):
     """The result of a call. `remade`: why the tables had to be created again.
 
     Not every error means `is_lost`: a lease that could not be deleted ends by itself.
@@ -31,16 +31,16 @@ class Outcome(NamedTuple):
     is_lost: bool = False
 
 
-class Tables:
+class GateTables:
     """All tables of one gate. Nothing is in the kernel before `make`."""
 
-    def __init__(self, table: str, vips: tuple[Vip, ...], kernel: Kernel) -> None:
+    def __init__(self, table: str, vips: tuple[VipPlan, ...], kernel: NftSocket) -> None:
         self._table = table
         self._kernel = kernel
         self._interfaces: dict[str, int] = {}
         """Interfaces with their numbers when the tables were made. A new one has another number."""
         self._prepare(vips)
-        self._made: tuple[listing.Thing, ...] = ()
+        self._made: tuple[listing.NftObject, ...] = ()
         self._generation = 0
         self._commits = 0
         """Our transactions since the generation was read. Each one adds 1 to it."""
@@ -50,29 +50,29 @@ class Tables:
         self._unanswered = 0
         """Checks in a row without an answer from the kernel."""
 
-    def _prepare(self, vips: tuple[Vip, ...]) -> None:
+    def _prepare(self, vips: tuple[VipPlan, ...]) -> None:
         table, self._vips = self._table, vips
-        self._families = ruleset.Setup(table, vips, ()).families
-        self._opening = leasing.Template(leasing.opening(table))
-        self._arming = leasing.Template(leasing.arming(table, self._families))
-        self._renewing = leasing.Template(leasing.arming(table, self._families, is_ahead=True))
-        self._closing = leasing.Template(leasing.closing(table, self._families))
+        self._families = ruleset.GateSetup(table, vips, ()).families
+        self._opening = leasing.BatchTemplate(leasing.opening(table))
+        self._arming = leasing.BatchTemplate(leasing.arming(table, self._families))
+        self._renewing = leasing.BatchTemplate(leasing.arming(table, self._families, is_ahead=True))
+        self._closing = leasing.BatchTemplate(leasing.closing(table, self._families))
 
     def make(self) -> None:
         """Create all tables, closed. Raises OSError that says what the kernel refused."""
         self._interfaces = _present(self._vips)
-        setup = ruleset.Setup(self._table, self._vips, tuple(self._interfaces))
+        setup = ruleset.GateSetup(self._table, self._vips, tuple(self._interfaces))
         self._do(ruleset.creation(setup))
         self._remember(setup)
 
-    def change(self, vips: tuple[Vip, ...]) -> str:
+    def change(self, vips: tuple[VipPlan, ...]) -> str:
         """Replace the rules by those for `vips`, in one transaction. Returns the error text.
 
         Call `check` first: what another program has changed would count as ours afterwards.
         """
         interfaces = _present(vips)
-        old = ruleset.Setup(self._table, self._vips, tuple(self._interfaces))
-        new = ruleset.Setup(self._table, vips, tuple(interfaces))
+        old = ruleset.GateSetup(self._table, self._vips, tuple(self._interfaces))
+        new = ruleset.GateSetup(self._table, vips, tuple(interfaces))
         try:
             self._do(ruleset.replacement(old, new))
             self._interfaces, self._made = interfaces, ()
@@ -82,15 +82,15 @@ class Tables:
             return _text_of(error)
         return ""
 
-    def _do(self, requests: list[batch.Request]) -> None:
+    def _do(self, requests: list[batch.NftRequest]) -> None:
         try:
             self._kernel.do(requests)
-        except RefusedError as error:
+        except NftRefusedError as error:
             seq, code = error.faults[0]
             what = listing.describe(requests[seq - 1]) if seq else "the transaction"
             raise OSError(code, f"{what}: {os.strerror(code)}") from None
 
-    def _remember(self, setup: ruleset.Setup) -> None:
+    def _remember(self, setup: ruleset.GateSetup) -> None:
         self._is_proven = False
         self._count_from(self._read_generation())
         self._made = self._list()
@@ -98,23 +98,23 @@ class Tables:
         if len(self._made) != expected:
             self._made = ()  # changed already by another program; the next check creates it again
 
-    def open(self, no: int, round_no: int, timeout_ms: int) -> Outcome:
+    def open(self, no: int, round_no: int, timeout_ms: int) -> GateResult:
         """Add the ticket of a round. When this returns, the kernel has it."""
         self._opening.fill(no, round_no, timeout_ms)
         try:
             self._transact(self._opening)
-        except RefusedError as error:
+        except NftRefusedError as error:
             if error.errno != errno.ENOENT:
-                return Outcome(_text_of(error))
+                return GateResult(_text_of(error))
             remade = self._remake("its table is gone")
             return remade if remade.why else self._open_again(remade.remade)
         except OSError as error:
-            return Outcome(_text_of(error))
-        return Outcome("")
+            return GateResult(_text_of(error))
+        return GateResult("")
 
     def arm(
         self, no: int, round_no: int, timeout_ms: int, ahead: int = 0, ahead_ms: int = 0
-    ) -> Outcome:
+    ) -> GateResult:
         """Add the lease, and delete the round's ticket. Without the ticket nothing changes.
 
         `ahead`: a later round whose ticket is added as well; 0: none.
@@ -123,43 +123,43 @@ class Tables:
         how.fill(no, round_no, timeout_ms, ahead, ahead_ms)
         try:
             self._transact(how)
-        except RefusedError as error:
+        except NftRefusedError as error:
             if error.faults == [(how.size, errno.ENOENT)]:
-                return Outcome(f"the ticket of round {round_no} has expired or was spent")
+                return GateResult(f"the ticket of round {round_no} has expired or was spent")
             if error.errno != errno.ENOENT:
-                return Outcome(_text_of(error))
+                return GateResult(_text_of(error))
             remade = self._remake("its table is gone")
             if remade.why:
                 return remade
-            return Outcome("the gate had gone, and the ticket with it", remade.remade)
+            return GateResult("the gate had gone, and the ticket with it", remade.remade)
         except OSError as error:
-            return Outcome(_text_of(error))
-        return Outcome(self._prove())
+            return GateResult(_text_of(error))
+        return GateResult(self._prove())
 
-    def close(self) -> Outcome:
+    def close(self) -> GateResult:
         """Delete the lease and all tickets in one transaction."""
         self._is_proven = False
         self._is_counted = False  # a transaction that changes nothing adds no generation
         try:
             self._transact(self._closing)
-        except RefusedError as error:
+        except NftRefusedError as error:
             if error.errno == errno.ENOENT:
                 return self._remake("its table is gone")
-            return Outcome(_text_of(error))
+            return GateResult(_text_of(error))
         except OSError as error:
-            return Outcome(_text_of(error))
-        return Outcome("")
+            return GateResult(_text_of(error))
+        return GateResult("")
 
-    def check(self) -> Outcome:
+    def check(self) -> GateResult:
         """Check that the tables are as they were created. If not, create them again."""
         try:
             missing = self._missing()
         except OSError as error:
             # Other rules may change all the time, or memory may be short. The gate is not lost yet.
             self._unanswered += 1
-            return Outcome(_text_of(error), is_lost=self._unanswered >= BLIND_MAX)
+            return GateResult(_text_of(error), is_lost=self._unanswered >= BLIND_MAX)
         self._unanswered = 0
-        return self._remake(missing) if missing else Outcome("")
+        return self._remake(missing) if missing else GateResult("")
 
     def remove(self) -> None:
         """Delete the tables that exist. Raises OSError."""
@@ -185,20 +185,20 @@ class Tables:
     def _count_from(self, generation: int) -> None:
         self._generation, self._commits, self._is_counted = generation, 0, True
 
-    def _remake(self, why: str) -> Outcome:
+    def _remake(self, why: str) -> GateResult:
         try:
             self.make()
         except OSError as error:
             self._made = ()
-            return Outcome(f"{why}, and it cannot be made anew: {error.strerror}", is_lost=True)
-        return Outcome("", f"{why}; it was made anew, closed")
+            return GateResult(f"{why}, and it cannot be made anew: {error.strerror}", is_lost=True)
+        return GateResult("", f"{why}; it was made anew, closed")
 
-    def _open_again(self, remade: str) -> Outcome:
+    def _open_again(self, remade: str) -> GateResult:
         try:
             self._transact(self._opening)
         except OSError as error:
-            return Outcome(_text_of(error), remade)
-        return Outcome("", remade)
+            return GateResult(_text_of(error), remade)
+        return GateResult("", remade)
 
     def _prove(self) -> str:
         """Read the first lease of an escalation back, to be sure that the kernel has it."""
@@ -212,7 +212,7 @@ class Tables:
         self._is_proven = True
         return ""
 
-    def _transact(self, how: leasing.Template) -> None:
+    def _transact(self, how: leasing.BatchTemplate) -> None:
         self._kernel.transact(how.data, how.size)
         self._commits += 1
 
@@ -222,8 +222,8 @@ class Tables:
         except ValueError as error:
             raise OSError(errno.EBADMSG, str(error)) from None
 
-    def _list(self) -> tuple[listing.Thing, ...]:
-        found: list[listing.Thing] = []
+    def _list(self) -> tuple[listing.NftObject, ...]:
+        found: list[listing.NftObject] = []
         for question in listing.questions(self._table, self._families, tuple(self._interfaces)):
             try:
                 found += listing.things(self._kernel.ask(question), self._table)
@@ -234,7 +234,7 @@ class Tables:
         return tuple(found)
 
 
-def remove(kernel: Kernel, table: str) -> None:
+def remove(kernel: NftSocket, table: str) -> None:
     """Delete the tables of that name in all families. Raises OSError."""
     found = []
     for family in batch.FAMILIES:
@@ -249,7 +249,7 @@ def remove(kernel: Kernel, table: str) -> None:
         kernel.do(ruleset.removal(table, found))
 
 
-def _present(vips: tuple[Vip, ...]) -> dict[str, int]:
+def _present(vips: tuple[VipPlan, ...]) -> dict[str, int]:
     """The existing interfaces of these VIPs, with their numbers."""
     found = {}
     for interface in dict.fromkeys(vip.interface for vip in vips):

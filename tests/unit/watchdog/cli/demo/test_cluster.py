@@ -4,20 +4,20 @@ from pathlib import Path
 
 import pytest
 
-from watchdog.cli.demo.cluster import Layout
+from watchdog.cli.demo.cluster import ClusterLayout
 from watchdog.config.load import examine
 
 ADDRESSES = {"alpha": "10.77.0.11", "beta": "10.77.0.12", "gamma": "10.77.0.13"}
 LAYOUTS = {
-    "plain": Layout(ADDRESSES),
-    "with VIPs": Layout(
+    "plain": ClusterLayout(ADDRESSES),
+    "with VIPs": ClusterLayout(
         ADDRESSES, vips=("10.77.0.100/24", "fd77::100/64"), timing="fast", scheduling="rt"
     ),
-    "with a witness": Layout(ADDRESSES, nodes={"gamma": 'role = "witness"'}),
-    "with hooks": Layout(ADDRESSES, tables='[hooks]\nescalation = "/bin/true"'),
-    "with more of the cluster": Layout(ADDRESSES, cluster='failback = "auto"', port=9100),
-    "with a service": Layout(ADDRESSES, has_service=True),
-    "with files of the node's own": Layout(
+    "with a witness": ClusterLayout(ADDRESSES, nodes={"gamma": 'role = "witness"'}),
+    "with hooks": ClusterLayout(ADDRESSES, tables='[hooks]\nescalation = "/bin/true"'),
+    "with more of the cluster": ClusterLayout(ADDRESSES, cluster='failback = "auto"', port=9100),
+    "with a service": ClusterLayout(ADDRESSES, has_service=True),
+    "with files of the node's own": ClusterLayout(
         ADDRESSES, tables='[check.x]\npidfile = "{home}/x.pid"\n'
     ),
 }

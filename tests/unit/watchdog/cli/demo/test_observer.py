@@ -5,7 +5,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from watchdog.cli.demo.observer import Change, parse
+from watchdog.cli.demo.observer import AddressChange, parse
 
 NEWADDR, DELADDR, NEWLINK = 20, 21, 16
 ADDRESS, LOCAL, LABEL = 1, 2, 3
@@ -31,19 +31,19 @@ def ipv4(text: str) -> bytes:
 def test_an_added_address_is_reported_with_its_namespace() -> None:
     """The length of the label needs padding."""
     raw = message(NEWADDR, attribute(LOCAL, ipv4("10.0.0.1")), attribute(LABEL, b"eth0\0"))
-    assert list(parse(3, raw)) == [Change(3, True, "10.0.0.1")]
+    assert list(parse(3, raw)) == [AddressChange(3, True, "10.0.0.1")]
 
 
 def test_the_local_address_wins_over_the_peer_address() -> None:
     """On a point-to-point link IFA_ADDRESS is the other end."""
     raw = message(DELADDR, attribute(ADDRESS, ipv4("10.0.0.9")), attribute(LOCAL, ipv4("10.0.0.1")))
-    assert list(parse(0, raw)) == [Change(0, False, "10.0.0.1")]
+    assert list(parse(0, raw)) == [AddressChange(0, False, "10.0.0.1")]
 
 
 def test_an_ipv6_address_has_no_local_attribute() -> None:
     """The kernel sends only IFA_ADDRESS for IPv6."""
     raw = message(NEWADDR, attribute(ADDRESS, ip_address("fd77::100").packed))
-    assert list(parse(1, raw)) == [Change(1, True, "fd77::100")]
+    assert list(parse(1, raw)) == [AddressChange(1, True, "fd77::100")]
 
 
 def test_messages_of_one_datagram_keep_their_order() -> None:

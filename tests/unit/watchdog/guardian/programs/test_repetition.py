@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from watchdog.guardian.programs.hook_start import Facts
-from watchdog.guardian.programs.repetition import Repetition
+from watchdog.guardian.programs.hook_start import HookData
+from watchdog.guardian.programs.repetition import HookRepeater
 from watchdog.guardian.rules.actions import HookRepeated, Input, RepeatHook
 from watchdog.instant import SECOND
 
@@ -14,11 +14,13 @@ class FakeHooks:
     """Runs nothing. `end` ends the guest that is running."""
 
     def __init__(self) -> None:
-        self.started: list[Facts] = []
+        self.started: list[HookData] = []
         self.end: Callable[[int], None] = lambda _: None
         self.fault = ""
 
-    def run_guest(self, argv: tuple[str, ...], facts: Facts, ended: Callable[[int], None]) -> int:
+    def run_guest(
+        self, argv: tuple[str, ...], facts: HookData, ended: Callable[[int], None]
+    ) -> int:
         """As Hooks."""
         if self.fault:
             raise OSError(self.fault)
@@ -34,9 +36,9 @@ class FakeLoop:
         """As Loop."""
 
 
-def repetition(hooks: FakeHooks, said: list[Input]) -> Repetition:
+def repetition(hooks: FakeHooks, said: list[Input]) -> HookRepeater:
     """A repetition on a node that is on."""
-    made = Repetition(("/hook",), FakeLoop(), hooks, said.append)  # type: ignore[arg-type]
+    made = HookRepeater(("/hook",), FakeLoop(), hooks, said.append)  # type: ignore[arg-type]
     made.is_settled = lambda: True
     return made
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.watchdog.guardian.rig import HARD_MS, VIP_ONLY, Rig, names, only, policy, told
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.holding import Phase
+from watchdog.guardian.rules.holding import ClaimPhase
 from watchdog.instant import MS
 from watchdog.packets import Off, OffFailed
 
@@ -46,7 +46,7 @@ def test_a_lost_sentinel_takes_the_node_off_and_ends_the_guardian() -> None:
     rig.open(2)
     assert told(rig.escalate(epoch=6, no=2)) == [Off(2)]
     ended = rig.feed(act.NodeExited(0)) + rig.wait(100)
-    assert only(act.Exit, ended)[0] == act.Exit(1, "the sentinel is gone")
+    assert only(act.ExitGuardian, ended)[0] == act.ExitGuardian(1, "the sentinel is gone")
 
 
 def test_the_hardware_is_petted_only_while_its_reset_would_come_by_hard() -> None:
@@ -69,7 +69,7 @@ def test_a_hardware_watchdog_that_fails_takes_the_node_off_and_ends_the_guardian
     """
     rig = Rig(policy(**VIP_ONLY, watchdog_ns=T_HW_MS * MS)).start().on()
     failed = rig.feed(act.WatchdogFailed("no such device"))
-    assert only(act.Alarm, failed) == [act.Alarm("watchdog_failed", "no such device")]
+    assert only(act.RaiseAlarm, failed) == [act.RaiseAlarm("watchdog_failed", "no such device")]
     assert "RemoveVips" in names(failed)
     assert only(act.TerminateNode, failed)
 
@@ -111,7 +111,7 @@ def test_a_machine_that_cannot_go_off_is_fenced_once(how: str) -> None:
     assert told(seen) == [OffFailed(2, "vip: still there")]
     seen += rig.wait(2 * HARD_MS)
     assert only(act.Fence, seen) == [act.Fence(how)]
-    assert rig.deadline.phase is Phase.OFF_FAILED
+    assert rig.deadline.phase is ClaimPhase.OFF_FAILED
 
 
 def test_a_guardian_that_was_stopped_until_long_after_fences_nothing() -> None:
@@ -119,12 +119,12 @@ def test_a_guardian_that_was_stopped_until_long_after_fences_nothing() -> None:
     rig = watched(self_fence="sysrq").on()
     rig.silent = {act.RemoveVips}
     rig.pass_to(rig.ms + 15_000)
-    late = rig.feed(act.Ticked())
+    late = rig.feed(act.TimerFired())
     assert only(act.Fence, late) == []
-    assert only(act.Alarm, late) == []
+    assert only(act.RaiseAlarm, late) == []
     rig.silent = set()
     assert only(act.Fence, rig.wait(200)) == []
-    assert rig.deadline.phase is Phase.OFF
+    assert rig.deadline.phase is ClaimPhase.OFF
 
 
 def test_nothing_is_fenced_unless_it_is_wanted() -> None:

@@ -4,13 +4,13 @@ import pytest
 
 from tests.unit.watchdog.guardian.rig import BARE, SOFT_MS, VIP_ONLY, Rig, names, only, policy
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.holding import Phase
+from watchdog.guardian.rules.holding import ClaimPhase
 from watchdog.instant import MS
 
-ADD = act.ChangeAsked(policy(), added="10.0.0.101/24 on eth0")
-REMOVE = act.ChangeAsked(policy(), removed="10.0.0.101/24 on eth0")
-COVERED, GATED = act.Covered("", has_gate=False), act.Covered("", has_gate=True)
-FREE, SWITCHED, UNCOVERED = act.AddedVipsProbed(""), act.VipsSwitched(""), act.Uncovered()
+ADD = act.PlanChangeRequested(policy(), added="10.0.0.101/24 on eth0")
+REMOVE = act.PlanChangeRequested(policy(), removed="10.0.0.101/24 on eth0")
+COVERED, GATED = act.VipsProtected("", has_gate=False), act.VipsProtected("", has_gate=True)
+FREE, SWITCHED, UNCOVERED = act.AddedVipsProbed(""), act.VipsSwitched(""), act.VipsUnprotected()
 
 
 def steps(actions: list[act.Action]) -> list[str]:
@@ -20,7 +20,7 @@ def steps(actions: list[act.Action]) -> list[str]:
 
 def answers(rig: Rig) -> list[str]:
     """The answers to all changes so far."""
-    return [answer.why for answer in only(act.AnswerChange, rig.seen)]
+    return [answer.why for answer in only(act.ReplyToPlanChange, rig.seen)]
 
 
 def renew(rig: Rig) -> list[act.Action]:
@@ -71,7 +71,7 @@ def test_takeover_does_not_probe() -> None:
 @pytest.mark.parametrize(
     "story",
     [
-        [act.Covered("no", has_gate=False)],
+        [act.VipsProtected("no", has_gate=False)],
         [COVERED, act.AddedVipsProbed("no")],
         [COVERED, FREE, act.VipsSwitched("no")],
     ],
@@ -80,7 +80,7 @@ def test_a_refusal_at_any_step_keeps_the_plan_and_the_lead(story: list[act.Input
     """The backstops release the VIP again, and the next change can begin."""
     rig = Rig().start().on()
     assert steps(rig.feed(ADD, *story, UNCOVERED))[-2:] == ["Uncover", "AnswerChange"]
-    assert (answers(rig), rig.deadline.phase) == (["no"], Phase.ON)
+    assert (answers(rig), rig.deadline.phase) == (["no"], ClaimPhase.ON)
     assert "TakePlan" not in steps(rig.seen)
     assert steps(rig.feed(ADD)) == ["Cover"]
 
@@ -129,7 +129,7 @@ def test_the_first_vip_waits_for_a_lease_of_the_new_gate() -> None:
 def test_what_a_removed_hook_has_started_ends_with_the_tenure() -> None:
     """The next tenure starts no hook."""
     rig = Rig(policy(**VIP_ONLY | {"has_escalation": True})).start().on()
-    rig.feed(act.ChangeAsked(policy(**VIP_ONLY)), COVERED, SWITCHED, UNCOVERED)
+    rig.feed(act.PlanChangeRequested(policy(**VIP_ONLY)), COVERED, SWITCHED, UNCOVERED)
     assert "KillHooks" in names(rig.deescalate())
     rig.seen.clear()
     assert "StartHook" not in names(rig.on(6, 2).seen)

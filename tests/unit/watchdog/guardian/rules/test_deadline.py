@@ -20,7 +20,7 @@ from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import ASKED_MAX
 from watchdog.packets import (
     CLAIMS_MAX,
-    ArmWill,
+    ArmExitRelease,
     CheckReady,
     Deescalate,
     NodeUp,
@@ -38,15 +38,15 @@ from watchdog.packets import (
 
 def test_the_welcome_has_the_last_epoch_and_whether_all_is_off() -> None:
     """The node's term is never below this epoch, and it stays LOADING until all is off."""
-    rig = Rig(ledger=act.Ledger(7, False))
-    rig.feed(act.Started())
+    rig = Rig(ledger=act.LedgerRecord(7, False))
+    rig.feed(act.GuardianStarted())
     assert told(rig.say(NodeUp(INC))) == [Welcome(7, True)]
 
 
 def test_the_first_packet_and_only_the_first_is_node_up() -> None:
     """A process that breaks this rule has a bug, and is killed."""
     rig = Rig()
-    rig.feed(act.Started())
+    rig.feed(act.GuardianStarted())
     assert len(only(act.KillNode, rig.say(OpenRound(1, 1)))) == 1
     rig = Rig().start()
     assert len(only(act.KillNode, rig.say(NodeUp(INC)))) == 1
@@ -178,24 +178,24 @@ def test_it_always_wakes_while_anything_is_on() -> None:
         wake = rig.deadline.next_deadline
         assert wake is not None
         rig.pass_to(wake / 1e6)
-        rig.feed(act.Ticked())
+        rig.feed(act.TimerFired())
     assert rig.deadline.is_on
 
 
 def test_a_second_will_takes_the_place_of_the_first() -> None:
     """Each incarnation has one will. The latest addresses count."""
     rig = Rig(policy(**VIP_ONLY)).start()
-    rig.say(ArmWill(b"newer", ()))
-    assert only(act.SendWill, rig.feed(act.NodeExited(1)))[0].will.datagram == b"newer"
+    rig.say(ArmExitRelease(b"newer", ()))
+    assert only(act.SendExitRelease, rig.feed(act.NodeExited(1)))[0].will.datagram == b"newer"
 
 
 def test_stop_before_anything_was_on_ends_at_once() -> None:
     """No node process is alive, so there is nothing to wait for."""
     rig = Rig(policy(**VIP_ONLY))
     rig.silent = {act.StartNode}
-    rig.feed(act.Started())
+    rig.feed(act.GuardianStarted())
     rig.feed(act.NodeExited(127))
     assert names(rig.feed(act.StopRequested())) == []
-    assert only(act.Exit, rig.seen)[0].code == 0
+    assert only(act.ExitGuardian, rig.seen)[0].code == 0
     assert told(rig.seen) == []
     assert Off not in map(type, told(rig.seen))

@@ -5,8 +5,8 @@ import pytest
 from tests.support import at
 from tests.unit.watchdog.guardian.rig import SOFT_MS, VIP_ONLY, Rig, names, only, policy, told
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.gating import ROUNDS_MAX, TICKETS_MAX, Gating, Rounds
-from watchdog.guardian.rules.holding import Phase
+from watchdog.guardian.rules.gating import ROUNDS_MAX, TICKETS_MAX, GateState, Rounds
+from watchdog.guardian.rules.holding import ClaimPhase
 from watchdog.instant import MS
 from watchdog.packets import Escalated, Off, OpenRound, RoundOpened
 
@@ -54,7 +54,7 @@ def test_a_ticket_that_was_asked_for_before_going_off_opens_nothing() -> None:
 
 def test_tickets_without_answer_are_bounded() -> None:
     """If the kernel does not answer, it gets no more requests."""
-    gating = Gating(policy(has_gate=True, ticket_ns=TICKET_MS * MS))
+    gating = GateState(policy(has_gate=True, ticket_ns=TICKET_MS * MS))
     for number in range(TICKETS_MAX):
         assert gating.open_round(1, number, at(0))
     assert gating.open_round(1, TICKETS_MAX, at(0)) == []
@@ -77,7 +77,7 @@ def test_a_refused_gate_refuses_the_claim() -> None:
     assert told(refused) == [Off(1)]
     assert "AddVips" not in names(refused)
     assert names(refused)[-1] == "CloseGate"
-    assert rig.deadline.phase is Phase.OFF
+    assert rig.deadline.phase is ClaimPhase.OFF
     rig.gate_fault = ""
     rig.open()
     assert Escalated(2) in told(rig.escalate())
@@ -93,14 +93,14 @@ def test_a_claim_that_waits_for_its_gate_can_be_called_off(command: str) -> None
     rig.silent = {act.ArmGate}
     rig.open()
     rig.escalate()
-    assert rig.deadline.phase is Phase.ARMING
+    assert rig.deadline.phase is ClaimPhase.ARMING
     assert not rig.deadline.is_on
     ended = rig.deescalate() if command == "deescalate" else rig.escalate(epoch=6, no=2)
     assert Off(2) in told(ended)
     assert "CloseGate" in names(ended)
     late = rig.feed(act.GateArmed(1, rig.round, True, ""))
     assert names(late) == []
-    assert rig.deadline.phase is Phase.OFF
+    assert rig.deadline.phase is ClaimPhase.OFF
 
 
 def test_a_claim_that_waits_for_its_gate_ignores_answers_for_other_rounds() -> None:
@@ -111,7 +111,7 @@ def test_a_claim_that_waits_for_its_gate_ignores_answers_for_other_rounds() -> N
     rig.escalate()
     for ok in (False, True):
         rig.feed(act.GateArmed(1, rig.round + 5, ok, "" if ok else "another was armed instead"))
-        assert rig.deadline.phase is Phase.ARMING
+        assert rig.deadline.phase is ClaimPhase.ARMING
     assert Escalated(1) in told(rig.feed(act.GateArmed(1, rig.round, True, "")))
 
 
@@ -160,7 +160,7 @@ def test_an_answer_that_comes_after_the_lease_begins_nothing(
     late = rig.feed(answer)
     assert told(late)[-1:] in ([Off(1)], [Off(1, "lease_ended")])
     assert not {"ArmGate", "AddVips", "Announce"} & set(names(late))
-    assert rig.deadline.phase is Phase.OFF
+    assert rig.deadline.phase is ClaimPhase.OFF
 
 
 def test_every_extension_arms_the_gate_with_its_own_round() -> None:
@@ -211,19 +211,19 @@ def test_a_gate_that_was_gone_is_an_alarm() -> None:
     """Another program has deleted the rules of this machine."""
     rig = gated().on()
     made = rig.feed(act.GateChecked(True, "flushed; made anew"))
-    assert only(act.Alarm, made) == [act.Alarm("gate_was_gone", "flushed; made anew")]
-    assert rig.deadline.phase is Phase.ON
+    assert only(act.RaiseAlarm, made) == [act.RaiseAlarm("gate_was_gone", "flushed; made anew")]
+    assert rig.deadline.phase is ClaimPhase.ON
 
 
 def test_a_gate_that_cannot_be_made_again_ends_the_guardian() -> None:
     """Otherwise a preferred node could win every election and never take the VIPs."""
     rig = gated().on()
     failed = rig.feed(act.GateChecked(False, "not permitted"))
-    assert only(act.Alarm, failed) == [act.Alarm("gate_failed", "not permitted")]
+    assert only(act.RaiseAlarm, failed) == [act.RaiseAlarm("gate_failed", "not permitted")]
     assert "RemoveVips" in names(failed)
     assert only(act.TerminateNode, failed)
     ended = rig.feed(act.NodeExited(0)) + rig.wait(100)
-    assert only(act.Exit, ended)[0] == act.Exit(1, "the gate is gone")
+    assert only(act.ExitGuardian, ended)[0] == act.ExitGuardian(1, "the gate is gone")
 
 
 def test_going_off_closes_the_gate_after_the_vips() -> None:

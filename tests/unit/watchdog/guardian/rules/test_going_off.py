@@ -11,7 +11,7 @@ from tests.unit.watchdog.guardian.rig import (
     told,
 )
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.holding import Phase
+from watchdog.guardian.rules.holding import ClaimPhase
 from watchdog.packets import Off, OffFailed
 
 DE = act.HookKind.DE_ESCALATION
@@ -23,7 +23,7 @@ def test_the_vip_goes_first_then_the_hook_runs_then_all_is_killed() -> None:
     got = rig.deescalate()
     assert names(got) == ["RemoveVips", "StartHook", "KillHooks", "SaveLedger"]
     assert told(got) == [Off(2)]
-    assert only(act.SaveLedger, got)[0].ledger == act.Ledger(5, dirty=False)
+    assert only(act.SaveLedger, got)[0].ledger == act.LedgerRecord(5, dirty=False)
 
 
 def test_by_order_the_hook_goes_first_but_the_vip_waits_for_its_bound_only() -> None:
@@ -78,7 +78,7 @@ def test_the_hook_is_bounded_by_hard_when_it_starts_late() -> None:
     rig = Rig().start().on()
     rig.silent = {act.StartHook}
     rig.pass_to(1400)
-    got = rig.feed(act.Ticked())
+    got = rig.feed(act.TimerFired())
     bound_ms = only(act.StartHook, got)[0].bound_ns / 1_000_000
     assert bound_ms <= HARD_MS - 200 - 1390
     got = rig.wait(bound_ms + 5)
@@ -89,9 +89,9 @@ def test_a_hook_for_which_no_time_is_left_is_not_started() -> None:
     """The guardian was stopped. The VIP is removed, and the hook counts as failed."""
     rig = Rig().start().on()
     rig.pass_to(HARD_MS)
-    got = rig.feed(act.Ticked())
+    got = rig.feed(act.TimerFired())
     assert names(got) == ["RemoveVips", "KillHooks"]
-    assert act.Alarm("de_escalation_failed", "no time was left to run it") in got
+    assert act.RaiseAlarm("de_escalation_failed", "no time was left to run it") in got
     assert [type(packet) for packet in told(got)] == [OffFailed, Off]
 
 
@@ -104,8 +104,8 @@ def test_a_vip_that_cannot_be_removed_is_tried_again_with_one_alarm() -> None:
     assert 15 <= names(got).count("RemoveVips") <= 21
     got = rig.wait(2000)
     assert told(got) == [OffFailed(2, "vip: device busy")]
-    assert rig.deadline.phase is Phase.OFF_FAILED
-    assert [a.name for a in only(act.Alarm, got)] == ["off_failed"]
+    assert rig.deadline.phase is ClaimPhase.OFF_FAILED
+    assert [a.name for a in only(act.RaiseAlarm, got)] == ["off_failed"]
     rig.vip_fault = ""
     assert told(rig.wait(60)) == [Off(2)]
 
@@ -144,7 +144,7 @@ def test_the_end_of_a_lease_is_explained_by_late_wake_ups() -> None:
     """Then an operator does not search for a fault in the network."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.pass_to(rig.ms + SOFT_MS + 400)
-    got = rig.feed(act.Stalled(500, 450))
+    got = rig.feed(act.TimerLate(500, 450))
     why = "lease_ended; it woke 500 ms late, 450 ms taken by its hypervisor"
     assert told(got) == [Off(1, why)]
     assert act.WriteLog("going_off", "lease_ended") in got, "the word in the log stays one word"
@@ -153,5 +153,5 @@ def test_the_end_of_a_lease_is_explained_by_late_wake_ups() -> None:
 def test_other_ends_are_not_explained_by_late_wake_ups() -> None:
     """If an interface was deleted, the hypervisor is not the reason."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
-    rig.feed(act.Stalled(60, 60))
+    rig.feed(act.TimerLate(60, 60))
     assert told(rig.feed(act.VipsAdded(False, "no such interface"))) == [Off(1, "vip_failed")]

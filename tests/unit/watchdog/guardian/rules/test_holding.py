@@ -14,7 +14,7 @@ from tests.unit.watchdog.guardian.rig import (
     told,
 )
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.holding import CLAIMED, GOING, WAITING, Phase
+from watchdog.guardian.rules.holding import CLAIMED, GOING, WAITING, ClaimPhase
 from watchdog.instant import MS
 from watchdog.packets import (
     Escalate,
@@ -33,7 +33,7 @@ def test_going_on_saves_then_adds_then_announces_then_runs_the_hook() -> None:
     rig.open()
     got = rig.escalate(epoch=5)
     assert names(got) == ["SaveLedger", "AddVips", "Announce", "StartHook"]
-    assert only(act.SaveLedger, got)[0].ledger == act.Ledger(5, dirty=True)
+    assert only(act.SaveLedger, got)[0].ledger == act.LedgerRecord(5, dirty=True)
     assert only(act.AddVips, got)[0].lifetime_s == 3
     assert told(got) == [Escalated(1), HookEnded(1, True, "exit code 0")]
 
@@ -44,7 +44,7 @@ def test_without_a_hook_hook_ended_is_sent_at_once() -> None:
     rig.open()
     got = rig.escalate()
     assert told(got) == [Escalated(1), HookEnded(1, True, "")]
-    assert only(act.SaveLedger, got)[0].ledger == act.Ledger(5, dirty=False)
+    assert only(act.SaveLedger, got)[0].ledger == act.LedgerRecord(5, dirty=False)
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_without_a_hook_hook_ended_is_sent_at_once() -> None:
 )
 def test_a_claim_that_cannot_stand_is_refused_with_off(change: dict[str, int], words: str) -> None:
     """G1: each reason is enough, and nothing has changed on the machine."""
-    rig = Rig(ledger=act.Ledger(4, False)).start()
+    rig = Rig(ledger=act.LedgerRecord(4, False)).start()
     rig.open()
     if change.get("age_ms") == SOFT_MS:
         rig.pass_to(rig.ms + SOFT_MS)
@@ -109,7 +109,7 @@ def test_a_claim_is_looked_at_again_when_it_is_durable() -> None:
     rig.silent = {act.SaveLedger}
     rig.open()
     assert names(rig.escalate()) == ["SaveLedger"]
-    assert rig.deadline.phase is Phase.SAVING
+    assert rig.deadline.phase is ClaimPhase.SAVING
     assert not rig.deadline.is_on
     assert told(rig.wait(SOFT_MS + 10)) == [Off(1)]
     assert names(rig.feed(act.LedgerSaved(True, ""))) == []
@@ -126,7 +126,7 @@ def test_a_ledger_that_cannot_be_saved_refuses_the_claim_and_readiness() -> None
     rig.escalate()
     got = rig.feed(act.LedgerSaved(False, "no space left"))
     assert told(got) == [Off(1)]
-    assert only(act.Alarm, got)[0].name == "ledger_failed"
+    assert only(act.RaiseAlarm, got)[0].name == "ledger_failed"
     got = rig.say(CheckReady(1))
     assert told(got) == [ReadyChecked(1, False, "guardian cannot save its ledger")]
     assert names(got) == ["SaveLedger"], "and it is tried again"
@@ -182,7 +182,7 @@ def test_the_faster_clock_ends_the_lease() -> None:
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.ms += SOFT_MS * 0.92
     rig.raw_ms += SOFT_MS
-    assert names(rig.feed(act.Ticked())) == ["RemoveVips"]
+    assert names(rig.feed(act.TimerFired())) == ["RemoveVips"]
 
 
 def test_a_suspend_takes_everything_off() -> None:
@@ -190,7 +190,7 @@ def test_a_suspend_takes_everything_off() -> None:
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.ms += 300
     rig.raw_ms += 10
-    got = rig.feed(act.Ticked())
+    got = rig.feed(act.TimerFired())
     assert only(act.WriteLog, got)[0] == act.WriteLog("going_off", "clock_jump")
 
 
@@ -341,7 +341,7 @@ def test_an_escalation_hook_that_hangs_is_killed_and_reported_while_on() -> None
     got = rig.wait(310)
     assert names(got) == ["KillHooks"]
     assert [p.ok for p in told(got) if isinstance(p, HookEnded)] == [False]
-    assert rig.deadline.phase is Phase.ON
+    assert rig.deadline.phase is ClaimPhase.ON
     assert told(rig.feed(act.HookExited(act.HookKind.ESCALATION, False, "killed"))) == []
 
 
@@ -369,7 +369,7 @@ def test_it_is_settled_between_the_hooks_success_and_the_going_off() -> None:
     rig.deescalate()
     assert not rig.deadline.is_settled
     rig.feed(act.HookExited(act.HookKind.DE_ESCALATION, True, "exit code 0"))
-    assert rig.deadline.phase is Phase.OFF
+    assert rig.deadline.phase is ClaimPhase.OFF
     rig.on(epoch=6)
     assert not rig.deadline.is_settled, "the success of an earlier tenure counts for nothing"
     rig.feed(act.HookExited(act.HookKind.ESCALATION, False, "exit code 1"))
@@ -384,7 +384,7 @@ def test_processes_of_restart_actions_must_end_before_off_also_without_hooks() -
     rig.silent = {act.KillHooks}
     got = rig.deescalate()
     assert names(got) == ["RemoveVips", "KillHooks"]
-    assert rig.deadline.phase is Phase.GOING_OFF
+    assert rig.deadline.phase is ClaimPhase.GOING_OFF
     ticket = only(act.KillHooks, got)[0].ticket
     assert told(rig.feed(act.HooksKilled(ticket))) == [Off(2)]
 
@@ -392,20 +392,20 @@ def test_processes_of_restart_actions_must_end_before_off_also_without_hooks() -
 def test_a_witness_needs_no_means_at_all() -> None:
     """It has neither VIPs nor hooks, so off is confirmed at once."""
     rig = Rig(policy(**BARE)).start()
-    assert rig.deadline.phase is Phase.OFF
+    assert rig.deadline.phase is ClaimPhase.OFF
     assert names(rig.seen) == ["StartNode"]
 
 
 def test_with_a_dirty_ledger_the_hook_runs_before_the_node_starts() -> None:
     """G8: if a guardian has died, the next one runs its de-escalation hook."""
-    rig = Rig(ledger=act.Ledger(8, dirty=True))
+    rig = Rig(ledger=act.LedgerRecord(8, dirty=True))
     rig.silent = {act.StartHook}
-    got = rig.feed(act.Started())
+    got = rig.feed(act.GuardianStarted())
     assert names(got) == ["RemoveVips", "KillHooks", "StartHook"]
     assert only(act.StartHook, got)[0].epoch == 8
     got = rig.feed(act.HookExited(act.HookKind.DE_ESCALATION, True, ""))
     assert names(got) == ["KillHooks", "SaveLedger", "StartNode"]
-    assert only(act.SaveLedger, got)[0].ledger == act.Ledger(8, dirty=False)
+    assert only(act.SaveLedger, got)[0].ledger == act.LedgerRecord(8, dirty=False)
 
 
 def test_off_failed_is_the_answer_to_a_new_command() -> None:
@@ -458,7 +458,7 @@ def test_the_escalation_hook_runs_again_when_the_vip_went_behind_the_own_address
     rig = Rig().start().on()
     got = rig.feed(act.VipsAdded(True, "", is_moved=True))
     assert only(act.RepeatHook, got)
-    assert only(act.Alarm, got) == []
+    assert only(act.RaiseAlarm, got) == []
 
 
 @pytest.mark.parametrize("ok", [True, False])
@@ -476,16 +476,16 @@ def test_a_repetition_that_fails_is_an_alarm_and_moves_nothing() -> None:
     """A hook that starts a service may fail because the service is running."""
     rig = Rig().start().on()
     got = rig.feed(act.HookRepeated(False, "exit code 1"))
-    assert [alarm.name for alarm in only(act.Alarm, got)] == ["hook_not_repeated"]
-    assert rig.deadline.phase is Phase.ON
+    assert [alarm.name for alarm in only(act.RaiseAlarm, got)] == ["hook_not_repeated"]
+    assert rig.deadline.phase is ClaimPhase.ON
     got = rig.feed(act.HookRepeated(True, "exit code 0"))
-    assert got == [act.Tell(Warned("hook_not_repeated", ""))], "the next one ends the alarm"
+    assert got == [act.SendToNode(Warned("hook_not_repeated", ""))], "the next one ends the alarm"
     rig.deescalate()
     assert rig.feed(act.HookRepeated(False, "killed")) == [], "it was killed with the rest"
 
 
 def test_every_phase_but_off_belongs_to_a_claim_or_to_its_end() -> None:
     """A new phase must be put into one of these groups. While a claim waits, nothing is on yet."""
-    assert {Phase.OFF, *CLAIMED, *GOING} == set(Phase)
+    assert {ClaimPhase.OFF, *CLAIMED, *GOING} == set(ClaimPhase)
     assert not set(CLAIMED) & set(GOING)
     assert set(WAITING) < set(CLAIMED)

@@ -2,7 +2,7 @@
 
 from tests.unit.watchdog.guardian.rig import BARE, HARD_MS, VIP_ONLY, WILL, Rig, names, only, policy
 from watchdog.guardian.rules import actions as act
-from watchdog.packets import ArmWill, NodeUp
+from watchdog.packets import ArmExitRelease, NodeUp
 
 DE = act.HookKind.DE_ESCALATION
 
@@ -14,7 +14,7 @@ def test_after_the_death_of_a_node_come_off_then_its_will_then_a_new_one() -> No
     assert names(got) == ["RemoveVips", "SendWill"]
     got = rig.wait(100)
     assert names(got) == ["SendWill", "SendWill", "StartNode"]
-    assert {action.will for action in only(act.SendWill, rig.seen)} == {WILL}
+    assert {action.will for action in only(act.SendExitRelease, rig.seen)} == {WILL}
 
 
 def test_the_will_waits_for_off() -> None:
@@ -22,9 +22,9 @@ def test_the_will_waits_for_off() -> None:
     rig = Rig().start().on()
     rig.silent = {act.StartHook}
     rig.feed(act.NodeExited(1))
-    assert only(act.SendWill, rig.wait(400)) == []
+    assert only(act.SendExitRelease, rig.wait(400)) == []
     got = rig.feed(act.HookExited(DE, True, ""))
-    assert len(only(act.SendWill, got)) == 1
+    assert len(only(act.SendExitRelease, got)) == 1
 
 
 def test_the_will_is_sent_after_any_exit_code_also_if_nothing_was_on() -> None:
@@ -32,7 +32,7 @@ def test_the_will_is_sent_after_any_exit_code_also_if_nothing_was_on() -> None:
     rig = Rig(policy(**BARE)).start()
     rig.feed(act.NodeExited(0))
     rig.wait(50)
-    assert len(only(act.SendWill, rig.seen)) == 3
+    assert len(only(act.SendExitRelease, rig.seen)) == 3
 
 
 def test_no_will_follows_a_failed_hook_until_the_promises_are_over() -> None:
@@ -42,13 +42,13 @@ def test_no_will_follows_a_failed_hook_until_the_promises_are_over() -> None:
     rig.feed(act.NodeExited(1))
     rig.feed(act.HookExited(DE, False, "exit code 1"))
     rig.wait(200)
-    assert only(act.SendWill, rig.seen) == []
+    assert only(act.SendExitRelease, rig.seen) == []
     rig.say(NodeUp(b"j" * 16))
-    rig.say(ArmWill(b"second", ()))
+    rig.say(ArmExitRelease(b"second", ()))
     rig.wait(HARD_MS)
     rig.feed(act.NodeExited(1))
     rig.wait(200)
-    assert {a.will.datagram for a in only(act.SendWill, rig.seen)} == {b"second"}
+    assert {a.will.datagram for a in only(act.SendExitRelease, rig.seen)} == {b"second"}
 
 
 def test_a_successor_starts_at_hard_when_off_cannot_be_confirmed() -> None:
@@ -59,16 +59,16 @@ def test_a_successor_starts_at_hard_when_off_cannot_be_confirmed() -> None:
     assert "StartNode" not in names(rig.wait(HARD_MS - 50))
     assert "StartNode" in names(rig.wait(100))
     rig.say(NodeUp(b"j" * 16))
-    assert only(act.SendWill, rig.seen) == []
+    assert only(act.SendExitRelease, rig.seen) == []
     rig.vip_fault = ""
     rig.wait(150)
-    assert [a.will for a in only(act.SendWill, rig.seen)] == [WILL] * 3
+    assert [a.will for a in only(act.SendExitRelease, rig.seen)] == [WILL] * 3
 
 
 def test_restarts_back_off_and_recover() -> None:
     """A node process that dies at once must not be started a thousand times a second."""
     rig = Rig(policy(**BARE))
-    rig.feed(act.Started())
+    rig.feed(act.GuardianStarted())
     gaps = []
     for _ in range(10):
         died = rig.ms
@@ -90,15 +90,15 @@ def test_a_closed_socket_kills_the_process_and_waits_for_it() -> None:
     got = rig.feed(act.NodeClosed("closed"))
     assert names(got) == ["RemoveVips"]
     assert len(only(act.KillNode, got)) == 1
-    assert only(act.SendWill, rig.wait(500)) == []
-    assert len(only(act.SendWill, rig.feed(act.NodeExited(-9)))) == 1
+    assert only(act.SendExitRelease, rig.wait(500)) == []
+    assert len(only(act.SendExitRelease, rig.feed(act.NodeExited(-9)))) == 1
 
 
 def test_a_process_that_cannot_be_started_is_tried_again() -> None:
     """NodeExited comes without NodeStarted."""
     rig = Rig(policy(**BARE))
     rig.silent = {act.StartNode}
-    rig.feed(act.Started())
+    rig.feed(act.GuardianStarted())
     rig.feed(act.NodeExited(127))
     assert "StartNode" in names(rig.wait(60))
 
@@ -109,8 +109,8 @@ def test_a_stop_lets_the_node_resign_and_ends_when_all_is_off() -> None:
     assert len(only(act.TerminateNode, rig.feed(act.StopRequested()))) == 1
     rig.deescalate()
     got = rig.feed(act.NodeExited(0))
-    assert only(act.Exit, got) == [], "the will's other copies are still to go"
-    assert only(act.Exit, rig.wait(50))[0].code == 0
+    assert only(act.ExitGuardian, got) == [], "the will's other copies are still to go"
+    assert only(act.ExitGuardian, rig.wait(50))[0].code == 0
     assert names(rig.seen).count("StartNode") == 1
 
 
@@ -143,7 +143,7 @@ def test_a_stop_that_cannot_confirm_off_ends_with_a_fault() -> None:
     rig.feed(act.StopRequested())
     rig.feed(act.NodeExited(0))
     got = rig.wait(3000)
-    assert only(act.Exit, got)[0].code == 1
+    assert only(act.ExitGuardian, got)[0].code == 1
 
 
 def test_a_node_that_refuses_its_configuration_is_not_started_again() -> None:
@@ -151,7 +151,7 @@ def test_a_node_that_refuses_its_configuration_is_not_started_again() -> None:
     rig = Rig(policy(**BARE)).start()
     rig.feed(act.NodeExited(2))
     got = rig.wait(200)
-    assert only(act.Exit, rig.seen)[0].code == 2
+    assert only(act.ExitGuardian, rig.seen)[0].code == 2
     assert "StartNode" not in names(got)
 
 
@@ -159,6 +159,6 @@ def test_a_stop_during_a_start_reaches_the_process() -> None:
     """NodeStarted comes after StopRequested."""
     rig = Rig(policy(**BARE))
     rig.silent = {act.StartNode}
-    rig.feed(act.Started())
+    rig.feed(act.GuardianStarted())
     rig.feed(act.StopRequested())
     assert len(only(act.TerminateNode, rig.feed(act.NodeStarted()))) == 1

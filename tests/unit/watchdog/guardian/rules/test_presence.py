@@ -7,7 +7,7 @@ from watchdog.packets import Reannounce, Warned
 
 def alarms(actions: list[act.Action]) -> list[str]:
     """The names of the alarms."""
-    return [alarm.name for alarm in only(act.Alarm, actions)]
+    return [alarm.name for alarm in only(act.RaiseAlarm, actions)]
 
 
 def test_the_machine_is_looked_at_every_second() -> None:
@@ -60,7 +60,7 @@ def test_a_vip_added_again_by_a_refresh_is_reported_each_time() -> None:
         rig.vips_here = 0
         back = rig.extend()
         assert alarms(back) == warned(back) == ["vip_was_gone"]
-        assert "10.0.0.100 on eth0" in only(act.Alarm, back)[0].text
+        assert "10.0.0.100 on eth0" in only(act.RaiseAlarm, back)[0].text
         assert [a.event for a in only(act.RunNotify, back)] == ["vip_put_back"]
         assert "Announce" in names(back)
 
@@ -169,7 +169,7 @@ def test_a_vip_that_cannot_be_here_is_an_alarm_until_it_can() -> None:
     assert rig.feed(lacking) == [], "it is known"
     back = rig.feed(act.VipsAdded(True, "", put_back="fd00::100 on eth0"))
     assert alarms(back) == []
-    assert act.Tell(Warned("vip_left_out", "")) in back
+    assert act.SendToNode(Warned("vip_left_out", "")) in back
     assert "Announce" in names(back)
     rig.feed(lacking)
-    assert act.Tell(Warned("vip_left_out", "")) in rig.deescalate(), "over with the tenure"
+    assert act.SendToNode(Warned("vip_left_out", "")) in rig.deescalate(), "over with the tenure"

@@ -8,30 +8,30 @@ after all time limits of the keepers.
 from dataclasses import dataclass, field
 from itertools import count
 
-from watchdog.keeper.rules.council import Council, Delegate
-from watchdog.keeper.rules.judge import Judge
-from watchdog.keeper.rules.line import Memory
+from watchdog.keeper.rules.council import ClusterView, PeerView
+from watchdog.keeper.rules.judge import PrimaryValidator
+from watchdog.keeper.rules.line import KeeperRecord
 from watchdog.keeper.rules.orders import (
     AwaitLease,
     Detach,
+    DetachResult,
     Fetch,
     Follow,
-    Leave,
     Order,
     Promote,
-    Register,
+    RegisterPromotion,
     Rejoin,
-    Resume,
+    ReleaseServer,
+    RestartPrimary,
     ResumeReplay,
     SetApplyDelay,
     ShutDown,
-    Start,
-    Stop,
-    Stopped,
+    StartStandby,
+    StopServer,
     TerminateQueries,
 )
-from watchdog.keeper.rules.server import Replay, Role, Server
-from watchdog.keeper.rules.synchronous import Synchronous
+from watchdog.keeper.rules.server import ReplayState, ServerRole, ServerState
+from watchdog.keeper.rules.synchronous import SynchronousStandbys
 from watchdog.keeper.rules.takeover import Takeover
 
 ROUNDS_MAX = 200
@@ -40,7 +40,7 @@ STEPS = 2
 """`settle` lets this much time pass after the last change, to see whether a time limit ends."""
 CHECKPOINT = 1
 """Bytes of a shutdown checkpoint."""
-ASYNCHRONOUS = Synchronous()
+ASYNCHRONOUS = SynchronousStandbys()
 
 
 @dataclass
@@ -49,8 +49,8 @@ class Node:
 
     name: str
     members: tuple[str, ...]
-    server: Server | None
-    synchronous: Synchronous = ASYNCHRONOUS
+    server: ServerState | None
+    synchronous: SynchronousStandbys = ASYNCHRONOUS
     upstream: str | None = None
     is_up: bool = True
     is_drained: bool = False
@@ -61,10 +61,10 @@ class Node:
     """No order to start its server succeeds."""
     is_manual: bool = False
     """With `failover = "off"`."""
-    memory: Memory = field(default_factory=Memory)
+    memory: KeeperRecord = field(default_factory=KeeperRecord)
     orders: list[str] = field(default_factory=list)
     inherited: int = 0
-    judge: Judge = field(init=False)
+    judge: PrimaryValidator = field(init=False)
 
     def __post_init__(self) -> None:
         self.start()
@@ -74,7 +74,9 @@ class Node:
         has_server = self.server is not None
         takes_over = has_server and not self.is_manual
         takeover = Takeover(self.name, self.members) if takes_over else None
-        self.judge = Judge(self.name, self.memory, has_server=has_server, takeover=takeover)
+        self.judge = PrimaryValidator(
+            self.name, self.memory, has_server=has_server, takeover=takeover
+        )
         self.look()
 
     def look(self, now_ms: int = 0) -> None:
@@ -82,28 +84,34 @@ class Node:
         if self.server is None:
             return
         is_connected = self.upstream is not None and not self.is_stalled
-        seen = self.server._replace(is_streaming=is_connected and self.server.role is Role.STANDBY)
+        seen = self.server._replace(
+            is_streaming=is_connected and self.server.role is ServerRole.STANDBY
+        )
         if self.synchronous.need and not seen.policy.names:
             names = f"ANY {self.synchronous.need} ({', '.join(self.synchronous.names)})"
             seen = seen._replace(policy=seen.policy._replace(names=names))
-        if seen.role is Role.PRIMARY and self.has_standbys and not seen.senders:
+        if seen.role is ServerRole.PRIMARY and self.has_standbys and not seen.senders:
             seen = seen._replace(senders=tuple(sorted({*self.members} - {self.name})))
-        if seen.role is Role.ABSENT:
+        if seen.role is ServerRole.ABSENT:
             why = "it does not run"
-            seen = seen._replace(why=why) if seen.is_shut_down else Server(Role.ABSENT, why)
+            seen = (
+                seen._replace(why=why) if seen.is_shut_down else ServerState(ServerRole.ABSENT, why)
+            )
         self.judge.looked(seen, now_ms)
 
 
 class Cluster:
     """Servers `a`, `b` and so on, of which `a` is the primary, and one witness `w`."""
 
-    def __init__(self, names: str = "abc", synchronous: Synchronous = ASYNCHRONOUS) -> None:
+    def __init__(self, names: str = "abc", synchronous: SynchronousStandbys = ASYNCHRONOUS) -> None:
         members = tuple(names)
         self.nodes = {
-            name: Node(name, members, Server(Role.STANDBY, "", 7, 1, 100), synchronous, "a")
+            name: Node(
+                name, members, ServerState(ServerRole.STANDBY, "", 7, 1, 100), synchronous, "a"
+            )
             for name in members
         }
-        self.nodes["a"].server = Server(Role.PRIMARY, "", 7, 1, 100)
+        self.nodes["a"].server = ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
         self.nodes["a"].start()
         self.nodes["w"] = Node("w", members, None)
         self.leader: str | None = None
@@ -215,11 +223,11 @@ class Cluster:
             self.preparation = 0
 
     def _convene(self) -> None:
-        everyone = [Delegate(node.name, 1, node.judge.decide().note) for node in self.reachable]
+        everyone = [PeerView(node.name, 1, node.judge.decide().note) for node in self.reachable]
         for node in self.reachable:
             others = tuple(other for other in everyone if other.node != node.name)
             leads = self.leader == node.name
-            facts = Council(
+            facts = ClusterView(
                 epoch=self.epoch if leads else 0,
                 coordinator=self.leader,
                 need=len(self.nodes) // 2 + 1,
@@ -241,13 +249,13 @@ class Cluster:
         """The server does what its keeper wants."""
         assert node.server is not None
         node.judge.begun(order)
-        if isinstance(order, Register | AwaitLease):  # the guardian agrees at once
+        if isinstance(order, RegisterPromotion | AwaitLease):  # the guardian agrees at once
             node.judge.done(order, None)
             if (following := node.judge.order()) is not None:
                 self.obey(node, following)
             return
         node.orders.append(type(order).__name__.lower())
-        if node.is_broken and isinstance(order, Start | Rejoin | Resume):
+        if node.is_broken and isinstance(order, StartStandby | Rejoin | RestartPrimary):
             node.judge.failed(order, "planted")
             node.look(self.now_ms)
             return
@@ -267,46 +275,46 @@ class Cluster:
                 self._replay(node)
             case SetApplyDelay(value):
                 self.change(node.name, apply_delay=value)
-            case Stop():
+            case StopServer():
                 self.crash(node.name)
             case Promote():
                 node.upstream = None
                 timeline = node.server.timeline + 1
-                node.server = node.server._replace(role=Role.PRIMARY, timeline=timeline)
+                node.server = node.server._replace(role=ServerRole.PRIMARY, timeline=timeline)
             case ShutDown():
                 result = self._shut_down(node, node.server)
-            case Leave():
+            case ReleaseServer():
                 pass
-            case Resume():
+            case RestartPrimary():
                 assert node.server.is_shut_down, "it was not shut down"
-                node.server = node.server._replace(role=Role.STANDBY, is_shut_down=False)
+                node.server = node.server._replace(role=ServerRole.STANDBY, is_shut_down=False)
                 node.upstream = None
-            case Start(upstream) | Rejoin(upstream):
-                is_running = node.server.role is Role.PRIMARY
+            case StartStandby(upstream) | Rejoin(upstream):
+                is_running = node.server.role is ServerRole.PRIMARY
                 assert isinstance(order, Rejoin) or not is_running, "it is no standby"
                 source = self.nodes.get(upstream)
                 is_there = (
-                    source is not None and source.is_up and source.server.role is Role.PRIMARY
+                    source is not None and source.is_up and source.server.role is ServerRole.PRIMARY
                 )
                 if isinstance(order, Rejoin) or (is_there and not self.may_follow(node, source)):
                     self.copy(upstream, node)
-                node.server = node.server._replace(role=Role.STANDBY, is_shut_down=False)
+                node.server = node.server._replace(role=ServerRole.STANDBY, is_shut_down=False)
                 self.connect(node, upstream)
         node.look(self.now_ms)
         node.judge.done(order, result)
 
     def _replay(self, node: Node) -> None:
         """Nothing holds up its replay any more."""
-        self.change(node.name, replay=Replay.IDLE, backlog=0, is_end_known=True)
+        self.change(node.name, replay=ReplayState.IDLE, backlog=0, is_end_known=True)
         self.connect(node, node.upstream or "")
 
     @staticmethod
-    def _stopped(node: Node, server: Server) -> Stopped:
-        return Stopped(
+    def _stopped(node: Node, server: ServerState) -> DetachResult:
+        return DetachResult(
             server.system, server.timeline, server.position, node.synchronous, server.is_end_known
         )
 
-    def _shut_down(self, node: Node, server: Server) -> Stopped:
+    def _shut_down(self, node: Node, server: ServerState) -> DetachResult:
         """Like a walsender, it ends only when the connected standbys have everything."""
         server = server._replace(position=server.position + CHECKPOINT)
         node.server = server
@@ -315,7 +323,7 @@ class Cluster:
             if other is not node and is_following and self.may_follow(other, node):
                 self.copy(node.name, other)
                 other.look(self.now_ms)
-        node.server = server._replace(role=Role.ABSENT, is_shut_down=True)
+        node.server = server._replace(role=ServerRole.ABSENT, is_shut_down=True)
         return self._stopped(node, server)
 
     def connect(self, node: Node, upstream: str) -> None:
@@ -324,9 +332,9 @@ class Cluster:
         source = self.nodes.get(upstream)
         if source is None or source.server is None or node.server is None:
             return
-        if source.server.role is not Role.PRIMARY or not source.is_up:
+        if source.server.role is not ServerRole.PRIMARY or not source.is_up:
             return
-        if self.may_follow(node, source) and node.server.replay is Replay.IDLE:
+        if self.may_follow(node, source) and node.server.replay is ReplayState.IDLE:
             self.copy(upstream, node)
         else:
             node.is_stalled = True
@@ -360,7 +368,7 @@ class Cluster:
 
     def crash(self, name: str) -> None:
         """All processes of a server are killed."""
-        self.change(name, role=Role.ABSENT, is_shut_down=False)
+        self.change(name, role=ServerRole.ABSENT, is_shut_down=False)
 
     def lose(self, *names: str) -> None:
         """These machines are lost."""

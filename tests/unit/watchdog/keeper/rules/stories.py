@@ -9,8 +9,8 @@ import random
 from typing import NamedTuple
 
 from tests.unit.watchdog.keeper.rules.cluster import Cluster, Node
-from watchdog.keeper.rules.server import Role
-from watchdog.keeper.rules.synchronous import Synchronous
+from watchdog.keeper.rules.server import ServerRole
+from watchdog.keeper.rules.synchronous import SynchronousStandbys
 
 STEPS = 40
 
@@ -29,7 +29,7 @@ class Story(NamedTuple):
 class Written(Cluster):
     """The cluster, with the rows on its servers."""
 
-    def __init__(self, synchronous: Synchronous, rng: random.Random) -> None:
+    def __init__(self, synchronous: SynchronousStandbys, rng: random.Random) -> None:
         super().__init__(synchronous=synchronous)
         self.wal: dict[str, list[int]] = {name: [] for name in "abc"}
         self.rng = rng
@@ -77,7 +77,7 @@ class Written(Cluster):
             self.lose(node.name)
             return
         if node.server is not None and self.rng.random() < self.down_rate:
-            node.server = node.server._replace(role=Role.ABSENT, is_shut_down=False)
+            node.server = node.server._replace(role=ServerRole.ABSENT, is_shut_down=False)
         self.bring_back(node.name)
 
     def kill_server(self) -> None:
@@ -96,7 +96,7 @@ class Written(Cluster):
 class Teller:
     """The cluster, and the rows that the client has seen confirmed."""
 
-    def __init__(self, seed: int, synchronous: Synchronous) -> None:
+    def __init__(self, seed: int, synchronous: SynchronousStandbys) -> None:
         self.rng = random.Random(seed)
         self.synchronous = synchronous
         self.cluster = Written(synchronous, self.rng)
@@ -116,14 +116,14 @@ class Teller:
         if holder is None:
             return
         primary = cluster.nodes[holder]
-        if primary.server is None or primary.server.role is not Role.PRIMARY:
+        if primary.server is None or primary.server.role is not ServerRole.PRIMARY:
             return
         self.rows += 1
         cluster.put(primary, [*cluster.wal[holder], self.rows])
         number = 0
         for node in cluster.reachable:
             is_following = node.upstream == holder and node.server is not None
-            if not is_following or node.server.role is not Role.STANDBY:
+            if not is_following or node.server.role is not ServerRole.STANDBY:
                 continue
             if cluster.may_follow(node, primary) and self.rng.random() < 0.6:
                 cluster.put(node, cluster.wal[holder], timeline=primary.server.timeline)
@@ -138,12 +138,12 @@ class Teller:
         if holder is None or name == holder or not node.is_up:
             return
         source = cluster.nodes[holder].server
-        if source is None or source.role is not Role.PRIMARY:
+        if source is None or source.role is not ServerRole.PRIMARY:
             return
         cluster.put(
             node,
             cluster.wal[holder],
-            role=Role.STANDBY,
+            role=ServerRole.STANDBY,
             timeline=source.timeline,
             is_shut_down=False,
         )
@@ -152,7 +152,7 @@ class Teller:
     def restart_as_standby(self) -> None:
         """An operator restarts the primary with `standby.signal`."""
         if self.cluster.holder is not None:
-            self.cluster.change(self.cluster.holder, role=Role.STANDBY, is_shut_down=False)
+            self.cluster.change(self.cluster.holder, role=ServerRole.STANDBY, is_shut_down=False)
 
     def switch_over(self) -> None:
         """An operator names another coordinator or none, or stops the daemon. Faults may follow."""
@@ -172,7 +172,7 @@ class Teller:
         for name in self.rng.sample("abcw", 4):
             node = cluster.nodes[name]
             if node.server is not None:
-                node.server = node.server._replace(role=Role.ABSENT, is_shut_down=False)
+                node.server = node.server._replace(role=ServerRole.ABSENT, is_shut_down=False)
             cluster.bring_back(name)
             if self.rng.random() < 0.3:
                 cluster.settle()
@@ -186,7 +186,7 @@ class Teller:
         if holder is None:
             return ""
         server = cluster.nodes[holder].server
-        if server is None or server.role is not Role.PRIMARY:
+        if server is None or server.role is not ServerRole.PRIMARY:
             return f"the VIP leads to {holder}, which takes no writes"
         wal = cluster.wal[holder]
         if server.timeline < self.timeline or self.begun_with != wal[: len(self.begun_with)]:
@@ -204,7 +204,7 @@ class Teller:
         return ""
 
 
-def tell(seed: int, synchronous: Synchronous, *, only_losses: bool = False) -> Story:
+def tell(seed: int, synchronous: SynchronousStandbys, *, only_losses: bool = False) -> Story:
     """Run one story. `only_losses`: machines are lost and come back with their servers running."""
     teller = Teller(seed, synchronous)
     cluster = teller.cluster

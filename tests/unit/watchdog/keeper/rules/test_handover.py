@@ -2,10 +2,10 @@
 
 from tests.unit.watchdog.keeper.rules.cluster import Cluster
 from watchdog.keeper.rules import note as notes
-from watchdog.keeper.rules.choice import Answer
-from watchdog.keeper.rules.council import Council, Delegate
-from watchdog.keeper.rules.note import Answered, Note, Place
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.rules.choice import Candidate
+from watchdog.keeper.rules.council import ClusterView, PeerView
+from watchdog.keeper.rules.note import DetachedState, KeeperPayload, WalPosition
+from watchdog.keeper.rules.server import ServerRole, ServerState
 
 
 def settled(names: str = "abc") -> Cluster:
@@ -34,21 +34,21 @@ def test_the_successor_stays_fit_while_the_old_primary_resigns() -> None:
     line = heir.memory.line
     assert line is not None
 
-    def said(answer: Answer | None, place: Place | None) -> str:
-        note = notes.write(Note(line, Answered(line.epoch, answer), place))
-        heir.judge.convened(Council(0, "a", 3, (Delegate("a", 1, note),), 1))
+    def said(answer: Candidate | None, place: WalPosition | None) -> str:
+        note = notes.write(KeeperPayload(line, DetachedState(line.epoch, answer), place))
+        heir.judge.convened(ClusterView(0, "a", 3, (PeerView("a", 1, note),), 1))
         return heir.judge.decide().elsewhere
 
-    assert said(None, Place(line.timeline, 100, is_final=True)) == ""
+    assert said(None, WalPosition(line.timeline, 100, is_final=True)) == ""
     assert said(None, None) == ""
-    runs_again = Answer("a", line.system, line.timeline, 0)
+    runs_again = Candidate("a", line.system, line.timeline, 0)
     assert said(runs_again, None) == "PostgreSQL: a standby of a"
 
 
 def test_without_a_name_a_standby_that_has_everything_is_chosen() -> None:
     """`b` comes first in the file, but it does not follow."""
     cluster = settled()
-    cluster.change("b", role=Role.ABSENT)
+    cluster.change("b", role=ServerRole.ABSENT)
     cluster.nodes["b"].is_broken = True
     cluster.switch_over()
     assert cluster.settle() == "c"
@@ -114,7 +114,7 @@ def test_the_last_daemon_stops_its_server_without_a_successor() -> None:
     """Nothing may take writes without a lease."""
     cluster = settled()
     cluster.lose("b")
-    cluster.change("c", role=Role.ABSENT)
+    cluster.change("c", role=ServerRole.ABSENT)
     cluster.nodes["c"].is_broken = True
     cluster.switch_over(must=True)
     assert cluster.settle() is None
@@ -129,7 +129,7 @@ def test_the_last_daemon_that_gets_failover_off_lets_its_server_run() -> None:
         if name == "a":
             cluster.switch_over(must=True)
             assert cluster.settle() is None
-            assert cluster.nodes["a"].server.role is Role.PRIMARY
+            assert cluster.nodes["a"].server.role is ServerRole.PRIMARY
             assert cluster.nodes["a"].orders == ["leave"]
             cluster.bring_back("a")
         cluster.nodes[name].start()
@@ -152,7 +152,7 @@ def test_a_crash_during_the_shutdown_is_an_ordinary_failure() -> None:
     cluster = settled()
 
     def crashes(node, server):
-        node.server = server._replace(role=Role.ABSENT)
+        node.server = server._replace(role=ServerRole.ABSENT)
 
     cluster._shut_down = crashes
     cluster.switch_over("c")
@@ -165,12 +165,12 @@ def test_during_a_pause_a_server_that_is_restarted_moves_nothing() -> None:
     cluster = settled()
     cluster.is_paused = True
     cluster.settle()
-    cluster.change("a", role=Role.ABSENT, is_shut_down=True)
-    cluster.change("b", role=Role.ABSENT, is_shut_down=True)
+    cluster.change("a", role=ServerRole.ABSENT, is_shut_down=True)
+    cluster.change("b", role=ServerRole.ABSENT, is_shut_down=True)
     assert cluster.settle() == "a"
     assert "nothing moves during the pause" in cluster.nodes["a"].judge.decide().warning
     assert "start" not in cluster.nodes["a"].orders + cluster.nodes["b"].orders
-    cluster.change("a", role=Role.PRIMARY, is_shut_down=False)
+    cluster.change("a", role=ServerRole.PRIMARY, is_shut_down=False)
     cluster.is_paused = False
     assert cluster.settle() == "a"
     assert (cluster.epoch, cluster.nodes["b"].upstream) == (1, "a")
@@ -181,13 +181,13 @@ def test_the_end_of_a_pause_waits_for_the_next_look() -> None:
     cluster = settled()
     cluster.is_paused = True
     cluster.settle()
-    cluster.change("a", role=Role.ABSENT, is_shut_down=True)
+    cluster.change("a", role=ServerRole.ABSENT, is_shut_down=True)
     cluster.settle()
     judge = cluster.nodes["a"].judge
     judge.convened(judge._council._replace(paused=False))
     assert judge.decide().elsewhere == ""
     assert judge.is_urgent
-    judge.looked(Server(Role.ABSENT, "it does not run"), 1)
+    judge.looked(ServerState(ServerRole.ABSENT, "it does not run"), 1)
     assert "it does not run" in judge.decide().elsewhere
 
 
@@ -196,7 +196,7 @@ def test_a_server_that_is_down_after_the_pause_moves_the_vips() -> None:
     cluster = settled()
     cluster.is_paused = True
     cluster.settle()
-    cluster.change("a", role=Role.ABSENT, is_shut_down=True)
+    cluster.change("a", role=ServerRole.ABSENT, is_shut_down=True)
     cluster.settle()
     cluster.is_paused = False
     assert cluster.settle() == "b"

@@ -4,36 +4,38 @@ from typing import Any
 
 import pytest
 
-from watchdog.keeper.rules.council import Council, Delegate
-from watchdog.keeper.rules.judge import FORK_LOOKS, START_MS, Judge, Statement
-from watchdog.keeper.rules.line import Line, Memory
-from watchdog.keeper.rules.note import Note, read, write
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.rules.council import ClusterView, PeerView
+from watchdog.keeper.rules.judge import FORK_LOOKS, START_MS, EligibilityReport, PrimaryValidator
+from watchdog.keeper.rules.line import KeeperRecord, PrimaryRecord
+from watchdog.keeper.rules.note import KeeperPayload, read, write
+from watchdog.keeper.rules.server import ServerRole, ServerState
 
-PRIMARY = Server(Role.PRIMARY, "", 7, 1, 100)
-STANDBY = Server(Role.STANDBY, "", 7, 1, 100)
-STARTING = Server(Role.STARTING, "the database system is starting up")
-ABSENT = Server(Role.ABSENT, "it does not run")
-A_WRITES = Line(8, 7, 1, "a")
+PRIMARY = ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
+STANDBY = ServerState(ServerRole.STANDBY, "", 7, 1, 100)
+STARTING = ServerState(ServerRole.STARTING, "the database system is starting up")
+ABSENT = ServerState(ServerRole.ABSENT, "it does not run")
+A_WRITES = PrimaryRecord(8, 7, 1, "a")
 A_CLAIMS = A_WRITES._replace(epoch=9)
-B_WRITES = Line(8, 7, 1, "b")
-B_WROTE = Line(8, 7, 2, "b")
+B_WRITES = PrimaryRecord(8, 7, 1, "b")
+B_WROTE = PrimaryRecord(8, 7, 2, "b")
 
 
-def said(line: Line) -> str:
+def said(line: PrimaryRecord) -> str:
     """The note of a keeper that remembers this line."""
-    return write(Note(line, is_manual=True))
+    return write(KeeperPayload(line, is_manual=True))
 
 
-def council(epoch: int = 0, coordinator: str | None = None, **notes: Any) -> Council:
+def council(epoch: int = 0, coordinator: str | None = None, **notes: Any) -> ClusterView:
     """Three members of weight 1. `notes`: the lines that others remember."""
-    others = (Delegate(name, 1, "" if line is None else said(line)) for name, line in notes.items())
-    return Council(epoch, "a" if epoch else coordinator, 2, tuple(others), 1)
+    others = (PeerView(name, 1, "" if line is None else said(line)) for name, line in notes.items())
+    return ClusterView(epoch, "a" if epoch else coordinator, 2, tuple(others), 1)
 
 
-def judge(*looks: Server, line: Line | None = None, facts: Council | None = None) -> Judge:
+def judge(
+    *looks: ServerState, line: PrimaryRecord | None = None, facts: ClusterView | None = None
+) -> PrimaryValidator:
     """The keeper of node a, after these looks."""
-    made = Judge("a", Memory(line), has_server=True)
+    made = PrimaryValidator("a", KeeperRecord(line), has_server=True)
     if facts is not None:
         made.convened(facts)
     for number, server in enumerate(looks):
@@ -41,7 +43,7 @@ def judge(*looks: Server, line: Line | None = None, facts: Council | None = None
     return made
 
 
-def settle(made: Judge) -> Statement:
+def settle(made: PrimaryValidator) -> EligibilityReport:
     """Store what must be stored, and decide."""
     if (wanted := made.to_save()) is not None:
         made.saved(wanted)
@@ -49,7 +51,7 @@ def settle(made: Judge) -> Statement:
     return made.decide()
 
 
-def claim(found: Statement):
+def claim(found: EligibilityReport):
     """A statement with the line in place of its whole note."""
     return found.elsewhere, read(found.note, "a").line, found.consent, found.warning
 
@@ -61,10 +63,13 @@ def claim(found: Statement):
         (STANDBY, "PostgreSQL: a standby"),
         (STARTING, "PostgreSQL: the database system is starting up"),
         (ABSENT, "PostgreSQL: it does not run"),
-        (Server(Role.REFUSING, "no entry in pg_hba.conf"), "PostgreSQL: no entry in pg_hba.conf"),
+        (
+            ServerState(ServerRole.REFUSING, "no entry in pg_hba.conf"),
+            "PostgreSQL: no entry in pg_hba.conf",
+        ),
     ],
 )
-def test_only_a_primary_may_lead(server: Server, why: str) -> None:
+def test_only_a_primary_may_lead(server: ServerState, why: str) -> None:
     """The VIP leads to a server that takes writes, or to nobody."""
     assert judge(server).decide().elsewhere == why
 
@@ -183,7 +188,7 @@ def test_a_recovering_server_gets_no_new_consent() -> None:
 
 def test_a_primary_that_does_not_let_the_keeper_in_only_alarms() -> None:
     """Used-up connections and a wrong pg_hba.conf move nothing, however long."""
-    made = judge(PRIMARY, *[Server(Role.REFUSING, "too many clients")] * 99)
+    made = judge(PRIMARY, *[ServerState(ServerRole.REFUSING, "too many clients")] * 99)
     found = made.decide()
     assert found.elsewhere == ""
     assert found.warning == "PostgreSQL does not let the keeper in: too many clients"
@@ -196,6 +201,8 @@ def test_a_dead_primary_gives_up_its_place_at_once() -> None:
 
 def test_a_witness_remembers_and_never_leads() -> None:
     """It has no server."""
-    made = Judge("a", Memory(), has_server=False)
+    made = PrimaryValidator("a", KeeperRecord(), has_server=False)
     made.convened(council(coordinator="b", b=B_WROTE))
-    assert settle(made) == Statement("this node has no PostgreSQL", write(Note(B_WROTE)), 0, "")
+    assert settle(made) == EligibilityReport(
+        "this node has no PostgreSQL", write(KeeperPayload(B_WROTE)), 0, ""
+    )

@@ -2,16 +2,16 @@
 
 import pytest
 
-from watchdog.keeper.rules.line import Line, is_same, line_of, newest, objection, words
-from watchdog.keeper.rules.server import Role, Server
+from watchdog.keeper.rules.line import PrimaryRecord, is_same, line_of, newest, objection, words
+from watchdog.keeper.rules.server import ServerRole, ServerState
 
-LINE = Line(9, 7, 3, "alpha")
+LINE = PrimaryRecord(9, 7, 3, "alpha")
 
 
 def test_only_a_primary_has_a_line() -> None:
     """A standby writes nothing of its own."""
-    assert line_of(Server(Role.PRIMARY, "", 7, 3), "a", 9) == Line(9, 7, 3, "a")
-    assert line_of(Server(Role.STANDBY, "", 7, 3), "a", 9) is None
+    assert line_of(ServerState(ServerRole.PRIMARY, "", 7, 3), "a", 9) == PrimaryRecord(9, 7, 3, "a")
+    assert line_of(ServerState(ServerRole.STANDBY, "", 7, 3), "a", 9) is None
 
 
 def test_the_line_of_the_last_election_is_the_newest() -> None:
@@ -28,13 +28,15 @@ def test_the_line_of_the_last_election_is_the_newest() -> None:
     [
         (None, ""),
         (LINE._replace(epoch=8), ""),
-        (Line(8, 7, 2, "beta"), ""),
-        (Line(8, 7, 4, "beta"), "an old primary"),
-        (Line(8, 7, 3, "beta"), "beta has written on the same timeline 3"),
-        (Line(8, 8, 3, "alpha"), "another database cluster"),
+        (PrimaryRecord(8, 7, 2, "beta"), ""),
+        (PrimaryRecord(8, 7, 4, "beta"), "an old primary"),
+        (PrimaryRecord(8, 7, 3, "beta"), "beta has written on the same timeline 3"),
+        (PrimaryRecord(8, 8, 3, "alpha"), "another database cluster"),
     ],
 )
-def test_a_server_with_older_or_other_data_must_not_lead(known: Line | None, why: str) -> None:
+def test_a_server_with_older_or_other_data_must_not_lead(
+    known: PrimaryRecord | None, why: str
+) -> None:
     """`known` is what any keeper remembers."""
     assert why in objection(LINE, known)
     assert bool(why) == bool(objection(LINE, known))

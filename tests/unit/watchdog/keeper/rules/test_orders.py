@@ -7,9 +7,9 @@ from watchdog.keeper.rules.orders import (
     Follow,
     Promote,
     Rejoin,
-    Resume,
+    RestartPrimary,
     ShutDown,
-    Start,
+    StartStandby,
     words,
 )
 
@@ -21,9 +21,9 @@ from watchdog.keeper.rules.orders import (
         (Promote(7), "promote the server"),
         (Follow("b", 7), "follow b"),
         (ShutDown(7, 1000), "shut the server down"),
-        (Resume(7), "start the server again as the primary"),
-        (Start("b"), "start the server as a standby of b"),
-        (Start(""), "start the server as a standby of no node"),
+        (RestartPrimary(7), "start the server again as the primary"),
+        (StartStandby("b"), "start the server as a standby of b"),
+        (StartStandby(""), "start the server as a standby of no node"),
         (Rejoin("b"), "make the server a standby of b again"),
     ],
 )

@@ -5,9 +5,9 @@ import pytest
 from tests.unit.watchdog.keeper.rules.cluster import Cluster
 from tests.unit.watchdog.keeper.rules.test_replay import settled
 from watchdog.keeper.rules.durability import CommitPolicy
-from watchdog.keeper.rules.line import Line
+from watchdog.keeper.rules.line import PrimaryRecord
 from watchdog.keeper.rules.orders import Promote
-from watchdog.keeper.rules.synchronous import Synchronous
+from watchdog.keeper.rules.synchronous import SynchronousStandbys
 
 NAMES = "ANY 1 (a, b, c)"
 
@@ -47,13 +47,16 @@ def test_a_standby_whose_promotion_has_not_completed_is_stopped(is_keeper_restar
 
 def test_a_fork_is_remembered_when_the_server_merely_starts_as_a_standby():
     """Another node has begun a timeline with the same number, and this one had claimed its own."""
-    cluster = settled(Synchronous())
+    cluster = settled(SynchronousStandbys())
     cluster.lose("b")
     cluster.crash("a")
     cluster.epoch = next(cluster._epochs)
     assert cluster.settle() == "c"
     node = cluster.nodes["b"]
-    node.memory, node.upstream = node.memory._replace(line=Line(2, 7, 2, "b"), fork=2), None
+    node.memory, node.upstream = (
+        node.memory._replace(line=PrimaryRecord(2, 7, 2, "b"), fork=2),
+        None,
+    )
     cluster.change("b", timeline=2)
     node.orders.clear()
     cluster.bring_back("b")
@@ -109,7 +112,7 @@ def test_standbys_that_were_cut_off_learn_their_lag_from_the_witness():
 @pytest.mark.parametrize("names", [("east", "west"), ("same", "same")])
 def test_standbys_with_their_own_application_names_are_recognised(names):
     """A name that two standbys share must not make one of them stand for both."""
-    cluster = Cluster(synchronous=Synchronous(1, names))
+    cluster = Cluster(synchronous=SynchronousStandbys(1, names))
     for node, name in zip("bc", names, strict=True):
         cluster.change(node, policy=CommitPolicy(application_name=name))
     cluster.settle()

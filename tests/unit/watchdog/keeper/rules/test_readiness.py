@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.keeper.rules.samples import sample, sender
-from watchdog.keeper.cluster_state import ClusterState, Problem
+from watchdog.keeper.cluster_state import ClusterState, ReadinessProblem
 from watchdog.keeper.rules import readiness, survey
 from watchdog.keeper.rules.grace import GraceFilter
 from watchdog.keeper.rules.readiness import ReadinessRules, ServerSettings
@@ -28,10 +28,10 @@ class Observer:
         self._grace = GraceFilter()
         self._now_ms = 0
 
-    def after(self, seconds: int, seen: dict[str, Any] | Problem) -> list[str]:
+    def after(self, seconds: int, seen: dict[str, Any] | ReadinessProblem) -> list[str]:
         """Poll once a second, and return what is reported at the end."""
         facts, failure, state, found = {}, None, self.state, []
-        if isinstance(seen, Problem):
+        if isinstance(seen, ReadinessProblem):
             failure = seen
         else:
             facts = survey.facts(seen, self.others, self.rules.standby_names())
@@ -52,7 +52,9 @@ class Observer:
         (sample(), "not_a_standby"),
     ],
 )
-def test_a_fault_is_reported_only_while_it_lasts(seen: dict[str, Any] | Problem, code: str) -> None:
+def test_a_fault_is_reported_only_while_it_lasts(
+    seen: dict[str, Any] | ReadinessProblem, code: str
+) -> None:
     """A blip raises no alarm, and one good poll ends none."""
     keeper = Observer("b")
     assert keeper.after(60, STANDBY) == keeper.after(2, seen) == []

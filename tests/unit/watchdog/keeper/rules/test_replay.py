@@ -3,11 +3,11 @@
 import pytest
 
 from tests.unit.watchdog.keeper.rules.cluster import Cluster
-from watchdog.keeper.rules.server import Replay
-from watchdog.keeper.rules.synchronous import Synchronous
+from watchdog.keeper.rules.server import ReplayState
+from watchdog.keeper.rules.synchronous import SynchronousStandbys
 
-ANY_ONE = Synchronous(1, ("a", "b", "c"))
-DELAYED = {"replay": Replay.DELAYED, "apply_delay": "1h", "backlog": 10}
+ANY_ONE = SynchronousStandbys(1, ("a", "b", "c"))
+DELAYED = {"replay": ReplayState.DELAYED, "apply_delay": "1h", "backlog": 10}
 
 
 def settled(synchronous=ANY_ONE):
@@ -20,15 +20,17 @@ def settled(synchronous=ANY_ONE):
 def test_a_restarted_standby_counts_as_missing_until_it_knows_the_end_of_its_wal():
     """It may have acknowledged commits that it has not replayed yet."""
     cluster = settled()
-    cluster.change("c", position=50, is_end_known=False, replay=Replay.RUNNING)
+    cluster.change("c", position=50, is_end_known=False, replay=ReplayState.RUNNING)
     cluster.lose("a")
     assert cluster.settle() is None
     assert "waits for c or a" in cluster.why("b")
-    cluster.change("c", position=120, is_end_known=True, replay=Replay.IDLE)
+    cluster.change("c", position=120, is_end_known=True, replay=ReplayState.IDLE)
     assert cluster.settle() == "c"
 
 
-@pytest.mark.parametrize("state", [DELAYED, {"replay": Replay.PAUSED}, {"replay": Replay.BLOCKED}])
+@pytest.mark.parametrize(
+    "state", [DELAYED, {"replay": ReplayState.PAUSED}, {"replay": ReplayState.BLOCKED}]
+)
 def test_an_awaited_standby_is_made_to_replay(state):
     """And keeps its delay for the future."""
     cluster = settled()
@@ -96,7 +98,7 @@ def test_the_next_keeper_restores_a_suspended_delay():
 def test_queries_are_terminated_only_when_the_primary_changes():
     """Otherwise `max_standby_streaming_delay` decides."""
     cluster = settled()
-    cluster.change("b", replay=Replay.BLOCKED, backlog=10)
+    cluster.change("b", replay=ReplayState.BLOCKED, backlog=10)
     cluster.settle()
     assert "terminatequeries" not in cluster.nodes["b"].orders
     cluster.switch_over("b")
@@ -107,8 +109,8 @@ def test_queries_are_terminated_only_when_the_primary_changes():
     ("state", "why"),
     [
         (DELAYED, "delayed standby"),
-        ({"replay": Replay.PAUSED}, "paused"),
-        ({"replay": Replay.RUNNING, "backlog": 10}, "not replayed"),
+        ({"replay": ReplayState.PAUSED}, "paused"),
+        ({"replay": ReplayState.RUNNING, "backlog": 10}, "not replayed"),
         ({"why": "no pg_hba.conf entry"}, "cannot lead"),
     ],
 )
@@ -127,7 +129,7 @@ def test_a_large_incomplete_record_is_not_a_backlog():
     cluster = settled()
     for name in "bc":
         cluster.change(name, position=40 << 20, backlog=30 << 20)
-        cluster.change(name, replay=Replay.RUNNING)
+        cluster.change(name, replay=ReplayState.RUNNING)
     cluster.lose("a")
     assert cluster.settle() == "b"
 
@@ -137,7 +139,7 @@ def test_a_switchover_does_not_rely_on_the_polls_from_before_it():
     cluster = settled()
     primary, target = cluster.nodes["a"], cluster.nodes["b"]
     primary.server = primary.server._replace(position=110)
-    target.server = target.server._replace(position=110, backlog=10, replay=Replay.PAUSED)
+    target.server = target.server._replace(position=110, backlog=10, replay=ReplayState.PAUSED)
     cluster.switch_over("b")
     assert cluster.settle() == "a"
     assert (len(cluster.failures), primary.orders) == (1, [])

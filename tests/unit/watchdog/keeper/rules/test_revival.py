@@ -2,7 +2,7 @@
 
 from tests.unit.watchdog.keeper.rules.cluster import Cluster
 from watchdog.keeper.rules.revival import RIVAL_LOOKS
-from watchdog.keeper.rules.server import Role
+from watchdog.keeper.rules.server import ServerRole
 
 
 def settled() -> Cluster:
@@ -18,7 +18,10 @@ def test_a_killed_primary_comes_back_as_a_standby() -> None:
     cluster.crash("a")
     assert cluster.settle() == "b"
     assert cluster.nodes["a"].orders[:1] == ["start"]
-    assert (cluster.nodes["a"].server.role, cluster.nodes["a"].upstream) == (Role.STANDBY, "b")
+    assert (cluster.nodes["a"].server.role, cluster.nodes["a"].upstream) == (
+        ServerRole.STANDBY,
+        "b",
+    )
 
 
 def test_a_server_with_wal_of_its_own_is_rebuilt() -> None:
@@ -37,7 +40,7 @@ def test_after_an_outage_of_all_nodes_the_last_primary_is_started_elected_and_pr
     cluster.lose("a", "b", "c", "w")
     for name in "bcwa":
         if name != "w":
-            cluster.nodes[name].server = cluster.nodes[name].server._replace(role=Role.ABSENT)
+            cluster.nodes[name].server = cluster.nodes[name].server._replace(role=ServerRole.ABSENT)
         cluster.bring_back(name)
     assert cluster.settle() == "a"
     assert cluster.nodes["a"].orders == ["start", "detach", "promote"]
@@ -77,38 +80,46 @@ def test_an_old_primary_that_was_started_at_the_boot_is_ended_and_rejoined() -> 
     assert cluster.settle() == "b"
     cluster.bring_back("a")
     assert cluster.settle() == "b"
-    assert cluster.nodes["a"].server.role is Role.PRIMARY, "one look is not enough"
+    assert cluster.nodes["a"].server.role is ServerRole.PRIMARY, "one look is not enough"
     assert settle_often(cluster) == "b"
-    assert (cluster.nodes["a"].server.role, cluster.nodes["a"].upstream) == (Role.STANDBY, "b")
+    assert (cluster.nodes["a"].server.role, cluster.nodes["a"].upstream) == (
+        ServerRole.STANDBY,
+        "b",
+    )
     assert cluster.nodes["a"].orders == ["rejoin", "follow"]
 
 
 def test_a_standby_that_was_promoted_beside_the_primary_is_rejoined() -> None:
     """Also if its keeper was restarted since."""
     cluster = settled()
-    cluster.change("c", role=Role.PRIMARY, timeline=2)
+    cluster.change("c", role=ServerRole.PRIMARY, timeline=2)
     cluster.nodes["c"].start()
     assert settle_often(cluster) == "a"
-    assert (cluster.nodes["c"].server.role, cluster.nodes["c"].server.timeline) == (Role.STANDBY, 1)
+    assert (cluster.nodes["c"].server.role, cluster.nodes["c"].server.timeline) == (
+        ServerRole.STANDBY,
+        1,
+    )
 
 
 def test_of_two_primaries_at_the_first_start_none_is_ended() -> None:
     """Nobody has chosen yet whose rows are the right ones."""
     cluster = Cluster()
-    cluster.change("b", role=Role.PRIMARY, timeline=2)
+    cluster.change("b", role=ServerRole.PRIMARY, timeline=2)
     assert settle_often(cluster) == "a"
     assert cluster.nodes["b"].orders == []
     assert "two primaries run, on b and on a" in cluster.nodes["b"].judge.decide().warning
     cluster.crash("b")
     assert cluster.settle() == "a"
-    assert cluster.nodes["b"].server.role is Role.STANDBY
+    assert cluster.nodes["b"].server.role is ServerRole.STANDBY
 
 
 def test_a_standby_that_was_promoted_while_all_daemons_were_stopped_is_not_ended() -> None:
     """It may have the newest rows, though the old primary was elected first."""
     cluster = settled()
     cluster.lose("a", "b", "c", "w")
-    cluster.nodes["b"].server = cluster.nodes["b"].server._replace(role=Role.PRIMARY, timeline=2)
+    cluster.nodes["b"].server = cluster.nodes["b"].server._replace(
+        role=ServerRole.PRIMARY, timeline=2
+    )
     for name in "acwb":
         cluster.bring_back(name)
         cluster.settle()
@@ -121,6 +132,6 @@ def test_during_a_pause_a_second_primary_is_left_alone() -> None:
     """An operator is at work."""
     cluster = settled()
     cluster.is_paused = True
-    cluster.change("c", role=Role.PRIMARY, timeline=2)
+    cluster.change("c", role=ServerRole.PRIMARY, timeline=2)
     settle_often(cluster)
     assert "rejoin" not in cluster.nodes["c"].orders

@@ -5,10 +5,17 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.keeper.rules.samples import sample, sender
-from watchdog.keeper.rules.survey import GIB, Limits, SynchronousSince, advice, facts, hard_needed
+from watchdog.keeper.rules.survey import (
+    GIB,
+    LeaseTimes,
+    SynchronousSince,
+    advice,
+    facts,
+    hard_needed,
+)
 
 MEMBERS = {"alpha": "10.0.0.1", "beta": "10.0.0.2", "gamma": "10.0.0.3"}
-LIMITS = Limits(soft=900, slack=100, hard=1200)
+LIMITS = LeaseTimes(soft=900, slack=100, hard=1200)
 
 
 def answer(

@@ -2,24 +2,24 @@
 
 import pytest
 
-from watchdog.keeper.rules.synchronous import Synchronous, read, turned
+from watchdog.keeper.rules.synchronous import SynchronousStandbys, read, turned
 
 
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("", Synchronous()),
-        ("b", Synchronous(1, ("b",))),
-        ("b, c", Synchronous(1, ("b", "c"))),
-        ("2 (b, c, d)", Synchronous(2, ("b", "c", "d"))),
-        ("FIRST 2 (b,c)", Synchronous(2, ("b", "c"))),
-        ("any 1 ( b , c )", Synchronous(1, ("b", "c"))),
-        ("ANY 1(*)", Synchronous(1, ("*",))),
-        ('"my ""b""", c', Synchronous(1, ('my "b"', "c"))),
-        ("first, any", Synchronous(1, ("first", "any"))),
+        ("", SynchronousStandbys()),
+        ("b", SynchronousStandbys(1, ("b",))),
+        ("b, c", SynchronousStandbys(1, ("b", "c"))),
+        ("2 (b, c, d)", SynchronousStandbys(2, ("b", "c", "d"))),
+        ("FIRST 2 (b,c)", SynchronousStandbys(2, ("b", "c"))),
+        ("any 1 ( b , c )", SynchronousStandbys(1, ("b", "c"))),
+        ("ANY 1(*)", SynchronousStandbys(1, ("*",))),
+        ('"my ""b""", c', SynchronousStandbys(1, ('my "b"', "c"))),
+        ("first, any", SynchronousStandbys(1, ("first", "any"))),
     ],
 )
-def test_every_form_of_the_setting_is_read(text: str, expected: Synchronous) -> None:
+def test_every_form_of_the_setting_is_read(text: str, expected: SynchronousStandbys) -> None:
     """As the manual of PostgreSQL has them."""
     assert read(text) == expected
 

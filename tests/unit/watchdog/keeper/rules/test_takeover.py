@@ -7,16 +7,16 @@ import pytest
 from tests.unit.watchdog.keeper.rules.cluster import Cluster, Node
 from tests.unit.watchdog.keeper.rules.stories import tell
 from watchdog.keeper.rules import judge, selection
-from watchdog.keeper.rules.choice import Answer, Choice, Last
-from watchdog.keeper.rules.handover import Handover
-from watchdog.keeper.rules.line import Line, Memory
+from watchdog.keeper.rules.choice import Candidate, CandidateChoice, LastPrimary
+from watchdog.keeper.rules.handover import PrimaryHandover
+from watchdog.keeper.rules.line import KeeperRecord, PrimaryRecord
 from watchdog.keeper.rules.orders import Order, Promote
 from watchdog.keeper.rules.selection import Selection
-from watchdog.keeper.rules.server import Role
-from watchdog.keeper.rules.synchronous import Synchronous
+from watchdog.keeper.rules.server import ServerRole
+from watchdog.keeper.rules.synchronous import SynchronousStandbys
 from watchdog.keeper.rules.takeover import Takeover
 
-ANY_ONE = Synchronous(1, ("a", "b", "c"))
+ANY_ONE = SynchronousStandbys(1, ("a", "b", "c"))
 
 
 def test_an_existing_primary_is_taken_over_as_it_is() -> None:
@@ -45,7 +45,7 @@ def test_the_standby_that_is_ahead_takes_over(is_machine_lost: bool) -> None:
     if is_machine_lost:
         cluster.lose("a")
     else:
-        cluster.change("a", role=Role.ABSENT, why="it does not run")
+        cluster.change("a", role=ServerRole.ABSENT, why="it does not run")
     assert cluster.settle() == "c"
     assert cluster.holders == ["a", "c"]
     assert cluster.nodes["b"].orders[-2:] == ["detach", "follow"]
@@ -76,7 +76,7 @@ def test_an_old_primary_stays_out_until_it_is_a_standby_again() -> None:
     assert "an old primary" in cluster.why("a")
     cluster.bring_back("b")
     assert cluster.settle() == "b"
-    cluster.change("a", role=Role.STANDBY, timeline=2)
+    cluster.change("a", role=ServerRole.STANDBY, timeline=2)
     assert cluster.settle() == "b"
     assert cluster.nodes["a"].upstream == "b"
 
@@ -115,7 +115,7 @@ def test_a_promotion_without_the_lead_is_no_right_to_lead() -> None:
     node = cluster.nodes["b"]
     node.memory = node.memory._replace(fork=2)
     node.start()
-    cluster.change("b", role=Role.PRIMARY, timeline=2)
+    cluster.change("b", role=ServerRole.PRIMARY, timeline=2)
     assert cluster.settle() == "c"
     assert cluster.why("b") != ""
 
@@ -159,8 +159,8 @@ def test_after_an_outage_of_all_nodes_no_standby_replaces_the_last_primary() -> 
 SEEDS = 50
 
 
-@pytest.mark.parametrize("synchronous", [Synchronous(), ANY_ONE], ids=["async", "sync"])
-def test_no_promise_is_broken_in_random_stories(synchronous: Synchronous) -> None:
+@pytest.mark.parametrize("synchronous", [SynchronousStandbys(), ANY_ONE], ids=["async", "sync"])
+def test_no_promise_is_broken_in_random_stories(synchronous: SynchronousStandbys) -> None:
     """Machines are lost and come back while a client writes."""
     stories = [tell(seed, synchronous) for seed in range(SEEDS)]
     assert [story.broken for story in stories if story.broken] == []
@@ -171,8 +171,8 @@ def test_no_promise_is_broken_in_random_stories(synchronous: Synchronous) -> Non
 def without_asking(patch: pytest.MonkeyPatch) -> None:
     """The winner of an election promotes its own standby."""
 
-    def choice(self: Selection) -> Choice | None:
-        return Choice(self._view.node, "planted") if self._stopped else None
+    def choice(self: Selection) -> CandidateChoice | None:
+        return CandidateChoice(self._view.node, "planted") if self._stopped else None
 
     patch.setattr(Selection, "choice", property(choice))
 
@@ -185,19 +185,21 @@ def old_primary_is_fit(patch: pytest.MonkeyPatch) -> None:
 def timeline_is_ignored(patch: pytest.MonkeyPatch) -> None:
     """The longest WAL wins."""
 
-    def longest(answers: list[Answer], last: Last, *_: object) -> Choice:
+    def longest(answers: list[Candidate], last: LastPrimary, *_: object) -> CandidateChoice:
         level = [answer._replace(timeline=last.line.timeline) for answer in answers]
-        return Choice(max(level, key=lambda answer: answer.position).node, "planted")
+        return CandidateChoice(max(level, key=lambda answer: answer.position).node, "planted")
 
     patch.setattr(selection, "choose", longest)
 
 
 def successor_without_proof(patch: pytest.MonkeyPatch) -> None:
     """Any standby may follow a planned shutdown."""
-    patch.setattr(Handover, "_following", lambda self: sorted(self._notes.keys() & set("abc")))
+    patch.setattr(
+        PrimaryHandover, "_following", lambda self: sorted(self._notes.keys() & set("abc"))
+    )
 
-    def compare(self: Takeover, line: Line | None) -> None:
-        self._complete = line if self._view.server.role is Role.STANDBY else None
+    def compare(self: Takeover, line: PrimaryRecord | None) -> None:
+        self._complete = line if self._view.server.role is ServerRole.STANDBY else None
 
     patch.setattr(Takeover, "_compare", compare)
 
@@ -223,7 +225,7 @@ def test_the_stories_find_a_planted_bug(
     assert any(
         tell(seed, synchronous, only_losses=seed % 2 == 0).broken
         for seed in range(2 * SEEDS)
-        for synchronous in (ANY_ONE, Synchronous())
+        for synchronous in (ANY_ONE, SynchronousStandbys())
     )
 
 
@@ -232,20 +234,20 @@ def test_the_other_keepers_refuse_a_server_that_was_chosen_without_its_timeline(
 ) -> None:
     """The choice alone would lead to old data (test_choice). Here the claim finds no quorum."""
     timeline_is_ignored(monkeypatch)
-    assert not any(tell(seed, Synchronous()).broken for seed in range(SEEDS))
+    assert not any(tell(seed, SynchronousStandbys()).broken for seed in range(SEEDS))
 
 
 def test_a_coordinator_whose_server_became_a_standby_gives_up_the_vips_first() -> None:
     """An operator may have restarted it with `standby.signal`. Then it may be promoted again."""
     cluster = Cluster()
     cluster.settle()
-    cluster.change("a", role=Role.STANDBY)
+    cluster.change("a", role=ServerRole.STANDBY)
     assert "a standby again" in cluster.why("a")
     assert cluster.settle() == "a"
     assert cluster.epoch > 1
     server = cluster.nodes["a"].server
     assert server is not None
-    assert (server.role, server.timeline) == (Role.PRIMARY, 2)
+    assert (server.role, server.timeline) == (ServerRole.PRIMARY, 2)
 
 
 # --- what is lost
@@ -300,9 +302,9 @@ def forgotten_failover() -> Cluster:
     cluster.lose("a")
     assert cluster.settle() == "b"
     cluster.lose("b")
-    cluster.nodes["w"].memory = Memory()
+    cluster.nodes["w"].memory = KeeperRecord()
     cluster.nodes["w"].start()
-    cluster.change("a", role=Role.STANDBY)
+    cluster.change("a", role=ServerRole.STANDBY)
     cluster.bring_back("a")
     assert cluster.settle() is None
     assert "waits for b: too few nodes remember the last primary" in cluster.why("a")
@@ -388,9 +390,9 @@ def test_a_prepared_successor_that_comes_too_late_promotes_nothing_without_a_cho
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
-@pytest.mark.parametrize("synchronous", [Synchronous(), Synchronous(1, ("a", "b"))])
+@pytest.mark.parametrize("synchronous", [SynchronousStandbys(), SynchronousStandbys(1, ("a", "b"))])
 def test_a_promotion_that_took_longer_than_the_tenure_was_not_in_vain(
-    synchronous: Synchronous, is_restarted: bool
+    synchronous: SynchronousStandbys, is_restarted: bool
 ) -> None:
     """It is stopped, and promoted again in a later tenure: no other standby may replace it."""
     cluster = Cluster("ab", synchronous)

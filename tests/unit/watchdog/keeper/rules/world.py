@@ -9,18 +9,18 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from watchdog.keeper.rules.choice import Answer, Choice, Last, choose
-from watchdog.keeper.rules.line import Line
-from watchdog.keeper.rules.synchronous import Synchronous
+from watchdog.keeper.rules.choice import Candidate, CandidateChoice, LastPrimary, choose
+from watchdog.keeper.rules.line import PrimaryRecord
+from watchdog.keeper.rules.synchronous import SynchronousStandbys
 
 NAMES = ("a", "b", "c")
 SYSTEM = 7
 STEPS = 60
 Row = tuple[int, int]
-Chooser = Callable[[str, list[Answer], Last], Choice]
+Chooser = Callable[[str, list[Candidate], LastPrimary], CandidateChoice]
 
 
-def product(_: str, answers: list[Answer], last: Last) -> Choice:
+def product(_: str, answers: list[Candidate], last: LastPrimary) -> CandidateChoice:
     """What the keeper does; the winner of the election has no advantage."""
     return choose(answers, last, NAMES)
 
@@ -40,11 +40,11 @@ class Server:
 class World:
     """Three servers, one primary, and one client that counts what was confirmed."""
 
-    def __init__(self, seed: int, synchronous: Synchronous, chooser: Chooser) -> None:
+    def __init__(self, seed: int, synchronous: SynchronousStandbys, chooser: Chooser) -> None:
         self.rng = random.Random(seed)
         self.synchronous = synchronous
         self.chooser = chooser
-        self.line = Line(1, SYSTEM, 1, "a")
+        self.line = PrimaryRecord(1, SYSTEM, 1, "a")
         """The newest line, which the witnesses remember."""
         self.servers = {name: Server(name) for name in NAMES}
         self.primary: str | None = "a"
@@ -111,8 +111,8 @@ class World:
         for server in group:
             server.upstream = None
         winner = self.rng.choice(group).name
-        answers = [Answer(s.name, SYSTEM, s.timeline, len(s.wal)) for s in group]
-        choice = self.chooser(winner, answers, Last(self.line, self.synchronous))
+        answers = [Candidate(s.name, SYSTEM, s.timeline, len(s.wal)) for s in group]
+        choice = self.chooser(winner, answers, LastPrimary(self.line, self.synchronous))
         if choice.node is None:
             return None
         return self.promote(self.servers[choice.node], group)
@@ -122,7 +122,7 @@ class World:
         is_new = server.name != self.line.node
         if is_new:
             server.timeline = self.line.timeline + 1
-            self.line = Line(1, SYSTEM, server.timeline, server.name)
+            self.line = PrimaryRecord(1, SYSTEM, server.timeline, server.name)
         self.primary = server.name
         for other in group:
             if other.wal == server.wal[: len(other.wal)]:
@@ -146,7 +146,7 @@ class Story(NamedTuple):
     """How often another server was promoted."""
 
 
-def play(seed: int, synchronous: Synchronous, chooser: Chooser = product) -> Story:
+def play(seed: int, synchronous: SynchronousStandbys, chooser: Chooser = product) -> Story:
     """Run one story."""
     world = World(seed, synchronous, chooser)
     moves = [world.write] * 6 + [world.crash, world.cut, world.rejoin]

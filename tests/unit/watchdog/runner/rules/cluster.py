@@ -4,9 +4,9 @@ from dataclasses import replace
 from typing import Any
 
 from watchdog.runner.rules import commands, note, view
-from watchdog.runner.rules.life import Life, State
-from watchdog.runner.rules.note import Facts, Note, Order, Peer
-from watchdog.runner.rules.planner import Planner
+from watchdog.runner.rules.life import ServiceState, State
+from watchdog.runner.rules.note import ElectionState, OperatorCommand, RunnerPeer, ServicesPayload
+from watchdog.runner.rules.planner import ServicePlanner
 from watchdog.service_plan import ServicePlan
 
 NAMES = ("a", "b", "c")
@@ -33,7 +33,9 @@ class Cluster:
     def __init__(self, *services: ServicePlan, has_fence: bool = False) -> None:
         self.services = services or PAIR
         self.has_fence = has_fence
-        self.facts = Facts(1, "a", missing=1, has_vips=True, servers=ADDRESSES, in_file=ADDRESSES)
+        self.facts = ElectionState(
+            1, "a", missing=1, has_vips=True, servers=ADDRESSES, in_file=ADDRESSES
+        )
         self.now = 1
         self.real: dict[tuple[str, str], State] = {}
         self.done: list[str] = []
@@ -43,17 +45,19 @@ class Cluster:
         self.away: set[str] = set()
         self.silent: set[str] = set()
         self.witnesses: set[str] = set()
-        self.notes: dict[str, Note | None] = dict.fromkeys(NAMES)
-        self.nodes: dict[str, Planner] = {}
+        self.notes: dict[str, ServicesPayload | None] = dict.fromkeys(NAMES)
+        self.nodes: dict[str, ServicePlanner] = {}
         for name in NAMES:
             self.restart(name)
 
     def restart(self, name: str) -> None:
         """A new runner, which finds the file and the cgroups of the old one."""
         old = self.nodes.get(name)
-        lives = [Life(one, old.lives[one.name].epoch if old else 0) for one in self.services]
-        stored = self.notes[name] or Note()
-        self.nodes[name] = Planner(
+        lives = [
+            ServiceState(one, old.lives[one.name].epoch if old else 0) for one in self.services
+        ]
+        stored = self.notes[name] or ServicesPayload()
+        self.nodes[name] = ServicePlanner(
             name, self.facts.servers[name], lives, stored, has_fence=self.has_fence
         )
 
@@ -65,7 +69,9 @@ class Cluster:
 
     def order(self, node: str, action: str, name: str) -> tuple[bool, str]:
         """An operator's command."""
-        return commands.obey(self.nodes[node], action, name, Order(self.now, "", "ann", "work"))
+        return commands.obey(
+            self.nodes[node], action, name, OperatorCommand(self.now, "", "ann", "work")
+        )
 
     def crash(self, node: str, name: str) -> None:
         """A service dies, and its next monitor is due."""
@@ -87,7 +93,7 @@ class Cluster:
         self.now += 1
         planner = self.nodes[name]
         peers = tuple(
-            Peer(
+            RunnerPeer(
                 other,
                 1,
                 None if other in self.silent else self.notes[other],
@@ -108,7 +114,7 @@ class Cluster:
             planner.fencing.saved(planner.fencing.holders)
         self.notes[name] = note.read(planner.fencing.heading + view.note_of(planner, 0).text)
 
-    def _work(self, node: str, life: Life) -> None:
+    def _work(self, node: str, life: ServiceState) -> None:
         job, name = life.job, life.plan.name
         if job is None or (line := f"{node} {job.verb} {name}") in self.hanging:
             return

@@ -2,7 +2,7 @@
 
 from tests.unit.watchdog.runner.rules.cluster import running
 from watchdog.runner.rules.commands import unaware
-from watchdog.runner.rules.note import Peer
+from watchdog.runner.rules.note import RunnerPeer
 
 
 def test_a_command_that_cannot_work_is_refused_with_the_way_out() -> None:
@@ -31,7 +31,7 @@ def test_the_answer_names_a_node_that_could_lead_without_the_order() -> None:
     cluster.away = {"b"}
     cluster.settle()
     assert "warning" not in cluster.order("a", "stop", "app")[1]
-    witness = Peer("c", 1, None, is_witness=True)
+    witness = RunnerPeer("c", 1, None, is_witness=True)
     facts = cluster.facts._replace(peers=(witness,), servers={"a": "::1", "b": "::2"})
     cluster.nodes["a"].observe(facts, cluster.now)
     assert "has not reached b, and a witness" in cluster.order("a", "stop", "app")[1]

@@ -1,6 +1,6 @@
 """The jobs of the gate's thread: urgent ones first, each ticket and arming answered in order."""
 
-from watchdog.guardian.network.nft.backlog import TICKETS_MAX, Backlog, End, Job
+from watchdog.guardian.network.nft.backlog import TICKETS_MAX, DeleteTables, GateJobQueue, Job
 from watchdog.guardian.rules import actions as act
 
 
@@ -14,7 +14,7 @@ def arm(number: int) -> act.ArmGate:
     return act.ArmGate(1, number, 10**9)
 
 
-def drained(backlog: Backlog) -> list[Job]:
+def drained(backlog: GateJobQueue) -> list[Job]:
     """All jobs, in the order in which they are taken."""
     found: list[Job] = []
     while (job := backlog.take()) is not None:
@@ -24,7 +24,7 @@ def drained(backlog: Backlog) -> list[Job]:
 
 def test_the_urgent_comes_first() -> None:
     """Close, arm, tickets in their order, check."""
-    backlog = Backlog()
+    backlog = GateJobQueue()
     looks: list[Job] = [act.CheckMachine(), act.CheckMachine()]
     for job in [*looks, act.CloseGate(), ticket(1), arm(9), ticket(2)]:
         backlog.put(job)
@@ -35,7 +35,7 @@ def test_the_urgent_comes_first() -> None:
 
 def test_a_newer_arm_replaces_one_that_waits() -> None:
     """The older one is answered too, because every one is."""
-    backlog = Backlog()
+    backlog = GateJobQueue()
     for number in (1, 2, 3):
         backlog.put(arm(number))
     assert drained(backlog) == [arm(3)]
@@ -45,7 +45,7 @@ def test_a_newer_arm_replaces_one_that_waits() -> None:
 
 def test_closing_refuses_waiting_jobs_but_not_later_ones() -> None:
     """No job from before may open the gate again."""
-    backlog = Backlog()
+    backlog = GateJobQueue()
     for job in (ticket(1), ticket(2), arm(1), act.CheckMachine(), act.CloseGate(), ticket(3)):
         backlog.put(job)
     assert drained(backlog) == [act.CloseGate(), ticket(3), act.CheckMachine()]
@@ -54,7 +54,7 @@ def test_closing_refuses_waiting_jobs_but_not_later_ones() -> None:
 
 def test_too_many_tickets_cost_the_oldest() -> None:
     """If the kernel does not answer for long, memory stays bounded."""
-    backlog = Backlog()
+    backlog = GateJobQueue()
     for number in range(TICKETS_MAX + 2):
         backlog.put(ticket(number))
     assert [job for job, _ in backlog.refused] == [ticket(0), ticket(1)]
@@ -63,9 +63,9 @@ def test_too_many_tickets_cost_the_oldest() -> None:
 
 def test_the_end_is_before_everything_and_stays() -> None:
     """All other jobs are refused."""
-    backlog = Backlog()
-    for job in (ticket(1), act.CloseGate(), End()):
+    backlog = GateJobQueue()
+    for job in (ticket(1), act.CloseGate(), DeleteTables()):
         backlog.put(job)
-    assert backlog.take() == End()
-    assert backlog.take() == End()
+    assert backlog.take() == DeleteTables()
+    assert backlog.take() == DeleteTables()
     assert [job for job, _ in backlog.refused] == [ticket(1)]

@@ -9,8 +9,8 @@ from watchdog import netlink
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft import batch
 
-ONE = batch.Request(batch.DELTABLE, 0, batch.INET, attribute.text(1, "x"))
-TWO = batch.Request(batch.NEWTABLE, batch.NLM_F_CREATE, batch.ARP, attribute.text(1, "y"))
+ONE = batch.NftRequest(batch.DELTABLE, 0, batch.INET, attribute.text(1, "x"))
+TWO = batch.NftRequest(batch.NEWTABLE, batch.NLM_F_CREATE, batch.ARP, attribute.text(1, "y"))
 
 
 def outcome(seq: int, code: int) -> bytes:
@@ -55,7 +55,7 @@ def test_an_invalid_outcome_is_an_error(data: bytes) -> None:
 def test_answers_come_until_the_end() -> None:
     """A list ends with DONE, a single answer with an acknowledgement."""
     thing = netlink.request(0xA00, 0, 7, b"\x01\0\0\0" + attribute.text(1, "x"))
-    expected = batch.Answer(batch.NEWTABLE, batch.INET, attribute.text(1, "x"))
+    expected = batch.NftReply(batch.NEWTABLE, batch.INET, attribute.text(1, "x"))
     assert batch.answers(thing, 7) == ([expected], False)
     done = netlink.request(netlink.NLMSG_DONE, 0, 7, bytes(4))
     assert batch.answers(thing + thing + done, 7) == ([expected] * 2, True)

@@ -11,9 +11,9 @@ from watchdog.guardian.network.nft import batch, leasing
 FAMILIES = (batch.INET, batch.ARP, batch.NETDEV)
 
 
-def filled(requests: list[batch.Request], *numbers: int) -> list[netlink.Message]:
+def filled(requests: list[batch.NftRequest], *numbers: int) -> list[netlink.NetlinkMessage]:
     """The messages of a template, with its numbers."""
-    return list(netlink.messages(bytes(leasing.Template(requests).fill(*numbers))))
+    return list(netlink.messages(bytes(leasing.BatchTemplate(requests).fill(*numbers))))
 
 
 def without_number(caught_hex: str) -> str:
@@ -66,7 +66,9 @@ def test_a_renewal_may_put_the_ticket_of_the_next_round() -> None:
 
 def test_closing_names_no_element() -> None:
     """All elements are deleted, and an empty set is no error."""
-    messages = list(netlink.messages(bytes(leasing.Template(leasing.closing("x", FAMILIES)).data)))
+    messages = list(
+        netlink.messages(bytes(leasing.BatchTemplate(leasing.closing("x", FAMILIES)).data))
+    )
     assert [m.body[0] for m in messages[1:-1]] == [*FAMILIES, batch.INET]
     assert all(m.kind & 255 == batch.DELSETELEM for m in messages[1:-1])
     assert not any(b"\x03\x80" in m.body for m in messages[1:-1])
@@ -75,7 +77,7 @@ def test_closing_names_no_element() -> None:
 @given(st.integers(1, 2**64 - 1), st.integers(1, 2**64 - 1), st.integers(10, 600_000))
 def test_a_filled_template_equals_a_new_batch(no: int, round_no: int, timeout_ms: int) -> None:
     """Earlier numbers leave no trace."""
-    template = leasing.Template(leasing.opening("x"))
+    template = leasing.BatchTemplate(leasing.opening("x"))
     template.fill(7, 7, 7777)
     data = bytes(template.fill(no, round_no, timeout_ms))
     ticket = leasing.element(leasing.ticket_key(no, round_no))
@@ -89,7 +91,7 @@ def test_a_filled_template_equals_a_new_batch(no: int, round_no: int, timeout_ms
 def test_a_timeout_that_may_be_none_is_an_error(timeout_ms: int) -> None:
     """An element with timeout 0 would stay for ever."""
     with pytest.raises(AssertionError, match="a timeout of"):
-        leasing.Template(leasing.opening("x")).fill(1, 1, timeout_ms)
+        leasing.BatchTemplate(leasing.opening("x")).fill(1, 1, timeout_ms)
 
 
 def test_rounds_of_other_tenures_have_other_tickets() -> None:

@@ -4,19 +4,19 @@ import pytest
 
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft import batch, listing
-from watchdog.guardian.network.nft.batch import ARP, INET, NETDEV, Answer
+from watchdog.guardian.network.nft.batch import ARP, INET, NETDEV, NftReply
 
 
-def table(handle: int = 1, flags: int = 0, use: int = 4, name: str = "x") -> Answer:
+def table(handle: int = 1, flags: int = 0, use: int = 4, name: str = "x") -> NftReply:
     """A table as the kernel lists it."""
     found = attribute.text(1, name) + attribute.u32(2, flags) + attribute.u32(3, use)
-    return Answer(batch.NEWTABLE, INET, found + attribute.u64(4, handle))
+    return NftReply(batch.NEWTABLE, INET, found + attribute.u64(4, handle))
 
 
-def rule(handle: int, chain: str = "output", name: str = "x") -> Answer:
+def rule(handle: int, chain: str = "output", name: str = "x") -> NftReply:
     """A rule."""
     found = attribute.text(1, name) + attribute.text(2, chain) + attribute.u64(3, handle)
-    return Answer(batch.NEWRULE, INET, found)
+    return NftReply(batch.NEWRULE, INET, found)
 
 
 def test_everything_of_every_table_is_asked_for() -> None:
@@ -62,7 +62,7 @@ def test_differences_are_named() -> None:
 
 def test_a_generation_is_a_number() -> None:
     """It counts the changes of all rules in the network namespace."""
-    answer = Answer(batch.NEWGEN, 0, attribute.u32(1, 77) + attribute.u32(2, 5))
+    answer = NftReply(batch.NEWGEN, 0, attribute.u32(1, 77) + attribute.u32(2, 5))
     assert listing.generation([answer]) == 77
     with pytest.raises(ValueError, match="no generation"):
         listing.generation([])
@@ -71,12 +71,12 @@ def test_a_generation_is_a_number() -> None:
 @pytest.mark.parametrize(
     "answer",
     [
-        Answer(batch.NEWSETELEM, INET, b""),
-        Answer(batch.NEWTABLE, INET, attribute.text(1, "x")),
-        Answer(batch.NEWRULE, INET, b"\1"),
+        NftReply(batch.NEWSETELEM, INET, b""),
+        NftReply(batch.NEWTABLE, INET, attribute.text(1, "x")),
+        NftReply(batch.NEWRULE, INET, b"\1"),
     ],
 )
-def test_an_answer_that_lacks_something_is_an_error(answer: Answer) -> None:
+def test_an_answer_that_lacks_something_is_an_error(answer: NftReply) -> None:
     """It must not look like an unchanged table."""
     with pytest.raises(ValueError, match=r"attribute|answer"):
         listing.things([answer], "x")
@@ -85,6 +85,6 @@ def test_an_answer_that_lacks_something_is_an_error(answer: Answer) -> None:
 def test_a_request_is_described() -> None:
     """For the error message if it fails."""
     chain = attribute.text(1, "x") + attribute.text(3, "egress")
-    request = batch.Request(batch.NEWCHAIN, 0, NETDEV, chain)
+    request = batch.NftRequest(batch.NEWCHAIN, 0, NETDEV, chain)
     assert listing.describe(request) == "netdev chain egress"
-    assert listing.describe(batch.Request(batch.NEWSETELEM, 0, ARP, b"")) == "arp, request 12"
+    assert listing.describe(batch.NftRequest(batch.NEWSETELEM, 0, ARP, b"")) == "arp, request 12"

@@ -6,14 +6,14 @@ from tests.unit.watchdog.guardian.network.nft import caught
 from tests.unit.watchdog.guardian.network.nft.test_expressions import expressions_of, parts
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft import batch, ruleset
-from watchdog.plan import Vip
+from watchdog.plan import VipPlan
 
-V4 = Vip("a", "10.8.0.100", 24, 4, "lo")
-V6 = Vip("b", "fd00::100", 64, 6, "lo")
-SETUP = ruleset.Setup("x", (V4, V6), ("v9", "lo"))
+V4 = VipPlan("a", "10.8.0.100", 24, 4, "lo")
+V6 = VipPlan("b", "fd00::100", 64, 6, "lo")
+SETUP = ruleset.GateSetup("x", (V4, V6), ("v9", "lo"))
 
 
-def bodies(kind: int, setup: ruleset.Setup = SETUP) -> list[str]:
+def bodies(kind: int, setup: ruleset.GateSetup = SETUP) -> list[str]:
     """Bytes of all messages of a kind."""
     return [r.pack(0)[16:].hex() for r in ruleset.creation(setup) if r.kind == kind]
 
@@ -81,15 +81,15 @@ def test_traffic_with_a_vip_on_another_machine_is_never_dropped() -> None:
 @pytest.mark.parametrize(("vip", "address"), [(V6, "fe80::1"), (V4, "169.254.1.1")])
 def test_a_link_local_vip_is_guarded_on_its_own_interface_alone(vip, address) -> None:
     """Another interface, such as a bridge for containers, may have the same address."""
-    setup = ruleset.Setup("x", (vip._replace(address=address),), ("lo",))
+    setup = ruleset.GateSetup("x", (vip._replace(address=address),), ("lo",))
     rules = {r.family for r in ruleset.creation(setup) if r.kind == batch.NEWRULE}
     assert rules == {batch.NETDEV}
 
 
 def test_without_ipv4_there_is_no_table_for_arp() -> None:
     """This saves messages in each renewal."""
-    assert ruleset.Setup("x", (V6,), ()).families == (batch.INET, batch.NETDEV)
-    setup = ruleset.Setup("x", (V6,), ("lo",))
+    assert ruleset.GateSetup("x", (V6,), ()).families == (batch.INET, batch.NETDEV)
+    setup = ruleset.GateSetup("x", (V6,), ("lo",))
     assert batch.ARP not in {request.family for request in ruleset.creation(setup)}
 
 
