@@ -13,7 +13,7 @@ WORKERS ?= 4
 INPUTS ?= 200000
 ARGS ?=
 SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packaging/debian/* .ci/* \
-	tests/system/*.sh watchdog/agents/*.sh 2>/dev/null)
+	tests/system/*.sh watchdog/resources/agents/*.sh 2>/dev/null)
 
 .PHONY: help setup demo test long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
 	bench cover install uninstall deb packages
@@ -67,7 +67,7 @@ long: $(STAMP) ## what `test` leaves out: slow tests, planted bugs, all system t
 		trap 'exit 130' INT TERM; \
 		wait -n && wait $$tests && wait $$sim
 
-FAST := tests/house tests/unit tests/wire tests/compatibility tests/scenarios tests/shell
+FAST := tests/conventions tests/unit tests/wire tests/compatibility tests/scenarios tests/integration
 HUNG := -o faulthandler_exit_on_timeout=true
 
 check: $(STAMP) ## formatter, linters, types, shell scripts, fast tests
@@ -84,7 +84,7 @@ slow: $(STAMP) ## the tests that take more than a second of processor time
 fix: $(STAMP) ## format, apply safe fixes, regenerate docs/states.md
 	$(VENV)/bin/ruff format .
 	$(VENV)/bin/ruff check --fix .
-	$(PY) -m tests.house.states > docs/states.md
+	$(PY) -m tests.conventions.states > docs/states.md
 
 sim: $(STAMP) ## simulate: HOURS=100 cluster-hours, or SEEDS=20000, or SEED=123 with its trace
 	$(PY) -m tests.simulation $(if $(SEED),--seed $(SEED),$(if $(SEEDS),--seeds $(SEEDS),--hours $(HOURS))) \
@@ -149,6 +149,6 @@ deb: ## build ./quorumdog_*.deb for Debian 12 and 13
 	@sh packaging/deb.sh $(PYTHON)
 
 cover: $(STAMP) ## branch coverage of core, wire and the rest
-	$(VENV)/bin/coverage run -m pytest -q tests/unit tests/wire tests/compatibility tests/scenarios tests/shell
+	$(VENV)/bin/coverage run -m pytest -q tests/unit tests/wire tests/compatibility tests/scenarios tests/integration
 	$(VENV)/bin/coverage report --include='watchdog/core/*,watchdog/wire/*' --fail-under=100
 	$(VENV)/bin/coverage report --fail-under=90

@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from bench import pgwire
 from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.outside import NICE
+from watchdog.cli.demo.observer_loop import NICE
 
 PORT: Final = 5432
 USER: Final = "postgres"

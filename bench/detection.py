@@ -22,7 +22,7 @@ from bench import machine
 from lifecheck.processes import procfs
 from lifecheck.processes.accelerators import NAMES
 from lifecheck.processes.matching import Matcher, ProcessRule
-from tests.shell.process_lab import (
+from tests.integration.process_lab import (
     Watching,
     nursery,
     prefix,
@@ -33,7 +33,7 @@ from tests.shell.process_lab import (
     title,
     watching,
 )
-from watchdog import clock
+from watchdog.timing import clock
 
 COUNTS: Final = (1, 1_000, 10_000)
 KILLS: Final = 200

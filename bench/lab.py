@@ -20,8 +20,8 @@ from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import Journal
 from watchdog.cli.demo.lab import Lab
 from watchdog.cli.demo.namespaces import ObserverProcess, laboratory
-from watchdog.cli.demo.outside import ObserverSpec
-from watchdog.cli.privileges import best_scheduling
+from watchdog.cli.demo.observer_loop import ObserverSpec
+from watchdog.cli.setup.privileges import best_scheduling
 
 NODES: Final = NAMES[:3]
 QUIET_MS: Final = 10_000

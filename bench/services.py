@@ -23,8 +23,8 @@ from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.lab import VIP, LabError
 from watchdog.cli.demo.processes import RunningNode
-from watchdog.cli.privileges import best_scheduling
-from watchdog.guardian.libc import PR_SET_CHILD_SUBREAPER
+from watchdog.cli.setup.privileges import best_scheduling
+from watchdog.system.libc import PR_SET_CHILD_SUBREAPER
 
 REPS: Final = 5
 ASK_MS: Final = 2.0

@@ -14,16 +14,16 @@ import traceback
 from collections.abc import Sequence
 from typing import Final
 
-from lifecheck.guard_link import GuardianGoneError
-from lifecheck.parts import InheritedSockets
+from lifecheck.interfaces import InheritedSockets
 from lifecheck.probes import PingSockets
 from lifecheck.processes.accelerators import Accelerators
+from lifecheck.restart_client import GuardianGoneError
 from lifecheck.runner import CheckRunner
-from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read, refuse
-from watchdog.history.outlet import HistorySink
+from watchdog.child.startup import die_with_the_guardian, keep_secrets, read, refuse
+from watchdog.history.sink import HistorySink
 from watchdog.log.writer import LogWriter
-from watchdog.plan import PLAN_SIZE_MAX, Plan, parse_plan
-from watchdog.plan_feed import feed_of
+from watchdog.plan.feed import feed_of
+from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
 
 NAME: Final = "lifecheck"
 TRACEBACK_SIZE_MAX: Final = 1900

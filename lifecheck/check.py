@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from lifecheck.detector import CheckVerdict, Detector, Thresholds
 from lifecheck.restarts import CheckRestarts
 from lifecheck.settings import FOR, SettingError, apply, read, shortened
-from watchdog.plan import CheckPlan, ProbePlan
+from watchdog.plan.model import CheckPlan, ProbePlan
 
 REASON_MAX: Final = 200
 

@@ -13,21 +13,21 @@ from typing import Final, Protocol
 from lifecheck.check import CheckState, continued
 from lifecheck.details import details
 from lifecheck.detector import CheckVerdict, Detector
-from lifecheck.guard_link import RestartClient
-from lifecheck.node_link import NodeLink
-from lifecheck.parts import InheritedSockets, ProbeFactories, ProcessWatcher
+from lifecheck.interfaces import InheritedSockets, ProbeFactories, ProcessWatcher
 from lifecheck.probes import ProbeOutcome
+from lifecheck.process_prober import ProcessCounts, ProcessProber
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.processes.matching import ProcessRule
+from lifecheck.restart_client import RestartClient
 from lifecheck.schedule import ProbeSchedule
 from lifecheck.settings import SettingError
-from lifecheck.statement import HealthSummary, node_health, report_body, valid_ms
-from lifecheck.watched import ProcessCounts, ProcessProber
-from watchdog import clock
+from lifecheck.summary import HealthSummary, node_health, report_body, valid_ms
+from watchdog.child.node_link import NodeLink
+from watchdog.child.packets import RestartEnded
 from watchdog.log.writer import LogWriter
-from watchdog.packets import RestartEnded
-from watchdog.plan import LifecheckPlan, Plan
-from watchdog.plan_feed import PlanFeed, PlanUpdate
+from watchdog.plan.feed import PlanFeed, PlanUpdate
+from watchdog.plan.model import LifecheckPlan, Plan
+from watchdog.timing import clock
 
 REPEATS: Final = 3
 """Reports that are sent within their validity, so that one may be lost or late."""

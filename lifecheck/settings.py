@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from watchdog import duration
-from watchdog.plan import ProbePlan
+from watchdog.plan.model import ProbePlan
+from watchdog.timing import duration
 
 DAY_MS: Final = 24 * 60 * 60 * 1000
 EVERY_MIN_MS: Final = 50

@@ -199,8 +199,8 @@ def clear_gate(config: dict[str, object]) -> str:
     """Remove the tables of the gate. Return the error text, or ""."""
     try:
         # Imported here, because removing a VIP must work without these modules.
-        from watchdog.guardian.folders import tag_of  # noqa: PLC0415
         from watchdog.guardian.network.gate import clear  # noqa: PLC0415
+        from watchdog.guardian.storage.directories import tag_of  # noqa: PLC0415
     except ImportError as error:
         return f"{error}; `nft list tables` shows what is left of the gate"
     return clear(tag_of(data_dir(config)))
@@ -210,7 +210,7 @@ def clear_stored(config: dict[str, object]) -> str | None:
     """Remove the VIPs in the guardian's stored list. Return what is left; None without a list."""
     try:
         # Imported here, because removing the VIPs of the file must work without these modules.
-        from watchdog.guardian import locks, stored_vips  # noqa: PLC0415
+        from watchdog.guardian.storage import locks, stored_vips  # noqa: PLC0415
     except ImportError:
         return None
     stored = stored_vips.read(data_dir(config))
@@ -229,9 +229,9 @@ def end_database(folder: str) -> str:
     """
     try:
         # Imported here, because removing a VIP must work without these modules.
-        from watchdog.guardian.ledger import SERVER, read_server  # noqa: PLC0415
-        from watchdog.guardian.programs.database import ProcessKiller  # noqa: PLC0415
-        from watchdog.guardian.programs.service_groups import ServiceGroups  # noqa: PLC0415
+        from watchdog.guardian.resources.database import ProcessKiller  # noqa: PLC0415
+        from watchdog.guardian.resources.service_groups import ServiceGroups  # noqa: PLC0415
+        from watchdog.guardian.storage.ledger import SERVER, read_server  # noqa: PLC0415
     except ImportError as error:
         return str(error)
     file = Path(folder) / SERVER

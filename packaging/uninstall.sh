@@ -21,7 +21,7 @@ if [ -z "$root" ] && [ -d /run/systemd/system ]; then
     systemctl disable quorumdog@.service 2>/dev/null || true # this disables all instances
 fi
 if [ -z "$root" ] && [ -x /opt/quorumdog/bin/python ]; then
-    /opt/quorumdog/bin/python -I -m watchdog.keeper.outside.uninstall || true
+    /opt/quorumdog/bin/python -I -m watchdog.resources.postgresql.admin.uninstall || true
 fi
 
 rmdir "$root/run/quorumdog" "$root"/run/quorumdog-* 2>/dev/null || true

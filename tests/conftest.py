@@ -11,8 +11,8 @@ from collections.abc import Generator
 import pytest
 from hypothesis import settings
 
-settings.register_profile("house", deadline=None, derandomize=True, max_examples=100)
-settings.load_profile("house")
+settings.register_profile("conventions", deadline=None, derandomize=True, max_examples=100)
+settings.load_profile("conventions")
 
 
 @pytest.hookimpl(wrapper=True)
@@ -36,14 +36,14 @@ def pytest_collection_finish() -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """One worker runs all house tests, because each worker would parse the whole repository."""
     for item in items:
-        if item.nodeid.startswith("tests/house/"):
-            item.add_marker(pytest.mark.xdist_group("house"))
+        if item.nodeid.startswith("tests/conventions/"):
+            item.add_marker(pytest.mark.xdist_group("conventions"))
 
 
 @pytest.fixture
 def fake_controldata(monkeypatch: pytest.MonkeyPatch) -> None:
     """Take the text in `global/pg_control` for the output of `pg_controldata`."""
     monkeypatch.setattr(
-        "watchdog.keeper.files.run_controldata",
+        "watchdog.resources.postgresql.files.run_controldata",
         lambda data: (data / "global/pg_control").read_text(),
     )

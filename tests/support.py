@@ -4,7 +4,7 @@ import select
 from pathlib import Path
 from typing import Final, Protocol
 
-from watchdog.instant import MS, Instant
+from watchdog.timing.instant import MS, Instant
 
 REPOSITORY: Final = Path(__file__).resolve().parent.parent
 """The checkout under test."""

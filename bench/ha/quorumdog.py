@@ -6,7 +6,7 @@ from typing import Final
 from bench.ha.site import NODES, Site
 from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.lab import VIP, run
-from watchdog.cli.privileges import best_scheduling
+from watchdog.cli.setup.privileges import best_scheduling
 
 TABLE: Final = '[postgresql]\ndata = "{home}/pg"\nfailover = "auto"\n'
 

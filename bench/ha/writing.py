@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from bench import pgwire
 from bench.asking import USER, Attempt
 from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.outside import NICE
+from watchdog.cli.demo.observer_loop import NICE
 
 CREATE: Final = "CREATE TABLE IF NOT EXISTS written (at timestamptz DEFAULT now())"
 INSERT: Final = "INSERT INTO written DEFAULT VALUES RETURNING 1, current_setting('data_directory')"

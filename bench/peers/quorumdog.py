@@ -6,7 +6,7 @@ from bench.peers.stage import NODES, PIDFILE, Stage
 from watchdog.cli.demo.cluster import PIDFILE as WATCHED
 from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.lab import VIP, run
-from watchdog.cli.privileges import best_scheduling
+from watchdog.cli.setup.privileges import best_scheduling
 
 PACKAGES: Final = ()
 assert PIDFILE == WATCHED

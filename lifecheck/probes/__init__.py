@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
-from watchdog.plan import ProbePlan
+from watchdog.plan.model import ProbePlan
 
 
 class ProbeOutcome(NamedTuple):

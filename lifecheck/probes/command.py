@@ -11,11 +11,11 @@ import stat
 from collections.abc import Mapping
 from typing import Any, Final, get_args
 
-from lifecheck.probes import ProbeOutcome, styles, words
+from lifecheck.probes import ProbeOutcome, messages, styles
 from lifecheck.probes.child import ENVIRONMENT, PATH, CommandProcess
 from lifecheck.probes.offload import HangingError, ThreadRunner
 from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
-from watchdog import programs
+from watchdog.system import executables
 
 STYLES: Final = get_args(styles.Style)
 
@@ -27,7 +27,7 @@ class CommandProbe:
         self, argv: tuple[str, ...], style: styles.Style, output: BoundedPattern | None
     ) -> None:
         self._argv, self._style, self._output = argv, style, output
-        self._name = words.clean(argv[0], 80)
+        self._name = messages.clean(argv[0], 80)
         self._doing = ""
         self._offload: ThreadRunner[str] = ThreadRunner(f"looking at {self._name}")
         self._child: CommandProcess | None = None
@@ -35,8 +35,8 @@ class CommandProbe:
     @property
     def doing(self) -> str:
         """What the current run is waiting for, with the last line that the command has printed."""
-        said = "" if self._child is None else words.last_line(self._child.said())
-        return words.clean(f"{self._doing}; its last output: {said}" if said else self._doing)
+        said = "" if self._child is None else messages.last_line(self._child.said())
+        return messages.clean(f"{self._doing}; its last output: {said}" if said else self._doing)
 
     async def run(self) -> ProbeOutcome:
         """Run the command once, until it ends."""
@@ -54,13 +54,13 @@ class CommandProbe:
             reason = getattr(error, "strerror", None) or str(error)
             cause = await self._cause() if isinstance(error, OSError) and error.errno else ""
             text = f"{self._name} {cause}cannot be started: {reason}"
-            return ProbeOutcome(False, words.clean(text))
+            return ProbeOutcome(False, messages.clean(text))
         output = b""
         try:
             code = await child.wait()
         finally:
             output = child.let_go()
-        return self._judge(code, words.decoded(output))
+        return self._judge(code, messages.decoded(output))
 
     async def _cause(self) -> str:
         """Return what is wrong with the file itself: the kernel's error alone often misleads."""
@@ -82,9 +82,9 @@ class CommandProbe:
             found = self._output.search(output) is not None
         except TooSlowError:
             return ProbeOutcome(False, TOO_SLOW)
-        wanted = words.clean(self._output.text, 60)
+        wanted = messages.clean(self._output.text, 60)
         text = outcome.detail if found else f"no {wanted!r} in its output: {outcome.detail}"
-        return ProbeOutcome(found, words.clean(text))
+        return ProbeOutcome(found, messages.clean(text))
 
 
 def find(name: str) -> str:
@@ -109,7 +109,7 @@ def find(name: str) -> str:
 
 def _cause(path: str) -> str:
     """Return what is wrong with the file, "" if nothing is found."""
-    flaw = programs.flaw(path, through_shell=False)
+    flaw = executables.flaw(path, through_shell=False)
     return flaw.what if flaw else ""
 
 

@@ -10,7 +10,7 @@ import errno
 import socket
 from typing import Final
 
-from lifecheck.probes import words
+from lifecheck.probes import messages
 from lifecheck.probes.offload import HangingError, ThreadRunner
 
 ADDRESSES_MAX: Final = 8
@@ -38,7 +38,7 @@ class Endpoint:
             try:
                 return await _connect(family, address)
             except OSError as error:
-                seen = words.fault(error, name)
+                seen = messages.fault(error, name)
         raise ConnectError(seen)
 
     async def addresses(self) -> list[Address]:
@@ -51,7 +51,7 @@ class Endpoint:
             raise ConnectError(str(error)) from None
         except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or str(error)
-            raise ConnectError(words.clean(f"cannot look up {self._host}: {reason}")) from None
+            raise ConnectError(messages.clean(f"cannot look up {self._host}: {reason}")) from None
 
     def _look_up(self, flags: int) -> list[Address]:
         rows = socket.getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM, flags=flags)

@@ -8,7 +8,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from lifecheck.probes import ProbeOutcome, words
+from lifecheck.probes import ProbeOutcome, messages
 from lifecheck.probes.offload import HangingError, ThreadRunner
 
 
@@ -16,7 +16,7 @@ class FileProbe:
     """Looks at one path and its modification time."""
 
     def __init__(self, path: str, age_max_ms: int | None) -> None:
-        self.doing = f"looking at {words.clean(path, 100)}"
+        self.doing = f"looking at {messages.clean(path, 100)}"
         self._path, self._age_max_ms = path, age_max_ms
         self._offload: ThreadRunner[os.stat_result] = ThreadRunner(self.doing)
 
@@ -27,9 +27,9 @@ class FileProbe:
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except OSError as error:
-            return ProbeOutcome(False, words.fault(error, self._path))
+            return ProbeOutcome(False, messages.fault(error, self._path))
         except ValueError as error:
-            return ProbeOutcome(False, words.clean(f"{self._path}: {error}"))
+            return ProbeOutcome(False, messages.clean(f"{self._path}: {error}"))
         return judge(self._path, time.time() - seen.st_mtime, self._age_max_ms)
 
     def close(self) -> None:
@@ -41,8 +41,10 @@ def judge(path: str, age_s: float, age_max_ms: int | None) -> ProbeOutcome:
     age_s = max(0.0, age_s)
     if age_max_ms is not None and age_s * 1000 > age_max_ms:
         allowed = f"{age_max_ms / 1000:g} s allowed"
-        return ProbeOutcome(False, words.clean(f"{path} was written {age_s:.1f} s ago, {allowed}"))
-    return ProbeOutcome(True, words.clean(f"{path} was written {age_s:.1f} s ago"))
+        return ProbeOutcome(
+            False, messages.clean(f"{path} was written {age_s:.1f} s ago, {allowed}")
+        )
+    return ProbeOutcome(True, messages.clean(f"{path} was written {age_s:.1f} s ago"))
 
 
 def make(options: Mapping[str, Any]) -> FileProbe:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from lifecheck.probes import ProbeOutcome, words
+from lifecheck.probes import ProbeOutcome, messages
 from lifecheck.probes.endpoint import ConnectError, Endpoint, join
 from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
 from lifecheck.probes.stream import PlainStream, TlsStream, handshake
@@ -35,7 +35,7 @@ class Url(NamedTuple):
     def name(self) -> str:
         """The URL as shown to users, without the query, which may hold a token."""
         scheme = "https" if self.tls else "http"
-        return words.clean(f"{scheme}://{self.host_header}{self.target.partition('?')[0]}", 100)
+        return messages.clean(f"{scheme}://{self.host_header}{self.target.partition('?')[0]}", 100)
 
     @property
     def host_header(self) -> str:
@@ -72,11 +72,11 @@ class HttpProbe:
                 reason = f"TLS with {self._endpoint.name} failed: {error.reason or error}"
                 if error.reason in NO_TLS:
                     reason += ": it does not speak TLS, so the URL begins with http://"
-                return ProbeOutcome(False, words.clean(reason))
+                return ProbeOutcome(False, messages.clean(reason))
             except OSError as error:
-                return ProbeOutcome(False, words.fault(error, self._endpoint.name))
+                return ProbeOutcome(False, messages.fault(error, self._endpoint.name))
             except ValueError as error:  # the host name is not allowed in TLS
-                return ProbeOutcome(False, words.clean(f"{self._endpoint.name}: {error}"))
+                return ProbeOutcome(False, messages.clean(f"{self._endpoint.name}: {error}"))
 
     def close(self) -> None:
         """Nothing is kept."""
@@ -91,8 +91,8 @@ class HttpProbe:
             received += piece
             head = split_head(received)
             if head is None and not piece:
-                said = f"{name} closed after saying {words.quoted(received)}"
-                return ProbeOutcome(False, words.clean(said))
+                said = f"{name} closed after saying {messages.quoted(received)}"
+                return ProbeOutcome(False, messages.clean(said))
         if head is None:
             return ProbeOutcome(False, f"{name} sent more than {HEAD_MAX} bytes of headers")
         return await self._judge(stream, *head)
@@ -103,7 +103,7 @@ class HttpProbe:
         name, status = self._url.name, parse_status(head)
         if status is None:
             return ProbeOutcome(
-                False, words.clean(f"{name} said {words.quoted(head)}, which is no HTTP")
+                False, messages.clean(f"{name} said {messages.quoted(head)}, which is no HTTP")
             )
         if status not in self._statuses:
             return ProbeOutcome(False, f"{name} answered {status}{_about(status)}")
@@ -116,10 +116,10 @@ class HttpProbe:
             if not piece:
                 break
             body += piece
-        found = self._body.search(words.decoded(body[:length])) is not None
-        what = f"{words.clean(self._body.text, 60)!r} in {min(len(body), length)} bytes of body"
+        found = self._body.search(messages.decoded(body[:length])) is not None
+        what = f"{messages.clean(self._body.text, 60)!r} in {min(len(body), length)} bytes of body"
         text = f"{name} answered {status}, {'found' if found else 'no'} {what}"
-        return ProbeOutcome(found, words.clean(text))
+        return ProbeOutcome(found, messages.clean(text))
 
 
 def _about(status: int) -> str:

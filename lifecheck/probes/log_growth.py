@@ -10,7 +10,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from lifecheck.probes import ProbeOutcome, words
+from lifecheck.probes import ProbeOutcome, messages
 from lifecheck.probes.offload import HangingError, ThreadRunner
 
 
@@ -34,7 +34,7 @@ class GrowthTracker:
         """Return the outcome of a look. `current` is None if there is no file."""
         if self._last is None:
             if current is None:
-                return ProbeOutcome(False, words.clean(f"{self._path} does not exist"))
+                return ProbeOutcome(False, messages.clean(f"{self._path} does not exist"))
             self._grew_ms = now_ms  # the first look starts the first period
         elif current is not None:
             same = current.identity == self._last.identity and current.size >= self._last.size
@@ -47,14 +47,14 @@ class GrowthTracker:
         state = "does not exist" if gone else f"has {self._last.size} bytes"
         text = f"{self._path} {state}, last growth seen {silent_ms / 1000:.1f} s ago"
         allowed = "" if ok else f", {self._within_ms / 1000:g} s allowed"
-        return ProbeOutcome(ok, words.clean(text + allowed))
+        return ProbeOutcome(ok, messages.clean(text + allowed))
 
 
 class LogGrowthProbe:
     """Watches the size of one file."""
 
     def __init__(self, path: str, within_ms: int) -> None:
-        self.doing = f"looking at {words.clean(path, 100)}"
+        self.doing = f"looking at {messages.clean(path, 100)}"
         self._path = path
         self._growth = GrowthTracker(path, within_ms)
         self._offload: ThreadRunner[FileState | None] = ThreadRunner(self.doing)
@@ -66,9 +66,9 @@ class LogGrowthProbe:
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except OSError as error:
-            return ProbeOutcome(False, words.fault(error, self._path))
+            return ProbeOutcome(False, messages.fault(error, self._path))
         except ValueError as error:
-            return ProbeOutcome(False, words.clean(f"{self._path}: {error}"))
+            return ProbeOutcome(False, messages.clean(f"{self._path}: {error}"))
         return self._growth.look(time.monotonic() * 1000, current)
 
     def close(self) -> None:

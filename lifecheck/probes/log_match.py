@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from lifecheck.probes import ProbeOutcome, words
+from lifecheck.probes import ProbeOutcome, messages
 from lifecheck.probes.follow import LogFollower
 from lifecheck.probes.lines import LINE_MAX
 from lifecheck.probes.offload import HangingError, ThreadRunner
@@ -23,7 +23,7 @@ class LogMatchProbe:
     """Reads new lines and remembers the last match."""
 
     def __init__(self, path: str, pattern: BoundedPattern, hold_ms: int) -> None:
-        self.doing = f"reading {words.clean(path, 100)}"
+        self.doing = f"reading {messages.clean(path, 100)}"
         self._path, self._pattern, self._hold_ms = path, pattern, hold_ms
         self._follower = LogFollower(path)
         self._offload: ThreadRunner[None] = ThreadRunner(self.doing)
@@ -39,15 +39,17 @@ class LogMatchProbe:
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except OSError as error:
-            return ProbeOutcome(False, words.fault(error, self._path))
+            return ProbeOutcome(False, messages.fault(error, self._path))
         except ValueError as error:
-            return ProbeOutcome(False, words.clean(f"{self._path}: {error}"))
+            return ProbeOutcome(False, messages.clean(f"{self._path}: {error}"))
         since_ms = _now_ms() - self._matched_ms
         if since_ms <= self._hold_ms:
             said = f"{since_ms / 1000:.1f} s ago: {self._line}"
-            return ProbeOutcome(False, words.clean(f"{self._path} said {said}"))
+            return ProbeOutcome(False, messages.clean(f"{self._path} said {said}"))
         state = f" ({note})" if note else ""
-        return ProbeOutcome(True, words.clean(f"{self._path}{state}: {count} new lines, no match"))
+        return ProbeOutcome(
+            True, messages.clean(f"{self._path}{state}: {count} new lines, no match")
+        )
 
     def close(self) -> None:
         """Close the file."""
@@ -62,7 +64,7 @@ class LogMatchProbe:
             for lines in _portions(batch.lines):
                 found = self._pattern.first_of(lines)
                 if found is not None:
-                    self._matched_ms, self._line = _now_ms(), words.clean(found, 100)
+                    self._matched_ms, self._line = _now_ms(), messages.clean(found, 100)
                     break  # one match is enough
                 await asyncio.sleep(0)
             if not batch.more:
@@ -78,7 +80,7 @@ def _portions(lines: list[bytes]) -> Iterator[list[str]]:
         if portion and (size + len(line) > LINE_MAX or len(portion) == LINES_AT_ONCE):
             yield portion
             portion, size = [], 0
-        portion.append(words.decoded(line))
+        portion.append(messages.decoded(line))
         size += len(line)
     if portion:
         yield portion

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from lifecheck.probes import PingSockets, ProbeOutcome, icmp, words
+from lifecheck.probes import PingSockets, ProbeOutcome, icmp, messages
 from lifecheck.probes.echoes import EchoSocket
 
 AGAIN_S: Final = 0.5
@@ -31,7 +31,7 @@ class PingProbe:
         self._addresses, self._ping_sockets = addresses, ping_sockets
         self._own: dict[int, EchoSocket] = {}
         self._sequence = 0
-        self.doing = f"waiting for an answer of {words.clean(', '.join(addresses), 120)}"
+        self.doing = f"waiting for an answer of {messages.clean(', '.join(addresses), 120)}"
 
     async def run(self) -> ProbeOutcome:
         """Send echoes until one address answers."""
@@ -44,7 +44,7 @@ class PingProbe:
             while True:  # until the caller cancels the run
                 faults += self._send(asked)
                 if not asked:
-                    return ProbeOutcome(False, words.clean("; ".join(faults)))
+                    return ProbeOutcome(False, messages.clean("; ".join(faults)))
                 await asyncio.wait({first}, timeout=AGAIN_S)
                 if first.done():
                     took = (loop.time() - start_s) * 1000
@@ -86,7 +86,7 @@ class PingProbe:
             except BlockingIOError:  # it is sent again in the next round
                 continue
             except OSError as error:
-                faults.append(words.fault(error, address))
+                faults.append(messages.fault(error, address))
                 del asked[nonce]
                 echoes.forget(nonce)
         return faults

@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from lifecheck.probes import ProbeOutcome, words
+from lifecheck.probes import ProbeOutcome, messages
 from lifecheck.probes.offload import HangingError, ThreadRunner
 
 MEMINFO: Final = "/proc/meminfo"
@@ -26,7 +26,7 @@ class UsageLimit:
         bound = self._clear if self._failed else self._maximum
         again = "again well at" if self._failed else "at most"
         self._failed = value > bound
-        return ProbeOutcome(not self._failed, words.clean(f"{text}, {again} {bound:g}"))
+        return ProbeOutcome(not self._failed, messages.clean(f"{text}, {again} {bound:g}"))
 
 
 class UsageProbe:
@@ -46,9 +46,11 @@ class UsageProbe:
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except OSError as error:
-            return ProbeOutcome(False, words.fault(error, self.doing.removeprefix("looking at ")))
+            return ProbeOutcome(
+                False, messages.fault(error, self.doing.removeprefix("looking at "))
+            )
         except ValueError as error:
-            return ProbeOutcome(False, words.clean(f"{self.doing}: {error}"))
+            return ProbeOutcome(False, messages.clean(f"{self.doing}: {error}"))
         return self._limit.judge(value, text)
 
     def close(self) -> None:
@@ -103,7 +105,7 @@ def _make_memory(options: Mapping[str, Any]) -> UsageProbe:
 def _make_disk(options: Mapping[str, Any]) -> UsageProbe:
     path: str = options["path"]
     limit = UsageLimit(options["max_percent"], _clear(options, "clear_percent", "max_percent"))
-    return UsageProbe(f"looking at {words.clean(path, 100)}", limit, lambda: _disk(path))
+    return UsageProbe(f"looking at {messages.clean(path, 100)}", limit, lambda: _disk(path))
 
 
 def _clear(options: Mapping[str, Any], key: str, instead: str) -> float:

@@ -9,7 +9,7 @@ import signal
 from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple
 
-from lifecheck.probes import ProbeOutcome, words
+from lifecheck.probes import ProbeOutcome, messages
 
 Style = Literal["exit", "nagios", "lsb", "ocf", "heartbeat"]
 _stopped: Final = re.compile(r"stopped|not.*(running|\bok\b)", re.IGNORECASE | re.DOTALL).search
@@ -64,7 +64,7 @@ GIVEN: Final[Mapping[str, Mapping[str, str]]] = {
 
 def judge(style: Style, code: int, output: str) -> ProbeOutcome:
     """Return the outcome of a command that has ended; a negative `code` is a signal."""
-    said = words.first_line(output)
+    said = messages.first_line(output)
     if code < 0:
         return _outcome(False, f"ended by {_signal(-code)}", "", said)
     if style == "heartbeat":
@@ -79,7 +79,7 @@ def judge(style: Style, code: int, output: str) -> ProbeOutcome:
 
 def _outcome(ok: bool, end: str, meaning: str, said: str) -> ProbeOutcome:
     head = f"{end} ({meaning})" if meaning else end
-    return ProbeOutcome(ok, words.clean(f"{head}: {said}" if said else head))
+    return ProbeOutcome(ok, messages.clean(f"{head}: {said}" if said else head))
 
 
 def _signal(number: int) -> str:

@@ -8,7 +8,7 @@ import socket
 from collections.abc import Mapping
 from typing import Any, Final
 
-from lifecheck.probes import ProbeOutcome, words
+from lifecheck.probes import ProbeOutcome, messages
 from lifecheck.probes.endpoint import ConnectError, Endpoint
 from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
 
@@ -36,7 +36,7 @@ class TcpProbe:
             except TooSlowError:
                 return ProbeOutcome(False, TOO_SLOW)
             except OSError as error:
-                return ProbeOutcome(False, words.fault(error, name))
+                return ProbeOutcome(False, messages.fault(error, name))
 
     def close(self) -> None:
         """Nothing is kept."""
@@ -48,19 +48,23 @@ class TcpProbe:
         if self._expect is None:
             return ProbeOutcome(True, f"connected to {name}")
         received = b""
-        wanted = f"not {words.clean(self._expect.text, 60)!r}"
+        wanted = f"not {messages.clean(self._expect.text, 60)!r}"
         while len(received) < HEARD_MAX:
-            said = f"{name} said {words.quoted(received)}"
+            said = f"{name} said {messages.quoted(received)}"
             if self._send and not received and not self._send.endswith(b"\n"):
                 said += " (`send` has no line end)"
-            self.doing = words.clean(f"{said}, {wanted}", words.DOING_MAX)
+            self.doing = messages.clean(f"{said}, {wanted}", messages.DOING_MAX)
             piece = await loop.sock_recv(connection, HEARD_MAX - len(received))
             if not piece:
-                return ProbeOutcome(False, words.clean(f"{said} and closed, {wanted}"))
+                return ProbeOutcome(False, messages.clean(f"{said} and closed, {wanted}"))
             received += piece
-            if self._expect.search(words.decoded(received)) is not None:
-                return ProbeOutcome(True, words.clean(f"{name} said {words.quoted(received)}"))
-        return ProbeOutcome(False, words.clean(f"{name} said {words.quoted(received)}, {wanted}"))
+            if self._expect.search(messages.decoded(received)) is not None:
+                return ProbeOutcome(
+                    True, messages.clean(f"{name} said {messages.quoted(received)}")
+                )
+        return ProbeOutcome(
+            False, messages.clean(f"{name} said {messages.quoted(received)}, {wanted}")
+        )
 
 
 def make(options: Mapping[str, Any]) -> TcpProbe:

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from lifecheck.processes import cgroups, procfs
-from watchdog import clock
+from watchdog.timing import clock
 
 SEARCH_AGAIN_MS: Final = 2_000
 """Minimum time between two searches for a unit that is not running."""

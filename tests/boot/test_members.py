@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.boot.machines import ADDRESSES, CONFIGURATION, LINK, VIP, configure, connected
-from tests.shell.test_identity import Files, authority
+from tests.integration.watchdog.shell.transport.test_identity import Files, authority
 from tests.system.manager import ADDRESS, UNIT, Manager, booted
 
 pytestmark = pytest.mark.root

@@ -21,9 +21,10 @@ from tests.compatibility import clusters, stored, surface
 from tests.scenarios import machine
 from tests.scenarios.story import StoryError, run_story
 from tests.scenarios.test_scenarios import STORIES, commands_of
-from watchdog import __version__, packets, recording
+from watchdog import __version__
+from watchdog.child import packets
 from watchdog.core.node import Node
-from watchdog.history import entry
+from watchdog.history import entry, recording
 
 STEPS_MAX = 600
 

@@ -16,7 +16,7 @@ from tests.system.cluster import run_cluster
 from tests.system.managed import managed, table
 from tests.system.programs import put_script
 from tests.system.test_keeper import site
-from watchdog.guardian.programs import predecessor
+from watchdog.guardian.programs import run_record as predecessor
 
 TIMEOUT_S = 120
 CHECKS = """

@@ -21,8 +21,8 @@ from tests.wire.samples import (
     RECORD,
     RECORD_WITH_LIST,
 )
-from watchdog import slots
 from watchdog.core.messages import PROTOCOL, Beacon
+from watchdog.system import slot_format
 from watchdog.wire.codec import encode
 from watchdog.wire.frames import pack
 from watchdog.wire.record import pack_record
@@ -37,7 +37,7 @@ def current() -> dict[str, bytes]:
     """Return what the code writes now: a frame of each message, a will, a round, a state file."""
     messages = {type(message).__name__: message for message in FULL} | GROWN
     frames = {name: pack(encode(message, seq=5)) for name, message in messages.items()}
-    old, new = (slots.encode(seq, pack_record(RECORD), CLUSTER_ID, "alpha") for seq in (7, 8))
+    old, new = (slot_format.encode(seq, pack_record(RECORD), CLUSTER_ID, "alpha") for seq in (7, 8))
     speaker = DatagramSession(AUTHKEY, CLUSTER_ID, INC, OTHER_INC)
     return frames | {
         "round": speaker.seal(7, 3, encode(BEACON, seq=5)),

@@ -24,23 +24,23 @@ from ipc.framing import FrameReader, pack_reply
 from ipc.requests import parse_verb
 from ipc.words import OK
 from tests.compatibility.surface import MINIMAL_CONFIG
-from tests.house.sources import none
-from watchdog import slots
+from tests.conventions.sources import none
 from watchdog.cli import main
-from watchdog.config.membership import read_addresses
-from watchdog.guardian import stored_vips
-from watchdog.guardian.ledger import LedgerFile
-from watchdog.guardian.programs import predecessor
+from watchdog.config.local.membership import read_addresses
+from watchdog.guardian.programs import run_record as predecessor
+from watchdog.guardian.storage import stored_vips
+from watchdog.guardian.storage.ledger import LedgerFile
 from watchdog.history import entry
-from watchdog.keeper.memory import MemoryFile
-from watchdog.keeper.outside.state import StateFile
-from watchdog.plan import parse_plan
-from watchdog.runner.rules import note
+from watchdog.plan.model import parse_plan
+from watchdog.resources.postgresql.admin.state import AdoptionFile as StateFile
+from watchdog.resources.postgresql.state_file import KeeperStateFile as MemoryFile
+from watchdog.resources.services.rules import payload as note
+from watchdog.system import slot_format as slots
 from watchdog.web import metrics
 from watchdog.web.status import parse
 from watchdog.wire import keyring
+from watchdog.wire.maintenance import unpack_work
 from watchdog.wire.record import unpack_record
-from watchdog.wire.work import unpack_work
 
 RELEASES = Path(__file__).parent / "releases"
 VERSIONS = sorted(path.name for path in RELEASES.glob("*"))

@@ -20,7 +20,7 @@ from tempfile import TemporaryDirectory
 import click
 
 import ipc
-from tests.house.sources import product
+from tests.conventions.sources import product
 from tests.support import REPOSITORY
 from watchdog.cli import main
 from watchdog.config.options import OPTIONS

@@ -16,8 +16,8 @@ from tests.wire.samples import (
     RECORD,
     RECORD_WITH_LIST,
 )
-from watchdog import slots
 from watchdog.core.messages import PROTOCOL, Hello, Message
+from watchdog.system import slot_format
 from watchdog.wire.codec import decode, decode_numbered
 from watchdog.wire.frames import FrameSplitter
 from watchdog.wire.layouts import LAYOUTS
@@ -71,7 +71,7 @@ def test_round_of_version_1_opens_for_ever() -> None:
 def test_state_file_of_version_1_is_read_for_ever() -> None:
     """An upgrade must not make a node forget its promises."""
     raw = (FROZEN / "1" / "state-file.bin").read_bytes()
-    loaded = slots.choose(raw, CLUSTER_ID, "alpha")
+    loaded = slot_format.choose(raw, CLUSTER_ID, "alpha")
     assert (loaded.fault, loaded.seq) == (None, 8)
     assert loaded.payload is not None
     assert unpack_record(loaded.payload) == RECORD

@@ -6,8 +6,9 @@ import lzma
 import pytest
 
 from tests.compatibility import stored, surface
-from tests.house.sources import none, product
-from watchdog import packets, recording
+from tests.conventions.sources import none, product
+from watchdog.child import packets
+from watchdog.history import recording
 
 CLUSTERS = sorted(str(path.relative_to(stored.RELEASES)) for path in stored.RELEASES.glob("*/*/"))
 RECORDINGS = sorted(

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from tests.compatibility import stored, surface
-from tests.house.sources import none
+from tests.conventions.sources import none
 
 STARTED_BY_0_1_0 = ("watchdog.shell", "watchdog.web", "watchdog.guardian.privileged", "lifecheck")
 pytestmark = [pytest.mark.parametrize("version", stored.VERSIONS), pytest.mark.xdist_group("house")]

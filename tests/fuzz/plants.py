@@ -18,11 +18,12 @@ from ipc import framing, requests
 from ipc.framing import FrameReader
 from lifecheck.probes import http
 from tests.fuzz import stateful
-from watchdog import packets, slots
-from watchdog.config import translate
-from watchdog.core.voter import Voter
+from watchdog.child import packets
+from watchdog.config.diagnostics import translate
+from watchdog.core.election.voter import Voter
 from watchdog.guardian.network import arp
-from watchdog.shell import datagrams
+from watchdog.shell.transport import datagrams
+from watchdog.system import slot_format
 from watchdog.wire import codec, frames, record, seal
 
 Function = Callable[..., Any]
@@ -163,7 +164,7 @@ def _other_exception(right: Function) -> Function:
 def _foreign_believed(right: Function) -> Function:
     def choose(raw: bytes, cluster_id: bytes, node: str) -> Any:
         found = right(raw, cluster_id, node)
-        return replace(found, detail="") if found.fault is slots.SlotDamage.DAMAGED else found
+        return replace(found, detail="") if found.fault is slot_format.SlotDamage.DAMAGED else found
 
     return choose
 
@@ -228,7 +229,7 @@ PLANTS: Final = (
     Plant("no tag", "unsealed", "error", seal, "ChaCha20Poly1305", _tag_not_looked_at),
     Plant("any kind", "rounds", "error", datagrams, "_check_kind", _any_message_by_datagram),
     Plant("other error", "slots", "error", record, "_members", _other_exception),
-    Plant("no words", "slots", "error", slots, "choose", _foreign_believed),
+    Plant("no words", "slots", "error", slot_format, "choose", _foreign_believed),
     Plant("missing key", "config", "error", translate, "_WANTED", _missing_word),
     Plant("cut frame", "link-frames", "error", arp, "parse_claim", _short_frame),
     Plant("second vote", stateful.NAME, "error", Voter, "may_vote", _second_vote),

@@ -26,7 +26,7 @@ from tests.unit.watchdog.core.support import (
 from watchdog.core import messages as m
 from watchdog.core.effects import Effect, Send
 from watchdog.core.messages import GONE_NO, Hello, Message, Tenure
-from watchdog.instant import Instant
+from watchdog.timing.instant import Instant
 from watchdog.wire.codec import decode, encode
 from watchdog.wire.errors import ProtocolError
 

@@ -49,7 +49,7 @@ def become_guardian(plan: Mapping[str, Any]) -> None:
 def main() -> None:
     """Run `quorumdog` with this change."""
     from watchdog.cli import main as quorumdog
-    from watchdog.cli import run as verb
+    from watchdog.cli.daemon import run as verb
     from watchdog.guardian.programs import children
 
     verb.become_guardian = become_guardian  # type: ignore[assignment]

@@ -38,8 +38,8 @@ from watchdog.cli.demo.journal import Journal, now_ns
 from watchdog.cli.demo.lab import LabError, pids
 from watchdog.cli.demo.namespaces import laboratory
 from watchdog.cli.demo.processes import RunningNode
-from watchdog.cli.privileges import best_scheduling
-from watchdog.cli.status import exit_code
+from watchdog.cli.monitoring.status import exit_code
+from watchdog.cli.setup.privileges import best_scheduling
 
 CLIENT: Final = "client"
 JUDGE: Final = "judge"

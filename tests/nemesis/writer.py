@@ -21,7 +21,7 @@ from bench import pgwire
 from tests.nemesis.rows import Outcome, Place, Write
 from tests.support import REPOSITORY
 from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.outside import inside
+from watchdog.cli.demo.observer_loop import inside
 
 PORT: Final = 5432
 USER: Final = "postgres"

@@ -4,7 +4,7 @@ import heapq
 from collections.abc import Callable
 from typing import Final
 
-from watchdog.instant import SECOND, Instant
+from watchdog.timing.instant import SECOND, Instant
 
 BOOT_NS: Final = 1000 * SECOND
 STEPS_MAX: Final = 200_000

@@ -16,13 +16,13 @@ from tests.scenarios.world import World
 from tests.unit.watchdog.core.support import unchanged
 from watchdog.config.timing import timing_for
 from watchdog.core import events as ev
-from watchdog.core.membership import MemberChange
+from watchdog.core.maintenance import FOREVER_MS
+from watchdog.core.members.membership import MemberChange
 from watchdog.core.messages import MaintenanceEntry
-from watchdog.core.planned_work import FOREVER_MS
 from watchdog.core.settings import Member
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.actions import VipsAllowed
-from watchdog.instant import MS, SECOND
+from watchdog.timing.instant import MS, SECOND
 
 DURATION: Final = re.compile(r"(\d+(?:\.\d+)?)(ms|s)$")
 SETTLE_NS: Final = 30 * SECOND

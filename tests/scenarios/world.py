@@ -18,7 +18,7 @@ from watchdog.core import effects as fx
 from watchdog.core import events as ev
 from watchdog.core.messages import GONE_NO, Hello, Message, Nack, Release, Tenure
 from watchdog.core.settings import Timing
-from watchdog.instant import MS
+from watchdog.timing.instant import MS
 from watchdog.wire import codec
 
 NET_NS: Final = 1 * MS

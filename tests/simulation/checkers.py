@@ -15,7 +15,7 @@ from tests.simulation.kernel import Kernel
 from tests.simulation.member_checkers import is_majority
 from tests.simulation.node_process import NodeProcess
 from tests.simulation.stage import Stage, Violation
-from watchdog import packets
+from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core.messages import GONE_NO, Beacon, Grant, Release, Tenure, Vote
 

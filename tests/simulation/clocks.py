@@ -6,7 +6,7 @@ on. The rates may change at any time (drift, or slewing by an NTP daemon).
 
 from typing import Final
 
-from watchdog.instant import MS, Instant
+from watchdog.timing.instant import MS, Instant
 
 PPM: Final = 1_000_000
 RAW_STOPPED_PPM: Final = -PPM

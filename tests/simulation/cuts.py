@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 from tests.simulation.machine import Machine
-from watchdog.instant import MS, SECOND
+from watchdog.timing.instant import MS, SECOND
 
 World = Any
 

@@ -1,8 +1,8 @@
 """Disk: the bytes of two files with slots, and how slow or faulty their sync is.
 
 A record is durable when its fdatasync has returned, not before. A power cut before that leaves any
-subset of the 512-byte sectors of the write. Only `watchdog.slots` decides what the bytes mean.
-`history` has older copies, for the operator who puts one back.
+subset of the 512-byte sectors of the write. Only `watchdog.system.slot_format` decides what the
+bytes mean. `history` has older copies, for the operator who puts one back.
 """
 
 from collections.abc import Callable
@@ -11,8 +11,8 @@ from random import Random
 from typing import Final
 
 from tests.simulation.heap import Heap
-from watchdog import slots
-from watchdog.instant import MS
+from watchdog.system import slot_format
+from watchdog.timing.instant import MS
 
 SECTOR: Final = 512
 HISTORY_MAX: Final = 40
@@ -30,7 +30,7 @@ class File:
     """A preallocated file: `data`, and the writes that are not synced yet."""
 
     def __init__(self) -> None:
-        self.data = bytes(slots.FILE_SIZE)
+        self.data = bytes(slot_format.FILE_SIZE)
         self.history: list[bytes] = []
         self.pending: list[Write] = []
 
@@ -63,7 +63,7 @@ class File:
 
     def wipe(self) -> None:
         """The disk was replaced by an empty one."""
-        self.data = bytes(slots.FILE_SIZE)
+        self.data = bytes(slot_format.FILE_SIZE)
         self.pending.clear()
         self.history.clear()
 

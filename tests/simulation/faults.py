@@ -18,9 +18,9 @@ from tests.simulation.victims import (
     holder_or_any,
     victim,
 )
-from watchdog import slots
 from watchdog.core.events import Command
-from watchdog.instant import MS, SECOND
+from watchdog.system import slot_format
+from watchdog.timing.instant import MS, SECOND
 
 World = Any
 """tests.simulation.world.World, which imports this module."""
@@ -217,9 +217,9 @@ def state_corrupt(world: World, rng: Random) -> bool:
     cycle_power(world, machine, down_ns(rng))
     world.stage.watch.tell(world.stage.watch.state_gone, machine, "corrupt")
     for slot in rng.choice(((0,), (1,), (0, 1))):
-        machine.disk.node_file.flip(rng, slots.offset(slot), 160)
+        machine.disk.node_file.flip(rng, slot_format.offset(slot), 160)
         if rng.random() < 0.3:
-            machine.disk.guardian_file.flip(rng, slots.offset(slot), 120)
+            machine.disk.guardian_file.flip(rng, slot_format.offset(slot), 120)
     return True
 
 

@@ -11,9 +11,9 @@ from dataclasses import dataclass, replace
 
 from tests.simulation.keeper import CONSENT_NS, PREPARATION_NS
 from watchdog.core.effects import HardState
-from watchdog.core.membership import members_digest
+from watchdog.core.members.membership import members_digest
 from watchdog.core.settings import Member, Settings, Timing
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 _GREEK = ("alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta")
 NAMES = (*_GREEK, *(f"node{number}" for number in range(len(_GREEK), 128)))

@@ -11,7 +11,7 @@ from typing import Final, Protocol, assert_never
 from tests.simulation.kernel import NO_TABLE, Kernel
 from tests.simulation.stage import Host
 from watchdog.guardian.rules import actions as act
-from watchdog.instant import MS
+from watchdog.timing.instant import MS
 
 CALL_NS: Final = 40_000
 BUSY_NS: Final = 300 * MS

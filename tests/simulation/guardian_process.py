@@ -16,12 +16,13 @@ from tests.simulation.kernel import Kernel
 from tests.simulation.node_process import GUARD_DELAY_NS, NodeProcess
 from tests.simulation.sentinel_process import SentinelProcess
 from tests.simulation.stage import Host
-from watchdog import packets, slots
+from watchdog.child import packets
 from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.claim import GOING, ClaimPhase
 from watchdog.guardian.rules.deadline import Deadline
-from watchdog.guardian.rules.holding import GOING, ClaimPhase
 from watchdog.guardian.rules.policy import Policy
-from watchdog.instant import MS
+from watchdog.system import slot_format
+from watchdog.timing.instant import MS
 
 SERVICES: Final = "services"
 LEDGER: Final = struct.Struct(">Q?")
@@ -83,10 +84,10 @@ class GuardianProcess:
         """If not 0, freeze for this long between the next decision to go on or stay on and its
         action."""
         self._policy = policy
-        loaded = slots.choose(machine.disk.guardian_file.data, CLUSTER_ID, machine.name)
+        loaded = slot_format.choose(machine.disk.guardian_file.data, CLUSTER_ID, machine.name)
         self._slot = loaded.next_slot
         self._seq = loaded.seq
-        self._is_sound = loaded.fault is not slots.SlotDamage.DAMAGED
+        self._is_sound = loaded.fault is not slot_format.SlotDamage.DAMAGED
         ledger = act.LedgerRecord(0, False)
         if loaded.payload is not None:
             ledger = act.LedgerRecord(*LEDGER.unpack(loaded.payload))
@@ -425,7 +426,7 @@ class GuardianProcess:
 
     def _save(self, ledger: act.LedgerRecord) -> None:
         """One slot in turn, or both after damage or a failure, as the shipped file does."""
-        copies = 1 if self._is_sound else slots.SLOTS
+        copies = 1 if self._is_sound else slot_format.SLOTS
         self._is_sound = False
         self.machine.stored_server = ledger.server
         self._write(LEDGER.pack(ledger.last_epoch, ledger.dirty), copies)
@@ -433,7 +434,7 @@ class GuardianProcess:
     def _write(self, payload: bytes, copies: int) -> None:
         disk = self.machine.disk
         self._seq += 1
-        block = slots.encode(self._seq, payload, CLUSTER_ID, self.machine.name)
+        block = slot_format.encode(self._seq, payload, CLUSTER_ID, self.machine.name)
 
         def done(ok: bool) -> None:
             if ok:
@@ -444,7 +445,7 @@ class GuardianProcess:
             self._is_sound = ok
             self.post(act.LedgerSaved(ok, "" if ok else "EIO"))
 
-        disk.write(disk.guardian_file, slots.offset(self._slot), block, done)
+        disk.write(disk.guardian_file, slot_format.offset(self._slot), block, done)
 
     def _start_hook(self, action: act.StartHook) -> None:
         duration, ok = self.machine.hook_time(action)

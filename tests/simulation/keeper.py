@@ -12,8 +12,8 @@ from typing import Final
 from tests.simulation.heap import Heap
 from watchdog.core import events
 from watchdog.core.events import KEEPER
-from watchdog.core.report import ClusterSnapshot
-from watchdog.instant import MS, SECOND
+from watchdog.core.status import ClusterSnapshot
+from watchdog.timing.instant import MS, SECOND
 
 DELAY_NS: Final = MS
 """From the node process to the keeper, or back."""

@@ -11,7 +11,7 @@ from typing import Final
 
 from tests.simulation.clocks import ClockPair
 from watchdog.guardian.rules.actions import HookKind
-from watchdog.instant import Instant, elapsed_hi
+from watchdog.timing.instant import Instant, elapsed_hi
 
 NO_TICKET: Final = "the ticket has expired or was spent"
 NO_TABLE: Final = "the gate was gone"

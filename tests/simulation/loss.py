@@ -18,7 +18,7 @@ from tests.simulation.machine import Machine
 from tests.simulation.node_process import NodeProcess
 from tests.simulation.world import World
 from watchdog.core.effects import StateChanged
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 PROFILES: Final = ("default", "fast", "extreme")
 LOSS: Final = 0.2

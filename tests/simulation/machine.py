@@ -17,18 +17,18 @@ from tests.simulation.lifecheck import Lifecheck
 from tests.simulation.node_process import LoadedState, NodeProcess
 from tests.simulation.sentinel_process import SentinelProcess
 from tests.simulation.stage import Stage
-from watchdog import slots
 from watchdog.core import effects as fx
 from watchdog.core import events
 from watchdog.core.events import Command
-from watchdog.core.membership import MemberChange, MemberEntry, Seats
+from watchdog.core.health.vip_links import USABLE
+from watchdog.core.members.membership import MemberChange, MemberEntry, Seats
 from watchdog.core.messages import MaintenanceEntry
-from watchdog.core.vip_links import USABLE
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import Policy
-from watchdog.instant import MS, SECOND
+from watchdog.system import slot_format
+from watchdog.timing.instant import MS, SECOND
+from watchdog.wire.maintenance import pack_work, unpack_work
 from watchdog.wire.record import unpack_record
-from watchdog.wire.work import pack_work, unpack_work
 
 PIDFD_NS: Final = MS
 REFUSED: Final = 2
@@ -251,7 +251,7 @@ class Machine:
 
     def _load(self) -> LoadedState:
         raw = self.disk.node_file.data
-        loaded = slots.choose(raw, CLUSTER_ID, self.name)
+        loaded = slot_format.choose(raw, CLUSTER_ID, self.name)
         record = unpack_record(loaded.payload) if loaded.payload is not None else None
         self.durable = record if loaded.fault is None else None
         work = () if self.work is None else unpack_work(self.work, self.wall_ms())

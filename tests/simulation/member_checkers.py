@@ -10,7 +10,7 @@ from itertools import combinations
 from tests.simulation.node_process import NodeProcess
 from tests.simulation.stage import Stage, Violation
 from watchdog.core.effects import HardState
-from watchdog.core.membership import Membership
+from watchdog.core.members.membership import Membership
 
 
 def is_majority(addresses: Collection[str], membership: Membership) -> bool:

@@ -14,9 +14,9 @@ from tests.simulation.machine import Machine
 from tests.simulation.victims import down_ns
 from watchdog.core.effects import HardState
 from watchdog.core.events import Command
-from watchdog.core.membership import MemberEntry, Membership, Seats
+from watchdog.core.members.membership import MemberEntry, Membership, Seats
 from watchdog.core.settings import Member
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 World = Any
 """tests.simulation.world.World, which imports this module."""

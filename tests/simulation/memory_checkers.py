@@ -9,7 +9,7 @@ from tests.simulation.node_process import NodeProcess
 from tests.simulation.stage import Stage, Violation
 from watchdog.core import effects as fx
 from watchdog.core.messages import Beacon, Grant, StateRequest, Tenure, Vote
-from watchdog.instant import elapsed_lo
+from watchdog.timing.instant import elapsed_lo
 
 
 class LostMemoryWaits:

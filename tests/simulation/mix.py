@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 
 from watchdog.config.timing import timing_for
 from watchdog.core.settings import Timing
-from watchdog.instant import MS, SECOND
+from watchdog.timing.instant import MS, SECOND
 
 MEMBERS: Final = "members changed"
 KINDS: Final = (

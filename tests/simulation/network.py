@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 from tests.simulation.heap import Heap
 from tests.simulation.paths import Datagram, Frame
-from watchdog.instant import MS, SECOND
+from watchdog.timing.instant import MS, SECOND
 
 RTO_NS: Final = 200 * MS
 CONNECT_NS: Final = 3 * MS

@@ -11,10 +11,10 @@ from tests.simulation import cuts
 from tests.simulation.machine import Machine
 from tests.simulation.mix import PROFILES, timing_of
 from tests.simulation.victims import down_ns, holder_or_any, victim
-from watchdog.core import planned_work
+from watchdog.core import maintenance
 from watchdog.core.events import Command, VipLinksChanged
-from watchdog.core.vip_links import USABLE
-from watchdog.instant import MS, SECOND
+from watchdog.core.health.vip_links import USABLE
+from watchdog.timing.instant import MS, SECOND
 
 World = Any
 """tests.simulation.world.World, which imports this module."""
@@ -166,27 +166,27 @@ def _span_ms(rng: Random) -> int:
 def drained(world: World, rng: Random) -> bool:
     """An operator drains a node, often the holder, from any node, or ends this early."""
     machine, typed_on = victim(world, rng), rng.choice(world.voters)
-    typed_on.plan_work(planned_work.DRAIN, machine.name, _span_ms(rng))
+    typed_on.plan_work(maintenance.DRAIN, machine.name, _span_ms(rng))
     if rng.random() < 0.3:
         late, place = int(rng.expovariate(1 / (5 * SECOND))), rng.choice(world.voters)
-        world.later(late, place.plan_work, planned_work.DRAIN, machine.name, 0)
+        world.later(late, place.plan_work, maintenance.DRAIN, machine.name, 0)
     return True
 
 
 def paused(world: World, rng: Random) -> bool:
     """An operator pauses the cluster, and sometimes a second one does so at the same time."""
     for machine in rng.sample(world.voters, rng.choice((1, 1, 2))):
-        machine.plan_work(planned_work.PAUSE, None, _span_ms(rng))
+        machine.plan_work(maintenance.PAUSE, None, _span_ms(rng))
     if rng.random() < 0.3:
         late, place = int(rng.expovariate(1 / (5 * SECOND))), rng.choice(world.voters)
-        world.later(late, place.plan_work, planned_work.PAUSE, None, 0)
+        world.later(late, place.plan_work, maintenance.PAUSE, None, 0)
     return True
 
 
 def switchover_planned(world: World, rng: Random) -> bool:
     """An operator plans a switchover, to a named node or to the best one."""
     target = rng.choice((None, rng.choice(world.voters).name))
-    rng.choice(world.voters).plan_work(planned_work.SWITCHOVER, target, _span_ms(rng))
+    rng.choice(world.voters).plan_work(maintenance.SWITCHOVER, target, _span_ms(rng))
     return True
 
 

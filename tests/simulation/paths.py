@@ -1,14 +1,14 @@
 """Path: the TCP and UDP ways of one process to a peer, as in the shell, but without cryptography.
 
-The shipped `wire.ways` decides which way a message takes, and which copy counts. A seal is modelled
-by the two incarnations that make its key: only the process for which a datagram was sealed can open
-it, and only while its sender is the current process of the peer.
+The shipped `wire.transports` decides which way a message takes, and which copy counts. A seal is
+modelled by the two incarnations that make its key: only the process for which a datagram was sealed
+can open it, and only while its sender is the current process of the peer.
 """
 
 from typing import Final, NamedTuple
 
 from watchdog.core.messages import GONE_NO, Message, Release
-from watchdog.wire.ways import Transport, TransportChoice, TransportSelector
+from watchdog.wire.transports import Transport, TransportChoice, TransportSelector
 
 BY_TCP: Final = TransportChoice(udp=False, tcp=True)
 

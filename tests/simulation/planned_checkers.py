@@ -4,7 +4,7 @@ from typing import Final
 
 from tests.simulation.node_process import NodeProcess
 from tests.simulation.stage import Stage, Violation
-from watchdog.core.planned_work import DRAIN, PAUSE
+from watchdog.core.maintenance import DRAIN, PAUSE
 
 BY_HEALTH: Final = (
     "unhealthy",

@@ -11,33 +11,33 @@ from dataclasses import dataclass, replace
 from types import ModuleType
 from typing import Any, Final
 
-from watchdog.core import voter as voter_module
-from watchdog.core.candidacy import Candidacy
+from watchdog.core.election import voter as voter_module
+from watchdog.core.election.bootstrap import Bootstrap
+from watchdog.core.election.candidacy import Candidacy
+from watchdog.core.election.guardian_state import GuardianState, LeaseRound
+from watchdog.core.election.handover import Handover
+from watchdog.core.election.leadership import Leadership
+from watchdog.core.election.lease import Lease
+from watchdog.core.election.preparation import HandoverPreparation
+from watchdog.core.election.stable_store import StableStore
+from watchdog.core.election.voter import Voter
 from watchdog.core.events import LinkOpened, Verdict
-from watchdog.core.fitness import Eligibility
-from watchdog.core.formation import Bootstrap
-from watchdog.core.guard import GuardianState, LeaseRound
-from watchdog.core.handover import Handover
-from watchdog.core.health import LocalHealth
-from watchdog.core.lead import Leadership
-from watchdog.core.lease import Lease
-from watchdog.core.ledger import StableStore
-from watchdog.core.member_changes import MemberChanges
-from watchdog.core.member_lists import MemberLists
-from watchdog.core.membership import Membership, votes_of
+from watchdog.core.health.eligibility import Eligibility
+from watchdog.core.health.local import LocalHealth
+from watchdog.core.maintenance import Maintenance
+from watchdog.core.members.changes import MemberChanges
+from watchdog.core.members.lists import MemberLists
+from watchdog.core.members.membership import Membership, votes_of
+from watchdog.core.members.roster import Roster
+from watchdog.core.members.vote_removal import VoteRemoval
 from watchdog.core.messages import Release
 from watchdog.core.node import Node
-from watchdog.core.planned_work import Maintenance
-from watchdog.core.preparation import HandoverPreparation
 from watchdog.core.quorum import Weights
-from watchdog.core.roster import Roster
 from watchdog.core.states import Transition, Trigger
-from watchdog.core.vote_removal import VoteRemoval
-from watchdog.core.voter import Voter
+from watchdog.guardian.rules.claim import ClaimState
 from watchdog.guardian.rules.gating import GateState, PreopenedTicket, Rounds
-from watchdog.guardian.rules.going_off import Teardown
-from watchdog.guardian.rules.holding import ClaimState
-from watchdog.instant import elapsed_hi
+from watchdog.guardian.rules.teardown import Teardown
+from watchdog.timing.instant import elapsed_hi
 
 Function = Callable[..., Any]
 

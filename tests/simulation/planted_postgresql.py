@@ -5,9 +5,9 @@ from typing import Any, Final
 from tests.simulation.planted import Function, Plant
 from tests.simulation.postgresql import checkers
 from tests.simulation.postgresql.world import COMMITS_RESUME
-from watchdog.keeper import look
-from watchdog.keeper.rules import selection, takeover
-from watchdog.keeper.rules.replay import ReplayControl
+from watchdog.resources.postgresql import monitor
+from watchdog.resources.postgresql.rules import selection, takeover
+from watchdog.resources.postgresql.rules.replay import ReplayControl
 
 
 def _end_always_known(right: Function) -> Function:
@@ -39,7 +39,7 @@ def _stale_end(right: Function) -> Function:
 
 REPLAY_POSITION: Final = Plant(
     "a restarted standby answers with its replay position",
-    look,
+    monitor,
     "_server",
     _end_always_known,
     "restart_with_replay_backlog",
@@ -70,7 +70,7 @@ POSTGRES_PLANTS: Final = {
     ): checkers.HONEST_LOSS,
     Plant(
         "the end of the old primary's WAL is understated",
-        look,
+        monitor,
         "_absent",
         _stale_end,
         "successor_misses_the_last_commits",

@@ -13,7 +13,7 @@ from tests.simulation.stage import Stage, Violation
 from watchdog.core import events
 from watchdog.core.messages import Beacon, Grant, Release, Tenure, Vote
 from watchdog.core.settings import LENT_MAX_MS
-from watchdog.instant import MS, Instant, elapsed_lo
+from watchdog.timing.instant import MS, Instant, elapsed_lo
 
 Round = tuple[Tenure, int]
 RATES = (1010, 990)

@@ -10,7 +10,7 @@ from typing import Final
 from tests.simulation.mix import KINDS
 from tests.simulation.postgresql.faults import POSTGRES_FAULTS
 from tests.simulation.swarm import Outcome, Total
-from watchdog.instant import MS
+from watchdog.timing.instant import MS
 
 FLOOR_HOURS: Final = 100.0
 REACHED_LEAST: Final = 0.4

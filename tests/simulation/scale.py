@@ -17,7 +17,7 @@ from typing import Final
 from tests.simulation.directed import led, quiet_world
 from tests.simulation.stage import Violation
 from tests.simulation.world import World
-from watchdog.instant import MS, SECOND
+from watchdog.timing.instant import MS, SECOND
 
 STEP_NS: Final = MS
 SETTLES_NS: Final = 2 * SECOND

@@ -9,7 +9,7 @@ from typing import Final, Protocol
 
 from tests.simulation.kernel import Kernel
 from tests.simulation.stage import Host
-from watchdog.instant import MS, Instant, elapsed_hi
+from watchdog.timing.instant import MS, Instant, elapsed_hi
 
 DEATH_NS: Final = MS
 """The longest time from the death of the guardian to the first action of the sentinel."""

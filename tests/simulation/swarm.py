@@ -19,7 +19,7 @@ from tests.simulation.postgresql.mix import FIRST_SEED, draw_cluster
 from tests.simulation.postgresql.world import PostgresWorld
 from tests.simulation.stage import Violation
 from tests.simulation.world import World
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 REPLAYS_MAX: Final = 20
 COLLECT_EVERY: Final = (50_000, 20, 50)

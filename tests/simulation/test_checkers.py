@@ -9,10 +9,10 @@ from tests.simulation import checkers
 from tests.simulation.heap import Heap
 from tests.simulation.network import Network
 from tests.simulation.stage import Stage, Violation, Watch
-from watchdog import packets
+from watchdog.child import packets
 from watchdog.core.effects import HardState
 from watchdog.core.messages import Beacon, Tenure
-from watchdog.instant import Instant
+from watchdog.timing.instant import Instant
 
 NOW = Instant(0, 0)
 

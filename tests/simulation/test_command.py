@@ -9,7 +9,7 @@ from tests.simulation.__main__ import main
 from tests.simulation.mix import KINDS
 from tests.simulation.planted import PLANTS
 from tests.simulation.swarm import Outcome, Total
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 
 def test_a_clean_range_of_seeds_exits_with_0(capsys: pytest.CaptureFixture[str]) -> None:

@@ -6,8 +6,8 @@ from tests.simulation.clocks import RAW_STOPPED_PPM, ClockPair
 from tests.simulation.disk import Disk
 from tests.simulation.heap import Heap
 from tests.simulation.mix import draw
-from watchdog import slots
-from watchdog.instant import MS, SECOND, elapsed_hi, elapsed_lo, has_jumped
+from watchdog.system import slot_format
+from watchdog.timing.instant import MS, SECOND, elapsed_hi, elapsed_lo, has_jumped
 
 
 def test_two_clocks_drift_apart() -> None:
@@ -49,12 +49,12 @@ def test_a_write_is_not_durable_before_its_sync() -> None:
     heap = Heap()
     disk = Disk(heap, Random(1))
     done: list[bool] = []
-    disk.write(disk.node_file, 0, b"x" * slots.SLOT_SIZE, done.append)
+    disk.write(disk.node_file, 0, b"x" * slot_format.SLOT_SIZE, done.append)
     assert not any(disk.node_file.data)
     disk.lose_power()
     heap.run(SECOND)
     assert done == []
-    assert 0 < disk.node_file.data.count(b"x") < slots.SLOT_SIZE
+    assert 0 < disk.node_file.data.count(b"x") < slot_format.SLOT_SIZE
 
 
 def test_a_failed_sync_is_reported() -> None:
@@ -63,7 +63,7 @@ def test_a_failed_sync_is_reported() -> None:
     disk = Disk(heap, Random(1))
     disk.fails = True
     done: list[bool] = []
-    disk.write(disk.node_file, 0, b"x" * slots.SLOT_SIZE, done.append)
+    disk.write(disk.node_file, 0, b"x" * slot_format.SLOT_SIZE, done.append)
     heap.run(SECOND)
     assert done == [False]
 

@@ -8,7 +8,7 @@ import pytest
 from tests.simulation.mix import draw
 from tests.simulation.world import World
 from tests.unit.watchdog.core.support import unchanged
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 
 @pytest.mark.slow

@@ -6,7 +6,7 @@ import pytest
 
 from tests.simulation.mix import draw
 from tests.simulation.world import World
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from tests.simulation.heap import Heap
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 LINES_MAX: Final = 200_000
 _BYTES: Final = re.compile(r"b'(?:[^'\\]|\\.)*'|b\"(?:[^\"\\]|\\.)*\"")

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any, Final
 
 from tests.simulation.machine import Machine
-from watchdog.instant import MS, SECOND
+from watchdog.timing.instant import MS, SECOND
 
 World = Any
 """tests.simulation.world.World, which imports the faults."""

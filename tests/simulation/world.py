@@ -23,11 +23,11 @@ from tests.simulation.mix import Mix
 from tests.simulation.network import REDIAL_MAX_NS, Network
 from tests.simulation.orders import WORK_MAX_MS
 from tests.simulation.stage import Stage, Violation, Watch
-from watchdog.core.membership import Membership
-from watchdog.core.planned_work import DRAIN
+from watchdog.core.health.vip_links import USABLE
+from watchdog.core.maintenance import DRAIN
+from watchdog.core.members.membership import Membership
 from watchdog.core.settings import Timing
-from watchdog.core.vip_links import USABLE
-from watchdog.instant import MS, SECOND
+from watchdog.timing.instant import MS, SECOND
 
 POLL_NS: Final = 50 * MS
 PENALTY_MAX_NS: Final = 60 * SECOND

@@ -17,13 +17,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from watchdog.cli.demo.outside import inside
-from watchdog.config import numbers
+from watchdog.cli.demo.observer_loop import inside
+from watchdog.config import derived
 from watchdog.core.messages import PROTOCOL, Hello
-from watchdog.shell import identity
-from watchdog.shell.identity import ALPN
-from watchdog.shell.secret import Secret
-from watchdog.shell.tls import TlsChannel, TlsClosedError, TlsError
+from watchdog.shell.transport import identity
+from watchdog.shell.transport.identity import ALPN
+from watchdog.shell.transport.secret import Secret
+from watchdog.shell.transport.tls import TlsChannel, TlsClosedError, TlsError
 from watchdog.wire import codec, frames
 
 _ETH_ALL: Final = 0x0003
@@ -160,7 +160,7 @@ def hello(cluster: str, inc: bytes = b"i" * 16, **changed: object) -> bytes:
     """A frame with the HELLO of a standby, unencrypted."""
     fields: dict[str, object] = {
         "inc": inc,
-        "cluster_id": numbers.cluster_id(cluster),
+        "cluster_id": derived.cluster_id(cluster),
         "proto": PROTOCOL,
         "digest": b"d" * 32,
         "seq": 1,
@@ -187,7 +187,7 @@ class Insider:
 
     def __init__(self, sock: socket.socket, authkey: Path, cluster: str, node: str) -> None:
         self._sock = sock
-        key, number = Secret(authkey.read_bytes()), numbers.cluster_id(cluster)
+        key, number = Secret(authkey.read_bytes()), derived.cluster_id(cluster)
         who = identity.from_authkey(key, cluster, number, node, frozenset({node}))
         self._channel = TlsChannel(who.client_context, is_server=False)
         sock.setblocking(True)

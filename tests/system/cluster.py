@@ -25,9 +25,9 @@ from watchdog.cli.demo.lab import VIP, VIP6, Lab
 from watchdog.cli.demo.namespaces import laboratory, observed
 from watchdog.cli.demo.processes import RunningNode
 from watchdog.cli.demo.services import DemoServices
-from watchdog.cli.privileges import best_scheduling
+from watchdog.cli.setup.privileges import best_scheduling
 from watchdog.guardian import history_process
-from watchdog.guardian.programs import predecessor
+from watchdog.guardian.programs import run_record
 
 NAMES: Final = ("alpha", "beta", "gamma", "delta", "epsilon")
 VIPS: Final = (f"{VIP}/24", f"{VIP6}/64")
@@ -77,8 +77,8 @@ class SystemCluster:
     def sentinel_pid(self, name: str) -> int:
         """The sentinel of a node."""
         home = self.cluster.folder / name
-        note = Path(predecessor.file_of(str(home / "run"), str(home / "data")))
-        return predecessor.RunRecord(*map(int, note.read_text(encoding="ascii").split())).sentinel
+        note = Path(run_record.file_of(str(home / "run"), str(home / "data")))
+        return run_record.RunRecord(*map(int, note.read_text(encoding="ascii").split())).sentinel
 
     def signal(self, name: str, what: str, number: int) -> None:
         """Signal `guardian`, `node` or `sentinel` of a node.

@@ -21,8 +21,8 @@ from tests.system.guardian.bench import in_namespace, ip
 from watchdog.guardian.network import arp
 from watchdog.guardian.network.gate import Gate
 from watchdog.guardian.rules import actions as act
-from watchdog.instant import MS
-from watchdog.plan import VipPlan
+from watchdog.plan.model import VipPlan
+from watchdog.timing.instant import MS
 
 VIP: Final = "10.77.0.100"
 VIP6: Final = "fd77::100"

@@ -15,7 +15,7 @@ from tests.system.cluster import SystemCluster
 from tests.system.prober import SECOND
 from tests.system.safety import SafetyViolation
 from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.outside import inside
+from watchdog.cli.demo.observer_loop import inside
 from watchdog.cli.demo.processes import children
 
 PORT: Final = 8780

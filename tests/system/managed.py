@@ -17,12 +17,12 @@ from tests.system.operating import configure, members_only, quorumdog
 from tests.system.programs import put_script
 from tests.system.safety import expect_safe, guarded
 from tests.system.services import home
-from watchdog import clock
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.lab import run
-from watchdog.guardian.folders import group_tag_of
-from watchdog.guardian.programs import service_groups
-from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
+from watchdog.guardian.resources import service_groups
+from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
+from watchdog.guardian.storage.directories import group_tag_of
+from watchdog.timing import clock
 
 PATIENCE_MS: Final = 60_000
 STATUS_S: Final = 10.0

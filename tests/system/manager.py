@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.cli.demo.interrupt import TooLateError
-from watchdog.guardian.programs.hook_group import find_mount
+from watchdog.guardian.hooks.hook_group import find_mount
 
 ADDRESS: Final = "10.78.0.1"
 VIP: Final = "10.78.0.100"

@@ -19,7 +19,7 @@ THIS: Final = str(Path(__file__).resolve())
 
 def plant() -> None:
     """Let the voter forget its promise at each request."""
-    from watchdog.core.from_peers import PeerHandler
+    from watchdog.core.handlers.peers import PeerHandler
     from watchdog.core.messages import Beacon, PreVote, Vote
 
     right = PeerHandler._dispatch
@@ -51,7 +51,7 @@ def main() -> None:
 
         os._exit(node_process())
     from watchdog.cli import main as quorumdog
-    from watchdog.cli import run as verb
+    from watchdog.cli.daemon import run as verb
 
     verb.become_guardian = become_guardian  # type: ignore[assignment]
     quorumdog()

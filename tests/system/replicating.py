@@ -8,14 +8,14 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from tests.system.servers import Servers, wait
-from watchdog.keeper import postmaster
-from watchdog.keeper.login_probe import LoginProbe
-from watchdog.keeper.postmaster import Postmaster
-from watchdog.keeper.replication import Replication
-from watchdog.keeper.route_finder import RouteFinder
-from watchdog.keeper.rules import conninfo
-from watchdog.keeper.session import PgSession
-from watchdog.keeper.tending import SettingsReconciler
+from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.client.session import PgSession
+from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.replication import Replication
+from watchdog.resources.postgresql.rules import conninfo
+from watchdog.resources.postgresql.tasks.login_probe import LoginProbe
+from watchdog.resources.postgresql.tasks.route_finder import RouteFinder
+from watchdog.resources.postgresql.tasks.settings_reconciler import SettingsReconciler
 
 USER: Final = "postgres"
 VIP: Final = "127.0.0.100"

@@ -16,7 +16,7 @@ from tests.system.deadlines import expect_in_time
 from tests.system.programs import postgresql
 from tests.system.services import binary
 from tests.system.versions import major_version
-from watchdog.keeper import postmaster
+from watchdog.resources.postgresql import postmaster
 
 PATIENCE_S: Final = 60.0
 KILLED: Final = "killed"
@@ -127,11 +127,14 @@ class Servers:
             "state": f"{self.folder}/guardian.{name}",
             "report": str(report),
         }
-        argv = [sys.executable, "-I", "-m", "watchdog.keeper.outside", work]
+        argv = [sys.executable, "-I", "-m", "watchdog.resources.postgresql.admin", work]
         if prelude:
             argv[2:4] = (
                 "-c",
-                f"{prelude}\nimport watchdog.keeper.outside.__main__ as m\nexit(m.main())",
+                (
+                    f"{prelude}\nfrom watchdog.resources.postgresql.admin.__main__ import main\n"
+                    "exit(main())"
+                ),
             )
         argv += [word for key, value in words.items() for word in (f"--{key}", value)]
         done = subprocess.run(

@@ -18,7 +18,7 @@ from typing import Any, Final
 from tests.system.cluster import SystemCluster
 from tests.system.prober import QUIET_S, Story
 from watchdog.cli.demo.lab import VIP
-from watchdog.cli.demo.outside import inside
+from watchdog.cli.demo.observer_loop import inside
 
 PATIENCE_S: Final = 30.0
 ANSWER_S: Final = 1.0

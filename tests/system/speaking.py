@@ -20,7 +20,7 @@ from ipc.client import Subscription, subscribe
 from tests.system.cluster import LOG_LINES, SystemCluster
 from tests.system.prober import PATIENCE_S, Seen
 from watchdog.cli.demo.lab import INTERFACE, run
-from watchdog.cli.demo.outside import inside
+from watchdog.cli.demo.observer_loop import inside
 
 WD_CLI: Final = "/usr/sbin/wd_cli"
 PORT: Final = 9000

@@ -1,7 +1,7 @@
 """Measures how long this machine stood still: a thread reads the stolen time ten times a second.
 
 The loss of one processor within one second counts, because only a long gap ends a lease. The same
-loss spread over a minute delays nothing. watchdog/stolen.py says what is read.
+loss spread over a minute delays nothing. watchdog/system/cpu_steal.py says what is read.
 """
 
 import math
@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Self
 
-from watchdog import stolen
+from watchdog.system import cpu_steal as stolen
 
 EVERY_S: Final = 0.1
 WITHIN_S: Final = 1.0

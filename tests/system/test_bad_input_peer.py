@@ -18,8 +18,8 @@ from tests.system.refusing import CLOSED_S, refused, steady
 from tests.system.yard import CLUSTER, PORT, Shape, Yard, opened, until
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.lab import INTERFACE, SUBNET
-from watchdog.cli.demo.outside import inside
-from watchdog.shell.admission import PER_ADDRESS_MAX
+from watchdog.cli.demo.observer_loop import inside
+from watchdog.shell.transport.admission import PER_ADDRESS_MAX
 from watchdog.wire import frames
 from watchdog.wire.session import is_round
 

@@ -22,7 +22,7 @@ from tests.support import REPOSITORY
 from tests.system.refusing import steady
 from tests.system.yard import PORT, Shape, Yard, make_folder, opened, until
 from watchdog.cli.demo import lab as labs
-from watchdog.cli.demo.outside import inside
+from watchdog.cli.demo.observer_loop import inside
 
 pytestmark = pytest.mark.root
 

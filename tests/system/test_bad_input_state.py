@@ -17,9 +17,9 @@ import pytest
 
 from tests.system.refusing import steady
 from tests.system.yard import CLUSTER, Shape, Yard, opened, until
-from watchdog import slots
 from watchdog.cli.demo import lab as labs
-from watchdog.config.numbers import cluster_id
+from watchdog.config.derived import cluster_id
+from watchdog.system import slot_format
 
 pytestmark = pytest.mark.root
 
@@ -61,7 +61,7 @@ def _rested(yard: Yard) -> Iterator[None]:
 
 def sized(path: Path, mode: int) -> None:
     """A blank file of the right size."""
-    path.write_bytes(bytes(slots.FILE_SIZE))
+    path.write_bytes(bytes(slot_format.FILE_SIZE))
     path.chmod(mode)
 
 
@@ -85,8 +85,8 @@ def owned(path: Path) -> None:
 
 def written(path: Path, payload: bytes, cluster: str) -> None:
     """A whole slot with this payload."""
-    data = slots.encode(7, payload, cluster_id(cluster), SUBJECT)
-    path.write_bytes(data + bytes(slots.FILE_SIZE - len(data)))
+    data = slot_format.encode(7, payload, cluster_id(cluster), SUBJECT)
+    path.write_bytes(data + bytes(slot_format.FILE_SIZE - len(data)))
     path.chmod(0o600)
 
 
@@ -195,9 +195,9 @@ def test_a_data_directory_that_is_a_file_is_refused(yard: Yard) -> None:
 
 def half_torn(raw: bytes) -> bytes:
     """The newer slot is torn in its middle, the other one is whole."""
-    first, second = raw[: slots.SLOT_SIZE], raw[slots.SLOT_SIZE :]
+    first, second = raw[: slot_format.SLOT_SIZE], raw[slot_format.SLOT_SIZE :]
     newer_first = first[10:18] > second[10:18]
-    torn = (first if newer_first else second)[:100] + os.urandom(slots.SLOT_SIZE - 100)
+    torn = (first if newer_first else second)[:100] + os.urandom(slot_format.SLOT_SIZE - 100)
     return torn + second if newer_first else first + torn
 
 
@@ -230,7 +230,7 @@ def test_a_damaged_state_is_amnesia_with_a_warning_and_heals_from_the_peers(
         assert any(f"{file} is damaged" in text for text in status["warnings"])
         assert status["term"] == yard.told(coordinator)["term"]
         assert yard.stop(SUBJECT) == 0
-    healed = slots.choose(file.read_bytes(), cluster_id(CLUSTER), SUBJECT)
+    healed = slot_format.choose(file.read_bytes(), cluster_id(CLUSTER), SUBJECT)
     assert healed.fault is None, "the next start finds nothing to say"
 
 
@@ -251,7 +251,7 @@ def test_a_damaged_ledger_is_written_again_and_reported(yard: Yard) -> None:
     """
     with steady(yard, may_confirm=True):
         file = yard.home(SUBJECT) / "data" / "guardian.ledger"
-        file.write_bytes(os.urandom(slots.FILE_SIZE))
+        file.write_bytes(os.urandom(slot_format.FILE_SIZE))
         yard.start(SUBJECT)
         until("charlie is back", lambda: yard.is_whole(SUBJECT))
         assert f"{file} is damaged" in yard.log(SUBJECT)
@@ -286,7 +286,7 @@ def test_a_restored_old_copy_is_noticed_by_the_peers(yard: Yard) -> None:
     """
     with steady(yard, may_confirm=True):
         kept = yard.state(SUBJECT).read_bytes()
-        yard.state(SUBJECT).write_bytes(os.urandom(slots.FILE_SIZE))
+        yard.state(SUBJECT).write_bytes(os.urandom(slot_format.FILE_SIZE))
         yard.start(SUBJECT)
         until("charlie heals", lambda: remembers(yard, SUBJECT) and yard.is_whole(SUBJECT))
         time.sleep(HELLOS_S)  # its peers get the number of its new record
@@ -307,7 +307,7 @@ def test_two_damaged_nodes_never_elect_a_coordinator(tmp_path: Path) -> None:
         term = yard.told("alpha")["term"]
         yard.stop_together()
         for name in ("bravo", "charlie"):
-            yard.state(name).write_bytes(os.urandom(slots.FILE_SIZE))
+            yard.state(name).write_bytes(os.urandom(slot_format.FILE_SIZE))
             yard.start(name)
 
         def waits(name: str) -> bool:

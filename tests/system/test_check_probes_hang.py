@@ -19,7 +19,7 @@ pytestmark = pytest.mark.root
 
 PROGRAM: Final = """
 import asyncio, ctypes, json, os, sys, time
-from watchdog.plan import ProbePlan
+from watchdog.plan.model import ProbePlan
 from lifecheck.probes import PingSockets, make
 
 folder = sys.argv[1]

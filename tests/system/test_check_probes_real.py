@@ -21,7 +21,7 @@ from typing import Any, Final
 import pytest
 
 from lifecheck.probes import Probe, ProbeOutcome
-from tests.shell.probing import look, probe
+from tests.integration.probing import look, probe
 from tests.system.deadlines import expect_in_time
 
 pytestmark = pytest.mark.root
@@ -218,7 +218,7 @@ def test_command_sees_whether_a_real_postgresql_is_ready(data: Path) -> None:
 
 PING: Final = """
 import asyncio, sys
-from watchdog.plan import ProbePlan
+from watchdog.plan.model import ProbePlan
 from lifecheck.probes import PingSockets, make
 
 async def story(*addresses):

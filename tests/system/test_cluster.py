@@ -16,7 +16,7 @@ from tests.system.prober import story
 from tests.system.safety import SafetyViolation
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.lab import LabError
-from watchdog.cli.demo.outside import inside
+from watchdog.cli.demo.observer_loop import inside
 
 pytestmark = pytest.mark.root
 PORT: Final = 7000

@@ -11,12 +11,12 @@ import pytest
 from tests.system.cluster import SystemCluster, run_cluster
 from tests.system.operating import quorumdog
 from tests.system.yard import until
-from watchdog import tcp_sockets
 from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6
-from watchdog.cli.demo.outside import inside
+from watchdog.cli.demo.observer_loop import inside
 from watchdog.guardian.network import tcp_reset
-from watchdog.plan import VipPlan
+from watchdog.plan.model import VipPlan
 from watchdog.shell.connection_reset import BATCH, REPEAT_S
+from watchdog.system import tcp_sockets
 
 pytestmark = pytest.mark.root
 PATIENCE_S: Final = 30

@@ -17,7 +17,7 @@ from typing import Final
 import pytest
 
 from ipc.messages import Register, StatusChange
-from tests.shell.ipc_serving import FakeCluster, Served
+from tests.integration.ipc_serving import FakeCluster, Served
 from tests.support import REPOSITORY
 from tests.system.deadlines import expect_in_time
 

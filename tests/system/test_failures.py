@@ -24,7 +24,7 @@ CONFTEST: Final = """
 from functools import partial
 from tests.system.failures import FailureClassifier
 from tests.system.stolen import Sampler
-from watchdog import stolen
+from watchdog.system import cpu_steal as stolen
 
 def pytest_addoption(parser):
     parser.addoption("--failed-to")

@@ -24,7 +24,7 @@ from tests.system.safety import SafetyViolation
 from watchdog.cli.demo.lab import VIP, VIP6
 from watchdog.guardian.network.nft import listing
 from watchdog.guardian.network.nft.kernel import NftSocket
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 pytestmark = pytest.mark.root
 TICKS_NS: Final = 30 * MS

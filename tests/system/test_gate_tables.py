@@ -10,7 +10,7 @@ from tests.system.gated import KINDS, PACKED6, VIP, VIP6, Ears, Stage, Talk, sta
 from tests.system.guardian.bench import in_namespace, ip, wait_for
 from watchdog.guardian.network import gate
 from watchdog.guardian.rules import actions as act
-from watchdog.plan import VipPlan
+from watchdog.plan.model import VipPlan
 
 pytestmark = pytest.mark.root
 FOREIGN = """

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.shell.plans import plan_json
+from tests.integration.plans import plan_json
 from tests.system.yard import until
 
 pytestmark = pytest.mark.root

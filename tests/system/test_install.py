@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.house.test_docs import LINK
+from tests.conventions.test_docs import LINK
 from tests.support import REPOSITORY
 from tests.system.conftest import installing
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.compatibility import clusters, stored
-from tests.house.sources import none
+from tests.conventions.sources import none
 
 pytestmark = pytest.mark.root
 

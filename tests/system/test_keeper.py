@@ -128,7 +128,7 @@ def test_a_restart_of_the_keeper_leaves_the_primary_alone() -> None:
         first = cluster.names[0]
         started = databases.ask(VIP, "select pg_postmaster_start_time()")
         known = len(cluster.log(first))
-        os.kill(cluster.helper_pid(first, b"watchdog.keeper"), signal.SIGKILL)
+        os.kill(cluster.helper_pid(first, b"watchdog.resources.postgresql"), signal.SIGKILL)
         cluster.cluster.interrupt.wait(
             "the next keeper", lambda: "event=lifecheck_reports" in cluster.log(first)[known:], 30
         )

@@ -16,7 +16,7 @@ from tests.system.guardian.bench import is_alive
 from tests.system.prober import timing
 from tests.system.programs import postgresql
 from tests.system.test_keeper import site, wait_for_insert
-from watchdog import clock
+from watchdog.timing import clock
 
 pytestmark = pytest.mark.root
 PROGRAM = "copy (select 1) to program 'sleep 300 & exec sleep 300'"
@@ -120,7 +120,7 @@ def test_a_machine_that_is_cut_off_ends_its_server(servers: Site, leader: str) -
 def test_a_frozen_guardian_and_keeper_do_not_keep_the_server(servers: Site, leader: str) -> None:
     """The sentinel knows it, too."""
     cluster, _ = servers
-    keeper = cluster.helper_pid(leader, b"watchdog.keeper")
+    keeper = cluster.helper_pid(leader, b"watchdog.resources.postgresql")
     subprocess.run(["kill", "-STOP", str(keeper)], check=True)
     death = Death(servers, leader)
     cluster.freeze(leader, "both")

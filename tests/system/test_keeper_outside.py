@@ -7,11 +7,11 @@ from collections.abc import Callable
 import pytest
 
 from tests.system.servers import Servers
-from watchdog.keeper import look
-from watchdog.keeper.files import control_of
-from watchdog.keeper.outside.rejoin import NEW, OLD
-from watchdog.keeper.outside.standby import SIGNAL
-from watchdog.keeper.rules.durability import COMMITS_WAIT
+from watchdog.resources.postgresql import monitor
+from watchdog.resources.postgresql.admin.rejoin import NEW, OLD
+from watchdog.resources.postgresql.admin.standby import SIGNAL
+from watchdog.resources.postgresql.files import control_of
+from watchdog.resources.postgresql.rules.durability import COMMITS_WAIT
 
 pytestmark = pytest.mark.root
 Make = Callable[..., Servers]
@@ -145,7 +145,7 @@ def test_a_shut_down_server_knows_the_end_of_its_wal(make_servers: Make) -> None
 def test_a_default_for_the_superuser_does_not_hide_a_weak_synchronous_commit(make_servers):
     servers = make_servers()
     servers.ask("a", "create user plain; alter role plain set synchronous_commit = on")
-    assert "flushed" in servers.ask("a", f"set session authorization plain; {look.QUESTION}")
+    assert "flushed" in servers.ask("a", f"set session authorization plain; {monitor.QUESTION}")
     assert servers.ask("a", f"set role plain; select {COMMITS_WAIT}") == "t"
     servers.ask("a", "alter role postgres set synchronous_commit = on")
     servers.ask("a", "alter system set synchronous_commit = local")

@@ -16,15 +16,16 @@ import pytest
 from tests.system.operating import quorumdog
 from tests.system.servers import Servers, wait
 from tests.system.test_keeper import site
-from watchdog.cli.status import exit_code
-from watchdog.keeper import files, postmaster, sampler
-from watchdog.keeper.cluster_state import ClusterState
-from watchdog.keeper.outside.owner import owner_of
-from watchdog.keeper.rules.requirements import rejoin_problems
-from watchdog.keeper.rules.survey import LeaseTimes
-from watchdog.keeper.survey import ReplicationStats
+from watchdog.cli.monitoring.status import exit_code
 from watchdog.log.writer import LogWriter
-from watchdog.plan import PostgresqlPlan
+from watchdog.plan.model import PostgresqlPlan
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.admin.owner import owner_of
+from watchdog.resources.postgresql.rules.requirements import rejoin_problems
+from watchdog.resources.postgresql.rules.stats import LeaseTimes
+from watchdog.resources.postgresql.tasks import sampler
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
+from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
 
 pytestmark = pytest.mark.root
 
@@ -253,7 +254,7 @@ def test_every_node_reports_a_problem_until_its_node_is_drained() -> None:
             )
 
         wait("a healthy cluster", all_report)
-        with frozen(cluster.helper_pid("beta", b"watchdog.keeper")):
+        with frozen(cluster.helper_pid("beta", b"watchdog.resources.postgresql")):
             wait("the hung keeper", partial(all_report, "keeper_down"))
         databases.ask(cluster.lab.places["beta"].address, "select pg_wal_replay_pause()")
         wait("paused replay", partial(all_report, "replay_paused"))

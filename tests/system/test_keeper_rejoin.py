@@ -10,12 +10,12 @@ import pytest
 from tests.system.servers import KILLED, wait
 from tests.system.test_keeper_outside import ROWS, diverged
 from tests.system.versions import major_version
-from watchdog.keeper import diverged_wal, files, postmaster
+from watchdog.resources.postgresql import diverged_wal, files, postmaster
 
 pytestmark = pytest.mark.root
 CRASH = """
 import os
-from watchdog.keeper.outside import clone, durable, node_files, rejoin, source, standby
+from watchdog.resources.postgresql.admin import clone, durable, node_files, rejoin, source, standby
 right = {0}
 def crash(*args, **options):
     result = right(*args, **options)
@@ -153,7 +153,7 @@ def test_a_base_backup_that_stalls_is_killed_and_changes_nothing(make_servers):
     checkpointer = int(servers.ask("b", sql))
     os.kill(checkpointer, signal.SIGSTOP)
     try:
-        short = "from watchdog.keeper.outside import commands; commands.STALL_S = 1"
+        short = "from watchdog.resources.postgresql.admin import commands; commands.STALL_S = 1"
         assert "stalled" in servers.work("start", "a", "b", prelude=short)
     finally:
         os.kill(checkpointer, signal.SIGCONT)

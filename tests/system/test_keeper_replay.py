@@ -11,7 +11,7 @@ from tests.system.programs import postgresql
 from tests.system.safety import expect_safe
 from tests.system.test_keeper import lose, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
-from watchdog.keeper import postmaster
+from watchdog.resources.postgresql import postmaster
 
 pytestmark = pytest.mark.root
 ANY_ONE = "ANY 1 (alpha, beta, gamma)"
@@ -120,7 +120,7 @@ def test_a_server_is_killed_when_the_lease_ends_during_its_promotion():
         command(cluster, "alpha", "switchover", "--to", "beta")
         data = databases.data("beta")
         cluster.cluster.interrupt.wait("the promotion", (data / "ending").exists, 30)
-        keeper = cluster.helper_pid("beta", b"watchdog.keeper")
+        keeper = cluster.helper_pid("beta", b"watchdog.resources.postgresql")
         os.kill(keeper, signal.SIGSTOP)
         try:
             expect_safe("beta" not in cluster.holding(), "the VIP leads to a standby")

@@ -15,10 +15,12 @@ from tests.system.programs import postgresql
 from tests.system.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
 from tests.system.safety import expect_safe
 from tests.system.servers import Servers
-from watchdog.keeper import alter_system, host_lookup, shutdown, slot_maintainer, upstream
-from watchdog.keeper.archive_probe import ArchiveProbe
-from watchdog.keeper.rules import archive, conninfo, slots, topology
-from watchdog.keeper.rules.server import position_of
+from watchdog.resources.postgresql import alter_system, shutdown
+from watchdog.resources.postgresql.client import host_lookup, upstream
+from watchdog.resources.postgresql.rules import archive, conninfo, slots, topology
+from watchdog.resources.postgresql.rules.server import position_of
+from watchdog.resources.postgresql.tasks import slot_maintainer
+from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
 
 pytestmark = pytest.mark.root
 SETTINGS = """

@@ -11,8 +11,8 @@ import pytest
 
 from tests.system.programs import postgresql
 from tests.system.servers import PATIENCE_S, Servers
-from watchdog.keeper import postmaster
-from watchdog.keeper.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 
 pytestmark = pytest.mark.root
 LOGGING = "log_statement = 'all'\nlog_min_duration_statement = 0\ndebug_print_parse = on"

@@ -14,7 +14,7 @@ import pytest
 from tests.system.cluster import SystemCluster, run_cluster
 from tests.system.operating import VERB_S, is_back, quorumdog, restart
 from tests.system.prober import MS, Story, story
-from watchdog import authkey
+from watchdog.wire import authkey
 
 pytestmark = pytest.mark.root
 PATIENT = ("--timeout", "30")

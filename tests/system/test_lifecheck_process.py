@@ -11,8 +11,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.shell.lifecheck_node import FakeNode
-from tests.shell.plans import plan_json
+from tests.integration.lifecheck_node import FakeNode
+from tests.integration.plans import plan_json
 
 SLEEPER = ["/bin/sleep", "86399.5"]
 PROBE: dict[str, Any] = {

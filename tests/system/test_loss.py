@@ -21,7 +21,7 @@ import pytest
 from tests.system.cluster import SystemCluster, run_cluster
 from tests.system.prober import MS, PORT, story, timing
 from watchdog.cli.demo.lab import Lab, run
-from watchdog.cli.privileges import best_scheduling
+from watchdog.cli.setup.privileges import best_scheduling
 
 pytestmark = pytest.mark.root
 

@@ -18,7 +18,7 @@ from tests.system.operating import quorumdog
 from tests.system.programs import put_script
 from watchdog.cli.demo.lab import VIP, LabError, run
 from watchdog.cli.demo.processes import RunningNode
-from watchdog.guardian.programs import service_groups
+from watchdog.guardian.resources import service_groups
 
 pytestmark = pytest.mark.root
 MEMBERS = ("alpha", "beta")
@@ -136,7 +136,7 @@ def ready(lab: Managed) -> tuple[str, str]:
 def kill(lab: Managed, node: str, pid_file: str) -> None:
     """SIGKILL a main process. The runner has adopted it, and leaves no zombie."""
     pid = int(seen_by(lab, node, pid_file).read_text())
-    runner = lab.cluster.helper_pid(node, b"watchdog.runner")
+    runner = lab.cluster.helper_pid(node, b"watchdog.resources.services")
     assert f"PPid:\t{runner}\n" in Path(f"/proc/{pid}/status").read_text()
     os.kill(pid, signal.SIGKILL)
     lab.wait(lambda: not Path(f"/proc/{pid}").exists())

@@ -11,7 +11,8 @@ import pytest
 from tests.system.managed import Managed, managed, table
 from tests.system.operating import quorumdog
 from watchdog.cli.demo.lab import VIP
-from watchdog.guardian.programs import processes, service_groups
+from watchdog.guardian.programs import processes
+from watchdog.guardian.resources import service_groups
 
 pytestmark = pytest.mark.root
 TABLES: Final = (
@@ -147,7 +148,7 @@ def test_a_lost_lease_ends_a_slow_stop_and_a_process_in_another_cgroup(lab: Mana
     assert lab.settled() == old
     _switch(lab, old, _other(lab, old))
     lab.wait(lambda: f"{old} data stops" in lab.events())
-    runner = lab.cluster.helper_pid(old, b"watchdog.runner")
+    runner = lab.cluster.helper_pid(old, b"watchdog.resources.services")
     os.kill(runner, signal.SIGSTOP)
     lab.cluster.cut(old)
     try:
@@ -201,7 +202,7 @@ def test_a_new_runner_and_a_reload_leave_the_services_running(lab: Managed) -> N
     """And it watches them as the old one did."""
     leader = lab.settled()
     pid = lab.pid(leader)
-    os.kill(lab.cluster.helper_pid(leader, b"watchdog.runner"), signal.SIGKILL)
+    os.kill(lab.cluster.helper_pid(leader, b"watchdog.resources.services"), signal.SIGKILL)
     lab.wait(lambda: lab.row(leader).get("starts") == 0)
     assert lab.serving() == leader
     file = lab.file(leader, "quorumdog.conf")
@@ -231,7 +232,7 @@ def test_a_daemon_that_stops_ends_its_services_in_order(lab: Managed) -> None:
 def test_the_sentinel_ends_the_services_of_a_guardian_that_stands_still(lab: Managed) -> None:
     """Node process and runner stand still, too."""
     cluster, old = lab.cluster, lab.settled()
-    runner = cluster.helper_pid(old, b"watchdog.runner")
+    runner = cluster.helper_pid(old, b"watchdog.resources.services")
     pids = (runner, cluster.node_pid(old), cluster.guardian_pid(old))
     for pid in pids:
         os.kill(pid, signal.SIGSTOP)

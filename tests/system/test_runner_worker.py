@@ -9,17 +9,17 @@ from typing import Any
 import pytest
 
 from tests.system.programs import put_script
-from watchdog import clock
-from watchdog.agents import running
-from watchdog.agents.calls import ENVIRONMENT, AgentCall, AgentContext
-from watchdog.guardian.programs import service_groups
-from watchdog.guardian.programs.service_groups import PREFIX, ServiceGroups
+from watchdog.guardian.resources import service_groups
+from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.log.writer import LogWriter
-from watchdog.runner import escaped
-from watchdog.runner.rules.life import AgentJob
-from watchdog.runner.units import UnitDropIns
-from watchdog.runner.worker import ServiceWorker
-from watchdog.service_plan import ServicePlan
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents import running
+from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, AgentContext
+from watchdog.resources.services import escaped
+from watchdog.resources.services.rules.state import AgentJob
+from watchdog.resources.services.units import UnitDropIns
+from watchdog.resources.services.worker import ServiceWorker
+from watchdog.timing import clock
 
 pytestmark = pytest.mark.root
 START, STOP, LATE_STOP = AgentJob("start", 1), AgentJob("stop", 1), AgentJob("stop")

@@ -37,7 +37,7 @@ from tests.system.speaking import (
     until,
     wd_cli,
 )
-from watchdog.cli.demo.outside import inside
+from watchdog.cli.demo.observer_loop import inside
 
 pytestmark = pytest.mark.root
 MINUTE_S = 60.0

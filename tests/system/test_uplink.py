@@ -12,7 +12,7 @@ from tests.support import REPOSITORY
 ADDRESS = "10.77.0.1"
 WATCH = f"""
 import asyncio
-from watchdog.shell.uplink import InterfaceWatch
+from watchdog.shell.monitors.uplink import InterfaceWatch
 
 class Printer:
     def put_local(self, event):

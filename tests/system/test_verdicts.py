@@ -28,7 +28,7 @@ from tests.system.speaking import (
     until,
 )
 from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.outside import inside
+from watchdog.cli.demo.observer_loop import inside
 
 pytestmark = pytest.mark.root
 EXTERNAL = '[lifecheck]\nmethod = "external"\n'

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 import pytest
 
 from ipc.messages import NodeList, StatusChange
-from tests.shell.ipc_serving import FakeCluster, Served
+from tests.integration.ipc_serving import FakeCluster, Served
 
 WD_CLI: Final = "/usr/sbin/wd_cli"
 PORT: Final = 9000

@@ -24,7 +24,7 @@ from tests.system.safety import SafetyViolation, check_too, watched
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.lab import INTERFACE, VIP, Lab
 from watchdog.cli.demo.processes import RunningNode, stop_all
-from watchdog.cli.privileges import best_scheduling
+from watchdog.cli.setup.privileges import best_scheduling
 
 CLUSTER: Final = "security-yard"
 PORT: Final = 9000

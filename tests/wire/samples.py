@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final, cast
 
 from watchdog.core.effects import HardState
-from watchdog.core.membership import MemberEntry, Membership
+from watchdog.core.members.membership import MemberEntry, Membership
 from watchdog.core.messages import (
     GONE_NO,
     Beacon,
@@ -38,7 +38,7 @@ from watchdog.core.messages import (
     Vote,
     WorkRequest,
 )
-from watchdog.instant import Instant
+from watchdog.timing.instant import Instant
 
 INC: Final = bytes(range(16))
 OTHER_INC: Final = bytes(range(16, 32))

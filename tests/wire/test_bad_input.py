@@ -16,8 +16,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.wire.samples import AUTHKEY, BARE, CLUSTER_ID, FULL, INC, NONCE, RECORD
-from watchdog import slots
 from watchdog.core.messages import Message
+from watchdog.system import slot_format
 from watchdog.wire.codec import decode, encode
 from watchdog.wire.errors import ProtocolError
 from watchdog.wire.frames import FRAME_SIZE_MAX, FrameSplitter, pack
@@ -283,9 +283,10 @@ def test_a_damaged_file_of_slots_gives_only_payloads_that_were_written() -> None
     rng = Random(8)
     written = {b"old" * 30, b"new" * 30, None}
     old, new = (
-        slots.encode(seq, p * 30, CLUSTER_ID, "alpha") for seq, p in ((7, b"old"), (8, b"new"))
+        slot_format.encode(seq, p * 30, CLUSTER_ID, "alpha")
+        for seq, p in ((7, b"old"), (8, b"new"))
     )
     for _ in range(ROUNDS // 3):
         raw = mutated(old[:300], rng) + old[300:] + mutated(new[:300], rng) + new[300:]
         for file in (raw, rng.randbytes(rng.randrange(9000)), mutated(raw, rng)):
-            assert slots.choose(file, CLUSTER_ID, "alpha").payload in written
+            assert slot_format.choose(file, CLUSTER_ID, "alpha").payload in written

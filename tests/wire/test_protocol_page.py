@@ -7,11 +7,11 @@ from typing import Final
 import pytest
 
 from tests.support import REPOSITORY
-from watchdog import slots
 from watchdog.core.messages import INC_SIZE, PROTOCOL
-from watchdog.instant import MS
-from watchdog.shell import datagrams
-from watchdog.wire import codec, fields, frames, limits, seal, session, ways, window
+from watchdog.shell.transport import datagrams
+from watchdog.system import slot_format
+from watchdog.timing.instant import MS
+from watchdog.wire import codec, fields, frames, limits, seal, session, transports, window
 from watchdog.wire.layouts import LAYOUTS, REQUIRED, MessageLayout
 
 PAGE: Final = (REPOSITORY / "docs/protocol.md").read_text(encoding="utf-8")
@@ -76,9 +76,9 @@ def test_every_kind_has_its_bounds_on_the_page() -> None:
         f"| {session.SESSION_TAG_SIZE} | tag",
         f"Of the newest {window.SIZE} numbers",
         f"after {datagrams.GARBAGE_MAX} of them within {datagrams.GARBAGE_NS // MS} ms",
-        f"files of {slots.FILE_SIZE:,} bytes: two slots of {slots.SLOT_SIZE:,}",
-        f"first {slots.SECTOR_SIZE} bytes",
-        f"`{slots._MAGIC.decode()}`",
+        f"files of {slot_format.FILE_SIZE:,} bytes: two slots of {slot_format.SLOT_SIZE:,}",
+        f"first {slot_format.SECTOR_SIZE} bytes",
+        f"`{slot_format._MAGIC.decode()}`",
     ],
 )
 def test_every_limit_on_the_page_is_the_one_in_the_code(words: str) -> None:
@@ -95,10 +95,10 @@ def test_the_table_of_ways_is_the_rule() -> None:
     ]
     expected = [
         (
-            {kind.__name__ for kind in ways.ROUNDS},
+            {kind.__name__ for kind in transports.ROUNDS},
             "UDP, and TCP as well unless UDP is known to work",
         ),
-        ({kind.__name__ for kind in ways.DECISIONS} | {"Grant"}, "UDP and TCP"),
-        ({layout.name for layout in LAYOUTS if layout.make not in ways.TWO_WAYS}, "TCP"),
+        ({kind.__name__ for kind in transports.DECISIONS} | {"Grant"}, "UDP and TCP"),
+        ({layout.name for layout in LAYOUTS if layout.make not in transports.TWO_WAYS}, "TCP"),
     ]
     assert found == expected

@@ -20,31 +20,40 @@ except ImportError:
         "    do:  install quorumdog into an environment of its own: `make install`"
     )
 
-from watchdog.cli.stdout import SafeStdout
+from watchdog.cli.common.stdout import SafeStdout
 
 VERBS: Final = {
-    "run": ("watchdog.cli.run", "Run the daemon in the foreground."),
-    "init": ("watchdog.cli.init", "Write a configuration and a key for a new cluster."),
-    "reload": ("watchdog.cli.reload", "Let the running daemon read its file again."),
-    "check": ("watchdog.cli.check", "Say everything that is wrong with the configuration."),
-    "key": ("watchdog.cli.key", "Make or replace the key that the nodes of a cluster share."),
-    "status": ("watchdog.cli.status", "Show who leads, who is there, and why not."),
-    "why": ("watchdog.cli.why", "Explain why the VIPs moved."),
-    "history": ("watchdog.cli.history", "List what happened on all nodes."),
-    "nodes": ("watchdog.cli.nodes", "List the nodes as pgpool's clients see them."),
-    "node": ("watchdog.cli.node", "Add, remove or replace a node while the cluster runs."),
-    "wait": ("watchdog.cli.wait", "Wait for a state, a coordinator or a quorum."),
-    "inform": ("watchdog.cli.inform", "Tell the daemon that a node is dead or alive."),
-    "switchover": ("watchdog.cli.switchover", "Move the VIPs to another node, in order."),
-    "drain": ("watchdog.cli.drain", "Keep a node from leading while you work on it."),
-    "pause": ("watchdog.cli.pause", "Let no check move the VIPs while you work."),
-    "resume": ("watchdog.cli.resume", "End a pause."),
-    "service": ("watchdog.cli.service_commands", "List, restart, stop, start or test services."),
-    "takeover": ("watchdog.cli.takeover", "Let a standby lead although rows may be lost."),
-    "form": ("watchdog.cli.form", "Go on without nodes that will not come."),
-    "accept": ("watchdog.cli.accept", "Obey the members of the file from the next start on."),
-    "hook": ("watchdog.cli.hook", "Try a hook with a made-up event."),
-    "replay": ("watchdog.cli.replay", "Show step by step what a recorded node did."),
+    "run": ("watchdog.cli.daemon.run", "Run the daemon in the foreground."),
+    "init": ("watchdog.cli.setup.init", "Write a configuration and a key for a new cluster."),
+    "reload": ("watchdog.cli.daemon.reload", "Let the running daemon read its file again."),
+    "check": ("watchdog.cli.setup.check", "Say everything that is wrong with the configuration."),
+    "key": ("watchdog.cli.keys.key", "Make or replace the key that the nodes of a cluster share."),
+    "status": ("watchdog.cli.monitoring.status", "Show who leads, who is there, and why not."),
+    "why": ("watchdog.cli.monitoring.why", "Explain why the VIPs moved."),
+    "history": ("watchdog.cli.monitoring.history", "List what happened on all nodes."),
+    "nodes": ("watchdog.cli.monitoring.nodes", "List the nodes as pgpool's clients see them."),
+    "node": ("watchdog.cli.members.node", "Add, remove or replace a node while the cluster runs."),
+    "wait": ("watchdog.cli.monitoring.wait", "Wait for a state, a coordinator or a quorum."),
+    "inform": ("watchdog.cli.checks.inform", "Tell the daemon that a node is dead or alive."),
+    "switchover": (
+        "watchdog.cli.maintenance.switchover",
+        "Move the VIPs to another node, in order.",
+    ),
+    "drain": ("watchdog.cli.maintenance.drain", "Keep a node from leading while you work on it."),
+    "pause": ("watchdog.cli.maintenance.pause", "Let no check move the VIPs while you work."),
+    "resume": ("watchdog.cli.maintenance.resume", "End a pause."),
+    "service": ("watchdog.cli.services.service", "List, restart, stop, start or test services."),
+    "takeover": (
+        "watchdog.cli.maintenance.takeover",
+        "Let a standby lead although rows may be lost.",
+    ),
+    "form": ("watchdog.cli.members.form", "Go on without nodes that will not come."),
+    "accept": (
+        "watchdog.cli.members.accept",
+        "Obey the members of the file from the next start on.",
+    ),
+    "hook": ("watchdog.cli.checks.hook", "Try a hook with a made-up event."),
+    "replay": ("watchdog.cli.monitoring.replay", "Show step by step what a recorded node did."),
     "demo": ("watchdog.cli.demo", "Run three real nodes on this machine and break them."),
 }
 """Maps a verb to the module that has its `command`, and to its short help text."""
@@ -143,7 +152,7 @@ def _refuse(ctx: click.Context, verb: str) -> NoReturn:
 
 def _use(ctx: click.Context, name: str) -> None:
     """Make the verb read the file of this cluster, unless --config names another one."""
-    from watchdog.cli import clusters
+    from watchdog.cli.common import clusters
 
     verb = ctx.invoked_subcommand or ""
     if verb == "init":

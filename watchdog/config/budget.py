@@ -4,12 +4,12 @@ Rule: the values come from the same numbers that the nodes use, and assume disk 
 one vote. docs/configuration.md explains them.
 """
 
-from watchdog.config.check_rules import AGAIN_MS
-from watchdog.config.check_schema import CheckConfig, LogGrowthOptions, ProbeConfig, ProcessOptions
-from watchdog.config.numbers import counts_gate, timing_of
+from watchdog.config.checks.rules import AGAIN_MS
+from watchdog.config.checks.schema import CheckConfig, LogGrowthOptions, ProbeConfig, ProcessOptions
+from watchdog.config.derived import counts_gate, timing_of
 from watchdog.config.schema import ClusterConfig, Config
 from watchdog.config.timing import in_ms, outage_ms
-from watchdog.duration import format_ms
+from watchdog.timing.duration import format_ms
 
 
 def budget(config: Config) -> list[str]:

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from watchdog.config import rules
-from watchdog.config.draft import draft
+from watchdog.config.diagnostics.odd_values import odd_values
 from watchdog.config.errors import ConfigDiagnostic, ConfigError, OptionProblem, Path
-from watchdog.config.odd_values import odd_values
+from watchdog.config.partial import draft
 from watchdog.config.schema import Config
 from watchdog.config.source import DEFAULT_FILE, RawConfig, read_source
 
-__all__ = ["DEFAULT_FILE", "ValidationResult", "LoadedConfig", "examine", "load"]
+__all__ = ["DEFAULT_FILE", "LoadedConfig", "ValidationResult", "examine", "load"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,12 +15,12 @@ from typing import Annotated, Final, Literal, Union, get_args, get_origin
 from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
-from watchdog.config.check_schema import KINDS, CheckOptions, ProbeKind, ProbeTimingOptions
-from watchdog.config.check_values import HostPort
+from watchdog.config.checks.schema import KINDS, CheckOptions, ProbeKind, ProbeTimingOptions
+from watchdog.config.checks.values import HostPort
 from watchdog.config.errors import Path
 from watchdog.config.schema import NAMED, TABLES
 from watchdog.config.values import ValueKind
-from watchdog.duration import format_ms
+from watchdog.timing.duration import format_ms
 
 ANY: Final = "*"
 PREFIX: Final = "QUORUMDOG__"

@@ -11,22 +11,22 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final
 
-from watchdog import packets
-from watchdog.config.check_plan import expectation, http_part, lifecheck_part, shared_row
-from watchdog.config.files import USER, key_file
-from watchdog.config.load import LoadedConfig
-from watchdog.config.numbers import (
+from watchdog.child import packets
+from watchdog.config.checks.plan import expectation, http_part, lifecheck_part, shared_row
+from watchdog.config.derived import (
     cluster_id,
     final_weights,
     members_digest,
     socket_path,
     timing_of,
 )
+from watchdog.config.load import LoadedConfig
+from watchdog.config.local.files import USER, key_file
 from watchdog.config.postgresql import postgresql_part
 from watchdog.config.schema import Config
-from watchdog.config.services import fence_part, services_part
+from watchdog.config.services.local import fence_part, services_part
 from watchdog.config.timing import in_ms, outage_ms
-from watchdog.plan import SCHEMA
+from watchdog.plan.model import SCHEMA
 
 _GROUP_DIGEST_SIZE: Final = 8
 _LOCAL: Final = frozenset(

@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from watchdog.config.errors import OptionProblem
 from watchdog.config.schema import ANY_LOSS, Config
-from watchdog.keeper import binaries
-from watchdog.keeper.files import control_of, has_tablespaces
-from watchdog.keeper.rules import requirements, settings
+from watchdog.resources.postgresql import binaries
+from watchdog.resources.postgresql.files import control_of, has_tablespaces
+from watchdog.resources.postgresql.rules import requirements, settings
 
 VERSION_SIZE: Final = 16
 FILES_MAX: Final = 100

@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.config.check_plan import check_row, http_part
+from watchdog.config.checks.plan import check_row, http_part
 from watchdog.config.errors import OptionProblem
 from watchdog.config.plan import digest_of, group_digests
 from watchdog.config.schema import Config

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from watchdog.config.check_rules import (
+from watchdog.config.checks.rules import (
     check_faults,
     check_warnings,
     http_warnings,
@@ -17,9 +17,7 @@ from watchdog.config.check_rules import (
     lifecheck_warnings,
     table_faults,
 )
-from watchdog.config.draft import PartialConfig
-from watchdog.config.errors import OptionProblem, Path
-from watchdog.config.numbers import (
+from watchdog.config.derived import (
     SOCKET_PATH_MAX,
     counts_gate,
     final_weights,
@@ -27,9 +25,11 @@ from watchdog.config.numbers import (
     timing_of,
     watchdog_ms,
 )
+from watchdog.config.errors import OptionProblem, Path
 from watchdog.config.options import did_you_mean
+from watchdog.config.partial import PartialConfig
 from watchdog.config.schema import ClusterConfig, HooksConfig, NodeConfig, TimingConfig, VipConfig
-from watchdog.config.service_rules import fence_faults, service_faults
+from watchdog.config.services.rules import fence_faults, service_faults
 from watchdog.config.timing import violations
 
 NAMES_SIZE_MAX: Final = 1890

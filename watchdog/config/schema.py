@@ -8,8 +8,8 @@ from typing import Annotated, Final, Literal, cast
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, Field
 
-from watchdog.config.check_schema import CheckConfig, CheckOptions
-from watchdog.config.check_values import (
+from watchdog.config.checks.schema import CheckConfig, CheckOptions
+from watchdog.config.checks.values import (
     ACCELERATORS,
     Accelerators,
     Agent,
@@ -18,7 +18,7 @@ from watchdog.config.check_values import (
     HostPort,
     Listen,
 )
-from watchdog.config.service_schema import FenceParams, ServiceConfig
+from watchdog.config.services.schema import FenceParams, ServiceConfig
 from watchdog.config.timing import PROFILES
 from watchdog.config.values import (
     STRICT,
@@ -42,7 +42,7 @@ from watchdog.config.values import (
     read_path,
     refuse,
 )
-from watchdog.duration import format_ms
+from watchdog.timing.duration import format_ms
 
 WATCHDOG_MAX_MS: Final = 300_000
 

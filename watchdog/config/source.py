@@ -11,10 +11,10 @@ from dataclasses import dataclass, field
 from pathlib import Path as FilePath
 from typing import Any, Final
 
+from watchdog.config.diagnostics.positions import KeyPositions, positions
+from watchdog.config.diagnostics.syntax import explain
 from watchdog.config.errors import EXIT_UNREADABLE, ConfigDiagnostic, ConfigError, Path
 from watchdog.config.options import PREFIX, PROSE, lookup, variable_for
-from watchdog.config.positions import KeyPositions, positions
-from watchdog.config.syntax import explain
 from watchdog.config.text import EncodingError, decode
 
 FILE_SIZE_MAX: Final = 1 << 20

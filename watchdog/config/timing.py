@@ -11,8 +11,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from watchdog.core.settings import covering_ms, promise_covers
-from watchdog.instant import MS
-from watchdog.timing import Timing
+from watchdog.timing.instant import MS
+from watchdog.timing.intervals import Timing
 
 SCHEDULINGS: Final = ("rt", "nice", "normal")
 LATE_MS: Final = {"rt": 10, "nice": 64, "normal": 241}

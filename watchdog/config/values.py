@@ -13,7 +13,7 @@ from typing import Annotated, Final, NoReturn
 from pydantic import AfterValidator, BeforeValidator, ConfigDict, Field
 from pydantic_core import PydanticCustomError
 
-from watchdog import duration
+from watchdog.timing import duration
 
 STRICT: Final = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
 ERROR: Final = "quorumdog"

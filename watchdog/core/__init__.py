@@ -1,1 +1,1 @@
-"""The election: pure decisions. No I/O, no clock, no asyncio (tests/house keeps it so)."""
+"""The election: pure decisions. No I/O, no clock, no asyncio (tests/conventions keeps it so)."""

@@ -10,7 +10,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 ALARMS_MAX: Final = 32
 UNSEEN_NS: Final = 600 * SECOND

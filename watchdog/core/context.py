@@ -3,16 +3,16 @@
 import random
 from dataclasses import dataclass, field
 
+from watchdog.core.effect_buffer import EffectBuffer
 from watchdog.core.effects import Send
-from watchdog.core.guard import GuardianState
-from watchdog.core.ledger import StableStore
+from watchdog.core.election.guardian_state import GuardianState
+from watchdog.core.election.stable_store import StableStore
+from watchdog.core.election.voter import Voter
+from watchdog.core.members.roster import Roster
 from watchdog.core.messages import Beacon, Grant, Message
-from watchdog.core.outbox import EffectBuffer
-from watchdog.core.roster import Roster
 from watchdog.core.settings import Settings
-from watchdog.core.voter import Voter
-from watchdog.instant import Instant
-from watchdog.timing import Timing
+from watchdog.timing.instant import Instant
+from watchdog.timing.intervals import Timing
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,8 +5,8 @@ that is the safe side. The simulator checks what concerns several nodes (never t
 per term), because it sees them all.
 """
 
-from watchdog.core.lead import LeadershipPhase
-from watchdog.core.parts import NodeComponents
+from watchdog.core.components import NodeComponents
+from watchdog.core.election.leadership import LeadershipPhase
 from watchdog.core.states import State
 
 

@@ -8,8 +8,8 @@ docs/protocol.md has the meaning and the bytes of each message.
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from watchdog.core.membership import Membership, Seats
-from watchdog.instant import Instant
+from watchdog.core.members.membership import Membership, Seats
+from watchdog.timing.instant import Instant
 
 PROTOCOL: Final = 1
 INC_SIZE: Final = 16
@@ -26,7 +26,7 @@ class Tenure(NamedTuple):
 
 
 class MaintenanceEntry(NamedTuple):
-    """An order of an operator about planned work. `core.planned_work` explains it."""
+    """An order of an operator about planned work. `core.maintenance` explains it."""
 
     kind: str
     """drain, pause or switchover. Others, of a later version, are ignored."""

@@ -7,11 +7,11 @@ do when a check lowers it.
 
 from dataclasses import replace
 
+from watchdog.core.components import NodeComponents
 from watchdog.core.events import LIFECHECK, Reconfigured
-from watchdog.core.health import LocalHealth
-from watchdog.core.parts import NodeComponents
+from watchdog.core.health.local import LocalHealth
 from watchdog.core.settings import Member
-from watchdog.instant import Instant
+from watchdog.timing.instant import Instant
 
 
 def reconfigure(

@@ -5,10 +5,10 @@ The runner takes the place of the keeper. Nothing here changes a promise or a le
 
 from typing import Final
 
+from watchdog.core.effect_buffer import EffectBuffer
+from watchdog.core.election.leadership import Leadership
 from watchdog.core.events import ServicesReported
-from watchdog.core.lead import Leadership
 from watchdog.core.messages import Beacon, Hello, Tenure
-from watchdog.core.outbox import EffectBuffer
 
 ALARMS: Final = ("SERVICE_FAILED", "SERVICE_STRAY", "SERVICE_STOP_FAILED", "FENCE_FAILED")
 SHORT_NOTE_SIZE: Final = 256

@@ -8,9 +8,9 @@ machine. Durations are ints of nanoseconds (`_ns`); messages between nodes carry
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.core.membership import MemberEntry, Membership, Seats
-from watchdog.instant import SECOND
-from watchdog.timing import Timing
+from watchdog.core.members.membership import MemberEntry, Membership, Seats
+from watchdog.timing.instant import SECOND
+from watchdog.timing.intervals import Timing
 
 RHO_PER_MILLE = 10
 """The largest error in the rate of a clock, in 1/1000. Real oscillators have about 0.1."""

@@ -13,15 +13,15 @@ import socket
 import sys
 from typing import Final, Never
 
-from watchdog import clock
 from watchdog.guardian.forks import separate
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.users import Account
 from watchdog.history.file import HistoryFile
-from watchdog.history.outlet import ROOM, open_pair
+from watchdog.history.sink import ROOM, open_pair
 from watchdog.history.writer import HistoryWriter
-from watchdog.plan import Plan
+from watchdog.plan.model import Plan
+from watchdog.timing import clock
 
 NAME: Final = "qd-history"
 OOM_SCORE: Final = 0

@@ -11,9 +11,9 @@ import stat
 from collections import deque
 from typing import Final
 
-from watchdog import clock
 from watchdog.log import line as lines
 from watchdog.log.line import Also, Level, LogStyle
+from watchdog.timing import clock
 
 QUEUE_MAX: Final = 256
 

@@ -13,10 +13,10 @@ from collections.abc import Callable
 from itertools import count
 from typing import Final
 
-from watchdog import clock
-from watchdog.guardian import libc
 from watchdog.guardian.rules.due import Due
-from watchdog.instant import MS
+from watchdog.system import libc
+from watchdog.timing import clock
+from watchdog.timing.instant import MS
 
 WATCHED_MAX: Final = 256
 CALLS_MAX: Final = 1024

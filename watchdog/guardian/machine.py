@@ -9,43 +9,7 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple, assert_never
 
-from watchdog.guardian import fence, hardware_watchdog, libc
-from watchdog.guardian.cover import ProtectedVips
-from watchdog.guardian.errands import BackgroundJobs
-from watchdog.guardian.folders import tag_of
-from watchdog.guardian.history_process import HistoryProcess
-from watchdog.guardian.ledger import LedgerWriter
-from watchdog.guardian.log import GuardianLog
-from watchdog.guardian.loop import EventLoop
-from watchdog.guardian.network import tcp_reset
-from watchdog.guardian.network.changes import AddressMonitor
-from watchdog.guardian.network.gate import Gate, clear
-from watchdog.guardian.network.vip import VipSet
-from watchdog.guardian.plan_change import PlanChange, PlanChangeContext
-from watchdog.guardian.programs.children import InheritedDescriptors, NodeProcess, keeper_account
-from watchdog.guardian.programs.feeds import NODE, PlanFeeds
-from watchdog.guardian.programs.helpers import COMMANDS, Helpers, HelperSetup, helpers_of
-from watchdog.guardian.programs.hook_start import HookStarter
-from watchdog.guardian.programs.hooks import HookRunner
-from watchdog.guardian.programs.keeper_desk import KeeperHandler
-from watchdog.guardian.programs.reaper import Reaper
-from watchdog.guardian.programs.repetition import HookRepeater
-from watchdog.guardian.programs.restarts import RestartRunner
-from watchdog.guardian.programs.server_end import PostgresTerminator
-from watchdog.guardian.programs.server_work import AdminLauncher
-from watchdog.guardian.programs.service_groups import PREFIX
-from watchdog.guardian.programs.services_end import ServiceTerminator
-from watchdog.guardian.programs.users import Account
-from watchdog.guardian.reloads import ReloadCoordinator
-from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.deadline import Deadline
-from watchdog.guardian.rules.policy import needs_restart, policy_of
-from watchdog.guardian.sealed_plan import SealedPlan
-from watchdog.guardian.sentinel import Sentinel
-from watchdog.guardian.supervisor import SystemdNotifier
-from watchdog.guardian.will import ExitReleaseSender
-from watchdog.instant import MS
-from watchdog.packets import (
+from watchdog.child.packets import (
     AbortConnections,
     ArmExitRelease,
     PacketError,
@@ -55,7 +19,44 @@ from watchdog.packets import (
     pack,
     unpack_to_guardian,
 )
-from watchdog.plan import Plan
+from watchdog.guardian.background_jobs import BackgroundJobs
+from watchdog.guardian.backstops import hardware_watchdog, self_fence
+from watchdog.guardian.backstops.sentinel import Sentinel
+from watchdog.guardian.exit_release import ExitReleaseSender
+from watchdog.guardian.history_process import HistoryProcess
+from watchdog.guardian.hooks.hook_start import HookStarter
+from watchdog.guardian.hooks.repeater import HookRepeater
+from watchdog.guardian.hooks.restarts import RestartRunner
+from watchdog.guardian.hooks.runner import HookRunner
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.network import tcp_reset
+from watchdog.guardian.network.changes import AddressMonitor
+from watchdog.guardian.network.gate import Gate, clear
+from watchdog.guardian.network.vip import VipSet
+from watchdog.guardian.programs.children import InheritedDescriptors, NodeProcess, keeper_account
+from watchdog.guardian.programs.feeds import NODE, PlanFeeds
+from watchdog.guardian.programs.helpers import COMMANDS, Helpers, HelperSetup, helpers_of
+from watchdog.guardian.programs.reaper import Reaper
+from watchdog.guardian.programs.users import Account
+from watchdog.guardian.reload.coordinator import ReloadCoordinator
+from watchdog.guardian.reload.plan_change import PlanChange, PlanChangeContext
+from watchdog.guardian.reload.protected_vips import ProtectedVips
+from watchdog.guardian.resources.admin_launcher import AdminLauncher
+from watchdog.guardian.resources.keeper_handler import KeeperHandler
+from watchdog.guardian.resources.postgres_terminator import PostgresTerminator
+from watchdog.guardian.resources.service_groups import PREFIX
+from watchdog.guardian.resources.service_terminator import ServiceTerminator
+from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.deadline import Deadline
+from watchdog.guardian.rules.policy import needs_restart, policy_of
+from watchdog.guardian.storage.directories import tag_of
+from watchdog.guardian.storage.ledger import LedgerWriter
+from watchdog.guardian.storage.sealed_plan import SealedPlan
+from watchdog.guardian.systemd_notify import SystemdNotifier
+from watchdog.plan.model import Plan
+from watchdog.system import libc
+from watchdog.timing.instant import MS
 
 START_FAILED: Final = 127
 PROBES: Final = 2
@@ -325,7 +326,7 @@ class Machine:
                 self._warn_if("watchdog_not_closed", self._hardware.close())
             case act.Fence(how):
                 self._log.alarm("self_fence", how=how, why="this node could not be taken off")
-                self._warn_if("self_fence_failed", fence.fence(how))
+                self._warn_if("self_fence_failed", self_fence.fence(how))
             case _:
                 assert_never(action)
 

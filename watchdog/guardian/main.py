@@ -15,41 +15,27 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from watchdog import authkey, clock, stolen
-from watchdog.guardian import (
-    fence,
-    folders,
-    hardware_watchdog,
-    ledger,
-    libc,
-    locks,
-    memory,
-    scheduling,
-    sentinel,
-    stored_vips,
-    supervisor,
-)
+from watchdog.guardian import scheduling, systemd_notify
+from watchdog.guardian.backstops import hardware_watchdog, self_fence, sentinel
 from watchdog.guardian.history_process import HistoryProcess
-from watchdog.guardian.ledger import LedgerWriter
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.machine import Machine, StartupState
 from watchdog.guardian.network import gate, vip
-from watchdog.guardian.programs import (
-    children,
-    helpers,
-    marks,
-    predecessor,
-    processes,
-    service_groups,
-)
+from watchdog.guardian.programs import children, helpers, marks, processes, run_record
+from watchdog.guardian.resources import service_groups
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import policy_of
-from watchdog.guardian.sealed_plan import seal
-from watchdog.history.outlet import HistorySink
-from watchdog.instant import SECOND
-from watchdog.plan import PLAN_SIZE_MAX, Plan, parse_plan
+from watchdog.guardian.storage import directories, ledger, locks, sealed_memory, stored_vips
+from watchdog.guardian.storage.ledger import LedgerWriter
+from watchdog.guardian.storage.sealed_plan import seal
+from watchdog.history.sink import HistorySink
+from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
+from watchdog.system import cpu_steal, libc
+from watchdog.timing import clock
+from watchdog.timing.instant import SECOND
+from watchdog.wire import authkey
 
 EXIT_FAULT: Final = 1
 EXIT_REFUSED: Final = 2
@@ -82,9 +68,9 @@ class Guardian:
         self._inputs: deque[act.Input] = deque()
         self._deadline: Deadline | None = None
         self._signals = self._take_signals()
-        self.tag = folders.group_tag_of(plan.node.data_dir)
+        self.tag = directories.group_tag_of(plan.node.data_dir)
         self.machine = Machine(plan, self._loop, log, self._inputs.append, self.tag)
-        self._meter = stolen.StealMeter(plan.group.timing.slack_ns // 2, clock.now().boot_ns)
+        self._meter = cpu_steal.StealMeter(plan.group.timing.slack_ns // 2, clock.now().boot_ns)
         self._log = log
 
     def run(self, deadline: Deadline, prepared: StartupState) -> act.ExitGuardian:
@@ -164,7 +150,7 @@ def run(
     except (
         GuardianStartError,
         sentinel.SentinelError,
-        folders.DirectoryError,
+        directories.DirectoryError,
         ledger.LedgerError,
         locks.LockedError,
         scheduling.NotPermittedError,
@@ -195,7 +181,7 @@ def _run(
         log.warning("privileges_kept", why=note)
     lock, run_lock = _lock_folders(plan)
     reserved = locks.reserve_vips(plan.held_vips)
-    folders.take_over(plan.node, account)
+    directories.take_over(plan.node, account)
     try:
         history.start(plan, account)
     except OSError as error:
@@ -223,7 +209,7 @@ def _run(
     the_sentinel = _fork_sentinel(plan, guardian.tag, node_lock, lock, mark, history.entries)
     _leave_note(plan, mark, the_sentinel, log)
     try:
-        the_gate = _make_gate(plan, folders.tag_of(plan.node.data_dir), log)
+        the_gate = _make_gate(plan, directories.tag_of(plan.node.data_dir), log)
     except GuardianStartError:
         if the_sentinel:
             the_sentinel.end()  # otherwise it reports the death of a guardian that only refused
@@ -243,7 +229,7 @@ def _run(
         ),
         account=account,
         saver=LedgerWriter(file, plan.node.scheduling),
-        supervisor=supervisor.from_environment(),
+        supervisor=systemd_notify.from_environment(),
         helpers=commands.helpers,
         sentinel=the_sentinel,
         gate=the_gate,
@@ -274,7 +260,7 @@ def _leave_note(
     """Write the note for the next guardian. Without it that one cannot kill what we leave."""
     try:
         pid = the_sentinel.pid if the_sentinel else 0
-        predecessor.write(plan.node.run_dir, plan.node.data_dir, mark, pid)
+        run_record.write(plan.node.run_dir, plan.node.data_dir, mark, pid)
     except OSError as error:
         log.warning("record_failed", why=error.strerror or str(error))
 
@@ -311,20 +297,20 @@ def _store_vips(plan: Plan, log: GuardianLog) -> None:
 
 def _lock_folders(plan: Plan) -> tuple[int, int]:
     """Lock both directories before anything in them changes: another daemon may use them."""
-    folders.make(plan.node.data_dir, folders.DATA_MODE)
+    directories.make(plan.node.data_dir, directories.DATA_MODE)
     lock = locks.take_guardian_lock(plan.node.data_dir)
-    folders.make(plan.node.run_dir, folders.RUN_MODE)
+    directories.make(plan.node.run_dir, directories.RUN_MODE)
     is_shared = not sentinel.is_needed(plan)
     return lock, locks.take_run_lock(plan.node.run_dir, plan.node.data_dir, is_shared=is_shared)
 
 
 def _check_last_resorts(plan: Plan) -> None:
     policy = policy_of(plan)
-    why = fence.trial(policy.self_fence)
+    why = self_fence.trial(policy.self_fence)
     is_in_use = False
     if policy.has_services:
         why = why or service_groups.provide()
-        name = service_groups.PREFIX + folders.group_tag_of(plan.node.data_dir)
+        name = service_groups.PREFIX + directories.group_tag_of(plan.node.data_dir)
         is_in_use = bool(service_groups.ServiceGroups(name).owed())
     # The trial would disarm a watchdog that must still reset this machine.
     if policy.watchdog_ns and not is_in_use:
@@ -378,4 +364,4 @@ def _key_memory(path: str) -> int:
                 f"cannot read cluster.authkey_file {path}: {error.strerror}; "
                 f"`quorumdog key gen` makes one, and every node needs the same"
             ) from None
-    return memory.sealed("authkey", key)
+    return sealed_memory.sealed("authkey", key)

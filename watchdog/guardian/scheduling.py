@@ -11,7 +11,7 @@ import select
 from collections.abc import Iterator
 from typing import Final
 
-from watchdog.guardian import libc
+from watchdog.system import libc
 
 GUARDIAN_PRIORITY: Final = 10
 NODE_PRIORITY: Final = 9

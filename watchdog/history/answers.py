@@ -8,10 +8,10 @@ import base64
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from watchdog import clock
 from watchdog.history.causes import Explanation
 from watchdog.history.moves import Move, NodeEvent, NodeHistory
 from watchdog.history.page import PageError, unpacked
+from watchdog.timing import clock
 
 SCHEMA: Final = 1
 NOISE_MS: Final = 20

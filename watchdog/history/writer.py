@@ -1,6 +1,6 @@
 """Writes the history of this node, and reads pages of it, in a process of its own.
 
-All processes of the node send their entries to one socket (`watchdog.history.outlet`), and the node
+All processes of the node send their entries to one socket (`watchdog.history.sink`), and the node
 process sends its questions to another one. Only the process with this writer waits for the disk. If
 the disk hangs, entries wait in the socket until it is full. If the disk is full, entries are lost,
 and counted in the next one that can be written. Entries are made durable a second later, so that
@@ -12,12 +12,11 @@ import socket
 from collections.abc import Mapping
 from typing import Final
 
-from watchdog import __version__, clock
+from watchdog import __version__
 from watchdog.history.entry import SIZE_MAX, Value, pack
 from watchdog.history.file import HistoryFile
-from watchdog.history.outlet import FLAGS, LOST
 from watchdog.history.page import HistoryPage, HistoryQuery, packed
-from watchdog.history.questions import (
+from watchdog.history.requests import (
     PACKET_MAX,
     STATE,
     PageReply,
@@ -25,6 +24,8 @@ from watchdog.history.questions import (
     pack_answer,
     read_question,
 )
+from watchdog.history.sink import FLAGS, LOST
+from watchdog.timing import clock
 
 BATCH_MAX: Final = 256
 SYNC_MS: Final = 1000

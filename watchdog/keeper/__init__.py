@@ -1,1 +1,1 @@
-"""The keeper: the process that looks after the PostgreSQL server of a node."""
+"""Entry points of release 0.2.0. The code is in `watchdog.resources`."""

@@ -11,10 +11,10 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from watchdog import clock
 from watchdog.log import line as lines
-from watchdog.log.floods import EventRateLimiter
 from watchdog.log.line import Also, Level, LogStyle, Value
+from watchdog.log.rate_limit import EventRateLimiter
+from watchdog.timing import clock
 
 LINES_MAX: Final = 1000
 CLOSE_TIMEOUT_S: Final = 0.5

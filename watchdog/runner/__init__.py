@@ -1,1 +1,1 @@
-"""The service runner: starts, watches and stops the services (docs/services-internals.md)."""
+"""Entry points of release 0.2.0. The code is in `watchdog.resources`."""

@@ -13,20 +13,14 @@ import sys
 import traceback
 from typing import Final
 
-from watchdog import packets
-from watchdog.guardian_child import (
-    die_with_the_guardian,
-    keep_secrets,
-    lock_memory,
-    read,
-    refuse,
-)
-from watchdog.history.outlet import HistorySink
+from watchdog.child import packets
+from watchdog.child.startup import die_with_the_guardian, keep_secrets, lock_memory, read, refuse
+from watchdog.history.sink import HistorySink
 from watchdog.log.writer import LogWriter
-from watchdog.plan import PLAN_SIZE_MAX, parse_plan
-from watchdog.plan_feed import feed_of
+from watchdog.plan.feed import feed_of
+from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
 from watchdog.shell.daemon import START_FAULTS, NodeDaemon, NodeInputs
-from watchdog.shell.secret import Secret
+from watchdog.shell.transport.secret import Secret
 
 NAME: Final = "watchdog.shell"
 KEY_SIZE_MAX: Final = 4096

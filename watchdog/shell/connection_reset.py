@@ -16,11 +16,12 @@ from concurrent.futures import Future
 from itertools import islice
 from typing import Final
 
-from watchdog import packets, tcp_sockets
+from watchdog.child import packets
 from watchdog.core.events import Event
 from watchdog.core.messages import Message, TickleReply, TickleRequest
 from watchdog.log.writer import LogWriter
-from watchdog.plan import Plan
+from watchdog.plan.model import Plan
+from watchdog.system import tcp_sockets
 
 BATCH: Final = 28
 """Connections in a message. The guardian needs less than a millisecond for so many."""

@@ -20,7 +20,7 @@ from typing import Final
 from ipc import binding
 from ipc import server as ipc_server
 from ipc.key import clean
-from watchdog import clock, packets
+from watchdog.child import packets
 from watchdog.core.effects import Effect, StateChanged
 from watchdog.core.events import (
     Command,
@@ -31,48 +31,51 @@ from watchdog.core.events import (
     Ticked,
     UplinkChanged,
 )
-from watchdog.core.membership import Membership
+from watchdog.core.members.membership import Membership
 from watchdog.core.messages import INC_SIZE, Beacon
-from watchdog.core.report import ClusterSnapshot, StatusSummary
-from watchdog.instant import SECOND
+from watchdog.core.status import ClusterSnapshot, StatusSummary
+from watchdog.history.recording import RecordedStart
 from watchdog.log.writer import LogWriter
-from watchdog.plan import Plan
-from watchdog.plan_feed import PlanFeed, PlanUpdate
-from watchdog.recording import RecordedStart
-from watchdog.shell import control_socket, identity, key_view
-from watchdog.shell.check_desk import CheckHandler
+from watchdog.plan.feed import PlanFeed, PlanUpdate
+from watchdog.plan.model import Plan
 from watchdog.shell.connection_reset import ConnectionResetter
-from watchdog.shell.control import STOP_RID, ControlHandler
-from watchdog.shell.datagrams import Datagrams
-from watchdog.shell.distances import RttMonitor
-from watchdog.shell.election import ElectionLoop
-from watchdog.shell.guard_link import GuardianLink
-from watchdog.shell.history_desk import HistoryHandler
-from watchdog.shell.history_link import HistoryLink
-from watchdog.shell.hook_marks import HookDigests, hooks_of
+from watchdog.shell.effect_executor import EffectExecutor
+from watchdog.shell.election_loop import ElectionLoop
+from watchdog.shell.guardian_link import GuardianLink
+from watchdog.shell.handlers import control_socket
+from watchdog.shell.handlers.checks import CheckHandler
+from watchdog.shell.handlers.control import STOP_RID, ControlHandler
+from watchdog.shell.handlers.health import HealthRegistry
+from watchdog.shell.handlers.history import HistoryHandler
+from watchdog.shell.handlers.history_link import HistoryLink
+from watchdog.shell.handlers.keys import KeyHandler
+from watchdog.shell.handlers.reload import ReloadHandler
+from watchdog.shell.handlers.subscribers import Subscribers
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.key_desk import KeyHandler
-from watchdog.shell.key_store import KeyStore
-from watchdog.shell.lifecheck_desk import HealthRegistry
-from watchdog.shell.listener import ListenError
 from watchdog.shell.members import is_outside, with_members
-from watchdog.shell.moves import MoveTracker
-from watchdog.shell.paths import DatagramPaths
-from watchdog.shell.peers import Peers
-from watchdog.shell.perform import EffectExecutor
-from watchdog.shell.punctuality import LoopLagMonitor
+from watchdog.shell.monitors.hook_digests import HookDigests, hooks_of
+from watchdog.shell.monitors.loop_lag import LoopLagMonitor
+from watchdog.shell.monitors.moves import MoveTracker
+from watchdog.shell.monitors.rtt import RttMonitor
+from watchdog.shell.monitors.uplink import InterfaceWatch
 from watchdog.shell.recorder import Recorder
-from watchdog.shell.refusals import RefusalCounter, RefusalKind
-from watchdog.shell.reload_desk import ReloadHandler
-from watchdog.shell.routes import MessageRouter
-from watchdog.shell.secret import Secret
 from watchdog.shell.settings import MembershipError, reconfigured, settings_for
-from watchdog.shell.status_view import ProcessState, view
-from watchdog.shell.storage import StateFileError, Storage
-from watchdog.shell.subscribers import Subscribers
-from watchdog.shell.uplink import InterfaceWatch
-from watchdog.shell.work_file import MaintenanceFile
-from watchdog.stolen import StealMeter
+from watchdog.shell.storage.key_store import KeyStore
+from watchdog.shell.storage.maintenance_file import MaintenanceFile
+from watchdog.shell.storage.state_file import StateFileError, Storage
+from watchdog.shell.transport import identity
+from watchdog.shell.transport.datagram_paths import DatagramPaths
+from watchdog.shell.transport.datagrams import Datagrams
+from watchdog.shell.transport.listener import ListenError
+from watchdog.shell.transport.peers import Peers
+from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
+from watchdog.shell.transport.router import MessageRouter
+from watchdog.shell.transport.secret import Secret
+from watchdog.shell.views import keys
+from watchdog.shell.views.status import ProcessState, view
+from watchdog.system.cpu_steal import StealMeter
+from watchdog.timing import clock
+from watchdog.timing.instant import SECOND
 from watchdog.wire import seal
 
 SLEEP_MIN_S: Final = 0.0005
@@ -318,7 +321,7 @@ class NodeDaemon:
             key=key,
             now_s=_boot_ns() / SECOND,
             wall_ms=clock.wall_ms(),
-            warnings=[*self._warnings(), *self._lifecheck.warnings(), *key_view.warnings(key)],
+            warnings=[*self._warnings(), *self._lifecheck.warnings(), *keys.warnings(key)],
             last_reload=self._reloads.last,
         )
         return view(self._plan, self._core_status(), around, self._moves.last)

@@ -8,8 +8,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
-from watchdog.core.membership import MemberEntry, Membership, Seats
-from watchdog.plan import STORED_NOTICE, MemberPlan, Plan
+from watchdog.core.members.membership import MemberEntry, Membership, Seats
+from watchdog.plan.model import STORED_NOTICE, MemberPlan, Plan
 
 PRIORITY: Final = 1
 """The default of the file."""

@@ -10,11 +10,11 @@ from typing import Final
 
 from watchdog.core.effects import HardState
 from watchdog.core.events import Reconfigured
-from watchdog.core.membership import Membership, are_same
+from watchdog.core.members.membership import Membership, are_same
 from watchdog.core.settings import Member, Settings, is_before_left_out
-from watchdog.instant import MS, SECOND
-from watchdog.plan import MemberPlan, Plan
+from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.members import in_file, seats_of
+from watchdog.timing.instant import MS, SECOND
 
 CONSENT_WAIT_NS: Final = 30 * SECOND
 """A standby replays all WAL that it has before it takes writes."""

@@ -12,9 +12,9 @@ import resource
 import traceback
 from typing import Final
 
-from watchdog.guardian_child import die_with_the_guardian, keep_secrets, read
-from watchdog.plan import PLAN_SIZE_MAX, NodePlan, parse_plan
-from watchdog.plan_feed import PlanFeed, feed_of
+from watchdog.child.startup import die_with_the_guardian, keep_secrets, read
+from watchdog.plan.feed import PlanFeed, feed_of
+from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
 from watchdog.web.log import WebLog
 from watchdog.web.run import START_FAULTS, run
 

@@ -11,10 +11,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from watchdog import clock
+from watchdog.timing import clock
 from watchdog.web.answers import agent
-from watchdog.web.question import NodeClient
-from watchdog.web.visitors import ClientConnection, ConnectionLimiter
+from watchdog.web.connection_limiter import ClientConnection, ConnectionLimiter
+from watchdog.web.node_client import NodeClient
 
 CHUNK: Final = 4096
 READS_MAX: Final = 4

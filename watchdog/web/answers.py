@@ -8,7 +8,7 @@ while the promises of a quorum are valid, even if the status arrived late.
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from watchdog import service_view
+from watchdog.status import services
 from watchdog.web.status import HealthStatus, rows
 
 
@@ -43,7 +43,7 @@ def serving(status: HealthStatus, age_s: float) -> HealthAnswer:
     """Like `leader`, and the escalation hook has succeeded."""
     found = leader(status, age_s)
     if found.is_yes and status.body.get("hook_runs_s") is not None:
-        is_starting = service_view.waiting(status.body)
+        is_starting = services.waiting(status.body)
         what = "its services do not run yet" if is_starting else "its escalation hook runs"
         return HealthAnswer(False, f"{status.local} is the coordinator, but {what}")
     return found

@@ -8,14 +8,14 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from watchdog import clock
 from watchdog.history.causes import Explanation, explain
 from watchdog.history.moves import NodeHistory, find
+from watchdog.timing import clock
 from watchdog.web.history import HistoryClient
-from watchdog.web.others import OtherNodes
+from watchdog.web.node_client import NodeClient
+from watchdog.web.other_nodes import OtherNodes
 from watchdog.web.overview import NodeReport, overview
 from watchdog.web.page import render
-from watchdog.web.question import NodeClient
 from watchdog.web.status import HealthStatus
 
 FRESH_S: Final = 1.0

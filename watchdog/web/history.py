@@ -12,12 +12,12 @@ from typing import Final, Generic, TypeVar
 
 from ipc.framing import FramingError, pack_request, parse_body
 from ipc.words import AUTH_KEY_FIELD, NATIVE, OK
-from watchdog import clock
 from watchdog.history.answers import event_json, faults_json, why_json
 from watchdog.history.causes import explain
 from watchdog.history.moves import NodeHistory, in_order
 from watchdog.history.reading import Fields, MoveDetails, Steps, last_move, newest
-from watchdog.web.question import SILENT, exchange
+from watchdog.timing import clock
+from watchdog.web.node_client import SILENT, exchange
 
 FRESH_S: Final = 1.0
 TIMEOUT_S: Final = 2.0

@@ -7,9 +7,9 @@ for the reader of the log.
 import os
 import select
 
-from watchdog import clock
 from watchdog.log import line as lines
 from watchdog.log.line import Level, LogStyle, Value
+from watchdog.timing import clock
 
 
 class WebLog:

@@ -13,7 +13,8 @@ from typing import Any, Final, NamedTuple
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from watchdog import __version__, postgresql_problems, service_view
+from watchdog import __version__
+from watchdog.status import postgresql, services
 from watchdog.web.series import SERIES
 from watchdog.web.status import ROWS_MAX, HealthStatus, amount, rows, text
 
@@ -156,8 +157,8 @@ def _told(body: Mapping[str, Any]) -> Iterator[Sample]:
 
 def _server(body: Mapping[str, Any]) -> Iterator[Sample]:
     """The database server of this node, and the problems of all servers."""
-    if isinstance(body.get(postgresql_problems.FIELD), list):
-        problems = postgresql_problems.in_status(body)
+    if isinstance(body.get(postgresql.FIELD), list):
+        problems = postgresql.in_status(body)
         yield Sample("postgresql_problems", (), len(problems))
         yield from (Sample("postgresql_problem", (one.node, one.code), 1) for one in problems)
     found = body.get("postgresql")
@@ -175,7 +176,7 @@ def _server(body: Mapping[str, Any]) -> Iterator[Sample]:
 
 
 def _services(status: HealthStatus) -> Iterator[Sample]:
-    for service in service_view.services(status.body):
+    for service in services.services(status.body):
         name = (service.name,)
         yield Sample("service_up", name, service.is_up)
         yield Sample("service_stopped_by_operator", name, service.stop is not None)
@@ -184,7 +185,7 @@ def _services(status: HealthStatus) -> Iterator[Sample]:
             "service_probe_timeout_seconds", name, _scaled(service.probe_timeout_ms, 0.001)
         )
         if here := service.places.get(status.local):
-            for state in dict.fromkeys((*service_view.UP, "stopped", "failed", here.state)):
+            for state in dict.fromkeys((*services.UP, "stopped", "failed", here.state)):
                 yield Sample("service_state", (*name, state), state == here.state)
             yield Sample("service_failures", name, here.fail_count)
             yield Sample("service_barred_seconds", name, here.barred_s or 0)

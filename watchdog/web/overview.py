@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
-from watchdog import postgresql_problems, service_view
 from watchdog.history.causes import Explanation
+from watchdog.status import postgresql, services
 from watchdog.web.status import HealthStatus, amount, rows, text
 
 STATES: Final = {
@@ -204,7 +204,7 @@ def _problems(
         return
     yield from _leadership(base, nodes)
     yield from _absent_vips(views.get(base.coordinator or ""))
-    for what, why in service_view.problems(base.body):
+    for what, why in services.problems(base.body):
         yield ProblemRow(Severity.CARE, f"The {what}", why)
     missing = {
         text(row.get("name")) for row in nodes if row.get("drained") or not row.get("reachable")
@@ -213,7 +213,7 @@ def _problems(
     for row in sorted(working, key=lambda row: bool(row.get("reachable"))):  # missing ones first
         name = text(row.get("name"))
         yield from _node_problems(base, row, views.get(name, NodeReport(name, None)))
-    for one in postgresql_problems.in_status(base.body):
+    for one in postgresql.in_status(base.body):
         yield ProblemRow(Severity.CARE, f"PostgreSQL on {one.node}: {one.cause}", one.remedy)
     yield from _link_problems(links, missing)
     yield from _remarks(views.values())
@@ -255,10 +255,10 @@ def _leadership(base: HealthStatus, nodes: Sequence[Mapping[str, Any]]) -> Itera
         yield ProblemRow(
             Severity.FAULT, title, f"No node has the virtual addresses. {known}".strip()
         )
-    elif base.body.get("coordinator_ready") is False and not service_view.failure(base.body):
+    elif base.body.get("coordinator_ready") is False and not services.failure(base.body):
         why = "Its virtual addresses are not up yet, or its escalation hook has not succeeded."
         yield ProblemRow(
-            Severity.CARE, f"{leader} is still taking over", service_view.waiting(base.body) or why
+            Severity.CARE, f"{leader} is still taking over", services.waiting(base.body) or why
         )
 
 
@@ -333,7 +333,7 @@ def _alarms(view: NodeReport) -> list[Mapping[str, Any]]:
 
 
 def _nodes(base: HealthStatus, views: Mapping[str, NodeReport]) -> Iterator[NodeRow]:
-    unready = {problem.node for problem in postgresql_problems.in_status(base.body)}
+    unready = {problem.node for problem in postgresql.in_status(base.body)}
     for row in rows(base.body.get("nodes")):
         name, role, state = (text(row.get(key)) for key in ("name", "role", "state"))
         view = views.get(name, NodeReport(name, None, "it is no member in this node's file"))
@@ -367,10 +367,10 @@ def _nodes(base: HealthStatus, views: Mapping[str, NodeReport]) -> Iterator[Node
 
 def _services(base: HealthStatus, node: str) -> Iterator[CheckRow]:
     """The services of a node, which are shown like its checks."""
-    for service in service_view.services(base.body):
+    for service in services.services(base.body):
         if place := service.places.get(node):
-            level = Severity.WELL if place.state in service_view.UP else Severity.NOTE
-            level = Severity.CARE if place.state in service_view.BROKEN else level
+            level = Severity.WELL if place.state in services.UP else Severity.NOTE
+            level = Severity.CARE if place.state in services.BROKEN else level
             failures = f"fail count {place.fail_count}" if place.fail_count else ""
             says = "; ".join(filter(None, (place.why, failures))) or service.agent
             yield CheckRow(level, service.name, place.state.replace("_", " "), says)
@@ -433,7 +433,7 @@ def _works(base: HealthStatus) -> Iterator[MaintenanceRow]:
             text(row.get(key)) for key in ("kind", "node", "by", "reason", "until")
         )
         yield MaintenanceRow(kind, node, by, reason, until)
-    for service in service_view.services(base.body):
+    for service in services.services(base.body):
         if service.stop is not None:
             yield MaintenanceRow("service", service.name, service.stop.by, service.stop.reason, "")
 

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from watchdog import clock
 from watchdog.history.causes import Explanation
+from watchdog.timing import clock
 from watchdog.web.markup import Inside, Markup, element, joined
 from watchdog.web.overview import (
     CheckRow,

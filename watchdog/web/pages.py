@@ -12,14 +12,14 @@ from typing import Final
 
 from aiohttp import web
 
-from watchdog import clock
+from watchdog.timing import clock
 from watchdog.web import metrics, page
 from watchdog.web.answers import CHECKS, HealthAnswer
 from watchdog.web.collector import PageCollector
+from watchdog.web.connection_limiter import ConnectionLimiter
 from watchdog.web.history import HistoryClient, history_page, why_page
 from watchdog.web.library_log import LibraryLog
-from watchdog.web.question import NodeClient, StatusResult
-from watchdog.web.visitors import ConnectionLimiter
+from watchdog.web.node_client import NodeClient, StatusResult
 
 METHODS: Final = ("GET", "HEAD", "OPTIONS")
 ALLOW: Final = ", ".join(METHODS)

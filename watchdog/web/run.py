@@ -8,18 +8,18 @@ from pathlib import Path
 from typing import Final
 
 from ipc.key import clean
-from watchdog.plan import HttpPlan, Listen, NodePlan
-from watchdog.plan_feed import PlanFeed, PlanUpdate
+from watchdog.plan.feed import PlanFeed, PlanUpdate
+from watchdog.plan.model import HttpPlan, Listen, NodePlan
 from watchdog.web.agent import AgentServer
 from watchdog.web.collector import PageCollector
+from watchdog.web.connection_limiter import ConnectionLimiter
 from watchdog.web.history import HistoryClient
 from watchdog.web.library_log import LibraryLog
 from watchdog.web.log import WebLog
-from watchdog.web.others import OtherNodes
+from watchdog.web.node_client import NodeClient
+from watchdog.web.other_nodes import OtherNodes
 from watchdog.web.pages import HttpRoutes
-from watchdog.web.question import NodeClient
 from watchdog.web.server import HttpServer, WebListenError, accept, listen, sweep
-from watchdog.web.visitors import ConnectionLimiter
 
 
 class KeyFileError(Exception):

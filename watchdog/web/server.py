@@ -12,11 +12,11 @@ from typing import Final, Protocol
 
 from aiohttp import web
 
-from watchdog import clock
-from watchdog.plan import Listen
+from watchdog.plan.model import Listen
+from watchdog.timing import clock
+from watchdog.web.connection_limiter import QUIET_S, ClientConnection, ConnectionLimiter
 from watchdog.web.log import WebLog
 from watchdog.web.pages import HttpRoutes
-from watchdog.web.visitors import QUIET_S, ClientConnection, ConnectionLimiter
 
 BACKLOG: Final = 512
 LINE_SIZE_MAX: Final = 2048

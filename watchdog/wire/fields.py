@@ -10,9 +10,9 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from watchdog.core.membership import SEATS_MAX, MemberEntry, Membership, Seats
+from watchdog.core.members.membership import SEATS_MAX, MemberEntry, Membership, Seats
 from watchdog.core.messages import INC_SIZE, MaintenanceEntry, Tenure
-from watchdog.instant import Instant
+from watchdog.timing.instant import Instant
 
 U64_MAX: Final = 2**64 - 1
 CLOCK_MAX: Final = 2**63 - 1

@@ -14,7 +14,7 @@ import msgpack
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
-from watchdog.core.rotation import RETIRED_MAX, Key, KeyRing
+from watchdog.core.key_rotation import RETIRED_MAX, Key, KeyRing
 from watchdog.wire.seal import AUTHKEY_SIZE_MIN, KEY_SIZE, NONCE_SIZE, TAG_SIZE, derive
 
 FILE_NAME: Final = "keys"

@@ -1,4 +1,4 @@
-"""Record: the hard state of a node as bytes, for the payload of a slot (`watchdog.slots`).
+"""Encodes the hard state of a node as the payload of a slot file.
 
 The slot has a valid checksum, so the record is either read completely or refused with a reason; no
 value is guessed. It is the msgpack array [version, seq, term, voted_for, max_promise_ms, digest,
@@ -12,7 +12,7 @@ from typing import Final, NoReturn
 import msgpack
 
 from watchdog.core.effects import BLOCKED, HardState
-from watchdog.core.membership import votes_of
+from watchdog.core.members.membership import votes_of
 from watchdog.wire.fields import (
     describe,
     read_digest,

@@ -15,13 +15,13 @@ from tests.fuzz.mutate import Mutator, Sample, pick
 from tests.fuzz.texts import JsonMutator
 from tests.unit.watchdog.config.samples import GOOD
 from watchdog.config import rules
-from watchdog.config.draft import draft
+from watchdog.config.diagnostics.positions import positions
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import LoadedConfig, _sorted
+from watchdog.config.partial import draft
 from watchdog.config.plan import resolve
-from watchdog.config.positions import positions
 from watchdog.config.source import RawConfig, parse
-from watchdog.plan import parse_plan
+from watchdog.plan.model import parse_plan
 
 FAULTS_MAX: Final = 200
 TIME_MAX_NS: Final = 20_000_000

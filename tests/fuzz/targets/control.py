@@ -38,9 +38,9 @@ from tests.fuzz.texts import JsonMutator
 from tests.unit.watchdog.web import samples
 from watchdog.web import metrics
 from watchdog.web.answers import CHECKS
+from watchdog.web.node_client import _status_in
 from watchdog.web.overview import NodeReport, overview
 from watchdog.web.page import render
-from watchdog.web.question import _status_in
 from watchdog.web.status import StatusError
 
 KEY: Final = "open sesame"

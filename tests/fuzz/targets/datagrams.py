@@ -8,18 +8,18 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, damaged, noise, pick
 from tests.fuzz.packs import POOL, sample
-from tests.shell.plans import CLUSTER_ID, plan_for
+from tests.integration.plans import CLUSTER_ID, plan_for
 from tests.wire.samples import BARE, FULL
 from watchdog.core.events import Event, MessageReceived
 from watchdog.core.messages import GONE_NO, Beacon, Release
-from watchdog.shell.datagrams import Datagrams
-from watchdog.shell.paths import DatagramPaths
-from watchdog.shell.refusals import RefusalCounter
-from watchdog.shell.secret import Secret
+from watchdog.shell.transport.datagram_paths import DatagramPaths
+from watchdog.shell.transport.datagrams import Datagrams
+from watchdog.shell.transport.refusals import RefusalCounter
+from watchdog.shell.transport.secret import Secret
 from watchdog.wire import seal
 from watchdog.wire.codec import encode
 from watchdog.wire.session import PAYLOAD_SIZE_MAX, DatagramSession
-from watchdog.wire.ways import TWO_WAYS, TransportSelector
+from watchdog.wire.transports import TWO_WAYS, TransportSelector
 
 AUTHKEY: Final = bytes(range(64, 96))
 CLUSTER: Final = bytes.fromhex(CLUSTER_ID)

@@ -20,17 +20,17 @@ from tests.fuzz.texts import pieces_sample
 from tests.unit.watchdog.web import samples
 from watchdog.history.moves import NodeHistory
 from watchdog.history.reading import MoveDetails
-from watchdog.plan import HttpPlan
+from watchdog.plan.model import HttpPlan
 from watchdog.web.collector import PageCollector
+from watchdog.web.connection_limiter import ClientConnection, ConnectionLimiter
 from watchdog.web.history import HistoryClient
 from watchdog.web.library_log import HTTP, LibraryLog
 from watchdog.web.log import WebLog
-from watchdog.web.others import OtherNodes
+from watchdog.web.node_client import NodeClient, StatusResult
+from watchdog.web.other_nodes import OtherNodes
 from watchdog.web.pages import HttpRoutes
-from watchdog.web.question import NodeClient, StatusResult
 from watchdog.web.server import HttpServer
 from watchdog.web.status import parse
-from watchdog.web.visitors import ClientConnection, ConnectionLimiter
 
 CODES: Final = frozenset({200, 404, 405, 503})
 LOCAL: Final = HttpPlan("127.0.0.1", 8780)

@@ -8,15 +8,15 @@ from typing import Final
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, Sample, damaged
 from tests.fuzz.texts import JsonMutator, pieces_sample
-from tests.unit.watchdog.keeper.rules.samples import sample
-from tests.unit.watchdog.keeper.speech import LET_IN, READY, error, message, row_of
-from watchdog import postgresql_problems
-from watchdog.keeper import protocol
-from watchdog.keeper.cluster_state import ClusterState
-from watchdog.keeper.protocol import PgMessageSplitter, PgProtocolError
-from watchdog.keeper.rules import note, survey
-from watchdog.keeper.rules.readiness import ReadinessRules, ServerSettings
-from watchdog.postgresql_problems import NodeProblem
+from tests.unit.watchdog.resources.postgresql.rules.samples import sample
+from tests.unit.watchdog.resources.postgresql.speech import LET_IN, READY, error, message, row_of
+from watchdog.resources.postgresql.client import protocol
+from watchdog.resources.postgresql.client.protocol import PgMessageSplitter, PgProtocolError
+from watchdog.resources.postgresql.rules import payload, stats
+from watchdog.resources.postgresql.rules.readiness import ReadinessRules, ServerSettings
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
+from watchdog.status import postgresql
+from watchdog.status.postgresql import NodeProblem
 
 PROBLEM: Final = NodeProblem("b", "server_down", "it is down", "start it")
 HEADS: Final = (b"1 7 6a1f 2 a", b"1 7 6a1f 2 a 8 6a1f 2 3000148 0 @2 3000148 1 +3000148 off")
@@ -78,14 +78,12 @@ def notes() -> Target:
 
     def judge(data: bytes) -> int:
         text = data.decode(errors="replace")
-        assert all(str(problem).isprintable() for problem in postgresql_problems.in_note(text))
-        assert postgresql_problems.in_note(
-            postgresql_problems.replace_in_note(text, [PROBLEM])
-        ) == [PROBLEM]
-        found = note.read(text, "b")
+        assert all(str(problem).isprintable() for problem in postgresql.in_note(text))
+        assert postgresql.in_note(postgresql.replace_in_note(text, [PROBLEM])) == [PROBLEM]
+        found = payload.read(text, "b")
         if found is None:
             return REFUSED
-        again = note.read(postgresql_problems.replace_in_note(note.write(found), [PROBLEM]), "b")
+        again = payload.read(postgresql.replace_in_note(payload.write(found), [PROBLEM]), "b")
         assert again is not None
         assert again._replace(published=None) == found._replace(published=None)
         if not found.published:
@@ -103,9 +101,9 @@ def _use_published(state: ClusterState) -> None:
     settings = ServerSettings({"max_connections": "50", "max_wal_senders": "5"})
     for primary, role in (("a", "primary"), ("b", "standby")):
         state.primary = primary
-        facts = survey.facts(sample(role=role, synchronous="own"), {}, rules.standby_names())
+        facts = stats.facts(sample(role=role, synchronous="own"), {}, rules.standby_names())
         found = (
             NodeProblem(one.node, *one.problem) for one in rules.findings(facts, settings, None)
         )
-        assert len(json.dumps(postgresql_problems.encode(found))) < 8000
+        assert len(json.dumps(postgresql.encode(found))) < 8000
         assert all(text.isprintable() for text in rules.advice(settings))

@@ -18,13 +18,13 @@ from lifecheck.processes import procfs
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target, brief
 from tests.fuzz.mutate import Mutator, Sample, Span, damaged, noise
 from tests.fuzz.texts import pieces_sample
-from watchdog import netlink
+from watchdog.guardian.hooks import hook_group
 from watchdog.guardian.network import addresses as network_addresses
 from watchdog.guardian.network import arp
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft import batch, listing
-from watchdog.guardian.programs import hook_group
-from watchdog.shell.interfaces import Interfaces, RtnetlinkType
+from watchdog.shell.monitors.interfaces import Interfaces, RtnetlinkType
+from watchdog.system import netlink
 
 SEQ: Final = 1
 _V4: Final = network_addresses.Address(3, socket.AF_INET, bytes((10, 0, 0, 100)), 24)

@@ -7,12 +7,12 @@ from typing import Final, cast
 
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, Sample, damaged, noise, pick
-from watchdog import packets as wire_packets
+from watchdog.child import packets as wire_packets
+from watchdog.child.packets import Packet, PacketError
+from watchdog.guardian.hooks import hook_output
+from watchdog.guardian.hooks.hook_output import HookOutput
 from watchdog.guardian.loop import EventLoop
-from watchdog.guardian.programs import hook_output
-from watchdog.guardian.programs.hook_output import HookOutput
-from watchdog.instant import Instant
-from watchdog.packets import Packet, PacketError
+from watchdog.timing.instant import Instant
 
 HEARERS: Final = (
     wire_packets.unpack_to_guardian,

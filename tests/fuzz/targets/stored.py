@@ -11,33 +11,36 @@ from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, damaged, noise, pick
 from tests.fuzz.packs import POOL, sample
 from tests.wire.samples import CLUSTER_ID, DRAIN, RECORD, RECORD_WITH_LIST, TERM
-from watchdog import slots
-from watchdog.core.rotation import KeyRing
-from watchdog.guardian.ledger import LedgerError, LedgerFile
+from watchdog.core.key_rotation import KeyRing
 from watchdog.guardian.rules.actions import LedgerRecord
-from watchdog.slots import SlotDamage
+from watchdog.guardian.storage.ledger import LedgerError, LedgerFile
+from watchdog.system import slot_format
+from watchdog.system.slot_format import SlotDamage
 from watchdog.wire import keyring
+from watchdog.wire.maintenance import MaintenanceRecordError, pack_work, unpack_work
 from watchdog.wire.record import RecordError, pack_record, unpack_record
-from watchdog.wire.work import MaintenanceRecordError, pack_work, unpack_work
 
 NAME: Final = "alpha"
 
 
 def _slot(seq: int, payload: bytes, *, owner: bytes = CLUSTER_ID, name: str = NAME) -> bytes:
     """Return a slot with a valid checksum and any content."""
-    head = slots._HEAD.pack(slots._MAGIC, 1, len(name), len(payload), seq, owner)
+    head = slot_format._HEAD.pack(slot_format._MAGIC, 1, len(name), len(payload), seq, owner)
     body = head + name.encode() + payload
     return body + hashlib.sha256(body).digest()
 
 
 def _file(rng: Random, first: bytes, second: bytes) -> bytes:
     """Return a file with two slots, sometimes damaged."""
-    data = first.ljust(slots.SLOT_SIZE, b"\0") + second
+    data = first.ljust(slot_format.SLOT_SIZE, b"\0") + second
     chance = rng.random()
     if chance < 0.6:
         return data
     if chance < 0.8:
-        return damaged(first, rng)[: slots.SLOT_SIZE].ljust(slots.SLOT_SIZE, b"\0") + second
+        return (
+            damaged(first, rng)[: slot_format.SLOT_SIZE].ljust(slot_format.SLOT_SIZE, b"\0")
+            + second
+        )
     if chance < 0.9:
         return data[: int(rng.random() * len(data))]
     return damaged(data, rng)
@@ -45,7 +48,7 @@ def _file(rng: Random, first: bytes, second: bytes) -> bytes:
 
 def _whole(data: bytes) -> bytes:
     """Return the file for an input; missing bytes at the end are zeros."""
-    return data.ljust(slots.FILE_SIZE, b"\0")
+    return data.ljust(slot_format.FILE_SIZE, b"\0")
 
 
 def slots_and_record() -> Target:
@@ -69,7 +72,7 @@ def slots_and_record() -> Target:
 
 
 def _judge_slots(data: bytes) -> int:
-    loaded = slots.choose(_whole(data), CLUSTER_ID, NAME)
+    loaded = slot_format.choose(_whole(data), CLUSTER_ID, NAME)
     assert loaded.next_slot in {0, 1}
     assert (loaded.fault is None) == (not loaded.detail), "a fault without words, or words without"
     if loaded.payload is None:
@@ -85,7 +88,7 @@ def _judge_slots(data: bytes) -> int:
 
 
 def _weigh_slots(data: bytes) -> object:
-    payload = slots.choose(_whole(data), CLUSTER_ID, NAME).payload
+    payload = slot_format.choose(_whole(data), CLUSTER_ID, NAME).payload
     return payload and unpack_record(payload)
 
 

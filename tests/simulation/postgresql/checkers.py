@@ -9,7 +9,7 @@ from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import Timeline
 from tests.simulation.stage import Violation
 from watchdog.core.messages import Release
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 ONE_WRITER: Final = "never two servers accept writes"
 SYNCHRONOUS_COMMITS: Final = "no synchronous commit is lost"

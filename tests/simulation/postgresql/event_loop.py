@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 
 class SimulatedLoop(asyncio.AbstractEventLoop):

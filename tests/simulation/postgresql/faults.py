@@ -6,7 +6,7 @@ from typing import Any, Final
 from tests.simulation.faults import Fault, cycle_power
 from tests.simulation.postgresql.server import FULL_SPEED, WRITE_MAX, PostgresServer
 from tests.simulation.victims import down_ns, holder_or_any, victim
-from watchdog.instant import MS, SECOND
+from watchdog.timing.instant import MS, SECOND
 
 World = Any
 HOUR_NS: Final = 3600 * SECOND

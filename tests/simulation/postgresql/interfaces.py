@@ -16,12 +16,21 @@ from tests.simulation.postgresql.event_loop import local_machine
 from tests.simulation.postgresql.mix import WAITING_LEVELS
 from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import SEGMENT
-from watchdog.instant import MS
-from watchdog.keeper import files, hand, informant, look, postmaster, recovery, run, shutdown
-from watchdog.keeper.protocol import PgErrorResponse
-from watchdog.keeper.rules import control
-from watchdog.keeper.rules.server import text_of
-from watchdog.keeper.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql import (
+    controller,
+    files,
+    keeper,
+    monitor,
+    postmaster,
+    recovery,
+    registration,
+    shutdown,
+)
+from watchdog.resources.postgresql.client.protocol import PgErrorResponse
+from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.rules import control
+from watchdog.resources.postgresql.rules.server import text_of
+from watchdog.timing.instant import MS
 
 SYSTEM: Final = 7_000_000_000_000_000_001
 REPLAY_STATES: Final = {
@@ -63,7 +72,7 @@ class SimulatedSession:
     def _execute(self, sql: str) -> Row:
         server, instance = self.server, self._instance
         match sql:
-            case look.QUESTION:
+            case monitor.QUESTION:
                 specific = _standby_facts if instance.in_recovery else _primary_facts
                 return json.dumps(_settings(server)), json.dumps(specific(server))
             case recovery.RECEIVER:
@@ -181,7 +190,7 @@ class SimulatedPath(NamedTuple):
     def exists(self) -> bool:
         """For standby.signal and WAL segments."""
         data = local_machine().postgres.data
-        if self.stem == look.SIGNAL:
+        if self.stem == monitor.SIGNAL:
             return data.has_standby_signal
         number, start = int(self.stem[:8], 16), int(self.stem[8:], 16) * SEGMENT
         return any(
@@ -253,12 +262,12 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (PgSession, "log_in", _log_in),
     (postmaster, "find", _find_postmaster),
     (files, "control_of", _control_of),
-    (look, "Path", SimulatedPath),
-    (hand, "Path", SimulatedPath),
+    (monitor, "Path", SimulatedPath),
+    (controller, "Path", SimulatedPath),
     (os, "kill", _kill),  # for every module: a simulated pid must never get a real signal
-    (informant, "has_own_cgroup", lambda _: True),
-    (run, "clock", SimpleNamespace(now_ms=_now_ms)),
-    (run, "NodeLink", lambda *_: local_machine().keeper.link),
+    (registration, "has_own_cgroup", lambda _: True),
+    (keeper, "clock", SimpleNamespace(now_ms=_now_ms)),
+    (keeper, "NodeLink", lambda *_: local_machine().keeper.link),
 )
 
 

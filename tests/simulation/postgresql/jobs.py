@@ -1,4 +1,4 @@
-"""Stands in for `watchdog.keeper.outside`: starts, stops and rewinds the server.
+"""Stands in for `watchdog.resources.postgresql.admin`: starts, stops and rewinds the server.
 
 A job outlives the keeper and the guardian that asked for it. Only a power loss interrupts it.
 """
@@ -10,7 +10,7 @@ from typing import Any, Final
 from tests.simulation.postgresql.event_loop import local_machine
 from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import DataDirectory
-from watchdog.instant import MS, SECOND
+from watchdog.timing.instant import MS, SECOND
 
 WAIT_NS: Final = 60 * SECOND
 """How long a job waits for a start or a stop. The server goes on after that."""

@@ -9,15 +9,15 @@ from tests.simulation.postgresql.event_loop import SimulatedLoop, local_machine
 from tests.simulation.postgresql.interfaces import SimulatedReplication, simulated_io
 from watchdog.core import events
 from watchdog.core.events import KEEPER
-from watchdog.core.report import ClusterSnapshot
-from watchdog.instant import MS, SECOND
-from watchdog.keeper import run
-from watchdog.keeper.hand import ServerController
-from watchdog.keeper.informant import PostmasterRegistration
-from watchdog.keeper.look import ServerMonitor
-from watchdog.keeper.rules.judge import PrimaryValidator
-from watchdog.keeper.rules.line import KeeperRecord
-from watchdog.keeper.rules.takeover import Takeover
+from watchdog.core.status import ClusterSnapshot
+from watchdog.resources.postgresql import keeper as run
+from watchdog.resources.postgresql.controller import ServerController
+from watchdog.resources.postgresql.monitor import ServerMonitor
+from watchdog.resources.postgresql.registration import PostmasterRegistration
+from watchdog.resources.postgresql.rules.record import KeeperRecord
+from watchdog.resources.postgresql.rules.takeover import Takeover
+from watchdog.resources.postgresql.rules.validator import PrimaryValidator
+from watchdog.timing.instant import MS, SECOND
 
 DELAY_NS: Final = MS // 2
 """Latency of the control socket."""
@@ -72,7 +72,7 @@ class KeeperProcess:
             self.loop.call_later(self._machine.rng.uniform(0.01, 0.4), self.link.register)
 
     async def _main(self) -> None:
-        """The wiring of `watchdog.keeper.__main__`, without the background tasks."""
+        """The wiring of `watchdog.resources.postgresql.__main__`, without the background tasks."""
         machine = self._machine
         slowness_s = min(machine.postgres.slowness_ns / SECOND, SLOW_START_S)
         await asyncio.sleep(machine.rng.uniform(0.05, 0.3) + slowness_s)

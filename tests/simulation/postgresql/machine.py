@@ -14,9 +14,9 @@ from tests.simulation.postgresql.jobs import ServerJobs
 from tests.simulation.postgresql.keeper_process import KeeperProcess
 from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import INITIAL_END, DataDirectory
+from watchdog.child.packets import FromKeeper, PromotionWanted, ServerFound, VipsWanted
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import STOP_NS, Policy
-from watchdog.packets import FromKeeper, PromotionWanted, ServerFound, VipsWanted
 
 
 class PostgresKernel(Kernel):

@@ -7,7 +7,7 @@ from typing import Final
 from tests.simulation.files import NAMES
 from tests.simulation.mix import Mix, draw
 from tests.simulation.postgresql.faults import HOUR_NS, POSTGRES_FAULTS
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 FIRST_SEED: Final = 1_000_000_000
 """Seeds from here on run PostgreSQL."""

@@ -14,9 +14,9 @@ from tests.simulation.postgresql.server import WRITE_MAX, PostgresServer
 from tests.simulation.postgresql.world import PostgresWorld
 from tests.simulation.stage import Violation
 from watchdog.core.events import Command
-from watchdog.core.planned_work import DRAIN
-from watchdog.instant import MS, SECOND
-from watchdog.keeper.rules.line import KeeperRecord
+from watchdog.core.maintenance import DRAIN
+from watchdog.resources.postgresql.rules.record import KeeperRecord
+from watchdog.timing.instant import MS, SECOND
 
 FAILOVER_NS: Final = 20 * SECOND
 EXPECTATION: Final = "the scenario's expectation"

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from tests.simulation.postgresql.wal import RECORD, SEGMENT, DataDirectory, Timeline
-from watchdog.instant import MS, SECOND
+from watchdog.timing.instant import MS, SECOND
 
 RETRY_NS: Final = 5 * SECOND
 """`wal_retrieve_retry_interval`."""

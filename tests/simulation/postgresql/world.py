@@ -18,9 +18,9 @@ from tests.simulation.postgresql.wal import Timeline
 from tests.simulation.stage import Violation
 from tests.simulation.world import POLL_NS, World
 from watchdog.core.messages import Release
-from watchdog.instant import MS, SECOND
-from watchdog.plan import HANDOVER_MS
+from watchdog.plan.model import HANDOVER_MS
 from watchdog.shell.settings import CONSENT_WAIT_NS
+from watchdog.timing.instant import MS, SECOND
 
 COMMITS_RESUME: Final = "commits resume"
 STANDBYS_FOLLOW: Final = "all standbys follow"

@@ -19,13 +19,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from tests.shell.plans import TIMING_MS, plan_json
+from tests.integration.plans import TIMING_MS, plan_json
 from tests.system.deadlines import expect_in_time
-from watchdog.cli.demo.interrupt import TooLateError
-from watchdog.clock import now
-from watchdog.guardian.programs.predecessor import RunRecord, file_of
-from watchdog.instant import Instant
-from watchdog.packets import (
+from watchdog.child.packets import (
     ArmExitRelease,
     Escalate,
     Escalated,
@@ -41,6 +37,10 @@ from watchdog.packets import (
     pack,
     unpack_to_node,
 )
+from watchdog.cli.demo.interrupt import TooLateError
+from watchdog.guardian.programs.run_record import RunRecord, file_of
+from watchdog.timing.clock import now
+from watchdog.timing.instant import Instant
 
 HERE: Final = Path(__file__).resolve().parent
 VIP: Final = "10.77.0.100"

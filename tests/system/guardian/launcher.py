@@ -10,10 +10,10 @@ import socket
 import sys
 from pathlib import Path
 
-from watchdog.guardian import fence, hardware_watchdog
+from watchdog.guardian.backstops import hardware_watchdog, self_fence
 from watchdog.guardian.main import Guardian, run
 from watchdog.guardian.network import vip
-from watchdog.plan import PLAN_SIZE_MAX, parse_plan
+from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
 
 DRIVER = "QUORUMDOG_TEST_DRIVER"
 """Simulate a driver with magic close for the device in the plan."""
@@ -40,7 +40,7 @@ def replace() -> None:
     """Replace what the environment says."""
     if DRIVER in os.environ:
         hardware_watchdog.control = driver
-    fence.trigger_path = os.environ.get(TRIGGER, "/nowhere/sysrq-trigger")
+    self_fence.trigger_path = os.environ.get(TRIGGER, "/nowhere/sysrq-trigger")
     if stuck := os.environ.get(STUCK):
         honest = vip.VipSet.remove
 

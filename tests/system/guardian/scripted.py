@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from tests.system.deadlines import expect_in_time
 from tests.system.guardian.bench import HERE, PATIENCE_S, Bench, Node, wait_for
-from watchdog.packets import RestartEnded, RestartWanted, pack, unpack_to_lifecheck
+from watchdog.child.packets import RestartEnded, RestartWanted, pack, unpack_to_lifecheck
 
 TIMING: Final = {"deesc": 200, "drop": 50, "slack": 100, "escalation_timeout": 600}
 

@@ -8,9 +8,9 @@ import pytest
 
 from tests.system.deadlines import expect_in_time
 from tests.system.guardian.bench import HARD_MS, PATIENCE_S, SOFT_MS, Bench, is_alive, wait_for
-from watchdog.clock import now
-from watchdog.instant import MS, elapsed_hi
-from watchdog.packets import Deescalate, Escalate, Extend, Off
+from watchdog.child.packets import Deescalate, Escalate, Extend, Off
+from watchdog.timing.clock import now
+from watchdog.timing.instant import MS, elapsed_hi
 
 SLACK_MS = 100
 QUIET_S = 0.3

@@ -14,9 +14,9 @@ from tests.system.deadlines import expect_in_time
 from tests.system.guardian.bench import HARD_MS, SOFT_MS, Bench, is_alive, wait_for
 from tests.system.guardian.scripted import TIMING, Relayed, check, lifecheck, pids_of, start
 from tests.system.guardian.test_hooks import deescalate, hook
-from watchdog.clock import now
-from watchdog.instant import MS, elapsed_hi
-from watchdog.packets import Deescalate, HookEnded, Off, pack
+from watchdog.child.packets import Deescalate, HookEnded, Off, pack
+from watchdog.timing.clock import now
+from watchdog.timing.instant import MS, elapsed_hi
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import pytest
 
 from tests.system.deadlines import expect_in_time
 from tests.system.guardian.bench import HARD_MS, VIP, Bench, Node, ip, is_alive, wait_for
-from watchdog.packets import (
+from watchdog.child.packets import (
     CheckReady,
     Deescalate,
     HookEnded,

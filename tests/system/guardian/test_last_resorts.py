@@ -1,7 +1,7 @@
 """Hardware watchdog and self-fence of a real guardian, with a device that resets nothing.
 
-A terminal stands in for the device, and this process for the hardware, as in tests/shell. The real
-hardware would reset the guardian's machine.
+A terminal stands in for the device, and this process for the hardware, as in tests/integration. The
+real hardware would reset the guardian's machine.
 """
 
 import os
@@ -19,9 +19,9 @@ import pytest
 from tests.system.deadlines import expect_in_time
 from tests.system.guardian import launcher
 from tests.system.guardian.bench import HARD_MS, Bench, Node, wait_for
-from watchdog.clock import now
-from watchdog.instant import Instant, elapsed_hi
-from watchdog.packets import Deescalate, Off
+from watchdog.child.packets import Deescalate, Off
+from watchdog.timing.clock import now
+from watchdog.timing.instant import Instant, elapsed_hi
 
 pytestmark = pytest.mark.root
 TIMEOUT_S = 1

@@ -9,9 +9,9 @@ from collections.abc import Callable
 import pytest
 
 from tests.system.guardian.bench import VIP, VIP6, Bench, Node, in_namespace, ip, wait_for
+from watchdog.child.packets import AbortConnections, Deescalate, Off, ProbeFinished, ProbeVip
 from watchdog.guardian.network import arp
-from watchdog.packets import AbortConnections, Deescalate, Off, ProbeFinished, ProbeVip
-from watchdog.tcp_sockets import TcpEndpoints
+from watchdog.system.tcp_sockets import TcpEndpoints
 
 
 def test_a_connection_is_aborted_only_while_the_node_is_off(bench: Bench) -> None:

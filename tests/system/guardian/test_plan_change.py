@@ -17,9 +17,9 @@ import pytest
 from tests.system.gated import Ears
 from tests.system.guardian.bench import VIP, VIP6, Bench, in_namespace, ip, is_alive, wait_for
 from tests.system.guardian.test_hooks import deescalate, hook
-from watchdog.guardian import locks, stored_vips
-from watchdog.packets import HookEnded, Off
-from watchdog.plan import VipPlan
+from watchdog.child.packets import HookEnded, Off
+from watchdog.guardian.storage import locks, stored_vips
+from watchdog.plan.model import VipPlan
 
 ONE, SIX = VipPlan("one", VIP, 24, 4, "v0"), VipPlan("six", VIP6, 64, 6, "v0")
 TWO = VipPlan("two", "10.77.0.101", 24, 4, "v0")

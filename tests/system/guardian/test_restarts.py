@@ -13,7 +13,7 @@ import pytest
 from tests.system.guardian.bench import Bench, is_alive, wait_for
 from tests.system.guardian.scripted import Relayed, check, pids_of, seen_for, start
 from tests.system.guardian.test_hooks import deescalate, hook
-from watchdog.packets import HookEnded, Off
+from watchdog.child.packets import HookEnded, Off
 
 SERVICE: Final = "setsid env -i sh -c 'echo $$ >> {file}; exec sleep 60' &\nsleep 0.1\n"
 """What an action leaves running: a daemon in a session of its own, with an empty environment."""

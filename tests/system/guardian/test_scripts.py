@@ -13,7 +13,7 @@ from tests.support import REPOSITORY
 from tests.system.guardian.bench import Bench, ip, is_alive
 from tests.system.guardian.test_hooks import TIMING
 from tests.system.yard import until
-from watchdog.packets import Deescalate, HookEnded, Off
+from watchdog.child.packets import Deescalate, HookEnded, Off
 
 SCRIPTS = REPOSITORY / "scripts"
 ADDRESS = "10.77.0.55"

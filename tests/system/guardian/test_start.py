@@ -10,7 +10,7 @@ import pytest
 
 from tests.system.guardian.bench import VIP, VIP6, Bench, ip, is_alive, wait_for
 from tests.system.guardian.test_hooks import TIMING, hook
-from watchdog.packets import HookEnded
+from watchdog.child.packets import HookEnded
 
 
 def test_a_second_guardian_with_the_same_vip_is_refused(bench: Bench) -> None:

@@ -1,4 +1,4 @@
-"""Where the socket may be created; tests/shell/test_ipc_server.py tests the server."""
+"""Where the socket may be created; tests/integration/ipc/test_server.py tests the server."""
 
 import os
 import stat

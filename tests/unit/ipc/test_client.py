@@ -1,4 +1,4 @@
-"""Errors of the client itself; tests/shell/test_ipc_client.py tests it with a real server."""
+"""Errors of the client itself; tests/integration/ipc/test_client.py tests it with a real server."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Limits that docs/ipc.md promises; tests/shell/test_ipc_server.py tests the server."""
+"""Limits that docs/ipc.md promises; tests/integration/ipc/test_server.py tests the server."""
 
 import inspect
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from lifecheck.check import CheckState
-from watchdog.plan import CheckPlan, OnFail, ProbePlan, When
+from watchdog.plan.model import CheckPlan, OnFail, ProbePlan, When
 
 SECOND = 1000
 

@@ -6,7 +6,7 @@ from lifecheck.check import CheckImpact, CheckState
 from lifecheck.detector import CheckVerdict
 from lifecheck.settings import SettingError
 from tests.unit.lifecheck.checks import RESTART, check, probe, quick
-from watchdog.plan import OnFail
+from watchdog.plan.model import OnFail
 
 
 def fail(subject: CheckState, now_ms: int = 0, detail: str = "refused") -> bool:

@@ -8,7 +8,7 @@ from lifecheck.check import CheckImpact, continued
 from lifecheck.detector import CheckVerdict
 from tests.unit.lifecheck.checks import RESTART, check, plan, probe, quick
 from tests.unit.lifecheck.test_check import fail, succeed
-from watchdog.plan import CheckPlan
+from watchdog.plan.model import CheckPlan
 
 OTHERS = [
     plan("web", probe(fails=100, start_delay_ms=60_000)),

@@ -3,7 +3,7 @@
 from ipc.framing import pack_request
 from lifecheck.details import details, row
 from tests.unit.lifecheck.checks import RESTART, check, probe, process, quick
-from watchdog.plan import OnFail
+from watchdog.plan.model import OnFail
 
 
 def test_a_row_has_the_verdict_and_its_time() -> None:

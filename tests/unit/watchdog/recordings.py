@@ -4,9 +4,9 @@ from pathlib import Path
 
 from tests.support import at
 from tests.unit.watchdog.shell.samples import plan
-from watchdog import packets
+from watchdog.child import packets
 from watchdog.core import events
-from watchdog.recording import RecordedStart, Recording
+from watchdog.history.recording import RecordedStart, Recording
 from watchdog.shell.recorder import Recorder
 from watchdog.shell.settings import settings_for
 

@@ -16,10 +16,10 @@ from typing import Final
 
 import click
 
-from watchdog.cli.demo import journal, loopback, namespaces, story, temporary, timeline
+from watchdog.cli.demo import journal, loopback, namespaces, scenario, temporary, timeline
 from watchdog.cli.demo.interrupt import Interrupt, InterruptedDemoError, TooLateError
 from watchdog.cli.demo.lab import LabError
-from watchdog.cli.privileges import best_scheduling
+from watchdog.cli.setup.privileges import best_scheduling
 
 NAMES: Final = ("alpha", "beta", "gamma")
 NOT_WELL: Final = 1
@@ -97,13 +97,13 @@ def _run(
     failure: str | None = None
     try:
         with _scene(folder, interrupt, local=local, enclosed=enclosed) as scene:
-            coordinator = story.begin(scene)
+            coordinator = scenario.begin(scene)
             if stay:
                 _stay(scene)
             elif plant:
-                story.plant_two_holders(scene, coordinator)
+                scenario.plant_two_holders(scene, coordinator)
             else:
-                story.play(scene, coordinator)
+                scenario.play(scene, coordinator)
     except InterruptedDemoError:
         pass
     except (TooLateError, LabError, OSError) as error:
@@ -116,7 +116,7 @@ def _run(
 
 def _scene(
     folder: Path, interrupt: Interrupt, *, local: bool, enclosed: bool
-) -> AbstractContextManager[story.DemoContext]:
+) -> AbstractContextManager[scenario.DemoContext]:
     scheduling = best_scheduling()
     if local:
         why = "not as root: " if os.geteuid() != 0 else ""
@@ -130,7 +130,7 @@ def _say(text: str) -> None:
     click.echo(f"  ... {text}")
 
 
-def _stay(scene: story.DemoContext) -> None:
+def _stay(scene: scenario.DemoContext) -> None:
     click.echo("\nThe nodes run until Ctrl-C. In another terminal:\n")
     for name in scene.cluster.names:
         click.echo(f"  {_quorumdog()} status --watch --config {scene.cluster.config(name)}")

@@ -18,7 +18,7 @@ from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.lab import INTERFACE, Lab
 from watchdog.cli.demo.processes import RunningNode, stop_all
-from watchdog.cli.status import exit_code
+from watchdog.cli.monitoring.status import exit_code
 
 PORT: Final = 9000
 STATUS_S: Final = 1.0

@@ -21,8 +21,8 @@ from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import Journal
 from watchdog.cli.demo.lab import LabError, run
 from watchdog.cli.demo.namespaces import end
+from watchdog.cli.demo.scenario import DemoContext
 from watchdog.cli.demo.services import DemoServices
-from watchdog.cli.demo.story import DemoContext
 
 TOOLS: Final = {
     "unshare": "util-linux",

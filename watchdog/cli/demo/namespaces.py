@@ -11,9 +11,9 @@ from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import Journal
 from watchdog.cli.demo.lab import VIP, VIP6, Lab, LabError
-from watchdog.cli.demo.outside import ObserverSpec
+from watchdog.cli.demo.observer_loop import ObserverSpec
+from watchdog.cli.demo.scenario import DemoContext
 from watchdog.cli.demo.services import DemoServices
-from watchdog.cli.demo.story import DemoContext
 
 ASK_MS: Final = 5
 END_S: Final = 5.0

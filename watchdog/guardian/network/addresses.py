@@ -15,7 +15,7 @@ import struct
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
-from watchdog.netlink import (
+from watchdog.system.netlink import (
     ADDRESS,
     IFA_ADDRESS,
     IFA_LOCAL,

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from watchdog.guardian.network.link import attach_filter, hardware_address
 from watchdog.guardian.network.vip import packed_of
-from watchdog.netlink import LINK, RECEIVE_SIZE, RTM_DELADDR, RTM_NEWLINK, messages
-from watchdog.plan import VipPlan
+from watchdog.plan.model import VipPlan
+from watchdog.system.netlink import LINK, RECEIVE_SIZE, RTM_DELADDR, RTM_NEWLINK, messages
 
 GROUPS: Final = 0x1 | 0x10 | 0x100
 """RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR."""

@@ -19,8 +19,8 @@ from watchdog.guardian.network.nft.backlog import DeleteTables, GateJobQueue, Jo
 from watchdog.guardian.network.nft.kernel import NftSocket
 from watchdog.guardian.network.nft.leasing import TIMEOUT_MAX_MS, TIMEOUT_MIN_MS
 from watchdog.guardian.rules import actions as act
-from watchdog.instant import MS
-from watchdog.plan import VipPlan
+from watchdog.plan.model import VipPlan
+from watchdog.timing.instant import MS
 
 STACK_SIZE: Final = 256 * 1024
 END_S: Final = 2.0

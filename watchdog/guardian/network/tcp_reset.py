@@ -10,11 +10,11 @@ import struct
 from collections.abc import Iterator
 from typing import Final
 
-from watchdog import tcp_sockets
 from watchdog.guardian.network.arp import checksum_of
 from watchdog.guardian.network.vip import packed_of
-from watchdog.plan import VipPlan
-from watchdog.tcp_sockets import TcpEndpoints
+from watchdog.plan.model import VipPlan
+from watchdog.system import tcp_sockets
+from watchdog.system.tcp_sockets import TcpEndpoints
 
 _HEADER: Final = struct.Struct(">HH8xHHH2x")
 """TCP header with both sequence numbers 0: ports, length and flags, window, checksum."""

@@ -17,7 +17,7 @@ from watchdog.guardian.network import arp, ipv6
 from watchdog.guardian.network.addresses import Address, AddressRank, AddressSocket, is_link_local
 from watchdog.guardian.network.link import PacketSocket
 from watchdog.guardian.rules.actions import VipsAdded, VipsSwitched
-from watchdog.plan import VipPlan
+from watchdog.plan.model import VipPlan
 
 _GONE: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
 _LOOKS_MAX: Final = 5

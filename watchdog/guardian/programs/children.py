@@ -14,10 +14,10 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from watchdog.child.packets import PACKET_SIZE_MAX
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes, spawning, users
-from watchdog.guardian.sealed_plan import SealedPlan
-from watchdog.packets import PACKET_SIZE_MAX
+from watchdog.guardian.storage.sealed_plan import SealedPlan
 
 NODE_COMMAND: Final = (sys.executable, "-I", "-m", "watchdog.shell")
 GUARD_FD: Final = 3

@@ -1,6 +1,6 @@
 """The guardian's ends of the sockets on which its children get new plans.
 
-Each process gets a new one (`watchdog.plan_feed`). A child that sends what it may not loses its
+Each process gets a new one (`watchdog.plan.feed`). A child that sends what it may not loses its
 feed, and so counts as one that has not taken the next plan.
 """
 
@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from watchdog.guardian.loop import EventLoop
-from watchdog.plan_feed import DRY_RUN, PACKET, RELOAD, TAKEN
+from watchdog.plan.feed import DRY_RUN, PACKET, RELOAD, TAKEN
 
 NODE: Final = "node"
 """The name of the node process, beside those of the helpers."""

@@ -16,28 +16,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple, assert_never
 
-from watchdog import clock
-from watchdog.guardian import ledger, scheduling
-from watchdog.guardian.log import GuardianLog
-from watchdog.guardian.loop import EventLoop, WakeupTimer
-from watchdog.guardian.programs import children, processes, users
-from watchdog.guardian.programs.feeds import PlanFeeds
-from watchdog.guardian.programs.hook_group import HookGroup
-from watchdog.guardian.programs.hook_start import in_group
-from watchdog.guardian.programs.keeper_desk import KeeperHandler
-from watchdog.guardian.programs.reaper import Reaper
-from watchdog.guardian.programs.restarts import RestartRunner
-from watchdog.guardian.programs.server_work import is_under_systemd
-from watchdog.guardian.rules.due import Due
-from watchdog.guardian.rules.helper_life import (
-    EXIT_REFUSED,
-    STOP_NS,
-    HelperAction,
-    HelperSupervisor,
-)
-from watchdog.guardian.sealed_plan import SealedPlan
-from watchdog.instant import MS, SECOND, Instant
-from watchdog.packets import (
+from watchdog.child.packets import (
     PACKET_SIZE_MAX,
     PacketError,
     RequestEnded,
@@ -45,7 +24,29 @@ from watchdog.packets import (
     pack,
     unpack_from_lifecheck,
 )
-from watchdog.plan import Plan
+from watchdog.guardian import scheduling
+from watchdog.guardian.hooks.hook_group import HookGroup
+from watchdog.guardian.hooks.hook_start import in_group
+from watchdog.guardian.hooks.restarts import RestartRunner
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop, WakeupTimer
+from watchdog.guardian.programs import children, processes, users
+from watchdog.guardian.programs.feeds import PlanFeeds
+from watchdog.guardian.programs.reaper import Reaper
+from watchdog.guardian.resources.admin_launcher import is_under_systemd
+from watchdog.guardian.resources.keeper_handler import KeeperHandler
+from watchdog.guardian.rules.due import Due
+from watchdog.guardian.rules.helper_supervisor import (
+    EXIT_REFUSED,
+    STOP_NS,
+    HelperAction,
+    HelperSupervisor,
+)
+from watchdog.guardian.storage import ledger
+from watchdog.guardian.storage.sealed_plan import SealedPlan
+from watchdog.plan.model import Plan
+from watchdog.timing import clock
+from watchdog.timing.instant import MS, SECOND, Instant
 
 LIFECHECK: Final = "lifecheck"
 WEB: Final = "web"
@@ -55,10 +56,10 @@ RUNNER: Final = "runner"
 COMMANDS: Final[Mapping[str, Sequence[str]]] = {
     LIFECHECK: (sys.executable, "-I", "-m", "lifecheck"),
     WEB: (sys.executable, "-I", "-m", "watchdog.web"),
-    KEEPER: (sys.executable, "-I", "-m", "watchdog.keeper"),
-    RUNNER: (sys.executable, "-I", "-m", "watchdog.runner"),
+    KEEPER: (sys.executable, "-I", "-m", "watchdog.resources.postgresql"),
+    RUNNER: (sys.executable, "-I", "-m", "watchdog.resources.services"),
 }
-OUTSIDE: Final = (sys.executable, "-I", "-m", "watchdog.runner.outside")
+OUTSIDE: Final = (sys.executable, "-I", "-m", "watchdog.resources.services.launcher")
 PRIVILEGED: Final = (sys.executable, "-I", "-m", "watchdog.guardian.programs.privileged")
 PLAN_FD: Final = 3
 GUARD_FD: Final = 4

@@ -16,9 +16,9 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
-from watchdog.guardian import libc
 from watchdog.guardian.log import GuardianLog
-from watchdog.plan import PLAN_SIZE_MAX, LifecheckPlan, parse_plan
+from watchdog.plan.model import PLAN_SIZE_MAX, LifecheckPlan, parse_plan
+from watchdog.system import libc
 
 PLAN_FD: Final = 3
 KEY_OPTION: Final = "--key-fd"

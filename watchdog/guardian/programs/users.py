@@ -11,7 +11,7 @@ import pwd
 import stat
 from typing import Final, NamedTuple
 
-from watchdog import programs
+from watchdog.system import executables
 
 SETPRIV: Final = ("/usr/bin/setpriv", "/bin/setpriv")
 
@@ -63,7 +63,7 @@ def not_runnable(account: Account, path: str) -> str:
     With access lists (ACLs) the modes are not reliable, so the result is empty.
     """
     real = os.path.realpath(path)
-    place = _barrier(account, real, 0o5 if programs.is_script(real) else 0o1)
+    place = _barrier(account, real, 0o5 if executables.is_script(real) else 0o1)
     return "" if place and has_access_list(place) else place
 
 

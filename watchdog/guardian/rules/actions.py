@@ -10,9 +10,9 @@ covers it.
 from enum import Enum
 from typing import NamedTuple
 
+from watchdog.child.packets import ArmExitRelease, Notify, ToGuardian, ToNode
 from watchdog.guardian.rules.policy import Policy
-from watchdog.instant import Instant
-from watchdog.packets import ArmExitRelease, Notify, ToGuardian, ToNode
+from watchdog.timing.instant import Instant
 
 
 class HookKind(Enum):

@@ -7,7 +7,7 @@ released only when everything is confirmed off (docs/election.md, I5, G6 and G10
 
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import Claim, Policy
-from watchdog.instant import Instant, elapsed_hi
+from watchdog.timing.instant import Instant, elapsed_hi
 
 
 class Backstops:

@@ -9,14 +9,7 @@ G1-G7, G9).
 
 from typing import Final, assert_never
 
-from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.changing import PlanTransition
-from watchdog.guardian.rules.due import wake_for_next_ns
-from watchdog.guardian.rules.holding import WAITING, ClaimPhase, ClaimState
-from watchdog.guardian.rules.node_life import NodeSupervisor
-from watchdog.guardian.rules.policy import Policy
-from watchdog.instant import Instant
-from watchdog.packets import (
+from watchdog.child.packets import (
     CLAIMS_MAX,
     AbortConnections,
     ArmExitRelease,
@@ -40,6 +33,13 @@ from watchdog.packets import (
     Warned,
     Welcome,
 )
+from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.claim import WAITING, ClaimPhase, ClaimState
+from watchdog.guardian.rules.due import wake_for_next_ns
+from watchdog.guardian.rules.node_supervisor import NodeSupervisor
+from watchdog.guardian.rules.plan_transition import PlanTransition
+from watchdog.guardian.rules.policy import Policy
+from watchdog.timing.instant import Instant
 
 ASKED_MAX: Final = 16
 EXIT_AGAIN: Final = 1

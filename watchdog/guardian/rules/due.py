@@ -8,7 +8,7 @@ Pure.
 
 from typing import NamedTuple
 
-from watchdog.instant import MS, Instant, elapsed_hi
+from watchdog.timing.instant import MS, Instant, elapsed_hi
 
 
 class Due(NamedTuple):

@@ -11,11 +11,11 @@ that arms the gate also adds the ticket of the next round (*ahead*). That one la
 from collections import deque
 from typing import Final, NamedTuple
 
+from watchdog.child.packets import RoundOpened
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.due import Due
 from watchdog.guardian.rules.policy import Claim, Policy
-from watchdog.instant import Instant, elapsed_hi, elapsed_lo
-from watchdog.packets import RoundOpened
+from watchdog.timing.instant import Instant, elapsed_hi, elapsed_lo
 
 TICKETS_MAX: Final = 64
 ROUNDS_MAX: Final = 64

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from watchdog.guardian.rules.due import Due
-from watchdog.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
-from watchdog.plan import Plan
+from watchdog.plan.model import Plan
+from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
 
 STOP_NS: Final = 10 * SECOND
 """How long the node process may take to stop, beside a planned handover of a database server."""

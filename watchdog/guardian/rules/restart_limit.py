@@ -7,7 +7,7 @@ count still holds if lifecheck has a bug, or was restarted and has forgotten its
 from collections import deque
 
 from watchdog.guardian.rules.due import Due
-from watchdog.instant import SECOND, Instant
+from watchdog.timing.instant import SECOND, Instant
 
 
 class RestartLimit:

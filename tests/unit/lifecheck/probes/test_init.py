@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from lifecheck.probes import PingSockets, make
-from watchdog.plan import ProbePlan
+from watchdog.plan.model import ProbePlan
 
 OPTIONS: dict[str, dict[str, Any]] = {
     "tcp": {"host": "127.0.0.1", "port": 1, "send": None, "expect": None},

@@ -5,8 +5,8 @@ import re
 import tomllib
 
 from watchdog.config import rules
-from watchdog.config.draft import draft
 from watchdog.config.errors import OptionProblem
+from watchdog.config.partial import draft
 
 _SAID = re.compile(r"(?:write|add)(?: for example| path and arguments apart:| it in quotes:)? (.+)")
 _OPTION = re.compile(r"([a-z_]+) = (.+)")

@@ -8,7 +8,7 @@ import pytest
 from tests.unit.watchdog.config.samples import GOOD, loaded
 from watchdog.config.plan import group_digests, resolve
 from watchdog.config.timing import timing_for
-from watchdog.plan import parse_plan
+from watchdog.plan.model import parse_plan
 
 FULL = f"""{GOOD}
 [vip.six]

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from tests.unit.watchdog.config.samples import GOOD, faults, loaded
-from tests.unit.watchdog.keeper.rules.test_control import pg_control
+from tests.unit.watchdog.resources.postgresql.rules.test_control import pg_control
 from watchdog.config import postgresql
 from watchdog.config.plan import group_digests, resolve
 from watchdog.config.postgresql import owner_of, postgresql_warnings
-from watchdog.keeper.rules.requirements import PROGRAMS
-from watchdog.plan import PostgresqlPlan, parse_plan
+from watchdog.plan.model import PostgresqlPlan, parse_plan
+from watchdog.resources.postgresql.rules.requirements import PROGRAMS
 
 pytestmark = pytest.mark.usefixtures("fake_controldata")
 

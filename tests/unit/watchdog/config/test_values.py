@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from pydantic_core import PydanticCustomError
 
 from watchdog.config import values
-from watchdog.duration import format_ms
+from watchdog.timing.duration import format_ms
 
 
 @pytest.mark.parametrize(

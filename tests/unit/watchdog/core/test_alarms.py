@@ -11,7 +11,7 @@ from watchdog.core.alarms import (
     UNSEEN_NS,
     Alarms,
 )
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 
 def stands_ns(alarms: Alarms, name: str) -> int:

@@ -7,9 +7,9 @@ from tests.unit.watchdog.core.rig import Rig, leader, notes, phase, standby
 from tests.unit.watchdog.core.support import sent, settings, unchanged
 from watchdog.core import events as ev
 from watchdog.core.effects import Effect
-from watchdog.core.health import LIFECHECK_START_NS
+from watchdog.core.health.local import LIFECHECK_START_NS
 from watchdog.core.messages import Hello
-from watchdog.instant import MS, SECOND
+from watchdog.timing.instant import MS, SECOND
 
 
 def reload(rig: Rig, **changes: Any) -> list[Effect]:

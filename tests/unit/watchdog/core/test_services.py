@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 from tests.wire.samples import FULL
+from watchdog.core.effect_buffer import EffectBuffer
 from watchdog.core.events import ServicesReported
 from watchdog.core.messages import Beacon, Hello, Tenure
-from watchdog.core.outbox import EffectBuffer
 from watchdog.core.services import SHORT_NOTE_SIZE, ServiceSummary, rest_of, whole_note
 from watchdog.wire.codec import decode, encode
 

@@ -4,11 +4,7 @@ from collections.abc import Iterable
 from typing import TypeVar
 
 from tests.support import at
-from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.deadline import Deadline
-from watchdog.guardian.rules.policy import Policy
-from watchdog.instant import MS, SECOND
-from watchdog.packets import (
+from watchdog.child.packets import (
     ArmExitRelease,
     Deescalate,
     Escalate,
@@ -19,6 +15,10 @@ from watchdog.packets import (
     ToNode,
     Warned,
 )
+from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.deadline import Deadline
+from watchdog.guardian.rules.policy import Policy
+from watchdog.timing.instant import MS, SECOND
 
 INC = b"i" * 16
 WILL = ArmExitRelease(b"sealed", (("10.0.0.2", 9000),))

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from tests.shell.plans import changed, plan_for
+from tests.integration.plans import changed, plan_for
 from tests.support import at
-from watchdog.plan import MemberPlan, Plan
+from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.members import seats_of
 
 NOW = at(1000)

@@ -1,8 +1,8 @@
 """The plan of the node process has the present members."""
 
 from tests.unit.watchdog.shell import samples
-from watchdog.core.membership import MemberEntry, Membership
-from watchdog.plan import STORED_NOTICE
+from watchdog.core.members.membership import MemberEntry, Membership
+from watchdog.plan.model import STORED_NOTICE
 from watchdog.shell.members import in_file, is_outside, seats_of, with_members
 
 PLAN = samples.plan(notices=(f"{STORED_NOTICE}delta is in the file", "the disk is full"))

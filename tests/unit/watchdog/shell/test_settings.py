@@ -2,15 +2,15 @@
 
 import pytest
 
-from tests.shell.plans import changed, plan_for
+from tests.integration.plans import changed, plan_for
 from tests.unit.watchdog.shell import samples
 from watchdog.core.effects import HardState
-from watchdog.core.membership import Membership, votes_of
+from watchdog.core.members.membership import Membership, votes_of
 from watchdog.core.settings import LEFT_OUT_STEP
-from watchdog.instant import MS
-from watchdog.plan import LifecheckPlan
+from watchdog.plan.model import LifecheckPlan
 from watchdog.shell.members import seats_of
 from watchdog.shell.settings import MembershipError, settings_for
+from watchdog.timing.instant import MS
 
 NAMES = ("alpha", "beta", "gamma")
 OLD = (("alpha", 1), ("beta", 1), ("gamma", 1))

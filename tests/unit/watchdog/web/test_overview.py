@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.web import samples
-from watchdog.cli.status import exit_code
+from watchdog.cli.monitoring.status import exit_code
 from watchdog.web.overview import LinkRow, MaintenanceRow, NodeReport, Overview, Severity, overview
 from watchdog.web.status import parse
 

@@ -6,7 +6,7 @@ import msgpack
 import pytest
 
 from tests.wire.samples import CLUSTER_ID
-from watchdog.core.rotation import RETIRED_MAX, Key, KeyRing
+from watchdog.core.key_rotation import RETIRED_MAX, Key, KeyRing
 from watchdog.wire import keyring
 from watchdog.wire.keyring import KeyringError, RetiredKeyError, key_of, unpack_ring
 

@@ -7,9 +7,9 @@ import msgpack
 import pytest
 
 from tests.wire.samples import DIGEST, RECORD, RECORD_WITH_LIST, SEATS
-from watchdog import slots
 from watchdog.core.effects import BLOCKED, HardState
-from watchdog.core.membership import SEATS_MAX, MemberEntry, Membership, votes_of
+from watchdog.core.members.membership import SEATS_MAX, MemberEntry, Membership, votes_of
+from watchdog.system import slot_format
 from watchdog.wire.record import RecordError, pack_record, unpack_record
 
 
@@ -53,7 +53,7 @@ def test_the_longest_joint_list_fits_a_slot() -> None:
     seats = tuple(MemberEntry(name, address, 65_535, 65_535) for name, _ in record.members)
     joint = Membership(2**61, 2**61, 2**61, seats, seats)
     packed = pack_record(replace(record, members=votes_of(seats), membership=joint))
-    assert len(slots.encode(1, packed, DIGEST, seats[0].name)) == slots.SLOT_SIZE
+    assert len(slot_format.encode(1, packed, DIGEST, seats[0].name)) == slot_format.SLOT_SIZE
 
 
 @pytest.mark.parametrize(
@@ -78,16 +78,16 @@ def test_a_list_with_impossible_members_is_refused(seats) -> None:
 
 def test_nine_members_fit_one_sector() -> None:
     """The write of a single sector is never interrupted."""
-    slot = slots.encode(2**64 - 1, pack_record(wide(9, 31)), bytes(32), "x" * 31)
-    assert not any(slot[slots.SECTOR_SIZE :])
+    slot = slot_format.encode(2**64 - 1, pack_record(wide(9, 31)), bytes(32), "x" * 31)
+    assert not any(slot[slot_format.SECTOR_SIZE :])
 
 
 def test_sixteen_members_with_the_longest_names_fit_a_slot() -> None:
     """This is the largest cluster that the protocol allows."""
     record = replace(wide(16, 63), old_members=wide(16, 63).members)
-    slot = slots.encode(1, pack_record(record), bytes(32), "x" * 63)
-    assert len(slot) == slots.SLOT_SIZE
-    loaded = slots.choose(slot + bytes(slots.SLOT_SIZE), bytes(32), "x" * 63)
+    slot = slot_format.encode(1, pack_record(record), bytes(32), "x" * 63)
+    assert len(slot) == slot_format.SLOT_SIZE
+    loaded = slot_format.choose(slot + bytes(slot_format.SLOT_SIZE), bytes(32), "x" * 63)
     assert loaded.payload is not None
     assert unpack_record(loaded.payload) == record
 

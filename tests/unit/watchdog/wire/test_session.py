@@ -17,7 +17,7 @@ from watchdog.wire.session import (
     is_round,
     read_head,
 )
-from watchdog.wire.ways import TWO_WAYS
+from watchdog.wire.transports import TWO_WAYS
 
 PAYLOAD = b"grant"
 ALPHA = DatagramSession(AUTHKEY, CLUSTER_ID, INC, OTHER_INC)

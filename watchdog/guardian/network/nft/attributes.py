@@ -8,7 +8,7 @@ import struct
 from collections.abc import Iterable
 from typing import Final
 
-from watchdog import netlink
+from watchdog.system import netlink
 
 NLA_F_NESTED: Final = 0x8000
 NLA_TYPE_MASK: Final = 0x3FFF

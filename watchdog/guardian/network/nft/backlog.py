@@ -9,7 +9,7 @@ from collections import deque
 from typing import Final, NamedTuple
 
 from watchdog.guardian.rules import actions as act
-from watchdog.plan import VipPlan
+from watchdog.plan.model import VipPlan
 
 TICKETS_MAX: Final = 64
 REFUSED_MAX: Final = 1024

@@ -9,7 +9,7 @@ import struct
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from watchdog import netlink
+from watchdog.system import netlink
 
 SUBSYSTEM: Final = 10
 BATCH_BEGIN: Final = 0x10

@@ -10,9 +10,9 @@ import os
 import socket
 from typing import Final
 
-from watchdog import netlink
 from watchdog.guardian.network.nft import batch
 from watchdog.guardian.network.nft.batch import NftReply, NftRequest
+from watchdog.system import netlink
 
 NETLINK_NETFILTER: Final = 12
 SOL_NETLINK: Final = 270

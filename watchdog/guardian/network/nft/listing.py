@@ -7,7 +7,6 @@ the same handles in the same order, at the same hooks, are the same rules.
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from watchdog import netlink
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft.batch import (
     FAMILIES,
@@ -27,6 +26,7 @@ from watchdog.guardian.network.nft.batch import (
     NftRequest,
 )
 from watchdog.guardian.network.nft.ruleset import LEASE, TICKETS, chains
+from watchdog.system import netlink
 
 GENERATION: Final = NftRequest(GETGEN, 0, 0, b"")
 

@@ -29,7 +29,7 @@ from watchdog.guardian.network.nft.batch import (
     NLM_F_CREATE,
     NftRequest,
 )
-from watchdog.plan import VipPlan
+from watchdog.plan.model import VipPlan
 
 LEASE: Final = "lease"
 TICKETS: Final = "tickets"

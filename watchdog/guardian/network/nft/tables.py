@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from watchdog.guardian.network.nft import batch, leasing, listing, ruleset
 from watchdog.guardian.network.nft.kernel import NftRefusedError, NftSocket
-from watchdog.plan import VipPlan
+from watchdog.plan.model import VipPlan
 
 BLIND_MAX: Final = 5
 """After so many checks in a row without an answer, the gate counts as lost."""

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.guardian.rig import HARD_MS, VIP_ONLY, Rig, names, only, policy, told
+from watchdog.child.packets import Off, OffFailed
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.holding import ClaimPhase
-from watchdog.instant import MS
-from watchdog.packets import Off, OffFailed
+from watchdog.guardian.rules.claim import ClaimPhase
+from watchdog.timing.instant import MS
 
 T_HW_MS = 1200
 SLACK_MS = 100

@@ -16,9 +16,7 @@ from tests.unit.watchdog.guardian.rig import (
     policy,
     told,
 )
-from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.deadline import ASKED_MAX
-from watchdog.packets import (
+from watchdog.child.packets import (
     CLAIMS_MAX,
     ArmExitRelease,
     CheckReady,
@@ -34,6 +32,8 @@ from watchdog.packets import (
     VipClaims,
     Welcome,
 )
+from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.deadline import ASKED_MAX
 
 
 def test_the_welcome_has_the_last_epoch_and_whether_all_is_off() -> None:

@@ -2,7 +2,7 @@
 
 from tests.support import at
 from watchdog.guardian.rules.due import Due, wake_ns
-from watchdog.instant import MS
+from watchdog.timing.instant import MS
 
 
 def test_the_clock_that_ran_further_counts() -> None:

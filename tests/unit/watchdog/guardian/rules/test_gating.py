@@ -4,11 +4,11 @@ import pytest
 
 from tests.support import at
 from tests.unit.watchdog.guardian.rig import SOFT_MS, VIP_ONLY, Rig, names, only, policy, told
+from watchdog.child.packets import Escalated, Off, OpenRound, RoundOpened
 from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.claim import ClaimPhase
 from watchdog.guardian.rules.gating import ROUNDS_MAX, TICKETS_MAX, GateState, Rounds
-from watchdog.guardian.rules.holding import ClaimPhase
-from watchdog.instant import MS
-from watchdog.packets import Escalated, Off, OpenRound, RoundOpened
+from watchdog.timing.instant import MS
 
 TICKET_MS = 200
 LEAD_MS = 150

@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from tests.shell.plans import changed, plan_for
+from tests.integration.plans import changed, plan_for
 from tests.support import at
 from watchdog.guardian.rules.policy import Claim, Policy, policy_of
-from watchdog.instant import MS, SECOND
-from watchdog.plan import CheckPlan, HookPlan, LifecheckPlan, OnFail, Plan, PostgresqlPlan
+from watchdog.plan.model import CheckPlan, HookPlan, LifecheckPlan, OnFail, Plan, PostgresqlPlan
+from watchdog.timing.instant import MS, SECOND
 
 
 def claim(hard_ms: int) -> Claim:

@@ -2,7 +2,7 @@
 
 from tests.support import at
 from watchdog.guardian.rules.restart_limit import RestartLimit
-from watchdog.instant import SECOND
+from watchdog.timing.instant import SECOND
 
 
 def test_it_runs_so_many_times_within_the_window() -> None:

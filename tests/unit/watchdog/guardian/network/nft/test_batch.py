@@ -5,9 +5,9 @@ import struct
 
 import pytest
 
-from watchdog import netlink
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft import batch
+from watchdog.system import netlink
 
 ONE = batch.NftRequest(batch.DELTABLE, 0, batch.INET, attribute.text(1, "x"))
 TWO = batch.NftRequest(batch.NEWTABLE, batch.NLM_F_CREATE, batch.ARP, attribute.text(1, "y"))

@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.unit.watchdog.guardian.network.nft import caught
-from watchdog import netlink
 from watchdog.guardian.network.nft import batch, leasing
+from watchdog.system import netlink
 
 FAMILIES = (batch.INET, batch.ARP, batch.NETDEV)
 

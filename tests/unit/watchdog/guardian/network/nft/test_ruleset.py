@@ -6,7 +6,7 @@ from tests.unit.watchdog.guardian.network.nft import caught
 from tests.unit.watchdog.guardian.network.nft.test_expressions import expressions_of, parts
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft import batch, ruleset
-from watchdog.plan import VipPlan
+from watchdog.plan.model import VipPlan
 
 V4 = VipPlan("a", "10.8.0.100", 24, 4, "lo")
 V6 = VipPlan("b", "fd00::100", 64, 6, "lo")

@@ -1,0 +1,90 @@
+"""The socketpair to the guardian, which runs restart actions: lifecheck has no right to do so.
+
+Each request and each answer is one packet. If no answer comes, the action counts as failed after
+its timeout and ANSWER_MARGIN_S. End of file means that the guardian has ended: lifecheck ends too.
+"""
+
+import asyncio
+import socket
+from collections.abc import Callable
+from typing import Final
+
+from watchdog.child.packets import (
+    PACKET_SIZE_MAX,
+    PacketError,
+    RestartEnded,
+    RestartWanted,
+    pack,
+    unpack_to_lifecheck,
+)
+
+ANSWER_MARGIN_S: Final = 10.0
+"""Extra time for an answer: the guardian may have to kill processes of the action first."""
+BURST: Final = 64
+
+Ended = Callable[[RestartEnded], None]
+
+
+class GuardianGoneError(Exception):
+    """The guardian has closed its end of the socketpair, or has sent an invalid packet."""
+
+
+class RestartClient:
+    """Requests restart actions, and calls `ended` with each result."""
+
+    def __init__(self, connection: socket.socket, ended: Ended) -> None:
+        connection.setblocking(False)
+        self._connection = connection
+        self._ended = ended
+        self._gone: asyncio.Future[str] | None = None
+        self._ticket = 0
+        self._waiting: dict[int, asyncio.TimerHandle] = {}
+
+    async def run(self) -> None:
+        """Receive packets until cancelled. Raises GuardianGoneError."""
+        loop = asyncio.get_running_loop()
+        self._gone = loop.create_future()
+        loop.add_reader(self._connection, self._receive)
+        try:
+            raise GuardianGoneError(await self._gone)
+        finally:
+            loop.remove_reader(self._connection)
+            for timer in self._waiting.values():
+                timer.cancel()
+
+    def restart(self, check: str, timeout_ms: int) -> int:
+        """Request the restart action of `check`. Return its ticket; the result has the same."""
+        self._ticket += 1
+        ticket = self._ticket
+        loop = asyncio.get_running_loop()
+        wait_s, why = timeout_ms / 1000 + ANSWER_MARGIN_S, "the guardian did not say how it ended"
+        try:
+            self._connection.send(pack(RestartWanted(ticket, check)))
+        except OSError as error:
+            wait_s, why = 0.0, f"the guardian cannot be asked: {error.strerror}"
+        self._waiting[ticket] = loop.call_later(wait_s, self._end, RestartEnded(ticket, False, why))
+        return ticket
+
+    def _receive(self) -> None:
+        for _ in range(BURST):
+            try:
+                data = self._connection.recv(PACKET_SIZE_MAX)
+                if not data:
+                    self._leave("the guardian closed its end")
+                    return
+                self._end(unpack_to_lifecheck(data))
+            except BlockingIOError:
+                return
+            except (OSError, PacketError) as error:
+                self._leave(str(error))
+                return
+
+    def _end(self, packet: RestartEnded) -> None:
+        timer = self._waiting.pop(packet.ticket, None)
+        if timer is not None:  # None: it has timed out before
+            timer.cancel()
+            self._ended(packet)
+
+    def _leave(self, why: str) -> None:
+        if self._gone is not None and not self._gone.done():
+            self._gone.set_result(why)

@@ -1,0 +1,72 @@
+"""Prints docs/states.md from the table in the code. `make fix` writes it, a house test checks it.
+
+Run it as `python -m tests.conventions.states`.
+"""
+
+import sys
+
+from watchdog.core.states import TABLE, State, Transition, Trigger
+
+MEANS = {
+    State.LOADING: "reads its state, waits until old promises are over, waits for its guardian",
+    State.WAITING_FOR_QUORUM: "ready, but does not hear a quorum and follows no coordinator",
+    State.STANDBY: "may vote and stand for election",
+    State.COORDINATOR: "leads; it has the VIPs when the guardian reports that they are up",
+    State.IN_NW_TROUBLE: "its own interface or address does not work",
+}
+BECAUSE = {
+    Trigger.LOADING_FINISHED: "the state is intact, old promises are over, the guardian is there",
+    Trigger.QUORUM_FOUND: "hears a quorum, or follows a live coordinator",
+    Trigger.QUORUM_LOST: "does not hear a quorum any more, and does not lead",
+    Trigger.ELECTION_WON: "a quorum voted for it",
+    Trigger.STEPPED_DOWN: "it does not lead any more, and the guardian has removed the VIPs",
+    Trigger.STATE_FORGOTTEN: "the clock jumped, or the guardian was lost: the node starts over",
+    Trigger.NETWORK_LOST: "carrier or address of its interface is gone",
+    Trigger.NETWORK_RESTORED: "carrier and address are back",
+}
+
+
+def render() -> str:
+    """Return the whole document."""
+    arrows = [f"    {r.source.value} --> {r.target.value}: {r.trigger.value}" for r in TABLE]
+    rows = [
+        f"| {r.source.value} | {r.target.value} | {r.trigger.value} | {_when(r)} |" for r in TABLE
+    ]
+    states = [f"| {state.value} | {MEANS[state]} |" for state in State]
+    triggers = [f"| {trigger.value} | {BECAUSE[trigger]} |" for trigger in Trigger]
+    lines = [
+        "# States",
+        "",
+        "Generated from `TABLE` in `watchdog/core/states.py` by `make fix`; do not edit.",
+        "A state says what a node may do. A candidate has no state of its own: it is in STANDBY.",
+        "[election.md](election.md#7-states-and-events) has the details of some transitions.",
+        "",
+        "```mermaid",
+        "stateDiagram-v2",
+        "    [*] --> LOADING",
+        *dict.fromkeys(arrows),
+        "```",
+        "",
+        "| State | Meaning |",
+        "|---|---|",
+        *states,
+        "",
+        "| Trigger | Meaning |",
+        "|---|---|",
+        *triggers,
+        "",
+        "A node takes the first row of its present state whose facts hold, until there is none:",
+        "",
+        "| From | To | Trigger | Facts |",
+        "|---|---|---|---|",
+        *rows,
+    ]
+    return "\n".join(lines) + "\n"
+
+
+def _when(row: Transition) -> str:
+    return ", ".join([*row.when, *(f"not {fact}" for fact in row.unless)])
+
+
+if __name__ == "__main__":
+    sys.stdout.write(render())

@@ -1,0 +1,405 @@
+"""Which modules may import which others, and what pure modules may not use.
+
+Rule: imports point inward (shell -> wire -> core).  Decisions can be tested because their layer
+cannot read a clock, a socket or a file.  The tables below define the rule; ARCHITECTURE.md explains
+it. Each check is a function for one module, so that it can also be tested with a bad sample.
+"""
+
+import ast
+import sys
+from collections.abc import Iterator
+from functools import cache
+
+import pytest
+
+from tests.conventions.sources import (
+    PRODUCT,
+    PYTHON,
+    FunctionNode,
+    Module,
+    aliases,
+    full_name,
+    imports,
+    modules,
+    none,
+    parse,
+    product,
+    within,
+)
+
+SHARED = (
+    "watchdog.child",
+    "watchdog.log",
+    "watchdog.plan",
+    "watchdog.status",
+    "watchdog.system",
+    "watchdog.timing",
+    "watchdog.history.sink",
+)
+"""What every process may import."""
+
+# By module or package: our modules that it may import besides its own, and the libraries. The
+# longest prefix counts.
+LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
+    "watchdog": ((), ()),
+    "watchdog.__main__": (("watchdog.cli",), ()),
+    "watchdog.timing": ((), ()),
+    "watchdog.status": ((), ()),
+    "watchdog.system": (("watchdog.timing",), ()),
+    "watchdog.log": (("watchdog.timing",), ()),
+    "watchdog.plan": (("watchdog.timing",), ()),
+    "watchdog.child": ((*SHARED, "ipc"), ()),
+    "watchdog.history": (SHARED, ()),
+    "watchdog.history.recording": ((*SHARED, "watchdog.core"), ()),
+    "watchdog.core": (
+        ("watchdog.child.packets", "watchdog.status", "watchdog.timing"),
+        ("transitions",),
+    ),
+    "watchdog.wire": (("watchdog.core", "watchdog.timing.instant"), ("msgpack", "cryptography")),
+    "watchdog.config": (
+        (
+            *SHARED,
+            "watchdog.core.members.membership",
+            "watchdog.core.settings",
+            "watchdog.wire.authkey",
+            # `check` applies the rules of the processes that will run.
+            "watchdog.guardian.hooks.hook_files",
+            "watchdog.guardian.network.ipv6",
+            "watchdog.guardian.programs.users",
+            "watchdog.guardian.resources.service_groups",
+            "watchdog.resources",
+            "ipc.key",
+        ),
+        ("pydantic", "pydantic_core"),
+    ),
+    "watchdog.guardian": (
+        (
+            *SHARED,
+            "watchdog.wire.authkey",
+            "watchdog.history.file",  # in the history process, its fork
+            "watchdog.history.writer",
+        ),
+        (),
+    ),
+    "watchdog.shell": (
+        (*SHARED, "watchdog.core", "watchdog.history", "watchdog.wire", "ipc"),
+        ("cryptography",),
+    ),
+    "watchdog.cli": (
+        (
+            *SHARED,
+            "watchdog.cli.demo",
+            "watchdog.config",
+            "watchdog.core.effects",  # the stored record, which `run` compares with the file
+            "watchdog.core.events",
+            "watchdog.core.members.membership",
+            "watchdog.core.messages",
+            "watchdog.core.settings",
+            "watchdog.guardian.hooks.hook_start",  # for `hook test`
+            "watchdog.guardian.programs.children.account_for",
+            "watchdog.guardian.resources.service_groups",  # `service test` lets a unit start
+            "watchdog.guardian.storage",  # `run` must not use the directories of another daemon
+            "watchdog.history",
+            "watchdog.resources.agents",  # for `service test`
+            "watchdog.wire",
+            "ipc",
+            "lifecheck",  # `check test` runs its probes, `check set` uses its rules
+        ),
+        ("click",),
+    ),
+    "watchdog.cli.demo": (
+        (*SHARED, "ipc", "watchdog.cli.setup.privileges", "watchdog.cli.monitoring.status"),
+        ("click",),
+    ),
+    "watchdog.web": ((*SHARED, "ipc", "watchdog.history"), ("aiohttp", "prometheus_client")),
+    "watchdog.resources": (
+        (
+            *SHARED,
+            "lifecheck.probes",
+            "lifecheck.processes.procfs",
+            "watchdog.guardian.hooks.hook_group",
+            "watchdog.guardian.network.addresses",  # where the server listens
+            "watchdog.guardian.programs",
+            "watchdog.guardian.resources",
+            "watchdog.guardian.storage.ledger",
+        ),
+        ("cryptography",),
+    ),
+    "ipc": ((), ()),
+    "lifecheck": ((*SHARED, "ipc"), ()),
+}
+
+PURE = (
+    "watchdog.resources.agents.calls",
+    "watchdog.resources.agents.metadata",
+    "watchdog.resources.agents.status_text",
+    "watchdog.status.services",
+    "watchdog.status.postgresql",
+    "watchdog.core",
+    "watchdog.wire",
+    "watchdog.system.slot_format",
+    "watchdog.system.file_errors",
+    "watchdog.timing.round_trips",
+    "watchdog.timing.instant",
+    "watchdog.wire.authkey",
+    "watchdog.timing.lag",
+    "watchdog.log.rate_limit",
+    "watchdog.log.line",
+    "watchdog.history.causes",
+    "watchdog.history.entry",
+    "watchdog.history.findings",
+    "watchdog.history.moves",
+    "watchdog.history.page",
+    "watchdog.history.requests",
+    "watchdog.child.packets",
+    "watchdog.guardian.rules",
+    "watchdog.resources.postgresql.tasks.cluster_state",
+    "watchdog.resources.postgresql.client.protocol",
+    "watchdog.resources.postgresql.rules",
+    "watchdog.resources.services.rules",
+    "watchdog.guardian.network.arp",
+    "watchdog.guardian.network.nft.backlog",
+    "watchdog.guardian.network.nft.expressions",
+    "watchdog.shell.views.health",
+    "watchdog.shell.views.pgpool",
+    "watchdog.shell.views.status",
+    "watchdog.web.answers",
+    "watchdog.web.markup",
+    "watchdog.web.overview",
+    "watchdog.web.series",
+    "watchdog.web.status",
+    "watchdog.web.connection_limiter",
+    "lifecheck.check",
+    "lifecheck.detector",
+    "lifecheck.details",
+    "lifecheck.process_count",
+    "lifecheck.probes.icmp",
+    "lifecheck.probes.lines",
+    "lifecheck.processes.new_pids",
+    "lifecheck.restarts",
+    "lifecheck.settings",
+    "lifecheck.summary",
+    "ipc.framing",
+    "ipc.key",
+    "ipc.messages",
+    "ipc.words",
+    "ipc.admission",
+    "ipc.requests",
+    "watchdog.cli.demo.timeline",
+)
+IMPURE = (
+    "asyncio",
+    "concurrent",
+    "ctypes",
+    "datetime",
+    "fcntl",
+    "io",
+    "logging",
+    "multiprocessing",
+    "os",
+    "pathlib",
+    "secrets",
+    "select",
+    "selectors",
+    "shutil",
+    "signal",
+    "socket",
+    "ssl",
+    "subprocess",
+    "tempfile",
+    "threading",
+    "time",
+    "uuid",
+)
+CORE_STDLIB = (
+    "collections",
+    "dataclasses",
+    "enum",
+    "functools",
+    "hashlib",
+    "math",
+    "random",
+    "typing",
+)
+LATE_IMPORTS = (
+    "watchdog.cli",
+    "lifecheck.probes",
+    "watchdog.resources.postgresql.client.host_lookup",
+)
+"""These load large libraries only when they are needed."""
+
+
+def _layer(name: str) -> str:
+    return max((layer for layer in LAYERS if within(name, layer)), key=len)
+
+
+def import_faults(module: Module) -> Iterator[str]:
+    """Yield imports that the tables do not allow, with the rule."""
+    layer = _layer(module.name)
+    ours, theirs = LAYERS[layer]
+    for item in imports(module):
+        where = f"{module.path}:{item.line}"
+        top = item.target.partition(".")[0]
+        if item.inside_function and not module.name.startswith(LATE_IMPORTS):
+            yield f"{where}: imports {item.target} inside a function (see LATE_IMPORTS)"
+        if top in PRODUCT:
+            allowed = within(item.target, layer) and _layer(item.target) in {layer, "watchdog"}
+            allowed = allowed or any(within(item.target, o) for o in ours)
+            allowed = allowed or item.target == "watchdog.__version__"
+            if not allowed:
+                yield f"{where}: {layer} may not import {item.target} (see LAYERS)"
+        elif top not in sys.stdlib_module_names and top not in theirs:
+            yield f"{where}: {layer} may not import the package {top} (see LAYERS)"
+
+
+def purity_faults(module: Module) -> Iterator[str]:
+    """Yield imports that give a pure layer a clock, a file, a socket or randomness."""
+    if not any(within(module.name, pure) for pure in PURE):
+        return
+    for item in imports(module):
+        where = f"{module.path}:{item.line}"
+        top = item.target.partition(".")[0]
+        if top in IMPURE:
+            yield f"{where}: {module.name} is pure and may not import {item.target}"
+        in_core = within(module.name, "watchdog.core") and top in sys.stdlib_module_names
+        if in_core and top not in CORE_STDLIB:
+            yield f"{where}: core imports only {', '.join(CORE_STDLIB)}; not {item.target}"
+    known = aliases(module)
+    for node in ast.walk(module.tree):
+        if not isinstance(node, ast.Attribute | ast.Name):
+            continue
+        name = full_name(node, known)
+        if name.startswith("random.") and name != "random.Random":
+            yield f"{module.path}:{node.lineno}: {name}: take a random.Random as a parameter"
+
+
+def simulator_faults(module: Module) -> Iterator[str]:
+    """Yield imports of asyncio, sockets or threads in the simulator: a run must be repeatable.
+
+    The PostgreSQL simulation runs the keeper's coroutines, on an event loop with a simulated clock.
+    """
+    has_own_loop = within(module.name, "tests.simulation.postgresql")
+    forbidden = {"socket", "threading"} | (set() if has_own_loop else {"asyncio"})
+    for item in imports(module):
+        if item.target.partition(".")[0] in forbidden:
+            yield f"{module.path}:{item.line}: the simulator may not import {item.target}"
+
+
+@pytest.mark.parametrize("module", product(), ids=lambda m: m.path)
+def test_a_module_imports_only_what_the_table_allows(module: Module) -> None:
+    """Imports point inward, and the guardian stays small (house rule 1)."""
+    none(import_faults(module))
+
+
+@pytest.mark.parametrize("module", product(), ids=lambda m: m.path)
+def test_a_pure_module_touches_nothing_outside(module: Module) -> None:
+    """Pure code can be simulated for years in minutes (house rule 2)."""
+    none(purity_faults(module))
+
+
+def test_product_modules_import_each_other_without_a_cycle() -> None:
+    """A cycle means that two modules belong together, or that an import points outward."""
+    names = {module.name for module in product()}
+    graph = {module.name: _edges(module, names) for module in product()}
+    done: set[str] = set()
+    for start in sorted(graph):
+        _visit(start, graph, (), done)
+
+
+def _edges(module: Module, names: set[str]) -> set[str]:
+    found = set()
+    for item in imports(module):
+        target = item.target if item.target in names else item.target.rpartition(".")[0]
+        if target in names and target != module.name and not item.inside_function:
+            found.add(target)
+    return found
+
+
+def _visit(name: str, graph: dict[str, set[str]], path: tuple[str, ...], done: set[str]) -> None:
+    assert name not in path, "import cycle: " + " -> ".join([*path[path.index(name) :], name])
+    if name in done:
+        return
+    for target in sorted(graph[name]):
+        _visit(target, graph, (*path, name), done)
+    done.add(name)
+
+
+@pytest.mark.parametrize("module", modules("tests/simulation"), ids=lambda m: m.path)
+def test_the_simulator_has_no_real_world(module: Module) -> None:
+    """A run depends only on its seed."""
+    none(simulator_faults(module))
+
+
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        ("watchdog/core/node.py", "import time"),
+        ("watchdog/core/node.py", "import random\nx = random.random()"),
+        ("watchdog/core/node.py", "from random import choice\nx = choice([1])"),
+        ("watchdog/core/node.py", "import json"),
+        ("watchdog/guardian/rules/deadline.py", "import os"),
+        ("ipc/framing.py", "import asyncio"),
+    ],
+)
+def test_the_purity_check_sees_a_bad_import(path: str, text: str) -> None:
+    """The check finds a fault in a bad sample."""
+    assert list(purity_faults(parse(path, text)))
+
+
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        ("watchdog/core/node.py", "from watchdog.wire.codec import encode"),
+        ("watchdog/wire/codec.py", "from watchdog.timing import clock"),
+        ("watchdog/guardian/main.py", "from watchdog.core.events import Ticked"),
+        ("watchdog/guardian/main.py", "import msgpack"),
+        ("watchdog/shell/daemon.py", "from watchdog.config import load"),
+        ("watchdog/shell/daemon.py", "def f():\n    import os"),
+        ("watchdog/config/load.py", "from watchdog.core.node import Node"),
+        ("watchdog/shell/daemon.py", "from watchdog.cli.demo import lab"),
+        ("watchdog/cli/daemon/run.py", "from watchdog.shell import daemon"),
+        ("ipc/server.py", "import watchdog"),
+    ],
+)
+def test_the_import_check_sees_a_bad_arrow(path: str, text: str) -> None:
+    """The check finds a fault in a bad sample."""
+    assert list(import_faults(parse(path, text)))
+
+
+def test_the_import_check_allows_the_arrows_inward() -> None:
+    """Allowed imports are no faults."""
+    text = "from watchdog.wire.codec import encode\nfrom watchdog.timing.clock import now"
+    assert list(import_faults(parse("watchdog/shell/transport/peers.py", text))) == []
+
+
+@cache
+def _names(module: str) -> frozenset[str]:
+    """The names that a module has after its import, as far as its text shows."""
+    found = {
+        node.name if isinstance(node, FunctionNode | ast.ClassDef) else node.id
+        for node in ast.walk(_everything()[module].tree)
+        if isinstance(node, FunctionNode | ast.ClassDef)
+        or (isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store))
+    }
+    return frozenset(found | set(aliases(_everything()[module])))
+
+
+@cache
+def _everything() -> dict[str, Module]:
+    return {module.name: module for module in modules(*PYTHON)}
+
+
+def _is_there(target: str) -> bool:
+    module, _, name = target.rpartition(".")
+    return target in _everything() or (module in _everything() and name in _names(module))
+
+
+def test_what_tests_and_benchmarks_import_exists() -> None:
+    """No type checker reads them, and some run only in the long tests."""
+    ours = tuple(f"{layer}." for layer in (*PRODUCT, "tests", "bench"))
+    none(
+        f"{module.path}: there is no {target}"
+        for module in modules("tests", "bench")
+        for target in sorted(set(aliases(module).values()))
+        if target.startswith(ours) and not _is_there(target)
+    )

@@ -1,0 +1,97 @@
+"""A LifecheckDesk on an event loop, with clients that store what was pushed to them."""
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import Any
+
+from ipc.messages import Client, NodeHealth, PeerHealth, Register, Reply, Report, Verdict
+from tests.unit.watchdog.shell import samples
+from tests.unit.watchdog.shell.channels import FakeChannel
+from watchdog.core.events import Event
+from watchdog.log.writer import LogWriter
+from watchdog.plan.model import LifecheckPlan, PostgresqlPlan
+from watchdog.shell.handlers.health import HealthRegistry
+from watchdog.shell.inbox import Inbox
+
+ONE_SHOT = Client(7, 0, 0)
+EXPECTED = LifecheckPlan(is_expected=True, method="heartbeat", on_loss="ignore", deadtime_ms=10_000)
+
+
+class Stage:
+    """A desk and its inbox."""
+
+    def __init__(self, lifecheck: LifecheckPlan, postgresql: PostgresqlPlan | None) -> None:
+        reader, writer = os.pipe()
+        self._descriptors = (reader, writer)
+        self.log = LogWriter("alpha", "node", fd=writer)
+        self.inbox = Inbox()
+        self.desk = HealthRegistry(
+            samples.plan(lifecheck=lifecheck, postgresql=postgresql), self.inbox, self.log
+        )
+
+    def join(self, name: str, number: int, *, native: bool = True, uid: int = 0) -> Client:
+        """Register a client, and return it as it is afterwards."""
+        client = Client(100 + number, uid, 0, FakeChannel(number))
+        assert client.channel is not None
+        self.desk.register(replace(client, channel=None), Register(name, native), client.channel)
+        return client
+
+    def events(self) -> list[Event]:
+        """The next events for the core."""
+        found = []
+        while (event := self.inbox.take()) is not None:
+            found.append(event)
+        return found
+
+    def logged(self) -> str:
+        """The whole log. Nothing can be logged after this."""
+        self.log.close()
+        return os.read(self._descriptors[0], 1 << 16).decode()
+
+    def close(self) -> None:
+        """Close the log."""
+        self.log.close()
+        for descriptor in self._descriptors:
+            os.close(descriptor)
+
+
+def play(
+    story: Callable[[Stage], Awaitable[None]],
+    lifecheck: LifecheckPlan = EXPECTED,
+    postgresql: PostgresqlPlan | None = None,
+) -> None:
+    """Run `story` on an event loop."""
+
+    async def run() -> None:
+        stage = Stage(lifecheck, postgresql)
+        try:
+            async with asyncio.timeout(10):
+                await story(stage)
+        finally:
+            stage.close()
+
+    asyncio.run(run())
+
+
+def report(
+    verdict: Verdict = "alive", valid_ms: int = 15_000, epoch: int = 0, **peers: Verdict
+) -> Report:
+    """A report with these verdicts."""
+    own = NodeHealth(verdict, f"own {verdict}", epoch, veto="", handicap=0)
+    said = {name: PeerHealth(word, f"{name} {word}") for name, word in peers.items()}
+    return Report(own, said, valid_ms)
+
+
+def text(reply: Reply) -> str:
+    """The MESSAGE of a refusal."""
+    assert reply.kind != "7"
+    assert reply.body is not None
+    return str(reply.body["MESSAGE"])
+
+
+def pushed(client: Client) -> list[tuple[str, dict[str, Any]]]:
+    """What was pushed to the client."""
+    assert isinstance(client.channel, FakeChannel)
+    return client.channel.pushed

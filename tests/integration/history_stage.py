@@ -1,0 +1,70 @@
+"""A history process as a thread of the test, with the sockets that the guardian makes."""
+
+import asyncio
+import contextlib
+import socket
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from watchdog.history.entry import HistoryEntry, read
+from watchdog.history.file import HistoryFile
+from watchdog.history.page import HistoryPage, HistoryQuery, unpacked
+from watchdog.history.sink import HistorySink, open_pair
+from watchdog.history.writer import HistoryWriter
+from watchdog.shell.handlers.history_link import HistoryLink
+
+
+class Stage:
+    """The running writer. `outlet` is the way into it, `link` that of the node process."""
+
+    def __init__(self, file: Any) -> None:
+        self.written, self.entries = open_pair()
+        self.asked, self.questions = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self.outlet = HistorySink(self.entries, "guardian")
+        self.writer = HistoryWriter(file, self.written, self.asked)
+        self.thread = threading.Thread(target=self.writer.run, daemon=True)
+        self.thread.start()
+
+    def ask(self, query=HistoryQuery()):  # noqa: B008 it is immutable
+        """A page as the node process gets it, and the state."""
+
+        async def question() -> tuple[HistoryPage | str, str]:
+            link = HistoryLink(self.questions)
+            link.open()
+            answer = asyncio.get_running_loop().create_future()
+            link.ask(query, answer.set_result)
+            return await answer, link.state
+
+        return asyncio.run(question())
+
+    def found(self) -> list[HistoryEntry]:
+        """The entries of the newest page."""
+        page, _ = self.ask()
+        assert isinstance(page, HistoryPage), page
+        return list(unpacked(page.lines).entries)
+
+    def end(self) -> None:
+        """All processes of the node have ended."""
+        self.entries.close()
+        self.questions.close()
+        self.thread.join(10)
+        assert not self.thread.is_alive()
+        self.written.close()
+        self.asked.close()
+
+
+@contextlib.contextmanager
+def started(file: Any) -> Iterator[Stage]:
+    """A running writer, which ends in order."""
+    stage = Stage(file)
+    yield stage
+    stage.end()
+
+
+def stored(folder: Path) -> list[str]:
+    """The events in the files of a node."""
+    return [
+        entry.event for entry in read(HistoryFile(str(folder)).page(HistoryQuery(1 << 20)).lines)[0]
+    ]

@@ -1,0 +1,121 @@
+"""A scripted PostgreSQL server, on a Unix socket in a temporary folder.
+
+Its process is that of the test: `find` only accepts one that works in the data directory.
+"""
+
+import asyncio
+import json
+import os
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from tests.unit.watchdog.resources.postgresql.speech import LET_IN, READY, row_of
+
+PORT = 5432
+
+
+def primary_row(**changes):
+    """A primary's answer to a poll."""
+    return _poll_row({"flushed": "0/30", "wal_file": "00000011", "senders": []} | changes)
+
+
+def standby_row(**changes):
+    """A standby's answer to a poll."""
+    wal = {"received": "0/20", "replayed": "0/20", "timeline": 11, "segment_size": 16 << 20}
+    return _poll_row(wal | {"cluster_name": "", "streaming": False, "replay": "idle"} | changes)
+
+
+def _poll_row(specific):
+    common = {"system": 7, "names": "", "waits": True, "conninfo": "", "apply_delay": ""}
+    common["awaits_replay"] = False
+    return row_of(json.dumps(common), json.dumps(specific)) + READY
+
+
+class FakeServer:
+    """Answers every login and every question with the bytes that the test has set."""
+
+    def __init__(self, data: Path) -> None:
+        self.data = data
+        self.login = LET_IN + READY
+        self.answer = b""
+        """Of each question; b"" closes the connection."""
+        self.answers: dict[str, list[bytes]] = {}
+        """By a word of the question, in their order; the last one stays."""
+        self.asked: list[str] = []
+        self.is_silent = False
+        self.logins: list[bytes] = []
+        self._writers: list[asyncio.StreamWriter] = []
+        self._server: asyncio.Server | None = None
+
+    def write_pid_file(self, pid: int | None = None, state: str = "ready   ") -> None:
+        """As the postmaster does."""
+        lines = (pid or os.getpid(), self.data, 0, PORT, self.data, "*", "  1 2", state)
+        (self.data / "postmaster.pid").write_text("\n".join(map(str, lines)), encoding="utf-8")
+
+    async def start(self) -> None:
+        """Listen."""
+        self.write_pid_file()
+        path = str(self.data / f".s.PGSQL.{PORT}")
+        self._server = await asyncio.start_unix_server(self._serve, path)
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._writers.append(writer)
+        self.logins.append(await reader.read(4096))
+        writer.write(self.login)
+        is_let_in = not self.login or self.login.endswith(READY)
+        while is_let_in and (data := await reader.read(4096)):
+            if self.is_silent:
+                continue
+            answer = self._answer_to(data[5:-1].decode())
+            if not answer:
+                break
+            writer.write(answer)
+        writer.close()
+
+    def _answer_to(self, question: str) -> bytes:
+        self.asked.append(question)
+        for word, answers in self.answers.items():
+            if word in question:
+                return answers.pop(0) if len(answers) > 1 else answers[0]
+        return self.answer
+
+    async def hang_up(self) -> None:
+        """Close all connections."""
+        while self._writers:
+            writer = self._writers.pop()
+            writer.close()
+            with suppress(OSError):  # the client was faster
+                await writer.wait_closed()
+
+    async def stop(self) -> None:
+        """End as a killed server does: the file with its pid stays."""
+        assert self._server is not None
+        self._server.close()
+        await self.hang_up()
+        await self._server.wait_closed()
+
+
+@contextmanager
+def working_in(folder: Path) -> Iterator[None]:
+    """Make `folder` the working directory of this process."""
+    before = Path.cwd()
+    os.chdir(folder)
+    try:
+        yield
+    finally:
+        os.chdir(before)
+
+
+def play(data: Path, story: Callable[[FakeServer], Awaitable[None]]) -> None:
+    """Run `story` with a server that listens."""
+
+    async def run() -> None:
+        server = FakeServer(data)
+        await server.start()
+        async with asyncio.timeout(10):
+            await story(server)
+        await server.stop()
+
+    with working_in(data):
+        asyncio.run(run())

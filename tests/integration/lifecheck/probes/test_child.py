@@ -1,0 +1,163 @@
+"""A started command: its process group, its output, and that nothing is left of it."""
+
+import asyncio
+import os
+import signal
+import socket
+from pathlib import Path
+
+import pytest
+
+from lifecheck.probes.child import ENVIRONMENT, OUTPUT_MAX, UNKNOWN_END, CommandProcess
+from tests.integration.probing import children, descriptors, until
+
+
+def _sh(text: str) -> CommandProcess:
+    return CommandProcess("/bin/sh", ("sh", "-c", text))
+
+
+def _run(text: str) -> tuple[int, bytes]:
+    async def story() -> tuple[int, bytes]:
+        child = _sh(text)
+        code = await child.wait()
+        return code, child.let_go()
+
+    return asyncio.run(story())
+
+
+def _alive(pid: int) -> bool:
+    stat = Path(f"/proc/{pid}/stat")
+    return stat.exists() and stat.read_text().rpartition(")")[2].split()[0] != "Z"
+
+
+def test_code_and_output_of_a_command_come_back() -> None:
+    """Stdout and stderr, in their order."""
+    assert _run("echo a; echo b >&2; exit 7") == (7, b"a\nb\n")
+    assert _run("kill -TERM $$") == (-signal.SIGTERM, b"")
+
+
+def test_its_environment_is_made_from_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It does not get the environment of lifecheck."""
+    monkeypatch.setenv("SECRET", "x")
+    code, output = _run("env")
+    names = {line.partition(b"=")[0].decode() for line in output.splitlines()}
+    assert (code, names - {"PWD", "SHLVL", "_"}) == (0, set(ENVIRONMENT))
+
+
+def test_it_has_a_session_of_its_own_and_nothing_on_its_input() -> None:
+    """It gets no signals of a terminal, and cannot wait for input."""
+    session, asked = (word for word in _run("cut -d' ' -f6 /proc/$$/stat; cat | wc -c")[1].split())
+    assert int(session) != os.getsid(0)
+    assert asked == b"0"
+
+
+def test_it_inherits_no_descriptor_and_no_ignored_signal() -> None:
+    """Python ignores SIGPIPE. A program that inherits this may never end in a pipe."""
+    with socket.socket() as kept:
+        kept.set_inheritable(True)
+        listed, ignored = _run("ls -l /proc/$$/fd; grep SigIgn /proc/$$/status")[1].rsplit(None, 1)
+    assert b"socket:" not in listed
+    assert int(ignored, 16) & 0x7FFFFFFF == 0, "32 and 33 are the C library's own"
+
+
+@pytest.mark.slow
+def test_a_gigabyte_of_output_is_read_and_forgotten() -> None:
+    """The memory stays small, and the program does not block on a full pipe."""
+    code, output = _run("head -c 1073741824 /dev/zero; exit 3")
+    assert (code, len(output)) == (3, OUTPUT_MAX)
+
+
+def test_the_last_output_is_not_lost() -> None:
+    """The end of the process may be seen before its last output."""
+    for _ in range(30):
+        assert _run("printf '%060000d' 7; exec true") == (0, b"0" * 59_999 + b"7")
+
+
+def test_a_command_is_done_when_its_first_process_is() -> None:
+    """A child that keeps the pipe open is killed with the group."""
+
+    async def story() -> None:
+        child = _sh("sleep 61 & echo $!")
+        async with asyncio.timeout(2):
+            assert await child.wait() == 0
+        left = int(child.let_go())
+        await until(lambda: not _alive(left))
+
+    asyncio.run(story())
+
+
+def test_a_child_that_made_its_own_session_lives_on() -> None:
+    """It is a daemon that should stay. It may keep the pipe open."""
+
+    async def story() -> None:
+        child = _sh("setsid sh -c 'echo $$; exec sleep 61' & sleep 0.2")
+        async with asyncio.timeout(3):
+            assert await child.wait() == 0
+        left = int(child.let_go())
+        assert _alive(left)
+        os.kill(left, signal.SIGKILL)
+
+    asyncio.run(story())
+
+
+def test_letting_go_of_a_running_command_kills_its_whole_group() -> None:
+    """Also processes that ignore SIGTERM. Lifecheck does not wait for their end."""
+
+    async def story() -> None:
+        child = _sh("trap '' TERM INT; sleep 62 & echo $!; sleep 63")
+        await asyncio.sleep(0.2)
+        left = int(child.let_go())
+        await asyncio.wait_for(child.wait(), 2)
+        assert child.hanging() == ""
+        await until(lambda: not _alive(left))
+
+    before = children()
+    asyncio.run(story())
+    assert children() == before
+
+
+def test_a_killed_command_that_does_not_end_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For example in state D, in which SIGKILL has no effect.
+
+    Here the signal is blocked by the test.
+    """
+    left: list[int] = []
+
+    async def story() -> None:
+        child = _sh("exec sleep 64")
+        left.append(child._pid)
+        child.let_go()
+        assert f"pid {child._pid}, killed 0 s ago" in child.hanging()
+        child.forget()
+        assert child.hanging() == ""
+
+    with monkeypatch.context() as patched:
+        patched.setattr(os, "killpg", lambda pid, number: None)
+        asyncio.run(story())
+    os.kill(left[0], signal.SIGKILL)
+    os.waitpid(left[0], 0)
+
+
+def test_a_command_that_was_waited_for_elsewhere_counts_as_failed() -> None:
+    """Then its exit code is unknown, which counts as a failure."""
+
+    async def story() -> None:
+        child = _sh("exit 0")
+        asyncio.get_running_loop().remove_reader(child._pidfd)
+        await asyncio.to_thread(os.waitpid, child._pid, 0)
+        child.let_go()
+        assert await child.wait() == UNKNOWN_END
+
+    asyncio.run(story())
+
+
+def test_a_program_that_cannot_be_started_leaves_nothing_open() -> None:
+    """Neither a pipe nor a process."""
+
+    async def story() -> None:
+        before = len(descriptors())
+        with pytest.raises(OSError, match="No such file"):
+            CommandProcess("/nowhere", ("x",))
+        assert len(descriptors()) == before
+
+    asyncio.run(story())

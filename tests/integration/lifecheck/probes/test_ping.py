@@ -1,0 +1,96 @@
+"""The probe `ping` with raw sockets on loopback. tests/system has datagram sockets."""
+
+import asyncio
+import socket
+from collections.abc import Iterator
+
+import pytest
+
+from lifecheck.probes import PingSockets
+from lifecheck.probes.echoes import EchoSocket
+from tests.integration.probing import NO_PING_SOCKETS, cancelled, look, once, probe
+
+pytestmark = pytest.mark.root
+NOBODY = "203.0.113.1"
+"""An address for documentation (RFC 5737). No machine answers for it."""
+
+
+@pytest.fixture
+def ping_sockets() -> Iterator[PingSockets]:
+    """The two sockets from the guardian."""
+    with (
+        socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP) as four,
+        socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as six,
+    ):
+        yield PingSockets(four, six)
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "127.0.0.2", "::1", "::1%lo"])
+def test_this_machine_answers(ping_sockets: PingSockets, address: str) -> None:
+    """IPv4 and IPv6. On loopback a raw socket also gets its own request."""
+    outcome = once(probe("ping", ping_sockets, addresses=[address]))
+    assert outcome.ok, outcome
+    assert outcome.detail.startswith(f"{address} answered in ")
+
+
+def test_one_answer_is_enough(ping_sockets: PingSockets) -> None:
+    """The other targets may be silent, or unreachable."""
+    addresses = ["127.0.0.1", "::1", "fe80::1%nothing", "255.255.255.255"]
+    assert once(probe("ping", ping_sockets, addresses=addresses)).ok
+
+
+def test_probes_that_share_a_socket_get_their_own_answers(ping_sockets: PingSockets) -> None:
+    """Twenty run at the same time. The last one stops the reader."""
+
+    async def story() -> None:
+        subjects = [probe("ping", ping_sockets, addresses=[f"127.0.0.{n}"]) for n in range(1, 21)]
+        for _ in range(3):
+            async with asyncio.TaskGroup() as group:
+                runs = [group.create_task(look(subject)) for subject in subjects]
+            for number, run in enumerate(runs, 1):
+                assert run.result().detail.startswith(f"127.0.0.{number} answered")
+        assert ping_sockets.icmp is not None
+        assert not asyncio.get_running_loop().remove_reader(ping_sockets.icmp)
+        for subject in subjects:
+            subject.close()
+        assert ping_sockets.icmp.fileno() >= 0, "it is the guardian's, and others use it"
+
+    asyncio.run(story())
+
+
+def test_an_unreachable_target_is_reported_at_once(ping_sockets: PingSockets) -> None:
+    """Without a route there is no need to wait for the timeout."""
+    broadcast = once(probe("ping", ping_sockets, addresses=["255.255.255.255"]))
+    assert broadcast == (False, "no permission for 255.255.255.255")
+    gone = once(probe("ping", ping_sockets, addresses=["fe80::1%nothing"]))
+    assert not gone.ok
+
+
+def test_silence_is_waited_for_until_the_cancel(ping_sockets: PingSockets) -> None:
+    """Then the reader stops. In this test no target answers."""
+
+    async def story() -> None:
+        assert ping_sockets.icmp is not None
+        ping_sockets.shared[ping_sockets.icmp.fileno()] = deaf = EchoSocket(
+            4, ping_sockets.icmp, raw=True
+        )
+        deaf.send = lambda *_: None  # type: ignore[method-assign]
+        subject = probe("ping", ping_sockets, addresses=["127.0.0.1", NOBODY])
+        doing = await cancelled(subject, 1.2)
+        assert doing == f"waiting for an answer of 127.0.0.1, {NOBODY}"
+        assert not deaf._waiting
+        assert not asyncio.get_running_loop().remove_reader(ping_sockets.icmp)
+
+    asyncio.run(story())
+
+
+def test_without_any_socket_the_missing_right_is_reported() -> None:
+    """Which groups may use datagram sockets is a setting of the kernel."""
+    try:
+        socket.socket(socket.AF_INET, socket.SOCK_DGRAM, socket.IPPROTO_ICMP).close()
+    except PermissionError:
+        outcome = once(probe("ping", NO_PING_SOCKETS, addresses=["127.0.0.1"]))
+        assert not outcome.ok
+        assert outcome.detail.startswith("no socket for ICMP version 4: the guardian handed none")
+    else:
+        assert once(probe("ping", NO_PING_SOCKETS, addresses=["127.0.0.1"])).ok

@@ -1,0 +1,36 @@
+"""systemd units by their cgroups, on this machine."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from lifecheck.processes import cgroups
+from tests.integration.process_lab import control_group, sleeper, title
+
+
+def test_there_is_a_hierarchy() -> None:
+    """If both versions are mounted, version 2 is used."""
+    for root in cgroups.roots():
+        assert Path(root, "cgroup.procs").exists()
+
+
+@pytest.mark.root
+def test_a_unit_is_found_while_its_cgroup_has_a_process() -> None:
+    """In any depth, with or without `.service`. A unit with an empty cgroup is not running."""
+    unit = title()
+    with control_group(f"{unit}.slice") as above:
+        below = above / f"{unit}.service"
+        below.mkdir()
+        assert cgroups.find(unit) is None
+        with sleeper(title()) as child:
+            (below / "cgroup.procs").write_text(str(child.pid))
+            assert cgroups.find(unit) == cgroups.find(f"{unit}.service") == str(below)
+            assert cgroups.members(str(below)) == {child.pid}
+            assert cgroups.members(str(above)) == {child.pid}
+
+
+def test_a_deleted_cgroup_has_no_processes() -> None:
+    """systemd deletes the cgroup of a unit that has ended."""
+    assert cgroups.members("/nowhere") == frozenset()
+    assert cgroups.find(f"{title()}-{os.getpid()}") is None

@@ -1,0 +1,149 @@
+"""pidfds are opened only for living processes, and never for a wrong one."""
+
+import os
+import resource
+import subprocess
+import threading
+from collections.abc import Iterator
+
+import pytest
+
+from lifecheck.processes import pidfds
+from lifecheck.processes.pidfds import (
+    UNHELD,
+    TrackedProcess,
+    TrackedProcesses,
+    hold,
+    how_ended,
+    raise_limit,
+)
+from tests.integration.process_lab import sleeper, title
+
+HERE = frozenset({0})
+
+
+@pytest.fixture
+def table() -> Iterator[TrackedProcesses]:
+    """A table with two targets."""
+    made = TrackedProcesses(2)
+    yield made
+    made.close()
+
+
+def test_a_process_that_changes_between_two_looks_is_not_held() -> None:
+    """When the pidfd is open, the pid may belong to another process."""
+    with sleeper(title()) as child:
+        assert hold(child.pid, lambda _: frozenset()) is None
+
+
+def test_a_zombie_is_not_held() -> None:
+    """Its pidfd can be opened, and is readable at once."""
+    with sleeper(title()) as child:
+        child.kill()
+        os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
+        assert hold(child.pid, lambda _: HERE) is None
+    assert hold(child.pid, lambda _: HERE) is None
+
+
+def test_a_process_that_dies_during_the_look_is_not_held() -> None:
+    """The pidfd shows it, whatever the command line was."""
+    with sleeper(title()) as child:
+
+        def find(pid: int) -> frozenset[int]:
+            child.kill()
+            child.wait()
+            return HERE
+
+        assert hold(child.pid, find) is None
+
+
+def test_a_thread_is_no_process() -> None:
+    """Its id comes from the same range, and it shows the same command line."""
+    begun, done = threading.Event(), threading.Event()
+    numbers: list[int] = []
+
+    def live() -> None:
+        numbers.append(threading.get_native_id())
+        begun.set()
+        done.wait()
+
+    thread = threading.Thread(target=live)
+    thread.start()
+    try:
+        begun.wait()
+        assert hold(numbers[0], lambda _: HERE) is None
+    finally:
+        done.set()
+        thread.join()
+
+
+def test_without_descriptors_a_process_is_only_remembered(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The limit of the machine is reached, or pidfds are not permitted."""
+
+    def refuse(pid: int) -> int:
+        raise OSError(24, "Too many open files")
+
+    monkeypatch.setattr(os, "pidfd_open", refuse)
+    held = hold(os.getpid(), lambda _: HERE)
+    assert held is not None
+    assert held.fd == UNHELD
+    assert not held.has_ended()
+    held.close()
+    assert hold(os.getpid(), lambda _: frozenset()) is None
+
+
+def test_counts_follow_every_change_of_a_process(table: TrackedProcesses) -> None:
+    """A process that is dying counts as dying for every target."""
+    with sleeper(title()) as child:
+        held = hold(child.pid, lambda _: HERE)
+        assert held is not None
+        table.add(held)
+        table.mark_exiting(held)
+        table.mark_exiting(held)
+        assert table.exiting == [1, 0]
+        table.move(held, frozenset({1}))
+        assert table.exiting == [0, 1]
+        assert [list(members) for members in table.members] == [[], [child.pid]]
+        assert table.ended() == []
+        child.kill()
+        child.wait()
+        assert table.ended() == [held]
+        table.drop(held)
+        assert table.exiting == [0, 0]
+        assert table.by_pid == {}
+
+
+def test_beyond_its_limit_the_table_gives_descriptors_back(table: TrackedProcesses) -> None:
+    """Other parts of lifecheck need some, too."""
+    table.fds_max = 0
+    fd = os.pidfd_open(os.getpid())
+    held = TrackedProcess(os.getpid(), fd, HERE)
+    table.add(held)
+    assert held.fd == UNHELD
+    assert list(table.unheld) == [os.getpid()]
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        os.fstat(fd)
+
+
+def test_the_soft_limit_is_raised_to_the_hard_one() -> None:
+    """The usual soft limit is 1024. The hard limit may be much higher."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(1024, hard), hard))
+    try:
+        assert raise_limit() == hard - pidfds.RESERVE
+        assert resource.getrlimit(resource.RLIMIT_NOFILE) == (hard, hard)
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+def test_how_a_process_has_ended_is_known_when_its_parent_has_waited() -> None:
+    """Older kernels do not say it."""
+    for command, how in (("kill -9 $$", "signal 9"), ("exit 3", "exit code 3")):
+        child = subprocess.Popen(["/bin/sh", "-c", f"read go; {command}"], stdin=subprocess.PIPE)
+        fd = os.pidfd_open(child.pid)
+        assert how_ended(fd) == ""
+        child.communicate(b"go\n")
+        assert how_ended(fd) in ("", how)
+        os.close(fd)

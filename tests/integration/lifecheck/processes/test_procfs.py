@@ -1,0 +1,104 @@
+"""/proc of this machine, for processes that are alive, have ended, or cannot be read."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from lifecheck.processes import procfs
+from tests.integration.process_lab import sleeper, title
+from tests.support import REPOSITORY
+
+NOBODY = 1 << 22
+"""No process has such a high pid."""
+
+
+def test_a_living_process_has_everything() -> None:
+    """This process."""
+    own = os.getpid()
+    assert own in procfs.pids()
+    assert procfs.exists(own)
+    assert procfs.command(own).endswith(b" ")
+    assert b"\0" not in procfs.command(own)
+    assert procfs.exe(own) == os.path.realpath(sys.executable)
+    found = procfs.stat(own)
+    assert found is not None
+    assert found.state == "R"
+    assert found.rss > 1 << 20
+    assert own in procfs.tasks(own)
+    assert procfs.stat(own, own) is not None
+    assert not procfs.is_exiting(own)
+
+
+def test_an_unknown_pid_gives_an_empty_answer() -> None:
+    """A process may end between two calls."""
+    assert not procfs.exists(NOBODY)
+    assert procfs.command(NOBODY) == b""
+    assert procfs.exe(NOBODY) == ""
+    assert procfs.stat(NOBODY) is None
+    assert procfs.tasks(NOBODY) == []
+    assert not procfs.is_exiting(NOBODY)
+    assert procfs.read("/proc/self/mem", 1) == b""
+    assert procfs.read_all("/nowhere") == b""
+
+
+def test_a_kernel_thread_has_no_command_line() -> None:
+    """So no rule matches it."""
+    threads = [pid for pid in procfs.pids() if procfs.command(pid) == b""]
+    assert all(not procfs.exe(pid) for pid in threads)
+
+
+def test_the_newest_pid_is_that_of_the_last_started_process() -> None:
+    """The search for new processes relies on this."""
+    with sleeper(title()) as child:
+        assert procfs.newest() >= child.pid or child.pid > procfs.number_max() - 1_000
+    assert procfs.newest() < procfs.number_max()
+
+
+def test_mounts_are_found_by_their_kind() -> None:
+    """Among those of other kinds."""
+    assert "/proc" in [where for where, _ in procfs.mounts("proc")]
+    assert list(procfs.mounts("no such file system")) == []
+
+
+def test_a_program_that_was_replaced_is_the_one_at_its_path(tmp_path: Path) -> None:
+    """After an upgrade the kernel shows "(deleted)" until the service restarts."""
+    program = tmp_path / "prog"
+    program.write_bytes(Path("/bin/sleep").read_bytes())
+    program.chmod(0o755)
+    with sleeper(title(), str(program)) as child:
+        program.unlink()
+        assert procfs.exe(child.pid) == str(program)
+
+
+@pytest.mark.root
+def test_a_container_is_known_by_its_namespaces() -> None:
+    """There the process connector sends no events, and must not be used."""
+    code = "from lifecheck.processes import procfs; print(procfs.is_first_namespace())"
+    words = ["unshare", "--pid", "--fork", "--mount-proc", sys.executable, "-c", code]
+    done = subprocess.run(words, cwd=REPOSITORY, check=True, capture_output=True, text=True)
+    assert done.stdout == "False\n"
+    assert procfs.is_first_namespace()
+
+
+@pytest.mark.root
+def test_others_are_not_hidden_here() -> None:
+    """The warning about hidepid is only for machines that have it."""
+    assert not procfs.hides_others()
+
+
+@pytest.mark.root
+@pytest.mark.parametrize(("hidepid", "hides"), [(0, False), (1, True), (2, True)])
+def test_every_kind_of_hidepid_is_noticed(hidepid: int, hides: bool) -> None:
+    """If a check is DOWN because it cannot see processes, it must say so."""
+    code = (
+        "import os; from lifecheck.processes import procfs; os.setgroups([]); os.setgid(65534); "
+        "os.setuid(65534); print(procfs.hides_others())"
+    )
+    # Pid 1 is the shell of root, not the process that reads /proc.
+    mount = f'mount -t proc -o hidepid={hidepid} proc /proc; "$@"; exit $?'
+    words = ["unshare", "--mount", "--pid", "--fork", "sh", "-c", mount, "sh", sys.executable]
+    done = subprocess.run([*words, "-c", code], cwd=REPOSITORY, check=True, capture_output=True)
+    assert done.stdout.decode() == f"{hides}\n"

@@ -1,0 +1,108 @@
+"""Deaths that take long (core dumps, much memory): reported at their beginning and at their end."""
+
+import asyncio
+import os
+import resource
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from lifecheck.processes import procfs
+from lifecheck.processes.accelerators import EXITING_POLL, NAMES, exiting
+from lifecheck.processes.matching import ProcessRule
+from tests.integration.process_lab import (
+    ACCELERATED,
+    Stopped,
+    prefix,
+    read_line,
+    script,
+    script_prefix,
+    sleeper,
+    state,
+    title,
+    until,
+    watching,
+)
+
+BIG = """
+held = bytearray(b"x") * (256 << 20)
+print("ready", flush=True)
+input()
+"""
+
+
+@pytest.fixture
+def cores(tmp_path: Path) -> Iterator[Path]:
+    """The folder for core dumps of children."""
+    before, here = resource.getrlimit(resource.RLIMIT_CORE), Path.cwd()
+    resource.setrlimit(resource.RLIMIT_CORE, (before[1], before[1]))
+    os.chdir(tmp_path)
+    try:
+        yield tmp_path
+    finally:
+        os.chdir(here)
+        resource.setrlimit(resource.RLIMIT_CORE, before)
+
+
+@pytest.mark.root
+@pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGSEGV], ids=["killed", "dumps core"])
+def test_a_long_death_is_reported_at_its_beginning(signum: int, cores: Path) -> None:
+    """A failover can begin at once. Services with a shared disk wait until `alive` is 0."""
+
+    async def story() -> None:
+        mark = title()
+        rule = ProcessRule(prefixes=(script_prefix(mark),))
+        with script(BIG, mark) as child:
+            assert read_line(child) == "ready"
+            async with watching(rule, names=NAMES) as watched:
+                assert watched.watch.accelerators() == ["process_connector", "exit_tracepoint"]
+                child.send_signal(signum)
+                await watched.until_alive(0)
+                seen = [seen for _, seen in watched.history]
+                assert [(s.alive, s.exiting) for s in seen] == [(1, 0), (1, 1), (0, 0)]
+                assert "dying" in seen[1].detail
+
+    asyncio.run(story())
+
+
+@pytest.mark.root
+@ACCELERATED
+def test_a_process_that_is_held_back_while_it_dies_is_dying_and_alive(
+    names: tuple[str, ...],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It still has its sockets, locks and memory."""
+    monkeypatch.setattr(exiting, "BIG", 0)
+
+    async def story() -> None:
+        name = title()
+        with sleeper(name) as child:
+            assert not procfs.is_exiting(child.pid)
+            async with watching(prefix(name), names=[EXITING_POLL] if names else ()) as watched:
+                await watched.until_alive(1)
+                watched.watch.look_again(0)  # measures how much memory it has
+                with Stopped(child.pid) as stopped:
+                    stopped.die(signal.SIGTERM)
+                    assert procfs.is_exiting(child.pid)
+                    if names:
+                        await watched.until(lambda: watched.seen().exiting == 1)
+                    assert watched.alive() == 1
+                await watched.until_alive(0)
+
+    asyncio.run(story())
+
+
+def test_a_process_that_exits_by_itself_is_not_doomed_before() -> None:
+    """The kernel's flag is read, not guessed. An unknown pid does nothing."""
+
+    async def story() -> None:
+        with sleeper(title()) as child:
+            assert not procfs.is_exiting(child.pid)
+            child.kill()
+            await until(lambda: state(child.pid) == "Z")
+            assert procfs.is_exiting(child.pid)
+        assert not procfs.is_exiting(child.pid)
+
+    asyncio.run(story())

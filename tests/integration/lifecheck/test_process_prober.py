@@ -1,0 +1,172 @@
+"""A process probe between the process watch and its check: at once, or after `absent_for`."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any
+
+from lifecheck.check import CheckState
+from lifecheck.detector import CheckVerdict
+from lifecheck.probes import ProbeOutcome
+from lifecheck.process_prober import ProcessProber
+from tests.integration.lifecheck_node import eventually
+from tests.unit.lifecheck.checks import RESTART, plan, process
+from watchdog.timing import clock
+
+
+@dataclass
+class FakeCounts:
+    """The counts of the process watch."""
+
+    alive: int = 1
+    exiting: int = 0
+    detail: str = "pid 7"
+
+
+class Stage:
+    """One process probe."""
+
+    def __init__(self, when: Any = "always", on_fail: Any = None, **fields: Any) -> None:
+        made = plan("db", process(**fields), when=when, on_fail=on_fail)
+        self.check = CheckState(made, clock.now_ms())
+        self.counts: FakeCounts | None = FakeCounts()
+        self.outcomes: list[bool] = []
+        self.watched = ProcessProber(self.check, 0, lambda: self.counts, self.took)
+
+    def took(self, outcome: ProbeOutcome) -> int:
+        """As in the runner."""
+        self.outcomes.append(outcome.ok)
+        self.check.record(clock.now_ms(), 0, ok=outcome.ok, detail=outcome.detail)
+        return 20
+
+    def see(self, alive: int, exiting: int = 0) -> None:
+        """The process watch reports a change."""
+        self.counts = FakeCounts(alive, exiting)
+        self.watched.look()
+
+
+def play(story: Callable[[], Awaitable[None]]) -> None:
+    """Run `story` in a loop."""
+
+    async def run() -> None:
+        await story()
+
+    asyncio.run(run())
+
+
+def test_a_death_is_judged_in_the_call_that_reports_it() -> None:
+    """No other task runs in between."""
+
+    async def story() -> None:
+        stage = Stage()
+        stage.see(1)
+        stage.see(0)
+        assert stage.check.verdict is CheckVerdict.DOWN
+        stage.see(1)
+        assert stage.check.verdict is CheckVerdict.UP
+
+    play(story)
+
+
+def test_one_that_has_begun_to_exit_is_gone() -> None:
+    """A large process is reported early."""
+
+    async def story() -> None:
+        stage = Stage()
+        stage.see(1, exiting=1)
+        assert stage.check.verdict is CheckVerdict.DOWN
+
+    play(story)
+
+
+def test_a_restart_waits_for_the_real_end() -> None:
+    """The old process still has its port. A new one would fail, and use up one of the restarts."""
+
+    async def story() -> None:
+        stage = Stage(on_fail=RESTART)
+        stage.see(1, exiting=1)
+        assert stage.check.verdict is CheckVerdict.UP
+        stage.see(0)
+        assert stage.check.verdict is CheckVerdict.DOWN
+
+    play(story)
+
+
+def test_nothing_is_judged_before_the_first_look() -> None:
+    """Until then it is unknown whether the process runs."""
+
+    async def story() -> None:
+        stage = Stage()
+        stage.counts = None
+        stage.watched.look()
+        assert stage.outcomes == []
+
+    play(story)
+
+
+def test_a_disarmed_check_judges_nothing_and_waits_for_nothing() -> None:
+    """Its service is expected to be stopped on this node."""
+
+    async def story() -> None:
+        stage = Stage(when="escalated")
+        stage.see(0)
+        assert stage.outcomes == []
+        assert stage.watched._timer is None
+
+    play(story)
+
+
+def test_an_absence_counts_when_it_has_lasted() -> None:
+    """absent_for: a supervisor may restart the process in time."""
+
+    async def story() -> None:
+        stage = Stage(options={"absent_for_ms": 50})
+        stage.see(1)
+        stage.see(0)
+        assert stage.check.verdict is CheckVerdict.UP
+        await eventually(lambda: stage.check.verdict is CheckVerdict.DOWN)
+
+    play(story)
+
+
+def test_a_supervisor_that_is_fast_enough_leaves_no_trace() -> None:
+    """The VIP does not move, and no failure is counted."""
+
+    async def story() -> None:
+        stage = Stage(options={"absent_for_ms": 50})
+        stage.see(1)
+        stage.see(0)
+        stage.see(1)
+        await asyncio.sleep(0.08)
+        assert stage.check.verdict is CheckVerdict.UP
+        assert stage.check.fail_count == 0
+
+    play(story)
+
+
+def test_a_verdict_that_needs_more_outcomes_gets_them() -> None:
+    """The process watch reports only changes, so the probe must repeat the outcome."""
+
+    async def story() -> None:
+        stage = Stage(fails=3, rises=2)
+        stage.see(0)
+        await eventually(lambda: stage.check.verdict is CheckVerdict.DOWN)
+        assert stage.outcomes == [False] * 3
+        stage.see(1)
+        await eventually(lambda: stage.check.verdict is CheckVerdict.UP)
+        assert stage.watched._timer is None
+
+    play(story)
+
+
+def test_a_held_probe_waits_for_nothing() -> None:
+    """The service is being restarted."""
+
+    async def story() -> None:
+        stage = Stage(options={"absent_for_ms": 20})
+        stage.see(0)
+        stage.watched.hold()
+        await asyncio.sleep(0.05)
+        assert stage.outcomes == []
+
+    play(story)

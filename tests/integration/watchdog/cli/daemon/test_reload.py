@@ -1,0 +1,49 @@
+"""`quorumdog reload`: how it finds the daemon, and what it says if that cannot reload."""
+
+import json
+import os
+from pathlib import Path
+
+from ipc.messages import Reply, bad, ok
+from tests.integration.scripted import ScriptedDaemon
+from tests.unit.watchdog.cli.runs import run
+
+SOCKET = ".s.PGPOOLWD_CMD.9000"
+
+
+def broken(folder: Path, name: str = "file") -> str:
+    """A file that is no TOML, but names the run directory."""
+    (folder / name).write_text(f'[cluster\nrun_dir = "{folder}"\n')
+    return str(folder / name)
+
+
+def test_a_daemon_of_an_earlier_version_needs_a_restart(tmp_path: Path) -> None:
+    """It gets nothing but the one request."""
+    with ScriptedDaemon(tmp_path / SOCKET, lambda _: bad("unknown verb; known: status")) as daemon:
+        found = run("reload", "--config", broken(tmp_path))
+    assert (found.exit_code, len(daemon.heard)) == (1, 1)
+    assert "earlier version" in found.stderr
+    assert "standbys first" in found.stderr
+
+
+def test_only_the_file_of_the_daemon_can_be_reloaded(tmp_path: Path) -> None:
+    """A link to it is that file; an edited copy is not."""
+    own = broken(tmp_path)
+    (tmp_path / "link").symlink_to(own)
+
+    def script(body: dict[str, object]) -> Reply:
+        return ok({"file": own} | ({} if body.get("file") else {"code": 2}))
+
+    with ScriptedDaemon(tmp_path / SOCKET, script):
+        copied = run("reload", "--config", broken(tmp_path, "copy"))
+        linked = run("reload", "--config", str(tmp_path / "link"), "--json")
+    assert copied.exit_code == 1
+    assert f"reads {own}, not " in copied.stderr
+    assert linked.exit_code == json.loads(linked.stdout)["code"] == 2
+
+
+def test_a_pid_of_another_program_is_refused(tmp_path: Path) -> None:
+    """No other daemon is reloaded in its place."""
+    found = run("reload", "--config", broken(tmp_path), "--pid", str(os.getpid()))
+    assert found.exit_code == 3
+    assert "is no running quorumdog" in found.stderr

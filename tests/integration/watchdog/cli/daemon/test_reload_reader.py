@@ -1,0 +1,97 @@
+"""The reader of a reload: what it refuses, and which options of `run` it uses."""
+
+import json
+import socket
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.unit.watchdog.cli.runs import configured
+from watchdog.cli.daemon.make_plan import plan_or_exit
+from watchdog.cli.daemon.reload_reader import reread
+from watchdog.plan.feed import MESSAGE_SIZE_MAX
+
+
+def started(folder: Path, more: str = "", *settings: str) -> dict[str, Any]:
+    """The plan of node b."""
+    return json.loads(json.dumps(plan_or_exit(configured(folder, more), "b", settings)[0]))
+
+
+def test_flags_and_variables_of_the_start_still_count(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise the first reload would take them back."""
+    monkeypatch.setenv("QUORUMDOG__CLUSTER__FAILBACK", "auto")
+    plan, report = reread(started(tmp_path, "", "cluster.log_format=json"))
+    assert (plan["node"], plan["log_json"], plan["node_process"]["failback"]) == ("b", True, True)
+    assert report["changes"] == report["restart"] == []
+
+
+@pytest.mark.parametrize(
+    ("more", "code", "words"),
+    [
+        ('[ipc]\ngroup = "no-such-group"', 2, "no group is called"),
+        ('[ipc]\nauthkey_file = "/dev/null"', 2, "is empty"),
+        ('de_escalation = "/bin/true"', 1, "standbys first"),
+        ("".join(f"unknown{n} = 1\n" for n in range(1500)), 2, " more"),
+    ],
+    ids=["group", "key", "hook", "many"],
+)
+def test_a_fault_gives_no_plan(tmp_path: Path, more: str, code: int, words: str) -> None:
+    """The report fits into one message, however many faults there are."""
+    running = started(tmp_path)
+    configured(tmp_path, more)
+    plan, report = reread(running)
+    assert (plan, report["code"]) == (None, code)
+    assert words in report["faults"][-1]
+    assert len(json.dumps(report)) < MESSAGE_SIZE_MAX // 4
+
+
+def test_a_file_without_this_node_or_no_file_is_refused(tmp_path: Path) -> None:
+    """The exit codes are those of `check`."""
+    running, file = started(tmp_path), tmp_path / "quorumdog.conf"
+    file.write_text(file.read_text().replace("b = {", "c = {"))
+    assert "the node b, which is not in [nodes]" in reread(running)[1]["faults"][0]
+    file.unlink()
+    assert reread(running)[1]["code"] == 3
+
+
+def test_a_port_of_another_program_is_refused(tmp_path: Path) -> None:
+    """The port that the daemon has already is no such port."""
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        without = started(tmp_path)
+        serving = started(tmp_path, f'[http]\nlisten = "127.0.0.1:{taken.getsockname()[1]}"')
+        assert "another program listens" in reread(without)[1]["faults"][0]
+        assert reread(serving)[1]["code"] == 0
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        'command = ["/no/such"]',
+        'command = ["/bin/sh", "/no/such"]',
+        'command = ["/bin/true"]\non_fail = "restart"\nrestart = ["/no/such"]',
+    ],
+    ids=["program", "script", "restart"],
+)
+def test_a_new_or_changed_check_without_its_program_is_refused(
+    tmp_path: Path, options: str
+) -> None:
+    """It could move the VIPs. An unchanged one must not prevent other changes."""
+    without = started(tmp_path)
+    working = started(tmp_path, '[check.web]\ncommand = ["/bin/true"]')
+    unchanged = started(tmp_path, f"[check.web]\n{options}")
+    for running in (without, working):
+        plan, report = reread(running)
+        assert (plan, report["code"]) == (None, 1)
+        assert "/no/such" in report["faults"][0]
+    assert any("/no/such" in line for line in reread(unchanged)[1]["warnings"])
+
+
+def test_a_doubt_about_a_program_that_starts_is_only_a_warning(tmp_path: Path) -> None:
+    """The script may work as it is."""
+    running, script = started(tmp_path), tmp_path / "script"
+    script.write_bytes(b"#!/bin/sh\n# a comment\r\ntrue\n")
+    configured(tmp_path, f'[check.web]\ncommand = ["/bin/sh", "{script}"]')
+    assert any(str(script) in line for line in reread(running)[1]["warnings"])

@@ -1,0 +1,185 @@
+"""`quorumdog switchover`: the request, and what --wait waits for."""
+
+from pathlib import Path
+
+from click.testing import CliRunner, Result
+
+from ipc.messages import Reply, bad, ok
+from tests.integration.scripted import Script, ScriptedDaemon
+from tests.unit.watchdog.status.test_services import with_app
+from watchdog.cli import main
+
+
+def run(socket: Path, *arguments: str) -> Result:
+    """Run the verb in this process."""
+    return CliRunner().invoke(main, ["switchover", "--socket", str(socket), *arguments])
+
+
+class Cluster:
+    """Reports alpha as coordinator for the first `late` requests after the switchover."""
+
+    def __init__(self, late: int = 0) -> None:
+        self.late = late
+        self.has_moved = False
+
+    def __call__(self, body: dict[str, object]) -> Reply:
+        """Answer one request."""
+        if body["verb"] == "switchover":
+            self.has_moved = not body["dry_run"]
+            return ok({"MESSAGE": "handing over to beta"})
+        if not self.has_moved:
+            return ok({"coordinator": "alpha"})
+        self.late -= 1
+        return ok({"coordinator": None if self.late >= 0 else "beta"})
+
+
+def test_request_carries_target_reason_and_dry_run(tmp_path: Path) -> None:
+    """The answer is printed."""
+    with ScriptedDaemon(tmp_path / "s", Cluster()) as daemon:
+        found = run(tmp_path / "s", "--to", "beta", "--reason", "kernel", "--dry-run")
+    assert (found.exit_code, found.stdout) == (0, "handing over to beta\n")
+    assert daemon.heard[-1] == {
+        "verb": "switchover",
+        "to": "beta",
+        "reason": "kernel",
+        "dry_run": True,
+    }
+
+
+def test_wait_returns_when_another_coordinator_is_known(tmp_path: Path) -> None:
+    """The moment without a coordinator is not the end."""
+    with ScriptedDaemon(tmp_path / "s", Cluster(late=3)):
+        found = run(tmp_path / "s", "--wait")
+    assert found.exit_code == 0
+    assert found.stdout == "handing over to beta\ncoordinator is beta\n"
+
+
+def test_another_taker_than_wanted_is_exit_1(tmp_path: Path) -> None:
+    """A script must not continue as if beta were the coordinator."""
+    with ScriptedDaemon(tmp_path / "s", Cluster()):
+        found = run(tmp_path / "s", "--to", "gamma", "--wait")
+        assert run(tmp_path / "s", "--to", "beta").exit_code == 0
+    assert found.exit_code == 1
+    assert "beta took the place, not gamma" in found.stderr
+
+
+def test_refusal_is_exit_1_with_the_reason(tmp_path: Path) -> None:
+    """It does not wait then."""
+
+    def script(body: dict[str, object]) -> Reply:
+        if body["verb"] == "status":
+            return ok({"coordinator": "alpha"})
+        return bad("beta is not eligible: standing down")
+
+    with ScriptedDaemon(tmp_path / "s", script):
+        found = run(tmp_path / "s", "--to", "beta", "--wait")
+    assert found.exit_code == 1
+    assert found.stderr == "quorumdog: switchover refused: beta is not eligible: standing down\n"
+
+
+def after(*looks: dict[str, object]) -> Script:
+    """Alpha leads. Each request after the switchover gets the next of these; the last one stays."""
+    left = [{"coordinator": "alpha"}, *looks]
+
+    def script(body: dict[str, object]) -> Reply:
+        if body["verb"] == "switchover":
+            return ok({"MESSAGE": "handing over to beta"})
+        return ok(left.pop(0) if len(left) > 1 else left[0])
+
+    return script
+
+
+RUNS = {"coordinator": "beta", "coordinator_ready": False, "hook_timeout_s": 60.0}
+
+
+def test_wait_returns_when_the_escalation_hook_has_succeeded(tmp_path: Path) -> None:
+    """In a cloud the address is routed to the old node until then."""
+    done = RUNS | {"coordinator_ready": True}
+    with ScriptedDaemon(tmp_path / "s", after(RUNS, RUNS, RUNS, done)) as daemon:
+        found = run(tmp_path / "s", "--wait")
+    assert found.exit_code == 0
+    assert len(daemon.heard) == 6
+
+
+def test_a_hook_that_fails_is_exit_1_with_the_reason(tmp_path: Path) -> None:
+    """The script must not continue as if the service had moved."""
+    move = {"from": "beta", "to": "alpha", "at": "", "reason": "hook_failed"}
+    with ScriptedDaemon(
+        tmp_path / "s", after(RUNS, RUNS, {"coordinator": "alpha", "last_move": move})
+    ):
+        found = run(tmp_path / "s", "--to", "beta", "--wait")
+    assert found.exit_code == 1
+    assert "beta gave the place up again: hook_failed" in found.stderr
+
+
+def test_wait_ends_with_the_reason_when_the_old_coordinator_leads_on(tmp_path: Path) -> None:
+    """Its database server could not end in order, or no standby could follow."""
+    why = "this node leads on, though it should hand over (operator): beta lacks WAL"
+    stays = {
+        "coordinator": "alpha",
+        "nodes": [{"name": "alpha", "alarms": ["HANDOVER_FAILED"]}],
+        "alarms": [{"name": "HANDOVER_FAILED", "text": why}],
+    }
+    with ScriptedDaemon(tmp_path / "s", after(stays)):
+        found = run(tmp_path / "s", "--wait")
+    assert found.exit_code == 1
+    assert "beta lacks WAL" in found.stderr
+
+
+def test_a_later_switchover_is_ordered_and_not_waited_for(tmp_path: Path) -> None:
+    """The nodes do it. An earlier daemon does not know the verb, and so does nothing now."""
+
+    def script(body: dict[str, object]) -> Reply:
+        is_status = body["verb"] == "status"
+        return ok({"coordinator": "alpha"} if is_status else {"MESSAGE": "switchover planned"})
+
+    with ScriptedDaemon(tmp_path / "s", script) as daemon:
+        found = run(tmp_path / "s", "--to", "beta", "--at", "02:30")
+        assert found.stdout.startswith("switchover planned at ")
+        assert "`quorumdog switchover --cancel` takes it back" in found.stdout
+        assert (daemon.heard[-1]["verb"], daemon.heard[-1]["to"]) == ("plan_switchover", "beta")
+        in_ms = daemon.heard[-1]["in_ms"]
+        assert isinstance(in_ms, int)
+        assert 0 < in_ms <= 25 * 3_600_000
+        dry = run(tmp_path / "s", "--to", "beta", "--at", "02:30", "--dry-run")
+        assert "as things are now" in dry.stdout
+        assert daemon.heard[-1]["verb"] == "switchover"
+        assert daemon.heard[-1]["dry_run"] is True
+        assert run(tmp_path / "s", "--cancel").exit_code == 0
+        assert daemon.heard[-1]["cancel"] is True
+
+
+def test_a_time_that_makes_no_sense_reaches_no_daemon(tmp_path: Path) -> None:
+    """In the past, or with another option."""
+    for words in (["--at", "2020-01-01 02:30"], ["--at", "2h", "--wait"], ["--cancel", "beta"]):
+        assert run(tmp_path / "nothing", *words).exit_code == 2
+
+
+def test_waiting_ends_when_a_service_has_failed_on_the_new_coordinator(tmp_path: Path) -> None:
+    """Its next start may be ten minutes away."""
+    failed = with_app(state="stopped", place={"barred_s": 600, "why": "no licence"})
+    bodies = iter([failed | {"coordinator": "beta"}])
+    with ScriptedDaemon(
+        tmp_path / "s", lambda _: ok(next(bodies, failed | {"coordinator_ready": False}))
+    ):
+        found = CliRunner().invoke(main, ["switchover", "--wait", "--socket", str(tmp_path / "s")])
+    assert found.exit_code == 1
+    assert "alpha leads, but service app has failed on alpha: no licence" in found.stderr
+
+
+def test_an_empty_name_moves_nothing(tmp_path: Path) -> None:
+    """It comes from a shell variable that is not set."""
+    with ScriptedDaemon(tmp_path / "s", Cluster()) as daemon:
+        for words in ([""], ["", "--at", "02:30"]):
+            found = run(tmp_path / "s", *words)
+            assert found.exit_code == 2
+            assert "the name of the node is empty" in found.stderr
+    assert daemon.heard == []
+
+
+def test_an_empty_option_means_the_best_node_and_says_so(tmp_path: Path) -> None:
+    """0.1.0 accepted it."""
+    with ScriptedDaemon(tmp_path / "s", Cluster()) as daemon:
+        found = run(tmp_path / "s", "--to", "")
+    assert (found.exit_code, daemon.heard[-1]["to"]) == (0, None)
+    assert "--to is empty" in found.stderr

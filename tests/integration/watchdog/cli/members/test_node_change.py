@@ -1,0 +1,96 @@
+"""The steps of `quorumdog node`, against a daemon that changes its members at once."""
+
+from pathlib import Path
+
+from click.testing import CliRunner, Result
+
+from ipc.messages import Reply, bad, ok
+from ipc.requests import parse_verb
+from tests.integration.scripted import ScriptedDaemon
+from tests.unit.watchdog.shell import samples
+from watchdog.cli import main
+from watchdog.shell.handlers.member_edit import EditError
+from watchdog.shell.handlers.member_request import prepare
+from watchdog.shell.views.status import ProcessState, view
+
+
+class FakeCluster:
+    """alpha leads. beta has an earlier version for the first `old_for` requests."""
+
+    def __init__(self, old_for: int = 0) -> None:
+        self.core = samples.core_status()
+        self.done: list[str] = []
+        self._old_for = old_for
+
+    def answer(self, body: dict) -> Reply:
+        """As the control socket."""
+        self._old_for -= 1
+        self.core["membership"]["earlier_version"] = ["beta"] if self._old_for >= 0 else []
+        if body["verb"] == "status":
+            return ok(view(samples.plan(), self.core, ProcessState({}, {}, "rt"), None))
+        if body["verb"] == "switchover":
+            self.core["coordinator"] = body["to"]
+            self.done.append("switchover")
+            return ok()
+        try:
+            order = prepare(parse_verb(body), samples.plan(), self.core)
+        except EditError as error:
+            return bad(str(error))
+        if not body["dry_run"]:
+            self.core["membership"]["seats"] = order.body["seats"]
+            self.done.append("change")
+        return ok(order.body)
+
+    def run(self, folder: Path, words: str) -> Result:
+        """Run `quorumdog node`."""
+        with ScriptedDaemon(folder / "s", self.answer):
+            return CliRunner().invoke(main, ["node", *words.split(), "--socket", str(folder / "s")])
+
+
+def test_a_coordinator_hands_over_before_it_is_removed(tmp_path: Path) -> None:
+    """It can be named by its address, as for a switchover."""
+    cluster = FakeCluster()
+    found = cluster.run(tmp_path, "remove 10.0.0.11 --tie-breaker beta")
+    assert (found.exit_code, cluster.done) == (0, ["switchover", "change"])
+    assert "alpha at 10.0.0.11 is refused from now on" in found.stdout
+    assert 'tie_breaker = "beta"' in found.stdout
+
+
+def test_nothing_moves_for_a_change_that_is_refused(tmp_path: Path) -> None:
+    """All checks come before the handover."""
+    cluster = FakeCluster()
+    found = cluster.run(tmp_path, "replace alpha=10.0.0.12")
+    assert (found.exit_code, cluster.done) == (1, [])
+    assert "the address of beta already" in found.stderr
+
+
+def test_a_dry_run_names_all_steps_and_takes_none(tmp_path: Path) -> None:
+    """It prints the lines too, so that the new machine can be prepared."""
+    cluster = FakeCluster(old_for=9)
+    found = cluster.run(tmp_path, "replace alpha=10.0.0.21 --dry-run")
+    assert (found.exit_code, cluster.done) == (0, [])
+    for words in ("upgrade of beta", "hand over to beta", 'alpha = { address = "10.0.0.21"'):
+        assert words in found.stdout
+
+
+def test_a_change_waits_for_the_upgrade_of_a_node(tmp_path: Path) -> None:
+    """And says for which one."""
+    cluster = FakeCluster(old_for=4)
+    found = cluster.run(tmp_path, "remove gamma")
+    assert (found.exit_code, cluster.done) == (0, ["change"])
+    assert "an earlier version runs on beta" in found.stdout
+
+
+def test_without_the_upgrade_nothing_is_changed(tmp_path: Path) -> None:
+    """No order stays behind that could take effect days later."""
+    cluster = FakeCluster(old_for=1000)
+    found = cluster.run(tmp_path, "remove alpha --timeout 1ms")
+    assert (found.exit_code, cluster.done) == (1, [])
+    assert "beta must be upgraded first" in found.stderr
+
+
+def test_a_machine_that_does_not_come_in_time_stays_added(tmp_path: Path) -> None:
+    """The exit code tells a script that it has no vote yet."""
+    found = FakeCluster().run(tmp_path, "add d=10.0.0.14 --wait --timeout 1ms")
+    assert found.exit_code == 1
+    assert "the change is made, but d has no vote" in found.stderr

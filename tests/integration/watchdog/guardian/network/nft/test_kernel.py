@@ -1,0 +1,114 @@
+"""The socket to nf_tables: transactions, questions, and unexpected answers."""
+
+import errno
+import socket
+from collections.abc import Iterator
+
+import pytest
+
+from tests.integration.namespaces import private_network
+from watchdog.guardian.network.nft import attributes as attribute
+from watchdog.guardian.network.nft import batch, listing
+from watchdog.guardian.network.nft.kernel import NftRefusedError, NftSocket
+from watchdog.system import netlink
+
+pytestmark = pytest.mark.root
+TABLE = batch.NftRequest(batch.NEWTABLE, batch.NLM_F_CREATE, batch.INET, attribute.text(1, "t"))
+CHAIN = batch.NftRequest(
+    batch.NEWCHAIN, batch.NLM_F_CREATE, batch.INET, attribute.text(1, "t") + attribute.text(3, "c")
+)
+GONE = batch.NftRequest(batch.DELTABLE, 0, batch.INET, attribute.text(1, "never"))
+
+
+@pytest.fixture
+def kernel() -> Iterator[NftSocket]:
+    """A socket in a network of its own."""
+    with private_network():
+        made = NftSocket()
+        yield made
+        made.close()
+
+
+def tables(kernel: NftSocket) -> list[str]:
+    """Names of all tables."""
+    question = batch.NftRequest(batch.GETTABLE, netlink.NLM_F_DUMP, batch.UNSPEC, b"")
+    answers = kernel.ask(question)
+    return [attribute.name(attribute.parse(answer.attributes)[0][1]) for answer in answers]
+
+
+def test_a_transaction_is_done_when_the_call_returns(kernel: NftSocket) -> None:
+    """A question is answered then, too."""
+    assert tables(kernel) == []
+    kernel.do([TABLE])
+    assert tables(kernel) == ["t"]
+    assert len(kernel.ask(listing.table_question("t", batch.INET))) == 1
+
+
+def test_one_fault_undoes_the_transaction_and_is_named(kernel: NftSocket) -> None:
+    """A transaction is done as a whole or not at all."""
+    with pytest.raises(NftRefusedError) as caught:
+        kernel.do([TABLE, GONE, TABLE])
+    assert caught.value.faults == [(2, errno.ENOENT)]
+    assert caught.value.errno == errno.ENOENT
+    assert tables(kernel) == []
+    kernel.do([TABLE])
+
+
+def test_a_missing_object_is_an_error_with_the_kernels_errno(kernel: NftSocket) -> None:
+    """An OSError with the kernel's errno."""
+    with pytest.raises(FileNotFoundError):
+        kernel.ask(listing.table_question("never", batch.INET))
+
+
+def test_every_transaction_that_changes_something_is_one_generation(kernel: NftSocket) -> None:
+    """So changes by other programs can be noticed."""
+    first = listing.generation(kernel.ask(listing.GENERATION))
+    kernel.do([TABLE, CHAIN])
+    kernel.do([GONE._replace(attributes=attribute.text(1, "t"))])
+    kernel.do([TABLE])
+    kernel.do([TABLE])  # exists already, so nothing changes
+    assert listing.generation(kernel.ask(listing.GENERATION)) == first + 3
+
+
+def test_an_unexpected_answer_closes_the_socket(kernel: NftSocket) -> None:
+    """The socket is closed, so that no other wrong answer is read.
+
+    The next call opens a new one.
+    """
+    kernel.do([TABLE])
+    link = kernel._open()
+    link.send(listing.GENERATION.pack(99))
+    with pytest.raises(OSError, match="instead of an outcome") as caught:
+        kernel.do([TABLE])
+    assert caught.value.errno == errno.EBADMSG
+    kernel._open().send(listing.GENERATION.pack(99))
+    with pytest.raises(OSError, match="an answer to 99"):
+        kernel.ask(listing.GENERATION)
+    assert tables(kernel) == ["t"]
+
+
+def test_an_acknowledgement_left_from_before_is_no_success(kernel: NftSocket) -> None:
+    """All answers are read. With two of them it is unclear which one counts."""
+    kernel.do([TABLE])
+    kernel._open().send(batch.batch([TABLE]))
+    with pytest.raises(OSError, match="2 acknowledgements, not one"):
+        kernel.do([TABLE])
+    kernel.do([TABLE])
+
+
+def test_bytes_that_are_no_batch_are_an_error(kernel: NftSocket) -> None:
+    """Whatever the kernel answers, it must not count as success."""
+    with pytest.raises(OSError, match="No data"):
+        kernel.transact(b"", 1)
+    with pytest.raises(OSError, match="not one"):
+        kernel.transact(batch.batch([TABLE, TABLE]), 1)
+
+
+def test_without_the_right_it_is_an_error() -> None:
+    """A normal user cannot use nf_tables."""
+    kernel = NftSocket()
+    kernel._open().close()
+    kernel._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+    with pytest.raises(OSError, match="nf_tables"):
+        kernel.ask(listing.GENERATION)
+    kernel.close()

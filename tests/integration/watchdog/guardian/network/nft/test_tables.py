@@ -1,0 +1,324 @@
+"""The gate's tables in a real kernel, in a network of their own."""
+
+import errno
+import subprocess
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from tests.integration.namespaces import private_network
+from watchdog.guardian.network.nft import attributes as attribute
+from watchdog.guardian.network.nft import batch, leasing, listing, tables
+from watchdog.guardian.network.nft.kernel import NftSocket
+from watchdog.plan.model import VipPlan
+
+pytestmark = pytest.mark.root
+VIPS = (VipPlan("a", "10.8.0.100", 24, 4, "lo"), VipPlan("b", "fd00::100", 64, 6, "lo"))
+WIRED = (VipPlan("a", "10.8.0.100", 24, 4, "v0"), VipPlan("b", "fd00::100", 64, 6, "v1"))
+NAME = "quorumdog_test"
+
+
+@pytest.fixture
+def kernel() -> Iterator[NftSocket]:
+    """A socket in a network of its own."""
+    with private_network():
+        made = NftSocket()
+        yield made
+        made.close()
+
+
+@pytest.fixture
+def made(kernel: NftSocket) -> tables.GateTables:
+    """New tables, closed."""
+    found = tables.GateTables(NAME, VIPS, kernel)
+    found.make()
+    return found
+
+
+@pytest.fixture
+def wired(kernel: NftSocket) -> tables.GateTables:
+    """Tables for two interfaces that can be deleted, with a lease."""
+    add_wire()
+    found = tables.GateTables(NAME, WIRED, kernel)
+    found.make()
+    found.open(1, 1, 5000)
+    assert found.arm(1, 1, 600_000) == tables.GateResult("")
+    return found
+
+
+def link(words: str) -> None:
+    """Run ip link."""
+    subprocess.run(["ip", "link", *words.split()], check=True)
+
+
+def add_wire() -> None:
+    """Create both interfaces. If one end is deleted, so is the other."""
+    link("add v0 type veth peer name v1")
+
+
+def nft(words: str) -> str:
+    """Run nft, and return its output."""
+    command = ["nft", *words.split()]
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+
+def has_lease() -> bool:
+    """True if every table has a lease, False if none has."""
+    found = nft("list ruleset").count("timeout 900ms")
+    assert found in {0, 3}
+    return found == 3
+
+
+def test_a_ticket_arms_once(made: tables.GateTables) -> None:
+    """It is deleted by that. Without it nothing changes."""
+    assert not has_lease()
+    assert made.open(1, 1, 5000) == tables.GateResult("")
+    assert made.arm(1, 1, 900) == tables.GateResult("")
+    assert has_lease()
+    again = made.arm(1, 1, 900)
+    assert again == tables.GateResult("the ticket of round 1 has expired or was spent")
+    assert has_lease()
+
+
+def test_only_the_ticket_of_that_round_and_tenure_arms(made: tables.GateTables) -> None:
+    """Other tickets may exist."""
+    made.open(2, 7, 5000)
+    for no, number in ((2, 8), (1, 7), (7, 2)):
+        assert made.arm(no, number, 900).why
+    assert not has_lease()
+    assert not made.arm(2, 7, 900).why
+
+
+def test_an_expired_ticket_arms_nothing(made: tables.GateTables) -> None:
+    """The kernel's clock decides."""
+    made.open(1, 1, 20)
+    time.sleep(0.1)
+    assert "expired" in made.arm(1, 1, 900).why
+    assert not has_lease()
+
+
+def test_a_ticket_of_the_same_number_is_a_new_one(made: tables.GateTables) -> None:
+    """A new node process counts from the start again. Tickets of the old one do not count."""
+    made.open(1, 1, 50)
+    assert made.open(1, 1, 5000) == tables.GateResult("")
+    time.sleep(0.15)
+    assert not made.arm(1, 1, 900).why
+    assert made.arm(1, 1, 900).why
+
+
+def test_a_renewal_puts_the_ticket_of_the_next_round(
+    made: tables.GateTables, kernel: NftSocket
+) -> None:
+    """Each in one transaction. The ticket arms once, within its own timeout."""
+    made.open(1, 1, 5000)
+    first = listing.generation(kernel.ask(listing.GENERATION))
+    for number in (1, 2, 3):
+        assert made.arm(1, number, 900, number + 1, 5000) == tables.GateResult("")
+        assert made.arm(1, number, 900).why
+    assert listing.generation(kernel.ask(listing.GENERATION)) == first + 3
+    assert made.arm(1, 4, 900, 5, 20) == tables.GateResult("")
+    time.sleep(0.1)
+    assert "expired" in made.arm(1, 5, 900).why
+
+
+def test_a_renewal_that_is_refused_puts_no_ticket(made: tables.GateTables) -> None:
+    """A transaction is done as a whole or not at all."""
+    assert made.arm(1, 1, 900, 2, 5000).why
+    assert made.arm(1, 2, 900).why
+    assert not has_lease()
+
+
+def test_closing_ends_everything_and_may_be_repeated(made: tables.GateTables) -> None:
+    """The lease, and all unused tickets."""
+    for number in (1, 2, 3):
+        made.open(1, number, 5000)
+    made.arm(1, 1, 900)
+    for _ in range(2):
+        assert made.close() == tables.GateResult("")
+        assert not has_lease()
+    assert made.arm(1, 2, 900).why
+
+
+def expires_ms(kernel: NftSocket) -> list[int]:
+    """The remaining time of the lease in each table."""
+    found = []
+    for family in (batch.INET, batch.ARP, batch.NETDEV):
+        (answer,) = kernel.ask(leasing.question(NAME, family))
+        listed = attribute.only(attribute.parse(answer.attributes), 3)
+        element = attribute.parse(attribute.parse(listed)[0][1])
+        found.append(attribute.number(attribute.only(element, 5)))
+    return found
+
+
+def test_every_renewal_begins_a_new_time(made: tables.GateTables, kernel: NftSocket) -> None:
+    """Also with the same timeout. No table keeps the old end."""
+    made.open(1, 1, 5000)
+    made.arm(1, 1, 600_000)
+    for number, timeout_ms in ((2, 600_000), (3, 500_000)):
+        time.sleep(0.5)
+        before = expires_ms(kernel)
+        made.open(1, number, 5000)
+        made.arm(1, number, timeout_ms)
+        after = expires_ms(kernel)
+        for old, new in zip(before, after, strict=True):
+            assert old - (600_000 - timeout_ms) < new <= timeout_ms
+
+
+def test_the_first_lease_of_a_time_is_read_back(made: tables.GateTables) -> None:
+    """Here it is deleted in between, so the kernel does not have what it has acknowledged."""
+    made.open(1, 1, 5000)
+    transact = made._transact
+
+    def transact_and_lose(how: leasing.BatchTemplate) -> None:
+        transact(how)
+        nft(f"flush set arp {NAME} lease")
+
+    made._transact = transact_and_lose  # type: ignore[method-assign]
+    assert "does not read back from arp" in made.arm(1, 1, 900).why
+
+
+def test_a_check_needs_one_question_if_no_other_program_changed_rules(
+    made: tables.GateTables,
+) -> None:
+    """Our own renewals do not count as changes. Those of others cause a full comparison."""
+    asked: list[batch.NftRequest] = []
+    ask = made._kernel.ask
+
+    def counted(request: batch.NftRequest) -> list[batch.NftReply]:
+        asked.append(request)
+        return ask(request)
+
+    made._kernel.ask = counted  # type: ignore[method-assign]
+    for number in range(1, 4):
+        made.open(1, number, 5000)
+        made.arm(1, number, 900)
+        made.arm(1, number, 900)
+    asked.clear()
+    assert made.check() == tables.GateResult("")
+    assert len(asked) == 1
+    nft("add table inet foreign")
+    assert made.check() == tables.GateResult("")
+    assert len(asked) > 10
+    asked.clear()
+    assert made.check() == tables.GateResult("")
+    assert len(asked) == 1
+    assert has_lease()
+
+
+def test_an_interface_that_came_back_between_two_looks_has_another_number(
+    wired: tables.GateTables,
+) -> None:
+    """Its chains may have been deleted with it, which does not change the generation."""
+    link("del v0")
+    add_wire()
+    assert wired.check().remade == "interface v0 has gone and come back; it was made anew, closed"
+    assert "timeout 600s" not in nft("list ruleset")
+    assert wired.check() == tables.GateResult("")
+
+
+def test_an_interface_that_is_absent_makes_the_tables_anew_once(wired: tables.GateTables) -> None:
+    """And once more when it is back.
+
+    A gate that was created again at every check would never open.
+    """
+    link("del v0")
+    assert "interface v0 has gone" in wired.check().remade
+    for number in range(2, 5):
+        assert wired.check() == tables.GateResult("")
+        wired.open(1, number, 5000)
+        assert wired.arm(1, number, 600_000) == tables.GateResult("")
+    add_wire()
+    assert "interface v0 has come" in wired.check().remade
+    assert wired.check() == tables.GateResult("")
+    assert nft(f"list table netdev {NAME}").count("devices = { v0, v1 }") == 2
+
+
+def test_an_interface_that_was_renamed_has_gone(wired: tables.GateTables) -> None:
+    """The configuration has its old name. The chains of other interfaces stay."""
+    link("set v0 name other0")
+    assert "interface v0 has gone" in wired.check().remade
+    assert wired.check() == tables.GateResult("")
+    assert nft(f"list table netdev {NAME}").count('device "v1"') == 2
+
+
+def test_a_change_after_closing_a_closed_gate_is_noticed(made: tables.GateTables) -> None:
+    """A transaction without a change does not raise the generation.
+
+    If it were counted, it would hide a change by another program.
+    """
+    assert made.close() == tables.GateResult("")
+    nft(f"delete chain netdev {NAME} egress")
+    assert "its netdev chain egress is gone" in made.check().remade
+    assert made.close() == tables.GateResult("")
+    nft("add table inet foreign")
+    assert made.check() == tables.GateResult("")
+
+
+def test_a_change_after_something_was_refused_is_seen(made: tables.GateTables) -> None:
+    """Refused transactions do not raise the generation either."""
+    for _ in range(2):
+        made.open(1, 1, 5000)
+    for number in (2, 3):
+        assert made.arm(1, number, 900).why
+    nft(f"delete chain netdev {NAME} egress")
+    assert "its netdev chain egress is gone" in made.check().remade
+
+
+def test_the_error_for_tables_that_cannot_be_created_names_the_reason(kernel: NftSocket) -> None:
+    """The error is repeated at every check until it works."""
+    found = tables.GateTables(NAME, VIPS, kernel)
+    found.make()
+    families, found._families = found._families, ()
+    nft("flush ruleset")
+    too_long = "x" * 300
+    found._table = too_long
+    outcome = found.check()
+    assert "cannot be made anew" in outcome.why
+    assert "inet table" in outcome.why
+    assert found.check().why
+    found._table, found._families = NAME, families
+    assert found.check().remade
+    assert found.check() == tables.GateResult("")
+
+
+def test_a_look_that_is_not_answered_loses_nothing_but_five_in_a_row_do(
+    made: tables.GateTables, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A program that changes rules all the time can delay a listing.
+
+    The VIP must not move because of it.
+    """
+
+    def busy() -> str:
+        raise OSError(errno.EAGAIN, "the rules change all the time")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(made, "_missing", busy)
+        seen = [made.check() for _ in range(tables.BLIND_MAX)]
+    assert [one.is_lost for one in seen] == [False] * (tables.BLIND_MAX - 1) + [True]
+    assert all("change all the time" in one.why for one in seen)
+    assert made.check() == tables.GateResult("")
+
+
+def test_removal_leaves_nothing_and_needs_nothing(
+    made: tables.GateTables, kernel: NftSocket
+) -> None:
+    """Some or all tables may be deleted already."""
+    nft(f"delete table arp {NAME}")
+    nft("add table ip foreign")
+    made.remove()
+    assert nft("list tables") == "table ip foreign\n"
+    made.remove()
+    kernel.close()
+
+
+def test_a_transaction_refused_for_another_reason_is_reported(made: tables.GateTables) -> None:
+    """With the kernel's error. The tables are not created again."""
+
+    def refuse(how: leasing.BatchTemplate) -> None:
+        raise OSError(errno.ENOBUFS, "No buffer space available")
+
+    made._transact = refuse  # type: ignore[method-assign]
+    for outcome in (made.open(1, 1, 900), made.arm(1, 1, 900), made.close()):
+        assert outcome == tables.GateResult("nf_tables: No buffer space available")

@@ -1,0 +1,47 @@
+"""Processes that a guardian and its hooks have left are found by the mark, and killed."""
+
+import os
+import signal
+import subprocess
+import sys
+
+from watchdog.guardian.programs import marks, orphans
+
+
+def test_every_started_process_inherits_the_mark() -> None:
+    """Through every exec and session. Other processes do not have it."""
+    code = (
+        "import subprocess; from watchdog.guardian.programs import marks; mark = marks.put_on();"
+        "child = subprocess.Popen(['/bin/sleep', '300'], start_new_session=True);"
+        "print(mark, child.pid, flush=True); input()"
+    )
+    with subprocess.Popen(
+        [sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as parent:
+        assert parent.stdout
+        mark, child = map(int, parent.stdout.readline().split())
+        try:
+            assert mark > marks.FLOOR
+            assert set(marks.marked(mark)) == {parent.pid, child}
+            parent.kill()
+            parent.wait()
+            assert set(marks.marked(mark)) == {child}
+            assert orphans.end_marked(0) == []
+            assert orphans.end_marked(mark) == [child]
+            child = 0
+        finally:
+            if child:
+                os.kill(child, signal.SIGKILL)
+    assert list(marks.marked(0)) == []
+
+
+def test_a_process_with_the_same_mark_kills_none_of_its_ancestors() -> None:
+    """Otherwise a daemon that was restarted by its own hook would kill itself."""
+    code = (
+        "from watchdog.guardian.programs import marks, orphans; mark = marks.put_on();"
+        "assert marks.own() == mark; assert orphans.end_marked(mark) == [];"
+        "assert marks.put_on() != mark; assert orphans.end_marked(mark, mark) == [];"
+        "print('alive')"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=True)
+    assert done.stdout == b"alive\n"

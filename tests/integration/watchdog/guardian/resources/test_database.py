@@ -1,0 +1,191 @@
+"""Ending a database server: all of it, and nothing else."""
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from tests.integration import fake_postgresql
+from tests.integration.sentinel_stage import is_alive, wait_for
+from watchdog.guardian.hooks.hook_group import find_mount
+from watchdog.guardian.programs import processes
+from watchdog.guardian.resources.database import ProcessKiller, ServerIdentity, identify, read
+
+CHILDREN = 3
+
+
+class Running:
+    """A server: its first process, and the pids of all of it."""
+
+    def __init__(self, folder: Path, group: Path | None) -> None:
+        command = [sys.executable, fake_postgresql.__file__, str(folder), str(CHILDREN)]
+        if group:
+            join = f'echo 0 > {group}/cgroup.procs; exec "$@"'
+            command = ["/bin/sh", "-c", join, "sh", *command]
+        self.first = subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True)
+        assert self.first.stdout
+        self.pids = [int(word) for word in self.first.stdout.readline().split()]
+        assert len(self.pids) == 1 + 2 * CHILDREN
+
+    @property
+    def alive(self) -> list[int]:
+        """The processes that run."""
+        return [pid for pid in self.pids if is_alive(pid)]
+
+    def close(self) -> None:
+        """End all of it."""
+        for pid in self.pids:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        self.first.wait()
+        assert self.first.stdout
+        self.first.stdout.close()
+
+
+@contextmanager
+def running(folder: Path, group: Path | None = None) -> Iterator[Running]:
+    """Start a server, and end it afterwards."""
+    server = Running(folder, group)
+    try:
+        yield server
+    finally:
+        server.close()
+
+
+@pytest.fixture(params=["tree", "cgroup"])
+def group(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path | None]:
+    """The cgroup of the server; None: it is in that of the test."""
+    if request.param == "tree":
+        yield None
+        return
+    mount = find_mount(Path("/proc/self/mountinfo").read_text())
+    place = Path(mount) / f"quorumdog-test-{os.getpid()}"
+    try:
+        place.mkdir()
+    except OSError:
+        pytest.skip("cannot create a cgroup")
+    yield place
+    wait_for("an empty cgroup", lambda: not (place / "cgroup.procs").read_text())
+    place.rmdir()
+
+
+def found(server: Running, group: Path | None) -> ServerIdentity:
+    """The server as the guardian sees it."""
+    known = identify(server.pids[0], 0, is_alone=group is not None)
+    assert known.group == str(group or "")
+    again = read(known.text)
+    assert again == known
+    return known
+
+
+def end(ender: ProcessKiller) -> list[str]:
+    """End it. Returns what was left at each look."""
+    said: list[str] = []
+
+    def is_over() -> bool:
+        said.append(ender.end())
+        return not said[-1]
+
+    wait_for("the end", is_over)
+    ender.close()
+    return said
+
+
+def test_every_process_and_program_of_a_server_is_killed(
+    tmp_path: Path, group: Path | None
+) -> None:
+    """A program may write elsewhere."""
+    with running(tmp_path, group) as server:
+        said = end(ProcessKiller(found(server, group)))
+        assert server.alive == []
+        assert said[0] == f"processes of the database server with pid {server.pids[0]}"
+
+
+def test_a_server_that_ends_by_itself_meanwhile_is_no_fault(
+    tmp_path: Path, group: Path | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It may be shutting down in order when the tenure ends."""
+    with running(tmp_path, group) as server:
+        ender = ProcessKiller(found(server, group))
+        os.kill(server.pids[0], signal.SIGKILL)
+        server.first.wait()
+        with monkeypatch.context() as patch:
+            patch.setattr(processes, "has_ended", lambda _: False)  # as it was a moment ago
+            ender.end()
+        end(ender)
+        assert server.alive == []
+
+
+def test_processes_without_their_postmaster_are_killed(tmp_path: Path, group: Path | None) -> None:
+    """They may still confirm commits."""
+    with running(tmp_path, group) as server:
+        ender = ProcessKiller(found(server, group))
+        server.first.kill()
+        server.first.wait()
+        assert len(server.alive) == 2 * CHILDREN
+        end(ender)
+        assert server.alive == []
+
+
+def test_after_an_end_in_order_the_next_server_is_spared(
+    tmp_path: Path, group: Path | None
+) -> None:
+    """It may be a standby now, in the same folder and cgroup."""
+    with running(tmp_path, group) as old:
+        known = found(old, group)
+        ender = ProcessKiller(known)
+        old.first.terminate()
+        old.first.wait()
+        with running(tmp_path, group) as new:
+            for one in (ender, ProcessKiller(known)):
+                assert end(one) == [""]
+            assert len(new.alive) == len(new.pids)
+
+
+def test_a_server_in_the_cgroup_of_others_is_killed_alone(tmp_path: Path) -> None:
+    """As after `pg_ctl start` in a terminal. Whoever started it lives on."""
+    with running(tmp_path) as server, running(tmp_path.parent) as other:
+        known = identify(server.pids[0], 0, is_alone=True)
+        assert known.group == ""
+        end(ProcessKiller(known))
+        assert server.alive == []
+        assert len(other.alive) == len(other.pids)
+
+
+def test_another_process_with_the_pid_is_spared(tmp_path: Path) -> None:
+    """Pids are used again, also by another server."""
+    with running(tmp_path) as server:
+        known = found(server, None)
+        assert end(ProcessKiller(known._replace(start=known.start - 1))) == [""]
+        assert len(server.alive) == len(server.pids)
+
+
+def test_a_server_of_another_user_or_without_a_process_is_refused(tmp_path: Path) -> None:
+    """The keeper may only name what its own user could kill."""
+    with running(tmp_path) as server, pytest.raises(PermissionError, match="belongs to uid"):
+        identify(server.pids[0], os.geteuid() + 1, is_alone=False)
+    with pytest.raises(ProcessLookupError):
+        identify(server.pids[0], 0, is_alone=False)
+
+
+@pytest.mark.parametrize("text", ["", "x", "boot\t1\t2\t3\t4\t5\t/a\t/b"])
+def test_a_text_of_another_start_of_the_machine_is_no_server(text: str) -> None:
+    """Its processes ended with that start."""
+    assert read(text) is None
+    assert ProcessKiller.of(text) is None
+
+
+def test_the_end_takes_milliseconds_with_many_other_processes(tmp_path: Path) -> None:
+    """The guardian does nothing else meanwhile."""
+    with running(tmp_path) as server:
+        ender = ProcessKiller(found(server, None))
+        began = time.process_time()
+        ender.end()
+        assert time.process_time() - began < 0.05
+        ender.close()

@@ -1,0 +1,60 @@
+"""Requests of the keeper at the guardian."""
+
+import pytest
+
+from watchdog.child.packets import (
+    PacketError,
+    RequestEnded,
+    RestartWanted,
+    ServerFound,
+    ServerWanted,
+    pack,
+)
+from watchdog.guardian.resources.keeper_handler import KeeperHandler
+
+FOUND = ServerFound(7, 70, is_primary=True, is_alone=True)
+
+
+class Work:
+    """Remembers what was ordered."""
+
+    def __init__(self) -> None:
+        self.wanted: list[ServerWanted] = []
+        self.is_forgotten = False
+
+    def run(self, wanted, answer) -> None:
+        """An order."""
+        self.wanted.append(wanted)
+        answer(RequestEnded(wanted.ticket, ok=True, detail=""))
+
+    def forget_asker(self) -> None:
+        """The keeper has ended."""
+        self.is_forgotten = True
+
+
+@pytest.mark.parametrize("why", ["", "it has ended"])
+def test_a_server_is_named_and_the_keeper_gets_an_answer(why: str) -> None:
+    """Without one it does not let the VIPs come here."""
+    named: list[ServerFound] = []
+    answers: list[RequestEnded] = []
+    desk = KeeperHandler(lambda found: named.append(found) or why, Work())
+    desk.take(pack(FOUND), answers.append)
+    assert named == [FOUND]
+    assert answers == [RequestEnded(7, not why, why)]
+
+
+def test_a_packet_of_lifecheck_is_an_error() -> None:
+    """Its sender has a bug, and is killed."""
+    with pytest.raises(PacketError):
+        KeeperHandler(lambda _: "", Work()).take(pack(RestartWanted(1, "c")), lambda _: None)
+
+
+def test_work_on_the_server_is_passed_on() -> None:
+    """Its answer may come hours later, and a new keeper must not get it."""
+    work, answers = Work(), []
+    desk = KeeperHandler(lambda _: "", work)
+    wanted = ServerWanted(8, "start", "beta")
+    desk.take(pack(wanted), answers.append)
+    assert (work.wanted, answers) == ([wanted], [RequestEnded(8, ok=True, detail="")])
+    desk.forget_asker()
+    assert work.is_forgotten

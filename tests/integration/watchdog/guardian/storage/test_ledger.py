@@ -1,0 +1,149 @@
+"""The guardian's ledger on a real disk: saved records are found, and damage is noticed."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.support import readable
+from watchdog.guardian.rules.actions import LedgerRecord, LedgerSaved
+from watchdog.guardian.storage.ledger import (
+    FILE,
+    SERVER,
+    LedgerError,
+    LedgerFile,
+    LedgerWriter,
+    read_server,
+)
+from watchdog.system import slot_format
+
+CLUSTER = b"c" * 32
+
+
+def load(folder: Path, node: str = "alpha") -> tuple[LedgerRecord, str]:
+    """Read the record on disk."""
+    return LedgerFile(str(folder), CLUSTER, node).load()
+
+
+def test_a_new_directory_is_a_clean_ledger(tmp_path: Path) -> None:
+    """This node was never on."""
+    assert load(tmp_path) == (LedgerRecord(0, False), "")
+
+
+def test_a_saved_record_is_found(tmp_path: Path) -> None:
+    """The last record counts, in whichever slot it is."""
+    file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
+    file.load()
+    for epoch in range(1, 6):
+        file.save(LedgerRecord(epoch, dirty=epoch % 2 == 0))
+        assert load(tmp_path) == (LedgerRecord(epoch, dirty=epoch % 2 == 0), "")
+
+
+def test_damage_leaves_a_lower_limit_and_a_hook_that_must_run(tmp_path: Path) -> None:
+    """The newest record may be lost. The next save repairs the file."""
+    file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
+    file.load()
+    file.save(LedgerRecord(7, dirty=False))
+    path = tmp_path / FILE
+    raw = bytearray(path.read_bytes())
+    raw[slot_format.offset(1) + 60] ^= 1
+    path.write_bytes(raw)
+    found, note = load(tmp_path)
+    assert found == LedgerRecord(7, dirty=True)
+    assert "damaged" in note
+    file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
+    file.load()
+    file.save(LedgerRecord(8, dirty=False))
+    assert load(tmp_path) == (LedgerRecord(8, False), "")
+
+
+def test_a_foreign_ledger_is_refused_with_its_owner(tmp_path: Path) -> None:
+    """Two nodes with one directory would use each other's epochs."""
+    file = LedgerFile(str(tmp_path), CLUSTER, "beta")
+    file.load()
+    file.save(LedgerRecord(1, dirty=False))
+    with pytest.raises(LedgerError, match="node beta"):
+        load(tmp_path)
+
+
+def test_a_ledger_of_another_version_is_refused_by_name(tmp_path: Path) -> None:
+    """Its record is longer.
+
+    Reading only a part could lose an epoch or a hook that still has to run.
+    """
+    LedgerFile(str(tmp_path), CLUSTER, "alpha").load()
+    slot = slot_format.encode(1, bytes(10), CLUSTER, "alpha")
+    (tmp_path / FILE).write_bytes(slot + bytes(slot_format.SLOT_SIZE))
+    with pytest.raises(LedgerError, match=r"10 bytes, not 9: another version"):
+        load(tmp_path)
+
+
+def test_everything_but_a_regular_file_is_refused(tmp_path: Path) -> None:
+    """For example a directory, or a link to any other file."""
+    (tmp_path / FILE).mkdir()
+    with pytest.raises(LedgerError, match="cannot use"):
+        load(tmp_path)
+    (tmp_path / FILE).rmdir()
+    (tmp_path / FILE).symlink_to("/etc/passwd")
+    with pytest.raises(LedgerError, match="cannot use"):
+        load(tmp_path)
+
+
+def test_after_a_failed_save_both_slots_are_written(tmp_path: Path) -> None:
+    """After a failed sync the kernel may have dropped the data."""
+    file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
+    file.load()
+    file.save(LedgerRecord(1, dirty=False))
+    import os
+
+    os.close(file._fd)
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        file.save(LedgerRecord(2, dirty=False))
+    file.save(LedgerRecord(3, dirty=True))
+    raw = (tmp_path / FILE).read_bytes()
+    assert raw.count((3).to_bytes(8, "big") + b"\x01") == 2
+
+
+# --- the thread that saves
+
+
+def answer(saver: LedgerWriter) -> LedgerSaved:
+    """Wait for the answer and take it."""
+    got: list[LedgerSaved] = []
+    assert readable(5, saver.fd)
+    saver.take_answer(got.append)
+    return got[0]
+
+
+def test_a_save_is_answered_and_durable(tmp_path: Path) -> None:
+    """The loop does not wait for the disk."""
+    file = LedgerFile(str(tmp_path), b"c" * 32, "alpha")
+    file.load()
+    saver = LedgerWriter(file, "normal")
+    saver.save(LedgerRecord(2**60, dirty=True))
+    assert answer(saver) == LedgerSaved(True, "")
+    found, _ = LedgerFile(str(tmp_path), b"c" * 32, "alpha").load()
+    assert found == LedgerRecord(2**60, dirty=True)
+
+
+def test_a_failed_save_has_a_reason_and_the_next_may_succeed(tmp_path: Path) -> None:
+    """A fault of the disk must not end the thread."""
+    file = LedgerFile(str(tmp_path / "there"), b"c" * 32, "alpha")
+    saver = LedgerWriter(file, "normal")
+    saver.save(LedgerRecord(1, dirty=False))
+    failed = answer(saver)
+    assert not failed.ok
+    assert FILE in failed.why
+    (tmp_path / "there").mkdir()
+    saver.save(LedgerRecord(1, dirty=False))
+    assert answer(saver).ok
+
+
+def test_the_server_that_must_be_ended_is_stored_beside_the_record(tmp_path: Path) -> None:
+    """The format of the record stays, and the clean-up can read this file without the other one."""
+    file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
+    assert file.load() == (LedgerRecord(0, False), "")
+    file.save(LedgerRecord(3, False, "boot\t70"))
+    assert load(tmp_path) == (LedgerRecord(3, False, "boot\t70"), "")
+    assert read_server(str(tmp_path / SERVER)) == "boot\t70"
+    file.save(LedgerRecord(3, False))
+    assert load(tmp_path) == (LedgerRecord(3, False), "")

@@ -1,0 +1,73 @@
+"""Agents that are scripts of the test."""
+
+import asyncio
+
+import pytest
+
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents.agent import Agent
+from watchdog.resources.agents.calls import AgentContext
+
+
+def script(folder, text) -> str:
+    """Write a shell script, and return its path."""
+    file = folder / "agent"
+    file.write_text(f"#!/bin/sh\ncd {folder}\n{text}\n")
+    file.chmod(0o755)
+    return str(file)
+
+
+def agent_of(folder, text, kind="ocf", **options) -> Agent:
+    """Return an agent on the node alpha."""
+    service = ServicePlan("app", "app", kind, script(folder, text), **options)
+    return Agent(
+        service, AgentContext("alpha", {"alpha": "10.0.0.1", "beta": "10.0.0.2"}, str(folder))
+    )
+
+
+@pytest.mark.parametrize(("kind", "variable"), [("ocf", "OCF_RESKEY_v"), ("program", "v")])
+def test_parameters_arrive_as_they_are(kind, variable, tmp_path) -> None:
+    """No shell reads them."""
+    value = " a  'b' \"c\"\n$(d) `e` \\ ä\n"
+    agent = agent_of(tmp_path, f'printf %s "${variable}" >got', kind, params={"v": value})
+    assert asyncio.run(agent.start()).ok
+    assert (tmp_path / "got").read_text() == value
+
+
+def test_an_agent_that_was_removed_is_a_result(tmp_path) -> None:
+    """Its service may still run."""
+    agent = agent_of(tmp_path, "")
+    (tmp_path / "agent").unlink()
+    result = asyncio.run(agent.monitor())
+    assert (result.state, "No such file" in result.text) == ("failed", True)
+
+
+def test_what_is_not_installed_is_stopped_for_a_probe_only(tmp_path) -> None:
+    """Its program may be on the shared disk."""
+    agent = agent_of(tmp_path, "exit 5")
+    assert asyncio.run(agent.monitor()).state == "stopped"
+    assert asyncio.run(agent.monitor(agent.service.monitors[0])).state == "failed"
+
+
+def test_an_agent_that_refuses_to_stop_while_promoted_is_demoted(tmp_path) -> None:
+    """Stateful is such an agent."""
+    text = '[ "$1" = demote ] && touch demoted; [ -e demoted ] || exit 8'
+    assert asyncio.run(agent_of(tmp_path, text, where="promoted").stop()).ok
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("crm_master -Q -l reboot -v 5; $HA_SBIN_DIR/crm_attribute -p -G -q", "0: 5"),
+        ("crm_master -v 5; crm_master -D; crm_master -G", "105"),
+        ("attrd_updater -n a -U 'b c' -d 5; crm_attribute --name=a --quiet", "0: b c"),
+        ("crm_attribute -N beta -n a -q --default=none", "0: none"),
+        ("crm_attribute --name a_REPL_INFO -s redis_replication --query -q", "0: 10.0.0.2"),
+        ("crm_node -n", "0: alpha"),
+        ("crm_resource --ban", "needs Pacemaker for this command: crm_resource --ban"),
+    ],
+)
+def test_the_tools_of_pacemaker_have_stand_ins(line, said, tmp_path) -> None:
+    """Agents that can be promoted call them."""
+    agent = agent_of(tmp_path, line, where="promoted", notify_timeout_ms=60_000)
+    assert asyncio.run(agent.follow("beta")).text.endswith(said)

@@ -1,0 +1,30 @@
+"""Where pid files are, and when they are believed."""
+
+import os
+
+import pytest
+
+from watchdog.resources.agents import pid_files
+
+
+def test_a_file_that_is_older_than_its_process_is_stale(tmp_path) -> None:
+    """The number belongs to another process by now."""
+    (file := tmp_path / "pid").write_text(f"{os.getpid()}\n")
+    assert pid_files.pid_in(str(file)) == os.getpid()
+    os.utime(file, (0, 0))
+    assert pid_files.pid_in(str(file)) == 0
+
+
+@pytest.mark.parametrize("text", ["", "x", "1", "-1", "0", "99999999999"])
+def test_nonsense_names_no_process(text, tmp_path) -> None:
+    """A signal to some of these would reach many."""
+    (tmp_path / "pid").write_text(text)
+    assert pid_files.pid_in(f"{tmp_path}/pid") == 0
+
+
+def test_the_usual_agents_need_no_option(tmp_path) -> None:
+    """Their files or parameters say where the pid is."""
+    (file := tmp_path / "app").write_text("N=a\nPIDFILE=/run/${N}/$N.pid\n# pid /x;\npid /n.pid;")
+    assert pid_files.of_init_script(str(file)) == "/run/a/a.pid"
+    assert pid_files.of_ocf("ocf:heartbeat:nginx", {"configfile": str(file)}) == "/n.pid"
+    assert pid_files.of_ocf("ocf:heartbeat:redis", {"rundir": "/r", "pidfile_name": "p"}) == "/r/p"

@@ -1,0 +1,56 @@
+"""Real programs as calls."""
+
+import asyncio
+import os
+import select
+
+from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall
+from watchdog.resources.agents.running import HEAD_MAX, TAIL_MAX, run
+
+
+def shell(line, timeout_ms=60_000, cgroup=""):
+    """Run a line of sh."""
+    call = AgentCall(("sh", "-c", line), ENVIRONMENT, timeout_ms, leaves_daemons=True)
+    return asyncio.run(run(call, cgroup))
+
+
+def test_of_100_mb_only_the_beginning_and_the_end_are_kept() -> None:
+    """The reason of a failure is at the end."""
+    ended = shell("head -c 100000000 /dev/zero; echo the end; exit 4")
+    assert (ended.code, len(ended.output)) == (4, HEAD_MAX + TAIL_MAX)
+    assert ended.output.endswith("the end\n")
+
+
+def test_endless_output_does_not_delay_the_timeout() -> None:
+    """The reader must give the timer its turn."""
+    assert shell("yes", 100).fault == "timed out after 100ms"
+
+
+def test_a_cancelled_call_is_killed_with_its_children(tmp_path) -> None:
+    """A start must not go on after the lease has ended."""
+    os.mkfifo(fifo := tmp_path / "fifo")
+
+    async def story():
+        call = AgentCall(("sh", "-c", f"sleep 600 & echo $! >{fifo}; wait"), ENVIRONMENT, 60_000)
+        async with asyncio.TaskGroup() as group:
+            task = group.create_task(run(call))
+            pidfd = os.pidfd_open(int(await asyncio.to_thread(fifo.read_text)))
+            task.cancel()
+        return pidfd
+
+    pidfd = asyncio.run(story())
+    assert select.select([pidfd], [], [], 60)[0]
+    os.close(pidfd)
+
+
+def test_a_daemon_can_write_after_its_caller_has_ended(tmp_path) -> None:
+    """Scripts often start a server with `&`, and without a redirection."""
+    os.mkfifo(fifo := tmp_path / "fifo")
+    assert shell(f"(exec 3>{fifo}; head -c 1000000 /dev/zero; echo $? >&3) &").code == 0
+    assert fifo.read_text() == "0\n"
+
+
+def test_nothing_runs_outside_of_its_cgroup(tmp_path) -> None:
+    """It could not be killed there."""
+    assert "in the cgroup" in shell(f"touch {tmp_path}/ran", cgroup=f"{tmp_path}/none").fault
+    assert not (tmp_path / "ran").exists()

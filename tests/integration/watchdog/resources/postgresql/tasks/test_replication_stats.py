@@ -1,0 +1,124 @@
+"""What the keeper tells `status` about the server."""
+
+import json
+from pathlib import Path
+from typing import cast
+
+from tests.integration.keeping import FakeServer, play
+from tests.unit.watchdog.resources.postgresql.rules.samples import sample
+from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
+from watchdog.log.writer import LogWriter
+from watchdog.plan.model import PostgresqlPlan
+from watchdog.resources.postgresql.rules.stats import LeaseTimes
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
+from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
+
+FACTS = row_of(json.dumps(sample()), "2026-01-01") + READY
+SETTINGS = {
+    "pg_settings WHERE lower": [row_of("{}", "on") + READY],
+    "seqno) FILTER": [row_of("{}") + READY],
+    "pg_hba_file_rules": [row_of(None, None, "/lib") + READY],
+}
+NO_FACTS: dict[str, list[str]] = {"advice": [], "problems": []}
+
+
+class FakeLog:
+    """Discards warnings."""
+
+    def warning(self, event: str, **fields: object) -> None:
+        """Do nothing."""
+
+
+def survey(data: Path, *, ends_it: bool, state: ClusterState | None = None) -> ReplicationStats:
+    """As in a cluster with two servers."""
+    plan, members = PostgresqlPlan(str(data), None, ends_it), {"a": "10.0.0.1", "b": "10.0.0.2"}
+    limits = LeaseTimes(900, 100, 1200)
+    return ReplicationStats(
+        plan,
+        "postgres",
+        "a",
+        members,
+        limits,
+        state or ClusterState(),
+        cast("LogWriter", FakeLog()),
+    )
+
+
+def test_the_facts_come_with_advice_if_the_server_ends_with_the_lease(tmp_path: Path) -> None:
+    """With `failover = "off"` the servers are none of our business."""
+
+    async def story(server: FakeServer) -> None:
+        server.answer, server.answers = FACTS, SETTINGS
+        for ends_it, count in ((True, 1), (False, 0)):
+            one = survey(tmp_path, ends_it=ends_it)
+            found = await one.look(0)
+            assert found["role"] == "primary"
+            assert len(found["advice"]) == count
+            one.close()
+
+    play(tmp_path, story)
+
+
+def test_a_server_that_does_not_answer_gives_no_facts(tmp_path: Path) -> None:
+    """`status` shows the reason of the node instead."""
+
+    async def story(server: FakeServer) -> None:
+        one = survey(tmp_path, ends_it=True)
+        assert await one.look(0) == NO_FACTS, "it hangs up at each question"
+        server.write_pid_file(2**22 + 1)
+        assert await one.look(0) == NO_FACTS, "it has ended"
+
+    play(tmp_path, story)
+
+
+def test_a_server_that_is_being_stopped_does_not_wait_for_us(tmp_path: Path) -> None:
+    """A smart shutdown ends when all clients have left."""
+
+    async def story(server: FakeServer) -> None:
+        server.answer, server.answers = FACTS, SETTINGS
+        one = survey(tmp_path, ends_it=True)
+        assert "role" in await one.look(0)
+        server.write_pid_file(state="stopping")
+        assert await one.look(0) == NO_FACTS
+        assert one._sampler._session is None
+
+    play(tmp_path, story)
+
+
+def test_a_new_login_is_tried_every_ten_seconds_and_after_a_reload(tmp_path: Path) -> None:
+    """Each one costs the server a process."""
+
+    async def story(server: FakeServer) -> None:
+        server.answer, server.answers = FACTS, SETTINGS
+        one = survey(tmp_path, ends_it=True)
+        for second in range(15):
+            await one.look(second * 1000)
+        assert len(server.logins) == 2
+        server.answer = FACTS.replace(b"2026", b"2027")
+        await one.look(15_000)
+        assert len(server.logins) == 3
+        one.close()
+
+    play(tmp_path, story)
+
+
+def test_problems_are_published_only_with_automatic_failover(tmp_path: Path) -> None:
+    """Those of other tasks too. Without it, an unsupported version is still a warning."""
+
+    async def story(server: FakeServer) -> None:
+        server.write_pid_file(2**22 + 1)
+        (tmp_path / "PG_VERSION").write_text("19\n", encoding="ascii")
+        state = ClusterState()
+        state.set_problems("slots", [ReadinessProblem("slot_missing", "cause", "remedy")])
+        state.set_advice("slots", ["a notice"])
+        auto, off = survey(tmp_path, ends_it=True, state=state), survey(tmp_path, ends_it=False)
+        await auto.look(0)
+        await off.look(0)
+        found, manual = await auto.look(60_000), await off.look(60_000)
+        codes = [row["code"] for row in found["problems"]]
+        assert codes == ["server_down", "slot_missing", "unsupported_version"]
+        assert found == {"problems": state.published["problems"], "advice": ["a notice"]}
+        assert manual["problems"] == []
+        assert "PostgreSQL 19 is not supported" in manual["advice"][0]
+
+    play(tmp_path, story)

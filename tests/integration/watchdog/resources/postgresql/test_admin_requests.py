@@ -1,0 +1,50 @@
+"""Work on the server that the guardian orders for the keeper."""
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+
+from watchdog.child.packets import ServerWanted
+from watchdog.resources.postgresql.admin_requests import REPORT, AdminRequests
+
+
+class FakeGuard:
+    """Refuses everything for the same reason."""
+
+    def __init__(self, why: str) -> None:
+        self.why = why
+        self.asked: list[ServerWanted] = []
+
+    async def ask(self, request: ServerWanted) -> str:
+        """Answer."""
+        self.asked.append(request)
+        return self.why
+
+
+@pytest.mark.parametrize("report", ["no space for a copy", ""])
+def test_a_failure_has_the_reason_that_the_program_left(report: str, tmp_path: Path) -> None:
+    """Operators see it in `status`."""
+    errands = AdminRequests(FakeGuard("exit code 1"), str(tmp_path))
+    if report:
+        (tmp_path / REPORT).write_text(report, encoding="utf-8")
+    with pytest.raises(OSError, match=report or "exit code 1"):
+        asyncio.run(errands.run("rejoin", "beta"))
+
+
+def test_work_that_is_done_says_nothing(tmp_path: Path) -> None:
+    """The node is a name from the file."""
+    guard = FakeGuard("")
+    errands = AdminRequests(guard, str(tmp_path))
+    asyncio.run(errands.run("start", "beta"))
+    assert guard.asked == [ServerWanted(0, "start", "beta")]
+    assert errands.progress == ""
+
+
+@pytest.mark.parametrize("make", [os.symlink, os.link, lambda _, report: os.mkfifo(report)])
+def test_only_a_regular_report_is_read(make, tmp_path):
+    """The node's user owns the directory, and must neither read our files nor block us."""
+    (tmp_path / "password").write_text("secret")
+    make(tmp_path / "password", tmp_path / "server.report")
+    assert AdminRequests(None, str(tmp_path)).progress == ""

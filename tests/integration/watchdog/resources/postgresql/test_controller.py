@@ -1,0 +1,107 @@
+"""What the keeper does to a server, as the server sees it."""
+
+import os
+import signal
+
+import pytest
+
+from tests.integration.keeping import play, standby_row
+from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
+from watchdog.resources.postgresql import controller
+from watchdog.resources.postgresql.controller import ServerController
+from watchdog.resources.postgresql.rules.actions import (
+    Detach,
+    DetachResult,
+    Follow,
+    Promote,
+    RestartPrimary,
+)
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
+
+
+class Recorder:
+    """Stands for the replication settings and the guardian. Records each call's last argument."""
+
+    def __init__(self):
+        self.calls = {}
+
+    def __getattr__(self, name):
+        async def record(*arguments, **_):
+            self.calls[name] = arguments[-1]
+
+        return record
+
+
+def hand_of(data, recorder=None):
+    """The hand of node b."""
+    return ServerController(str(data), "postgres", *[recorder or Recorder()] * 3)
+
+
+def wanted():
+    """The tenure continues."""
+    return True
+
+
+def test_a_stopped_standby_reports_its_last_position(tmp_path, monkeypatch):
+    """Only after its receiver has exited: until then the position may change."""
+    signals, recorder = [], Recorder()
+    monkeypatch.setattr(os, "kill", lambda *sent: signals.append(sent))
+
+    async def story(server):
+        server.answers = {
+            "json_build_object": [standby_row(received="0/40", names="ANY 1 (a, b)")],
+            "pg_stat_wal_receiver": [row_of("4711") + READY, READY],
+        }
+        result = await hand_of(tmp_path, recorder).carry_out(Detach(9), wanted)
+        assert result == DetachResult(7, 11, 0x40, SynchronousStandbys(1, ("a", "b")))
+        assert ["json_build_object" in text for text in server.asked[:3]] == [False, False, True]
+        assert (4711, signal.SIGTERM) in signals
+        assert "disconnect" in recorder.calls
+
+    play(tmp_path, story)
+
+
+def test_a_standby_follows_the_node_with_the_primary(tmp_path):
+    """And a resumed server is started as a standby."""
+
+    async def story(_):
+        recorder = Recorder()
+        await hand_of(tmp_path, recorder).carry_out(Follow("c", 9), wanted)
+        await hand_of(tmp_path, recorder).carry_out(RestartPrimary(9), wanted)
+        assert recorder.calls == {"follow": "c", "run": "start"}
+
+    play(tmp_path, story)
+
+
+def test_a_promotion_that_takes_too_long_or_outlasts_the_tenure_has_failed(tmp_path, monkeypatch):
+    """The rules stop the server then."""
+
+    async def story(server):
+        yes, no = row_of("t") + READY, row_of("f") + READY
+        server.answer, server.answers = yes, {"pg_is_in_recovery": [yes, no, yes]}
+        assert await hand_of(tmp_path).carry_out(Promote(9), wanted) is None
+        with pytest.raises(InterruptedError):
+            await hand_of(tmp_path).carry_out(Promote(9), lambda: len(server.asked) < 10)
+        monkeypatch.setattr(controller, "PROMOTE_S", 0.1)
+        with pytest.raises(TimeoutError, match="not done within"):
+            await hand_of(tmp_path).carry_out(Promote(9), wanted)
+
+    play(tmp_path, story)
+
+
+def test_a_server_that_does_not_run_obeys_nothing(tmp_path):
+    """The order is repeated later."""
+
+    async def story(server):
+        server.write_pid_file(pid=1)
+        with pytest.raises(ConnectionRefusedError):
+            await hand_of(tmp_path).carry_out(Detach(9), wanted)
+        assert await hand_of(tmp_path).look() == ServerState(ServerRole.ABSENT, "it does not run")
+
+    play(tmp_path, story)
+
+
+def test_a_promotion_ends_before_the_election_gives_up():
+    """So its failure is reported with a reason."""
+    assert controller.PROMOTE_S < 30

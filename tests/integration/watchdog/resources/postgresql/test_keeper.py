@@ -1,0 +1,316 @@
+"""The keeper as a whole, between a node process and a server that a test plays."""
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from watchdog.log.writer import LogWriter
+from watchdog.resources.postgresql.keeper import VALID_MS, Keeper, body_of, council_of
+from watchdog.resources.postgresql.rules.actions import Order, Rejoin, StartStandby
+from watchdog.resources.postgresql.rules.cluster_view import ClusterView, PeerView
+from watchdog.resources.postgresql.rules.payload import NO_LINE, KeeperPayload, WalPosition, write
+from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.takeover import Takeover
+from watchdog.resources.postgresql.rules.validator import EligibilityReport, PrimaryValidator
+from watchdog.resources.postgresql.state_file import KeeperStateFile
+
+PRIMARY = ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
+A_CLAIMS = PrimaryRecord(9, 7, 1, "a")
+NOTE = write(KeeperPayload(A_CLAIMS, is_manual=True))
+COUNCIL: dict[str, Any] = {
+    "event": "council",
+    "epoch": 9,
+    "coordinator": "a",
+    "need": 2,
+    "weight": 1,
+    "others": [{"node": "b", "weight": 1, "note": ""}],
+}
+
+
+class FakeLink:
+    """Stores the reports."""
+
+    def __init__(self) -> None:
+        self.sent: list[dict[str, Any]] = []
+        self.is_open = True
+        self.has_sent = asyncio.Event()
+
+    def send(self, body: dict[str, Any]) -> bool:
+        """A report of the keeper."""
+        if self.is_open:
+            self.sent.append(body["own"])
+            self.has_sent.set()
+        return self.is_open
+
+
+class Stage:
+    """A keeper with a file on a real disk."""
+
+    def __init__(self, descriptor: int, log: LogWriter) -> None:
+        self.file = KeeperStateFile(descriptor, b"c" * 32, "a")
+        self.judge = PrimaryValidator("a", self.file.load()[0], has_server=True)
+        self.keeper = Keeper(self.judge, self.file, None, log)
+        self.link = FakeLink()
+        self.keeper._link = self.link  # type: ignore[assignment]
+
+    async def settled(self, expected: Callable[[], bool]) -> None:
+        """Wait until the keeper has stored and reported."""
+        async with asyncio.timeout(5):
+            while not expected():
+                await self.link.has_sent.wait()
+                self.link.has_sent.clear()
+
+
+@pytest.fixture
+def descriptor(tmp_path: Path) -> Iterator[int]:
+    """The file of the memory."""
+    found = os.open(tmp_path / "memory", os.O_RDWR | os.O_CREAT)
+    yield found
+    os.close(found)
+
+
+def play(descriptor: int, story: Callable[[Stage], Awaitable[None]]) -> None:
+    """Run `story` beside the part of the keeper that stores."""
+
+    async def run() -> None:
+        log = LogWriter("a", "keeper", fd=os.open(os.devnull, os.O_WRONLY))
+        stage = Stage(descriptor, log)
+        async with asyncio.TaskGroup() as group:
+            work = group.create_task(stage.keeper._remember())
+            await story(stage)
+            work.cancel()
+        log.close()
+
+    asyncio.run(run())
+
+
+def test_a_line_is_on_the_disk_before_a_note_has_it(descriptor: int) -> None:
+    """The other nodes rely on it, also after a power cut."""
+
+    async def story(stage: Stage) -> None:
+        stage.judge.looked(PRIMARY, 0)
+        stage.keeper.pushed(COUNCIL)
+        assert stage.link.sent[-1]["note"] == NO_LINE
+        await stage.settled(
+            lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
+        )
+        assert stage.file.load()[0] == KeeperRecord(A_CLAIMS, 0, A_CLAIMS.epoch, 0, PRIMARY.policy)
+        assert stage.link.sent[-1]["consent"] == 0
+
+    play(descriptor, story)
+
+
+def test_the_consent_is_sent_with_the_last_note_that_was_missing(descriptor: int) -> None:
+    """Clients are waiting for it."""
+
+    async def story(stage: Stage) -> None:
+        stage.judge.looked(PRIMARY, 0)
+        stage.keeper.pushed(COUNCIL)
+        await stage.settled(
+            lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
+        )
+        other = {**COUNCIL["others"][0], "note": NOTE}
+        stage.keeper.pushed({**COUNCIL, "others": [other]})
+        assert stage.link.sent[-1]["consent"] == 9
+
+    play(descriptor, story)
+
+
+def test_the_same_report_is_sent_once_and_to_each_new_node_process(descriptor: int) -> None:
+    """A new one knows nothing."""
+
+    async def story(stage: Stage) -> None:
+        stage.link.is_open = False
+        stage.keeper.pushed(COUNCIL)
+        stage.link.is_open = True
+        stage.keeper.pushed(COUNCIL)
+        stage.keeper.pushed(COUNCIL)
+        stage.keeper.pushed({"event": "disarmed"})
+        assert len(stage.link.sent) == 1
+        stage.keeper.registered()
+        stage.keeper.repeat()
+        assert len(stage.link.sent) == 3
+        await asyncio.sleep(0)
+
+    play(descriptor, story)
+
+
+def test_a_disk_that_refuses_the_line_keeps_the_note_as_it_was(
+    descriptor: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The VIPs stay down, and the reason is in the log."""
+
+    async def story(stage: Stage) -> None:
+        called = asyncio.Event()
+        loop = asyncio.get_running_loop()
+
+        def full(_: KeeperRecord) -> None:
+            loop.call_soon_threadsafe(called.set)
+            raise OSError(28, "No space left on device")
+
+        monkeypatch.setattr(stage.file, "save", full)
+        stage.judge.looked(PRIMARY, 0)
+        stage.keeper.pushed(COUNCIL)
+        await called.wait()
+        stage.keeper.repeat()
+        assert stage.link.sent[-1]["note"] == NO_LINE
+
+    play(descriptor, story)
+
+
+class SleepingEyes:
+    """Looks at a standby, and sleeps until it is woken."""
+
+    def __init__(self) -> None:
+        self.looks = 0
+        self.has_looked = asyncio.Event()
+
+    async def look(self) -> ServerState:
+        """Look once."""
+        self.looks += 1
+        self.has_looked.set()
+        return ServerState(ServerRole.STANDBY, "", 7, 1, 100 + self.looks)
+
+    async def rest(self, _: float) -> None:
+        """No time passes by itself."""
+        await asyncio.Event().wait()
+
+
+def test_nothing_is_reported_before_the_first_look(descriptor: int) -> None:
+    """A coordinator would resign for such a report, and kill a primary that is well."""
+
+    async def story(stage: Stage) -> None:
+        eyes = SleepingEyes()
+        keeper = Keeper(stage.judge, stage.file, eyes, stage.keeper._log)
+        keeper._link = stage.keeper._link
+        keeper.pushed(COUNCIL)
+        keeper.registered()
+        watching = asyncio.get_running_loop().create_task(keeper._watch(eyes))
+        await eyes.has_looked.wait()
+        watching.cancel()
+        assert [one["elsewhere"] for one in stage.link.sent] == ["PostgreSQL: a standby"]
+
+    play(descriptor, story)
+
+
+def test_a_successor_looks_at_once_when_its_position_is_asked_for(descriptor: int) -> None:
+    """The clients of the old primary are waiting."""
+
+    async def story(stage: Stage) -> None:
+        line = PrimaryRecord(9, 7, 1, "b")
+        stage.judge = PrimaryValidator(
+            "a", KeeperRecord(line), has_server=True, takeover=Takeover("a", ["a", "b"])
+        )
+        stage.keeper._judge = stage.judge
+        eyes = SleepingEyes()
+        watching = asyncio.get_running_loop().create_task(stage.keeper._watch(eyes))
+        await eyes.has_looked.wait()
+        eyes.has_looked.clear()
+        await asyncio.sleep(0)
+        asked = write(KeeperPayload(line, None, WalPosition(1, 100)))
+        other = {"node": "b", "weight": 1, "note": asked}
+        stage.keeper.pushed({**COUNCIL, "epoch": 0, "coordinator": "b", "others": [other]})
+        async with asyncio.timeout(5):
+            await eyes.has_looked.wait()
+        await asyncio.sleep(0)
+        assert stage.link.sent[-1]["note"].startswith(
+            write(KeeperPayload(line, None, WalPosition(1, 102)))
+        )
+        watching.cancel()
+
+    play(descriptor, story)
+
+
+def test_the_facts_of_the_election_are_read() -> None:
+    """Fields of a later version are ignored."""
+    assert council_of({**COUNCIL, "later": 1}) == ClusterView(9, "a", 2, (PeerView("b", 1, ""),), 1)
+
+
+def test_a_report_says_nothing_about_the_health_of_the_node() -> None:
+    """A standby is healthy."""
+    assert body_of(EligibilityReport("a standby", "1 7 1 b", 0, "odd")) == {
+        "verb": "report",
+        "own": {
+            "verdict": "alive",
+            "reason": "odd",
+            "elsewhere": "a standby",
+            "note": "1 7 1 b",
+            "consent": 0,
+            "preparation": {
+                "needed": False,
+                "heir": False,
+                "done": 0,
+                "successor": "",
+                "failure": "",
+            },
+        },
+        "peers": {},
+        "valid_ms": VALID_MS,
+    }
+
+
+class FakeHand:
+    """Cannot carry out its order."""
+
+    progress = "copies the data: 7% of 900 MiB"
+
+    def __init__(self) -> None:
+        self.may_fail = asyncio.Event()
+
+    async def look(self) -> ServerState:
+        """Nothing has changed."""
+        return PRIMARY
+
+    async def carry_out(self, order: Order, is_wanted) -> None:
+        """Fail when the test says so."""
+        await self.may_fail.wait()
+        raise OSError("no space for a copy")
+
+
+def test_a_long_order_says_what_it_does_and_why_it_failed(
+    descriptor: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An operator sees it in `status`."""
+
+    async def story(stage: Stage) -> None:
+        hand = FakeHand()
+        monkeypatch.setattr(stage.judge, "order", lambda: Rejoin("b"))
+        async with asyncio.TaskGroup() as group:
+            work = group.create_task(stage.keeper._obey(hand))
+            stage.keeper._may_act.set()
+            await asyncio.sleep(0)
+            stage.keeper.repeat()
+            assert stage.link.sent[-1]["reason"] == f"PostgreSQL: {hand.progress}"
+            hand.may_fail.set()
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+            said = "cannot make the server a standby of b again: no space for a copy"
+            assert [problem.cause for problem in stage.keeper._state.problems] == [said]
+            work.cancel()
+
+    play(descriptor, story)
+
+
+def test_the_backoff_of_a_failing_order_does_not_delay_another_one(descriptor, monkeypatch):
+    """A failover must not wait for the next attempt of a rejoin."""
+    monkeypatch.setattr("watchdog.resources.postgresql.keeper.AGAIN_S", 3600.0)
+
+    async def story(stage):
+        hand, begun = FakeHand(), []
+        hand.may_fail.set()
+        monkeypatch.setattr(stage.judge, "begun", begun.append)
+        async with asyncio.TaskGroup() as group:
+            work = group.create_task(stage.keeper._obey(hand))
+            for order in (Rejoin("b"), Rejoin("b"), StartStandby("b")):
+                monkeypatch.setattr(stage.judge, "order", lambda order=order: order)
+                stage.keeper._may_act.set()
+                await asyncio.sleep(0)
+            work.cancel()
+        assert list(map(type, begun)) == [Rejoin, StartStandby]
+
+    play(descriptor, story)

@@ -1,0 +1,180 @@
+"""Looking at a server: everything that it may answer, and its silence."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from tests.integration.keeping import FakeServer, play, primary_row, standby_row
+from tests.unit.watchdog.resources.postgresql.speech import LET_IN, READY, error, message
+from watchdog.resources.postgresql import monitor
+from watchdog.resources.postgresql.monitor import ServerMonitor
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+
+PRIMARY, STANDBY = primary_row(), standby_row()
+
+
+def test_a_primary_and_a_standby_are_told_apart(tmp_path: Path) -> None:
+    """Over one connection. The timeline of a primary is hexadecimal."""
+
+    async def story(server: FakeServer) -> None:
+        looker = ServerMonitor(str(tmp_path), "postgres")
+        server.answer = PRIMARY
+        assert await looker.look() == ServerState(ServerRole.PRIMARY, "", 7, 17, 0x30)
+        server.answer = STANDBY
+        assert await looker.look() == ServerState(ServerRole.STANDBY, "", 7, 11, 0x20)
+        assert len(server.logins) == 1
+        assert b"user\0postgres\0" in server.logins[0]
+        looker.close()
+
+    play(tmp_path, story)
+
+
+@pytest.mark.parametrize(
+    ("login", "role", "why"),
+    [
+        (error("57P03", "the database system is starting up"), ServerRole.STARTING, "starting up"),
+        (
+            error("53300", "sorry, too many clients already"),
+            ServerRole.REFUSING,
+            "too many clients",
+        ),
+        (error("28000", "no pg_hba.conf entry"), ServerRole.REFUSING, "pg_hba.conf"),
+        (message(b"R", b"\0\0\0\x0aSCRAM"), ServerRole.REFUSING, "asks for a password"),
+        (b"HTTP/1.1 400 Bad Request", ServerRole.STARTING, "a message of"),
+        (b"", ServerRole.STARTING, "no answer within"),
+    ],
+)
+def test_a_server_that_does_not_let_us_in_says_why(
+    login: bytes, role: ServerRole, why: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only some of the reasons mean that it does not work."""
+    monkeypatch.setattr(monitor, "LOOK_S", 0.2)
+
+    async def story(server: FakeServer) -> None:
+        server.login = login
+        found = await ServerMonitor(str(tmp_path), "postgres").look()
+        assert found.role is role
+        assert why in found.why
+        await server.hang_up()
+
+    play(tmp_path, story)
+
+
+def test_a_refused_question_is_no_death(tmp_path: Path) -> None:
+    """A right may be missing."""
+
+    async def story(server: FakeServer) -> None:
+        server.answer = error("42501", "permission denied") + READY
+        found = await ServerMonitor(str(tmp_path), "postgres").look()
+        assert found == ServerState(ServerRole.REFUSING, "permission denied")
+        await server.hang_up()
+
+    play(tmp_path, story)
+
+
+@pytest.mark.parametrize("answer", [READY, standby_row(replayed=None)])
+def test_an_answer_without_a_value_is_not_used(answer: bytes, tmp_path: Path) -> None:
+    """A position that is missing must not count as the beginning."""
+
+    async def story(server: FakeServer) -> None:
+        server.answer = answer
+        found = await ServerMonitor(str(tmp_path), "postgres").look()
+        assert found.role is ServerRole.STARTING
+
+    play(tmp_path, story)
+
+
+def test_the_end_of_the_server_is_noticed_at_once(tmp_path: Path) -> None:
+    """A killed server leaves its pid file, and the pid may be that of another program."""
+
+    async def story(server: FakeServer) -> None:
+        server.answer = PRIMARY
+        looker = ServerMonitor(str(tmp_path), "postgres")
+        await looker.look()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(looker.rest(60))
+            group.create_task(server.hang_up())
+        server.write_pid_file(pid=1)
+        assert await looker.look() == ServerState(ServerRole.ABSENT, "it does not run")
+        await looker.rest(0)
+
+    play(tmp_path, story)
+
+
+def test_a_connection_that_was_lost_is_made_again(tmp_path: Path) -> None:
+    """An administrator may have ended it."""
+
+    async def story(server: FakeServer) -> None:
+        server.answer = PRIMARY
+        looker = ServerMonitor(str(tmp_path), "postgres")
+        await looker.look()
+        await looker.rest(0.01)
+        await server.hang_up()
+        assert (await looker.look()).role is ServerRole.PRIMARY
+        assert len(server.logins) == 2
+        looker.close()
+
+    play(tmp_path, story)
+
+
+def test_a_server_that_is_being_stopped_is_left_alone(tmp_path: Path) -> None:
+    """A smart shutdown waits for every client, so also for the keeper."""
+
+    async def story(server: FakeServer) -> None:
+        server.answer = PRIMARY
+        looker = ServerMonitor(str(tmp_path), "postgres")
+        await looker.look()
+        server.write_pid_file(state="stopping")
+        assert await looker.look() == ServerState(ServerRole.STARTING, "it is being stopped")
+        await looker.rest(0)
+        assert len(server.logins) == 1
+
+    play(tmp_path, story)
+
+
+def test_a_missing_data_directory_is_named(tmp_path: Path) -> None:
+    """Its volume may not be mounted."""
+    place = tmp_path / "none"
+    found = asyncio.run(ServerMonitor(str(place), "postgres").look())
+    assert found == ServerState(ServerRole.ABSENT, f"there is no {place}")
+
+
+def test_the_timeline_of_a_standby_is_that_of_its_last_wal_file(tmp_path):
+    """Timeline 13 is only a history file, and 14 begins after the end of this WAL."""
+    wal = tmp_path / "pg_wal"
+    wal.mkdir()
+    for timeline, point in ((12, "0/10"), (13, "0/18"), (14, "0/28")):
+        (wal / f"{timeline:08X}.history").write_text(f"1\t0/8\tx\n\n11\t{point}\tx\n")
+    for timeline in (11, 12, 14):
+        (wal / f"{timeline:08X}{0:016X}").touch()
+
+    async def story(server):
+        server.answer = STANDBY
+        looker = ServerMonitor(str(tmp_path), "postgres")
+        assert (await looker.look()).timeline == 12
+        looker.close()
+
+    play(tmp_path, story)
+
+
+def test_an_open_session_does_not_hide_a_hung_or_refusing_postmaster(tmp_path, monkeypatch):
+    """A refusal is reported, and only silence counts as a failure."""
+    monkeypatch.setattr(monitor, "LOGIN_EVERY_S", 0)
+
+    async def story(server):
+        server.answer = PRIMARY
+        looker = ServerMonitor(str(tmp_path), "postgres")
+        await looker.look()
+        server.login = error("53300", "too many clients")
+        assert (await looker.look())[:2] == (ServerRole.PRIMARY, "too many clients")
+        server.login = b""
+        monkeypatch.setattr(monitor, "LOOK_S", 0.2)
+        assert (await looker.look()).role is ServerRole.STARTING
+
+    play(tmp_path, story)
+
+
+def test_a_server_is_let_in_without_a_password() -> None:
+    """As `peer` and `trust` do."""
+    assert message(b"R", bytes(4)) == LET_IN

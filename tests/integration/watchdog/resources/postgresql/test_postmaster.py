@@ -1,0 +1,65 @@
+"""Finding the process of a server by its data directory."""
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from lifecheck.processes import procfs
+from tests.integration.keeping import FakeServer, working_in
+from watchdog.resources.postgresql.postmaster import Postmaster, find
+
+
+def test_a_running_server_is_found_with_its_socket(tmp_path: Path) -> None:
+    """Nothing but the data directory is configured."""
+    FakeServer(tmp_path).write_pid_file()
+    with working_in(tmp_path):
+        found = find(tmp_path)
+    assert found == Postmaster(os.getpid(), 5432, f"{tmp_path}/.s.PGSQL.5432", "127.0.0.1")
+
+
+def test_another_process_with_the_same_pid_is_no_server(tmp_path: Path) -> None:
+    """The file of a killed server stays."""
+    FakeServer(tmp_path).write_pid_file()
+    assert find(tmp_path) is None
+
+
+@pytest.mark.parametrize("text", ["", "12\n/x\n", "a\nb\nc\nd\ne\nf\n"])
+def test_a_file_that_is_being_written_names_no_server_yet(text: str, tmp_path: Path) -> None:
+    """The next look finds the rest."""
+    (tmp_path / "postmaster.pid").write_text(text, encoding="ascii")
+    assert find(tmp_path) is None
+
+
+def test_without_the_file_there_is_no_server(tmp_path: Path) -> None:
+    """But a missing directory is another fault."""
+    assert find(tmp_path) is None
+    with pytest.raises(FileNotFoundError):
+        find(tmp_path / "none")
+
+
+def test_a_server_without_a_unix_socket_is_asked_by_tcp(tmp_path: Path) -> None:
+    """At the address where it listens."""
+    with working_in(tmp_path):
+        lines = f"{os.getpid()}\n{tmp_path}\n0\n5433\n\n10.0.0.7\n"
+        (tmp_path / "postmaster.pid").write_text(lines, encoding="ascii")
+        assert find(tmp_path) == Postmaster(os.getpid(), 5433, "", "10.0.0.7")
+
+
+def test_a_zombie_is_gone(tmp_path: Path) -> None:
+    """Its parent may never reap it."""
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=tmp_path) as process:
+        FakeServer(tmp_path).write_pid_file(process.pid)
+        assert find(tmp_path) is not None
+        process.kill()
+        os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
+        assert find(tmp_path) is None
+
+
+def test_an_exiting_server_is_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It keeps its working directory until the kernel has freed its memory."""
+    FakeServer(tmp_path).write_pid_file()
+    monkeypatch.setattr(procfs, "stat", lambda _: procfs.ProcStat("R", procfs.PF_EXITING, 1, 0))
+    with working_in(tmp_path):
+        assert find(tmp_path) is None

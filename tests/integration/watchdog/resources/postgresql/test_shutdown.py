@@ -1,0 +1,90 @@
+"""Shutting a primary down, as the server sees it. Real ones are in tests/system."""
+
+import asyncio
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+from tests.integration.keeping import FakeServer, play
+from tests.unit.watchdog.resources.postgresql.rules.test_control import pg_control
+from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
+from watchdog.resources.postgresql import shutdown
+from watchdog.resources.postgresql.shutdown import shut_down
+
+pytestmark = pytest.mark.usefixtures("fake_controldata")
+
+
+def test_long_transactions_are_waited_for_and_short_ones_not(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """On a busy server some transaction is always open."""
+    (tmp_path / "global").mkdir()
+    (tmp_path / "global/pg_control").write_bytes(pg_control())
+    signals: list[int] = []
+
+    async def story(server: FakeServer) -> None:
+        def kill(pid: int, number: int) -> None:
+            assert pid == os.getpid()
+            signals.append(number)
+            server.write_pid_file(pid=1)
+
+        monkeypatch.setattr(os, "kill", kill)
+        old, young = row_of("2", "5000") + READY, row_of("2", "1") + READY
+        server.answers = {"pg_stat_activity": [old] * 30 + [young], "CHECKPOINT": [READY]}
+        server.answers["pg_replication_slots"] = [row_of(None) + READY]
+        said: list[str] = []
+        found = await shut_down(tmp_path, "postgres", 10, said.append, lambda: True)
+        assert found.end == 0x28 + 120
+        assert signals == [signal.SIGINT]
+        assert server.asked[0] == "CHECKPOINT"
+        assert sum("pg_stat_activity" in text for text in server.asked) > 30
+        assert said[:2] == ["writes a checkpoint", "waits for open write transactions"]
+
+    play(tmp_path, story)
+
+
+def test_a_server_that_was_killed_was_not_shut_down(tmp_path: Path) -> None:
+    """Its successor could lack rows."""
+    (tmp_path / "global").mkdir()
+    (tmp_path / "global/pg_control").write_bytes(pg_control(state=6))
+    with pytest.raises(OSError, match="without its shutdown checkpoint"):
+        asyncio.run(shut_down(tmp_path, "postgres", 0, print, lambda: True))
+
+
+def test_a_stop_that_hangs_is_a_failure_with_its_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It is stopped in immediate mode first, so that it cannot complete later."""
+    (tmp_path / "global").mkdir()
+    (tmp_path / "global/pg_control").write_bytes(pg_control(state=6))
+    monkeypatch.setattr(shutdown, "STOP_S", 0.0)
+
+    async def story(server: FakeServer) -> None:
+        def kill(_, number):
+            if number == signal.SIGQUIT:
+                server.write_pid_file(pid=1)
+
+        monkeypatch.setattr(os, "kill", kill)
+        server.write_pid_file(state="stopping")
+        with pytest.raises(TimeoutError, match="has not stopped within"):
+            await shut_down(tmp_path, "postgres", 0, print, lambda: True)
+
+    play(tmp_path, story)
+
+
+def test_a_switchover_that_is_cancelled_during_its_checkpoint_stops_nothing(tmp_path, monkeypatch):
+    """The checkpoint may take longer than the election waits."""
+    (tmp_path / "global").mkdir()
+    (tmp_path / "global/pg_control").write_bytes(pg_control(state=6))
+    signals, said = [], []
+    monkeypatch.setattr(os, "kill", lambda _, number: signals.append(number))
+
+    async def story(server):
+        server.is_silent = True
+        with pytest.raises(InterruptedError):
+            await shut_down(tmp_path, "postgres", 0, said.append, lambda: not said)
+        assert signals == []
+
+    play(tmp_path, story)

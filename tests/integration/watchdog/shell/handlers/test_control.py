@@ -1,0 +1,465 @@
+"""The control socket: permissions, and how the core's answers reach the right client."""
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from ipc.messages import (
+    Answer,
+    ChangeMembers,
+    CheckEverywhere,
+    CheckReset,
+    CheckSet,
+    Client,
+    Form,
+    History,
+    Inform,
+    KeyCommand,
+    Native,
+    NodeHealth,
+    NodeList,
+    Ping,
+    Register,
+    Reload,
+    Reply,
+    Report,
+    Request,
+    Status,
+    StatusChange,
+    Switchover,
+    Variable,
+    ok,
+)
+from tests.unit.watchdog.shell import samples
+from tests.unit.watchdog.shell.channels import FakeChannel
+from watchdog.core import events as ev
+from watchdog.core.events import Command, CommandReceived, LifecheckReported
+from watchdog.core.status import ClusterSnapshot, StatusSummary
+from watchdog.log.writer import LogWriter
+from watchdog.shell.handlers.control import ControlHandler, foresee
+from watchdog.shell.handlers.health import HealthRegistry
+from watchdog.shell.handlers.reload import ReloadHandler
+from watchdog.shell.handlers.subscribers import Subscribers
+from watchdog.shell.inbox import Inbox
+
+ROOT = Client(1, 0, 0)
+US = Client(1, os.geteuid(), 0)
+STRANGER = Client(1, 4242, 4242)
+OPERATOR = Client(1, 1234, 1234)
+REPORTER = Client(1, 5678, 5678)
+SWITCHOVER = Native(Switchover(None, "operator", dry_run=False))
+REPORT = Native(Report(NodeHealth("alive", "", 0, "", 0), {}, 15_000))
+CALM = StatusSummary("COORDINATOR", False, "alpha", True, True, 7, ("STANDBY", "STANDBY"))
+COUNCIL = ClusterSnapshot(7, "alpha", 2, (), 1)
+
+
+class Stage:
+    """A Control with its inbox and a status."""
+
+    def __init__(self) -> None:
+        ipc = replace(samples.plan().node.ipc, admin_uids=(1234,), report_uids=(5678,))
+        plan = samples.plan(ipc=ipc)
+        reader, writer = os.pipe()
+        self._descriptors = (reader, writer)
+        self.log = LogWriter("alpha", "node", fd=writer)
+        self.inbox = Inbox()
+        self.status: dict[str, Any] = samples.core_status()
+        self.lifecheck = HealthRegistry(plan, self.inbox, self.log)
+        self.subscribers = Subscribers(lambda: CALM, self._nodes, lambda: COUNCIL)
+        self.control = ControlHandler(
+            plan=plan,
+            inbox=self.inbox,
+            log=self.log,
+            status=lambda: self.status,
+            core=samples.core_status,
+            lifecheck=self.lifecheck,
+            subscribers=self.subscribers,
+            checks=_checks,
+            history=_history,
+            keys=_keys,
+            reload=ReloadHandler(None, lambda: plan, samples.core_status, self.log).ask,
+        )
+
+    def _nodes(self) -> dict[str, object]:
+        return self.control.nodes()
+
+    def join(self, client: Client, name: str, *, native: bool = True) -> Client:
+        """Register `client`, and return it as it is afterwards."""
+        channel = FakeChannel(3)
+        assert self.control.registered(client, Register(name, native), channel).kind == "7"
+        return replace(client, channel=channel)
+
+    async def command(self) -> CommandReceived:
+        """The command that the core got."""
+        await self.inbox.wait(5)
+        event = self.inbox.take()
+        assert isinstance(event, CommandReceived)
+        return event
+
+    def close(self) -> None:
+        """Close the log."""
+        self.log.close()
+        for descriptor in self._descriptors:
+            os.close(descriptor)
+
+
+async def _checks(wanted: CheckEverywhere, _: int) -> Reply:
+    return Reply("7", {"MESSAGE": wanted.name})
+
+
+async def _history(wanted: History) -> Reply:
+    """Answer with the question."""
+    return ok({"node": wanted.node, "before": wanted.before})
+
+
+async def _keys(verb: KeyCommand, uid: int) -> Reply:
+    """Answer with the command."""
+    return ok({"action": verb.action, "uid": uid})
+
+
+def play(story: Callable[[Stage], Awaitable[None]]) -> None:
+    """Run `story` on an event loop."""
+
+    async def run() -> None:
+        stage = Stage()
+        try:
+            async with asyncio.timeout(10):
+                await story(stage)
+        finally:
+            stage.close()
+
+    asyncio.run(run())
+
+
+def message(reply: Reply) -> tuple[str, object]:
+    """Type and MESSAGE of a reply."""
+    assert reply.body is not None
+    return reply.kind, reply.body["MESSAGE"]
+
+
+def test_every_client_that_can_connect_may_read() -> None:
+    """The permissions of the socket file decide who can connect."""
+
+    async def story(stage: Stage) -> None:
+        assert (await stage.control.handle(STRANGER, Native(Status()))).body == stage.status
+        ping = await stage.control.handle(STRANGER, Native(Ping()))
+        assert ping.body == {"node": "alpha", "pid": os.getpid()}
+        history = await stage.control.handle(STRANGER, Native(History("beta", 7, 0)))
+        assert history.body == {"node": "beta", "before": 7}
+        nodes = await stage.control.handle(STRANGER, NodeList(-1))
+        assert nodes.body is not None
+        assert nodes.body["NodeCount"] == 3
+        one = await stage.control.handle(STRANGER, NodeList(1))
+        assert one.body is not None
+        assert one.body["NodeCount"] == 1
+        state = await stage.control.handle(STRANGER, Variable("wdstate"))
+        assert state.body == {"ValueDataType": 1, "ValueData": 4}
+        assert message(await stage.control.handle(STRANGER, Variable("x"))) == (
+            "6",
+            "unknown variable requested",
+        )
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    "verb", [SWITCHOVER, Native(Form()), Native(CheckSet("x", {})), Native(CheckReset("x"))]
+)
+@pytest.mark.parametrize(
+    ("client", "may"), [(STRANGER, "only read"), (REPORTER, "only read and report")]
+)
+def test_reader_may_not_change_anything(verb: Request, client: Client, may: str) -> None:
+    """The core gets no event."""
+
+    async def story(stage: Stage) -> None:
+        kind, text = message(await stage.control.handle(client, verb))
+        assert kind == "6"
+        assert text == (f"uid {client.uid} may {may} here: use root, or add it to [ipc] admin_uids")
+        assert stage.inbox.take() is None
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    "word",
+    [
+        Native(Inform("beta", "dead", "")),
+        REPORT,
+        Native(Answer(1, True, {})),
+        StatusChange(1, 1, ""),
+    ],
+)
+def test_reader_may_not_judge(word: Request) -> None:
+    """Not even if it has registered with the name of the built-in lifecheck."""
+
+    async def story(stage: Stage) -> None:
+        for client in (STRANGER, stage.join(STRANGER, "lifecheck")):
+            kind, text = message(await stage.control.handle(client, word))
+            assert kind == "6"
+            assert "uid 4242 may only read here: use root, or add it to [ipc] rep" in str(text)
+        assert stage.inbox.take() is None
+        assert not stage.lifecheck.health().is_running
+
+    play(story)
+
+
+@pytest.mark.parametrize("client", [ROOT, US, OPERATOR, REPORTER])
+def test_reporters_and_administrators_judge(client: Client) -> None:
+    """With pgpool's requests and with ours. pgpool's clients use the ids of the nodes."""
+
+    async def story(stage: Stage) -> None:
+        done = await stage.control.handle(client, StatusChange(1, 1, "no answer"))
+        assert done == Reply("7", None)
+        assert stage.inbox.take() == LifecheckReported(
+            "beta", ev.Verdict.DEAD, "no answer", "inform"
+        )
+        await stage.control.handle(client, StatusChange(1, 2, ""))
+        await stage.control.handle(client, Native(Inform("gamma", "dead", "smoke")))
+        found = [stage.inbox.take(), stage.inbox.take()]
+        assert [
+            (e.subject, e.verdict.value) for e in found if isinstance(e, LifecheckReported)
+        ] == [
+            ("beta", "alive"),
+            ("gamma", "dead"),
+        ]
+
+    play(story)
+
+
+def test_a_number_that_no_node_has_is_refused_with_those_that_are() -> None:
+    """`wd_cli` checks the id itself, but other clients may not."""
+
+    async def story(stage: Stage) -> None:
+        for number in (3, -1):
+            reply = await stage.control.handle(ROOT, StatusChange(number, 1, ""))
+            assert message(reply) == (
+                "6",
+                f"no node has the id {number}; the nodes are: 0 alpha, 1 beta, 2 gamma",
+            )
+        assert stage.inbox.take() is None
+
+    play(story)
+
+
+def test_a_started_lifecheck_is_shown_in_the_list() -> None:
+    """pgpool 4.8 reads this field in every list."""
+
+    async def story(stage: Stage) -> None:
+        def started() -> object:
+            rows = stage.control.nodes()["WatchdogNodes"]
+            assert isinstance(rows, list)
+            return rows[0]["LifecheckStarted"]
+
+        assert started() == 0
+        assert (await stage.control.handle(ROOT, StatusChange(0, 3, ""))).kind == "7"
+        assert started() == 1
+        assert stage.inbox.take() is None
+
+    play(story)
+
+
+def test_registered_lifecheck_reports_and_its_end_is_noticed() -> None:
+    """All on one connection: list, pushes, reports, and its end."""
+
+    async def story(stage: Stage) -> None:
+        client = stage.join(US, "lifecheck")
+        assert isinstance(client.channel, FakeChannel)
+        assert client.channel.bodies("q") == [{"event": "armed", "epoch": 7}]
+        assert (await stage.control.handle(client, REPORT)).kind == "7"
+        assert stage.lifecheck.health().is_running
+        again = await stage.control.handle(client, Register("lifecheck", native=True))
+        assert again.kind == "6"
+        stage.control.gone(client.channel)
+        assert not stage.lifecheck.health().is_running
+        assert len(stage.subscribers) == 0
+
+    play(story)
+
+
+def test_another_user_cannot_replace_the_built_in_lifecheck() -> None:
+    """Otherwise it would get the operators' requests, and replace the verdicts of the real one."""
+
+    async def story(stage: Stage) -> None:
+        await stage.control.handle(stage.join(US, "lifecheck"), REPORT)
+        for client in (REPORTER, OPERATOR):
+            liar = replace(client, channel=FakeChannel(9))
+            assert liar.channel is not None
+            stage.control.registered(liar, Register("lifecheck", native=True), liar.channel)
+            assert (await stage.control.handle(liar, REPORT)).kind == "7"
+            kind, text = message(await stage.control.handle(liar, Native(Answer(1, True, {}))))
+            assert (kind, text) == ("6", "only the built-in lifecheck of this node is asked")
+            stage.control.gone(liar.channel)
+        ours = stage.lifecheck.health().clients
+        assert [(row["builtin"], row["uid"]) for row in ours] == [(True, os.geteuid())]
+
+    play(story)
+
+
+def test_status_asks_the_lifecheck_first_and_changes_of_checks_reach_it() -> None:
+    """Its answers come as requests on its own connection."""
+
+    async def story(stage: Stage) -> None:
+        client = stage.join(ROOT, "lifecheck")
+        assert isinstance(client.channel, FakeChannel)
+        for verb in (Status(), CheckSet("db", {"every": "1s"}), CheckReset("db")):
+            async with asyncio.TaskGroup() as tasks:
+                asked = tasks.create_task(stage.control.handle(OPERATOR, Native(verb)))
+                await asyncio.sleep(0)
+                request = client.channel.bodies("q")[-1]
+                answer = Answer(request["rid"], True, {"done": request["verb"]})
+                await stage.control.handle(client, Native(answer))
+            assert asked.result().kind == "7"
+        requests = [body for body in client.channel.bodies("q") if body["event"] == "request"]
+        assert [body["verb"] for body in requests] == ["details", "check_set", "check_reset"]
+        assert requests[1]["settings"] == {"every": "1s"}
+        assert requests[2]["name"] == "db"
+
+    play(story)
+
+
+def test_only_an_administrator_changes_a_check_on_all_nodes() -> None:
+    """The peers trust this node to have checked that."""
+
+    async def story(stage: Stage) -> None:
+        request = Native(CheckEverywhere("db", {}))
+        assert (await stage.control.handle(REPORTER, request)).kind == "6"
+        assert message(await stage.control.handle(OPERATOR, request)) == ("7", "db")
+
+    play(story)
+
+
+def test_only_an_administrator_rotates_the_key() -> None:
+    """A client that may report must not be able to lock out a member."""
+
+    async def story(stage: Stage) -> None:
+        request = Native(KeyCommand("retire", force=True))
+        assert await stage.control.handle(OPERATOR, request) == ok(
+            {"action": "retire", "uid": 1234}
+        )
+        refused = await stage.control.handle(replace(OPERATOR, uid=5678), request)
+        assert "admin_uids" in str(refused.body)
+
+    play(story)
+
+
+@pytest.mark.parametrize("client", [ROOT, US, OPERATOR], ids=["root", "own user", "admin_uids"])
+def test_administrator_commands_the_core_and_gets_its_answer(client: Client) -> None:
+    """The reply waits for the core's Reply with the same number."""
+
+    async def story(stage: Stage) -> None:
+        body = Native(Switchover("beta", "update", dry_run=False))
+        async with asyncio.TaskGroup() as tasks:
+            answer = tasks.create_task(stage.control.handle(client, body))
+            command = await stage.command()
+            assert command == CommandReceived(command.rid, Command.SWITCHOVER, "beta", "update")
+            assert not answer.done()
+            stage.control.answer(command.rid, ok=True, text="handing over to beta")
+            assert message(await answer) == ("7", "handing over to beta")
+
+    play(story)
+
+
+def test_answers_of_two_commands_do_not_cross() -> None:
+    """Each command has a number. An answer with an unknown number is ignored."""
+
+    async def story(stage: Stage) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            one = tasks.create_task(stage.control.handle(ROOT, Native(Form())))
+            first = await stage.command()
+            two = tasks.create_task(stage.control.handle(ROOT, SWITCHOVER))
+            second = await stage.command()
+            stage.control.answer(999, ok=True, text="for nobody")
+            stage.control.answer(second.rid, ok=False, text="no")
+            stage.control.answer(first.rid, ok=True, text="yes")
+            assert message(await one) == ("7", "yes")
+            assert message(await two) == ("6", "no")
+
+    play(story)
+
+
+def test_client_that_goes_away_leaves_nothing_behind() -> None:
+    """A late answer of the core is dropped."""
+
+    async def story(stage: Stage) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            gone = tasks.create_task(stage.control.handle(ROOT, Native(Form())))
+            command = await stage.command()
+            gone.cancel()
+        stage.control.answer(command.rid, ok=True, text="late")
+        assert not stage.control._waiting
+
+    play(story)
+
+
+def test_unknown_node_is_refused_with_the_names() -> None:
+    """Before the core is asked."""
+
+    async def story(stage: Stage) -> None:
+        body = Native(Switchover("betta", "operator", dry_run=False))
+        kind, text = message(await stage.control.handle(ROOT, body))
+        assert kind == "6"
+        assert text == "no node is called betta; the nodes are: alpha, beta, gamma"
+        assert stage.inbox.take() is None
+
+    play(story)
+
+
+def test_dry_run_sends_no_command() -> None:
+    """The answer is computed from the status."""
+
+    async def story(stage: Stage) -> None:
+        reply = await stage.control.handle(ROOT, Native(Switchover(None, "", dry_run=True)))
+        assert message(reply) == ("7", "beta would take over from alpha")
+        assert stage.inbox.take() is None
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("change", "target", "text"),
+    [
+        ({"coordinator": None}, None, "there is no coordinator now"),
+        ({}, "alpha", "alpha is the coordinator already"),
+        ({}, "gamma", "gamma is not reachable and eligible now"),
+    ],
+)
+def test_dry_run_has_the_reason_of_a_refusal(
+    change: dict[str, object], target: str | None, text: str
+) -> None:
+    """An operator can act on the reason."""
+    kind, found = message(foresee(samples.core_status() | change, target))
+    assert kind == "6"
+    assert str(found).startswith(text)
+
+
+def test_only_an_administrator_may_reload() -> None:
+    """Also as a dry run: its answer quotes the file, which belongs to root."""
+
+    async def story(stage: Stage) -> None:
+        reply = await stage.control.handle(REPORTER, Native(Reload(dry_run=True)))
+        assert "admin_uids" in str(reply.body)
+
+    play(story)
+
+
+def test_only_a_real_change_of_an_administrator_reaches_the_core() -> None:
+    """The refusal of the coordinator goes back to the client."""
+
+    async def story(stage: Stage) -> None:
+        verb, handle = ChangeMembers({}, ("beta",), {}), stage.control.handle
+        assert "admin_uids" in (await handle(REPORTER, Native(verb))).body["MESSAGE"]
+        assert (await handle(OPERATOR, Native(replace(verb, remove=("x",))))).kind == "6"
+        assert (await handle(OPERATOR, Native(replace(verb, dry_run=True)))).body["lines"]
+        assert stage.inbox.take() is None
+        async with asyncio.TaskGroup() as tasks:
+            asked = tasks.create_task(handle(OPERATOR, Native(verb)))
+            command = await stage.command()
+            assert [seat.name for seat in command.change.seats] == ["alpha", "gamma"]
+            stage.control.answer(command.rid, False, "busy")
+        assert await asked == Reply("6", {"MESSAGE": "busy"})
+
+    play(story)

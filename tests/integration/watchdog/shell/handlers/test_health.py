@@ -1,0 +1,398 @@
+"""Verdicts on nodes: from which source, how long they are valid, and what the core gets."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from ipc.messages import Inform, NodeHealth, Preparation, Report, Verdict
+from tests.integration.desks import EXPECTED, ONE_SHOT, Stage, play, report, text
+from watchdog.core import events as ev
+from watchdog.core.events import LifecheckLost, LifecheckReported, StandingReported
+from watchdog.plan.model import LifecheckPlan, PostgresqlPlan
+from watchdog.shell.handlers import health
+from watchdog.shell.inbox import CROWDED
+
+
+def test_each_verdict_of_a_report_reaches_the_core_with_its_source() -> None:
+    """The built-in lifecheck is called `lifecheck`; other sources have a name and a number."""
+
+    async def story(stage: Stage) -> None:
+        ours, other = stage.join("lifecheck", 1), stage.join("mine", 2)
+        assert stage.desk.report(ours, report("dead", epoch=7)).kind == "7"
+        assert stage.events() == [
+            LifecheckReported("alpha", ev.Verdict.DEAD, "own dead", "lifecheck", 7),
+            StandingReported("lifecheck", 0, ""),
+        ]
+        stage.desk.report(other, report(gamma="dead"))
+        assert stage.events()[2] == LifecheckReported(
+            "gamma", ev.Verdict.DEAD, "gamma dead", "mine#2"
+        )
+
+    play(story)
+
+
+def test_the_built_in_lifecheck_judges_its_own_node_alone() -> None:
+    """One from before an upgrade expects heartbeats that newer nodes do not send."""
+
+    async def story(stage: Stage) -> None:
+        stage.desk.report(stage.join("lifecheck", 1), report(beta="dead"))
+        assert {event.subject for event in stage.events() if hasattr(event, "subject")} == {"alpha"}
+        stage.desk.report(stage.join("mine", 2), report(beta="dead"))
+        assert LifecheckReported("beta", ev.Verdict.DEAD, "beta dead", "mine#2") in stage.events()
+
+    play(story)
+
+
+def test_a_verdict_that_a_report_leaves_out_is_unknown_again() -> None:
+    """A report contains everything that the client has found."""
+
+    async def story(stage: Stage) -> None:
+        client = stage.join("mine", 1)
+        stage.desk.report(client, report(beta="dead", gamma="alive"))
+        stage.events()
+        stage.desk.report(client, report(gamma="alive"))
+        assert stage.events()[-1] == LifecheckReported(
+            "beta", ev.Verdict.UNKNOWN, "not said any more", "mine#1"
+        )
+        assert stage.desk.health().clients[0]["verdicts"] == {"alpha": "alive", "gamma": "alive"}
+
+    play(story)
+
+
+def test_a_repeated_report_does_not_reach_the_core() -> None:
+    """A lifecheck repeats its report all the time. Only after an `inform` is it news."""
+
+    async def story(stage: Stage) -> None:
+        client = stage.join("mine", 1)
+        for _ in range(3):
+            assert stage.desk.report(client, report(beta="dead")).kind == "7"
+        assert len(stage.events()) == 3
+        stage.desk.inform(client, Inform("beta", "alive", ""))
+        stage.desk.report(client, report(beta="dead"))
+        assert len(stage.events()) == 1 + 3
+
+    play(story)
+
+
+def test_standing_and_veto_are_handed_on() -> None:
+    """A lowered priority, and the wish that another node leads."""
+
+    async def story(stage: Stage) -> None:
+        own = NodeHealth("alive", "", 0, veto="no gateway answers", handicap=5)
+        stage.desk.report(stage.join("lifecheck", 1), Report(own, {}, 1000))
+        assert stage.events()[1] == StandingReported("lifecheck", 5, "no gateway answers")
+
+    play(story)
+
+
+def test_verdicts_end_with_the_connection() -> None:
+    """A lifecheck that has ended must not count any more."""
+
+    async def story(stage: Stage) -> None:
+        client = stage.join("mine", 1)
+        stage.desk.report(client, report(beta="dead"))
+        stage.events()
+        assert client.channel is not None
+        stage.desk.gone(client.channel)
+        assert stage.events() == [LifecheckLost("mine#1", "its connection has ended")]
+        assert stage.desk.health().clients == []
+        stage.desk.gone(client.channel)
+        assert stage.events() == []
+
+    play(story)
+
+
+def test_a_listener_that_never_judged_is_not_missed() -> None:
+    """For example `quorumdog wait`, which registers too."""
+
+    async def story(stage: Stage) -> None:
+        client = stage.join("wait", 1, native=False)
+        assert client.channel is not None
+        stage.desk.gone(client.channel)
+        assert stage.events() == []
+
+    play(story)
+
+
+def test_verdicts_end_without_reports_and_return_with_the_next_one() -> None:
+    """A lifecheck that hangs counts as one that has ended."""
+
+    async def story(stage: Stage) -> None:
+        client = stage.join("lifecheck", 1)
+        stage.desk.report(client, report(valid_ms=20))
+        stage.desk.report(client, report(valid_ms=30))
+        stage.events()
+        await stage.inbox.wait(5)
+        assert stage.events() == [LifecheckLost("lifecheck", "it has said nothing for 0.03 s")]
+        assert stage.desk.health().own == (None, "")
+        assert "has said nothing for too long" in stage.desk.warnings()[0]
+        stage.desk.report(client, report())
+        assert stage.desk.health().own == ("alive", "own alive")
+        assert stage.desk.warnings() == []
+
+    play(story)
+
+
+def test_informs_in_passing_share_one_source_and_stand() -> None:
+    """For example those of `wd_cli`."""
+
+    async def story(stage: Stage) -> None:
+        assert stage.desk.inform(ONE_SHOT, Inform("beta", "dead", "smoke")).kind == "7"
+        assert stage.desk.inform(ONE_SHOT, Inform("alpha", "alive", "")).kind == "7"
+        assert stage.events() == [
+            LifecheckReported("beta", ev.Verdict.DEAD, "smoke", "inform"),
+            LifecheckReported("alpha", ev.Verdict.ALIVE, "said to be alive by uid 0", "inform"),
+        ]
+        assert stage.desk.was_started
+
+    play(story)
+
+
+def test_an_inform_of_a_registered_client_is_its_own_and_ends_with_it() -> None:
+    """For example of a short script that keeps its connection open."""
+
+    async def story(stage: Stage) -> None:
+        client = stage.join("script", 3, native=False)
+        stage.desk.inform(client, Inform("beta", "dead", "smoke"))
+        assert stage.events() == [
+            LifecheckReported("beta", ev.Verdict.DEAD, "smoke", "script#3"),
+        ]
+        assert client.channel is not None
+        stage.desk.gone(client.channel)
+        assert stage.events() == [LifecheckLost("script#3", "its connection has ended")]
+
+    play(story)
+
+
+def test_invalid_verdicts_are_refused_and_do_not_reach_the_core() -> None:
+    """The refusal contains the valid names."""
+
+    async def story(stage: Stage) -> None:
+        names = "the nodes are: alpha, beta, gamma"
+        client = stage.join("mine", 1)
+        assert text(stage.desk.inform(ONE_SHOT, Inform("betta", "dead", ""))) == (
+            f"no node is called betta; {names}"
+        )
+        assert "belongs into `own`" in text(stage.desk.report(client, report(alpha="dead")))
+        assert "only a registered client" in text(stage.desk.report(ONE_SHOT, report()))
+        assert stage.events() == []
+
+    play(story)
+
+
+def test_a_verdict_on_an_unknown_node_does_not_affect_the_others() -> None:
+    """A lifecheck with a newer list of nodes still checks the service of this one."""
+
+    async def story(stage: Stage) -> None:
+        client = stage.join("mine", 1)
+        for _ in range(2):
+            reply = stage.desk.report(client, report("dead", beta="dead", delta="unknown"))
+            assert reply.kind == "7"
+            assert reply.body == {
+                "MESSAGE": "what is said of delta does not count: "
+                "the members are alpha, beta, gamma"
+            }
+        assert stage.events() == [
+            LifecheckReported("alpha", ev.Verdict.DEAD, "own dead", "mine#1"),
+            StandingReported("mine#1", 0, ""),
+            LifecheckReported("beta", ev.Verdict.DEAD, "beta dead", "mine#1"),
+        ]
+        assert "said of delta does not count" in stage.desk.warnings()[0]
+        assert stage.desk.report(client, report()).body is None
+        assert stage.desk.warnings() == []
+        assert stage.logged().count("event=verdicts_not_counted") == 1
+
+    play(story)
+
+
+def test_a_flood_is_asked_to_wait() -> None:
+    """Local events are never dropped, so their number must be limited here."""
+
+    async def story(stage: Stage) -> None:
+        client = stage.join("mine", 1)
+        words: list[Verdict] = ["dead", "alive"]
+        replies = [
+            stage.desk.report(client, report(words[number % 2])).kind for number in range(CROWDED)
+        ]
+        assert replies[0] == "7"
+        assert "5" in replies
+        assert stage.desk.inform(ONE_SHOT, Inform("beta", "dead", "")).kind == "5"
+        assert len(stage.events()) <= CROWDED + 2
+        assert stage.desk.report(client, report()).kind == "7"
+
+    play(story)
+
+
+def test_a_replaced_lifecheck_counts_again_when_the_other_has_gone() -> None:
+    """A script of root used the name for a moment. The real one does not know that, and goes on."""
+
+    async def story(stage: Stage) -> None:
+        ours = stage.join("lifecheck", 1)
+        stage.desk.report(ours, report("dead"))
+        script = stage.join("lifecheck", 2)
+        assert "another lifecheck" in text(stage.desk.report(ours, report("dead")))
+        assert script.channel is not None
+        stage.desk.gone(script.channel)
+        stage.events()
+        assert stage.desk.report(ours, report("dead")).kind == "7"
+        assert stage.events()[0] == LifecheckReported(
+            "alpha", ev.Verdict.DEAD, "own dead", "lifecheck"
+        )
+        assert stage.desk.health().is_running
+
+    play(story)
+
+
+def test_the_newest_built_in_lifecheck_is_the_one() -> None:
+    """After a restart the end of the old one may not be noticed yet."""
+
+    async def story(stage: Stage) -> None:
+        old = stage.join("lifecheck", 1)
+        stage.desk.report(old, report("dead"))
+        stage.events()
+        new = stage.join("lifecheck", 2)
+        assert stage.events() == [LifecheckLost("lifecheck", "another one has registered")]
+        assert "another lifecheck" in text(stage.desk.report(old, report("dead")))
+        stage.desk.report(new, report())
+        # A report of it would end with its connection, together with those of the new one.
+        assert "another lifecheck" in text(stage.desk.inform(old, Inform("alpha", "dead", "")))
+        stage.events()
+        assert old.channel is not None
+        stage.desk.gone(old.channel)
+        assert stage.events() == []
+        assert stage.desk.health().own == ("alive", "own alive")
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("lifecheck", "warning"),
+    [
+        (EXPECTED, "its checks are not looked at"),
+        (replace(EXPECTED, is_expected=False, method="external"), "no lifecheck is registered"),
+        (replace(EXPECTED, is_expected=False), None),
+        (replace(EXPECTED, is_expected=False, method="none"), None),
+    ],
+)
+def test_a_missing_lifecheck_is_a_warning(
+    lifecheck: LifecheckPlan, warning: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The VIP does not move because of it, but an operator must know that checks are missing."""
+    monkeypatch.setattr(health, "START_S", 0.0)
+
+    async def story(stage: Stage) -> None:
+        found = stage.desk.warnings()
+        assert len(found) == (warning is not None)
+        assert warning is None or warning in found[0]
+        name = "mine" if lifecheck.method == "external" else "lifecheck"
+        stage.desk.report(stage.join(name, 1), report())
+        assert stage.desk.warnings() == []
+
+    play(story, lifecheck)
+
+
+def test_a_lifecheck_that_has_just_been_started_is_not_missing() -> None:
+    """It starts seconds after the node process, and this needs no warning."""
+
+    async def story(stage: Stage) -> None:
+        assert stage.desk.warnings() == []
+        assert stage.desk.health().is_starting
+        channel = stage.join("lifecheck", 1)
+        assert stage.desk.warnings() == []
+        stage.desk.report(channel, report())
+        assert not stage.desk.health().is_starting
+        assert channel.channel is not None
+        stage.desk.gone(channel.channel)
+        assert "its checks are not looked at" in stage.desk.warnings()[0]
+
+    play(story, EXPECTED)
+
+
+# --- the keeper of a database server
+
+SERVER = PostgresqlPlan("/srv/pg", uid=26)
+
+
+def test_the_note_and_the_consent_of_the_keeper_reach_the_core() -> None:
+    """Nobody else can let the VIPs come here."""
+
+    async def story(stage: Stage) -> None:
+        ended = Preparation(needed=True, done=3, successor="beta")
+        own = NodeHealth("alive", "", 0, "", 0, "", "line 2", 7, ended)
+        said = Report(own, {}, 1000)
+        stage.desk.report(stage.join("mine", 1), said)
+        assert not [event for event in stage.events() if isinstance(event, ev.KeeperReported)]
+        stage.desk.report(stage.join("keeper", 2, uid=26), said)
+        assert stage.events()[1:] == [
+            StandingReported("keeper", 0, "", elsewhere=""),
+            ev.KeeperReported("line 2", 7),
+            ev.PreparationReported(is_needed=True, done=3, successor="beta"),
+        ]
+
+    play(story, postgresql=SERVER)
+
+
+@pytest.mark.parametrize(("server", "uid"), [(None, 26), (SERVER, 27)])
+def test_only_the_owner_of_the_data_can_be_the_keeper(
+    server: PostgresqlPlan | None, uid: int
+) -> None:
+    """Other users may have the right to report, too."""
+
+    async def story(stage: Stage) -> None:
+        stage.desk.report(stage.join("keeper", 2, uid=uid), report())
+        assert stage.desk.health().clients[0]["name"] == "keeper"
+        stage.events()
+        stage.desk.report(stage.join("keeper", 2, uid=uid), report("dead"))
+        assert getattr(stage.events()[0], "source", "") == "keeper#2"
+
+    play(story, postgresql=server)
+
+
+def test_a_new_keeper_replaces_the_old_one() -> None:
+    """The old one may hang, with an old look at the server."""
+
+    async def story(stage: Stage) -> None:
+        old = stage.join("keeper", 1, uid=26)
+        stage.desk.report(old, report())
+        stage.events()
+        stage.join("keeper", 2, uid=26)
+        assert stage.events() == [LifecheckLost("keeper", "another one has registered")]
+        assert "another" in text(stage.desk.report(old, report()))
+
+    play(story, postgresql=SERVER)
+
+
+def test_a_missing_keeper_and_its_warning_are_shown(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The VIP stays where it is, so nobody would notice."""
+    monkeypatch.setattr(health, "START_S", 0)
+
+    async def story(stage: Stage) -> None:
+        assert "the keeper does not run" in " ".join(stage.desk.warnings())
+        keeper = stage.join("keeper", 1, uid=26)
+        own = NodeHealth("alive", "", 0, "", 0, elsewhere="")
+        stage.desk.report(keeper, Report(own, {}, 1000))
+        assert "keeper" not in " ".join(stage.desk.warnings())
+        odd = replace(own, reason="PostgreSQL does not let the keeper in: no pg_hba.conf entry")
+        stage.desk.report(keeper, Report(odd, {}, 1000))
+        assert odd.reason in stage.desk.warnings()
+
+    play(story, postgresql=SERVER)
+
+
+def test_a_keeper_that_never_starts_is_published(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It cannot report that itself."""
+    monkeypatch.setattr(health, "START_S", 0)
+
+    async def story(stage: Stage) -> None:
+        stage.desk.start()
+        await asyncio.sleep(0.01)
+        (event,) = stage.events()
+        assert isinstance(event, ev.KeeperReported)
+        assert "keeper_down" in event.note
+        assert [problem.code for problem in stage.desk.problems] == ["keeper_down"]
+        stage.desk.report(stage.join("keeper", 1, uid=26), report())
+        assert ev.KeeperReported("", 0) in stage.events()
+        assert stage.desk.problems == []
+
+    play(story, postgresql=SERVER)

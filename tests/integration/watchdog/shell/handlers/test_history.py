@@ -1,0 +1,148 @@
+"""The histories of all nodes are collected in time, and only from nodes that can answer."""
+
+import asyncio
+import base64
+import contextlib
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from ipc.messages import History, Reply
+from tests.integration.history_stage import Stage
+from watchdog.core.messages import HistoryReply, HistoryRequest, Message
+from watchdog.history.entry import HistoryEntries
+from watchdog.history.file import HistoryFile
+from watchdog.history.page import unpacked
+from watchdog.shell.handlers.history import ANSWER_S, HistoryHandler
+from watchdog.shell.handlers.history_link import HistoryLink
+from watchdog.wire import codec
+
+ALL = History(None, 0, 0)
+
+
+class Node:
+    """One node: its history and its desk. `world` has the others."""
+
+    def __init__(self, name: str, folder: Path, world: "dict[str, Node]") -> None:
+        self.name = name
+        self.world = world
+        self.is_hanging = False
+        self.faults: dict[str, str] = {}
+        self.sent: list[Message] = []
+        folder.mkdir()
+        self.stage = Stage(HistoryFile(folder))
+        self.outlet = self.stage.outlet
+        self.outlet.put("info", f"said_by_{name}", {})
+        self.link = HistoryLink(self.stage.questions)
+        others = tuple(other for other in ("a", "b", "c") if other != name)
+        self.desk = HistoryHandler(
+            name, self.link, self.send, lambda peer: self.faults.get(peer, ""), others
+        )
+
+    def send(self, peer: str, message: Message) -> None:
+        """As bytes through the codec, to a node that may hang."""
+        self.sent.append(message)
+        target = self.world[peer]
+        copy = codec.decode(codec.encode(message), self.name)
+        assert isinstance(copy, HistoryRequest | HistoryReply)
+        if not target.is_hanging:
+            target.desk.received(self.name, copy)
+
+
+@contextlib.contextmanager
+def three(folder: Path) -> Iterator[dict[str, Node]]:
+    """Three nodes that reach each other."""
+    world: dict[str, Node] = {}
+    for name in ("a", "b", "c"):
+        world[name] = Node(name, folder / name, world)
+    yield world
+    for node in world.values():
+        node.stage.end()
+
+
+async def asked(node: Node, wanted: History) -> Reply:
+    """The reply of the control socket."""
+    for one in node.world.values():
+        one.link.open()
+    return await node.desk.ask(wanted)
+
+
+def ask(node: Node, wanted: History = ALL) -> dict[str, Any]:
+    """The answers by node."""
+    reply = asyncio.run(asked(node, wanted))
+    assert reply.body is not None
+    assert reply.kind == "7", reply.body
+    found: Any = reply.body["nodes"]
+    return found
+
+
+def entries(answer: dict[str, Any]) -> HistoryEntries:
+    """The entries of a node's answer."""
+    return unpacked(base64.b64decode(answer["page"]))
+
+
+def test_every_node_answers_with_its_own_history(tmp_path: Path) -> None:
+    """`why` can be typed on a node that was not involved."""
+    with three(tmp_path) as world:
+        found = ask(world["c"])
+        assert list(found) == ["c", "a", "b"]
+        for name, answer in found.items():
+            assert entries(answer).entries[-1].event == f"said_by_{name}"
+            assert abs(answer["ahead_ms"]) < 1000
+
+
+def test_a_node_of_an_earlier_version_is_asked_nothing(tmp_path: Path) -> None:
+    """It would close the connection at a message that it does not know."""
+    with three(tmp_path) as world:
+        world["c"].faults["a"] = "it runs an earlier version"
+        assert ask(world["c"])["a"] == {"fault": "it runs an earlier version"}
+        assert len(world["c"].sent) == 1
+
+
+def test_a_node_that_hangs_is_named_in_time(tmp_path: Path) -> None:
+    """The others are shown all the same, and its late answer is ignored."""
+    with three(tmp_path) as world:
+        world["a"].is_hanging = True
+        began = time.monotonic()
+        found = ask(world["c"])
+        assert ANSWER_S <= time.monotonic() - began < ANSWER_S + 1
+        assert found["a"] == {"fault": "it did not answer in time"}
+        assert "page" in found["b"]
+        world["c"].desk.received("a", HistoryReply(1, 0, 0, (b"late",)))
+
+
+def test_one_node_can_be_asked_for_older_entries(tmp_path: Path) -> None:
+    """`history` goes back page by page."""
+    with three(tmp_path) as world:
+        found = ask(world["c"], History("b", 2, 0))
+        assert list(found) == ["b"]
+        assert [entry.no for entry in entries(found["b"]).entries] == [1]
+
+
+def test_an_unknown_node_is_refused_with_the_names(tmp_path: Path) -> None:
+    """The user has mistyped it."""
+    with three(tmp_path) as world:
+        reply = asyncio.run(asked(world["c"], History("d", 0, 0)))
+        assert reply.body == {"MESSAGE": "no node is called d; the nodes are: c, a, b"}
+
+
+def test_a_long_history_fits_into_one_message(tmp_path: Path) -> None:
+    """The oldest lines are left for the next page."""
+    with three(tmp_path) as world:
+        for number in range(60):
+            noise = base64.b85encode(number.to_bytes(2) * 3 + bytes(range(200))).decode()
+            world["a"].outlet.put("info", f"e{number}", {"x": noise, "y": str(hash(noise)) * 20})
+        found = ask(world["c"])["a"]
+        assert entries(found).entries[-1].event == "e59"
+        older = ask(world["c"], History("a", found["before"], 0))["a"] if found["before"] else None
+        if older is not None:
+            assert entries(older).entries[-1].no == entries(found).entries[0].no - 1
+
+
+def test_a_disk_that_cannot_be_read_is_named(tmp_path: Path) -> None:
+    """The reason comes from the node that has the disk."""
+    with three(tmp_path) as world:
+        (tmp_path / "a" / "history").unlink()
+        (tmp_path / "a" / "history").mkdir()
+        assert "cannot be read" in ask(world["c"])["a"]["fault"]

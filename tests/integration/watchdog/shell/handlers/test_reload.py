@@ -1,0 +1,63 @@
+"""Which outcome answers a request for a reload, and what `status` keeps of it."""
+
+import asyncio
+from typing import Any
+
+from ipc.messages import Client, Reload, bad
+from tests.integration.lifecheck_node import FakeLog
+from tests.unit.watchdog.shell import samples
+from watchdog.shell.handlers.reload import EARLIER, ReloadHandler
+from watchdog.timing import clock
+
+ROOT = Client(1, 0, 0)
+
+
+class FakeFeed:
+    """Counts the requests."""
+
+    asked = 0
+
+    def tell(self, kind: int, number: int) -> None:
+        """Count it."""
+        self.asked += 1
+
+
+def failed(fault: str, **changes: Any) -> dict[str, Any]:
+    """The outcome of a reload that begins now."""
+    lists = {"faults": [fault], "changes": [], "restart": [], "warnings": []}
+    lists["public_faults"] = [fault]
+    head = {"at": "", "by": "SIGHUP", "ok": False, "code": 2, "dry_run": False}
+    return head | lists | {"began_ns": clock.now().boot_ns} | changes
+
+
+def test_a_reload_that_began_earlier_is_no_answer() -> None:
+    """It may have read the old file. A dry run is no answer either, and is not kept."""
+    feed = FakeFeed()
+    desk = ReloadHandler(feed, samples.plan, samples.core_status, FakeLog())
+
+    async def story() -> Any:
+        loop = asyncio.get_running_loop()
+        loop.call_soon(feed.on_outcome, failed("early", began_ns=0))
+        loop.call_soon(lambda: feed.on_outcome(failed("dry", dry_run=True)))
+        loop.call_soon(lambda: feed.on_outcome(failed("ours")))
+        loop.call_soon(lambda: feed.on_outcome(failed("dry", dry_run=True)))
+        return await desk.ask(ROOT, Reload())
+
+    assert asyncio.run(story()).body["faults"] == ["ours"]
+    (warning,) = desk.warnings()
+    assert warning.endswith(": ours")
+
+
+def test_a_request_for_another_node_or_file_starts_nothing() -> None:
+    """Several daemons may run on one machine."""
+    feed = FakeFeed()
+    desk = ReloadHandler(feed, samples.plan, samples.core_status, FakeLog())
+    assert asyncio.run(desk.ask(ROOT, Reload(node="beta"))) == bad("this daemon is alpha, not beta")
+    assert "ok" not in asyncio.run(desk.ask(ROOT, Reload(file="/other"))).body
+    assert feed.asked == 0
+
+
+def test_under_an_earlier_guardian_the_request_is_refused() -> None:
+    """After an upgrade of the package it starts new node processes, but gives them no feed."""
+    desk = ReloadHandler(None, samples.plan, samples.core_status, FakeLog())
+    assert asyncio.run(desk.ask(ROOT, Reload())) == bad(EARLIER)

@@ -1,0 +1,45 @@
+"""The contents of the hooks are read again and again, and compared."""
+
+import asyncio
+from pathlib import Path
+
+from watchdog.core.events import HooksSeen
+from watchdog.shell.inbox import Inbox
+from watchdog.shell.monitors import hook_digests
+from watchdog.shell.monitors.hook_digests import HookDigests
+
+
+def test_a_change_of_a_hook_is_reported_once(tmp_path: Path, monkeypatch) -> None:
+    """When the operator has copied the file, the difference ends without a restart."""
+    monkeypatch.setattr(hook_digests, "LOOK_S", 0.01)
+    hook = tmp_path / "up"
+    hook.write_text("#!/bin/sh\n")
+    inbox = Inbox()
+
+    async def told() -> HooksSeen:
+        async with asyncio.timeout(20):
+            while (event := inbox.take()) is None:
+                await inbox.wait(1)
+        assert isinstance(event, HooksSeen)
+        return event
+
+    async def story() -> None:
+        marks = HookDigests({"escalation": (str(hook),)}, {}, inbox)
+        async with asyncio.TaskGroup() as group:
+            task = group.create_task(marks.run())
+            first = await told()
+            assert [name for name, _ in first.marks] == ["hook.escalation"]
+            await asyncio.sleep(0.1)
+            assert inbox.take() is None
+            hook.write_text("#!/bin/sh\nexit 1\n")
+            assert await told() != first
+            task.cancel()
+
+    asyncio.run(story())
+
+
+def test_an_unreadable_hook_keeps_the_digest_of_the_start(tmp_path: Path) -> None:
+    """Only root can read a hook with a password in it."""
+    hooks = {"escalation": (str(tmp_path / "none"),), "state_change": ("/bin/true",)}
+    marks = HookDigests(hooks, {"escalation": b"12345678"}, Inbox())
+    assert marks.look() == HooksSeen((("hook.escalation", b"12345678"),))

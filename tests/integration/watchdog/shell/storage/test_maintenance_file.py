@@ -1,0 +1,97 @@
+"""The file of planned work: a restart finds the orders, and no fault stops the node."""
+
+import contextlib
+import os
+from pathlib import Path
+
+from tests.integration.disks import FakeDisk
+from tests.wire.samples import DRAIN
+from watchdog.core.messages import MaintenanceEntry
+from watchdog.shell.storage.maintenance_file import FILE_NAME, MaintenanceFile
+from watchdog.system import slot_format
+
+CLUSTER_ID = b"c" * 32
+NEWER = DRAIN._replace(stamp=DRAIN.stamp + 1)
+
+
+def at(directory: Path, node: str = "alpha") -> MaintenanceFile:
+    """The file in a real directory."""
+    return MaintenanceFile(directory, CLUSTER_ID, node)
+
+
+def found(directory: Path) -> list[int]:
+    """The stamps that the next process finds."""
+    return [work.stamp for work in at(directory).load()]
+
+
+def test_the_newest_orders_are_found_again(tmp_path: Path) -> None:
+    """With the queue and the thread. Before the first order there is no file."""
+    file = at(tmp_path)
+    assert file.load() == ()
+    assert not (tmp_path / FILE_NAME).exists()
+    file.save((DRAIN,))
+    file.save((NEWER,))
+    file.stop(5)
+    assert found(tmp_path) == [NEWER.stamp]
+    assert file.fault == ""
+    status = (tmp_path / FILE_NAME).stat()
+    assert (status.st_size, status.st_mode & 0o777) == (slot_format.FILE_SIZE, 0o600)
+
+
+def test_a_power_cut_loses_at_most_the_last_order() -> None:
+    """Whichever call it interrupts."""
+    for call in range(1, 12):
+        disk = FakeDisk()
+        file = MaintenanceFile(Path("/d"), CLUSTER_ID, "alpha", disk)
+        file.load()
+        file.write((DRAIN,))
+        disk.fail_at, disk.calls = call, []
+        with contextlib.suppress(OSError):
+            file.write((NEWER,))
+        disk.fail_at = 0
+        again = MaintenanceFile(Path("/d"), CLUSTER_ID, "alpha", disk)
+        assert [work.stamp for work in again.load()] in ([DRAIN.stamp], [NEWER.stamp]), call
+        again.write((NEWER,))
+        assert again.load()[0].stamp == NEWER.stamp
+
+
+def test_a_damaged_file_is_reported_and_replaced(tmp_path: Path) -> None:
+    """The other nodes know the orders."""
+    (tmp_path / FILE_NAME).write_bytes(os.urandom(slot_format.FILE_SIZE))
+    file = at(tmp_path)
+    assert file.load() == ()
+    assert FILE_NAME in file.fault
+    file.write((DRAIN,))
+    assert found(tmp_path) == [DRAIN.stamp]
+
+
+def test_the_file_of_another_node_is_not_obeyed(tmp_path: Path) -> None:
+    """The disk came from another machine."""
+    at(tmp_path, "beta").write((DRAIN,))
+    file = at(tmp_path)
+    assert file.load() == ()
+    assert "beta" in file.fault
+
+
+def test_a_path_that_is_no_file_is_a_warning(tmp_path: Path) -> None:
+    """Neither the start nor an order fails."""
+    (tmp_path / FILE_NAME).mkdir()
+    file = at(tmp_path)
+    assert file.load() == ()
+    file.save((DRAIN,))
+    file.stop(5)
+    assert "directory" in file.fault
+
+
+def test_with_a_hanging_disk_only_the_newest_orders_wait(tmp_path: Path) -> None:
+    """`save` never waits."""
+    file = at(tmp_path)
+    file.load()
+    orders: list[tuple[MaintenanceEntry, ...]] = [
+        (DRAIN._replace(stamp=number),) for number in range(100)
+    ]
+    for work in orders:
+        file.save(work)
+    file.save(orders[-1])
+    while found(tmp_path) != [99]:
+        pass

@@ -1,0 +1,169 @@
+"""The socketpair to the guardian: a stopped guardian must not stop the node process."""
+
+import asyncio
+import socket
+from collections.abc import Awaitable, Callable
+
+from watchdog.child import packets
+from watchdog.child.packets import Off, Welcome
+from watchdog.core.events import Event, GuardianLost
+from watchdog.shell.guardian_link import QUEUE_MAX, GuardianLink
+from watchdog.shell.inbox import Inbox
+from watchdog.timing.instant import Instant
+
+S = Instant(1, 2)
+
+
+class Stage:
+    """A link with its inbox. The test has the guardian's end."""
+
+    def __init__(self) -> None:
+        self.ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self.inbox = Inbox()
+        self.link = GuardianLink(theirs, self.inbox)
+        self._theirs = theirs
+
+    def fill(self) -> int:
+        """Send Extends until socket and queue are full. Returns how many."""
+        count = 0
+        while not self.link.dropped:
+            count += 1
+            self.link.send(packets.Extend(count, 1, 1, 1, S))
+        return count
+
+    async def read_all(self) -> list[packets.ToGuardian]:
+        """All packets that the guardian has not read yet."""
+        self.ours.setblocking(False)
+        found = []
+        for _ in range(10_000):
+            try:
+                found.append(packets.unpack_to_guardian(self.ours.recv(2048)))
+            except BlockingIOError:
+                if not self.link.waiting:
+                    break
+                await asyncio.sleep(0.001)
+        return found
+
+    async def next_event(self) -> Event | None:
+        """The next event in the inbox."""
+        await self.inbox.wait(5)
+        return self.inbox.take()
+
+    def close(self) -> None:
+        """Close both ends."""
+        self.link.stop()
+        self.ours.close()
+        self._theirs.close()
+
+
+def play(story: Callable[[Stage], Awaitable[None]]) -> None:
+    """Run `story` with an open link."""
+
+    async def run() -> None:
+        stage = Stage()
+        stage.link.open()
+        try:
+            async with asyncio.timeout(20):
+                await story(stage)
+        finally:
+            stage.close()
+
+    asyncio.run(run())
+
+
+def test_bulk_work_is_sent_only_when_the_guardian_has_read_everything() -> None:
+    """So a packet of the lease waits behind one batch at most."""
+
+    async def story(stage: Stage) -> None:
+        batch = packets.TickleConnections(bytes(36))
+        assert [stage.link.send_if_idle(batch) for _ in range(2)] == [True, False]
+        assert await stage.read_all() == [batch]
+        assert stage.link.send_if_idle(batch)
+
+    play(story)
+
+
+def test_packets_arrive_whole_and_in_order() -> None:
+    """In both directions."""
+
+    async def story(stage: Stage) -> None:
+        stage.link.send(packets.NodeUp(b"i" * 16))
+        stage.link.send(packets.OpenRound(1, 2))
+        assert await stage.read_all() == [packets.NodeUp(b"i" * 16), packets.OpenRound(1, 2)]
+        for packet in (packets.Welcome(5, off_clean=True), packets.Off(3)):
+            stage.ours.send(packets.pack(packet))
+        assert await stage.next_event() == Welcome(5, off_clean=True)
+        assert await stage.next_event() == Off(3)
+
+    play(story)
+
+
+def test_end_of_the_guardian_is_an_event_once() -> None:
+    """Later packets are dropped, because the process is about to end."""
+
+    async def story(stage: Stage) -> None:
+        stage.ours.close()
+        stage.link.send(packets.CheckReady(1))
+        assert await stage.next_event() == GuardianLost()
+        stage.link.send(packets.CheckReady(2))
+        await stage.inbox.wait(0.05)
+        assert stage.inbox.take() is None
+
+    play(story)
+
+
+def test_full_socket_keeps_packets_in_order_for_later() -> None:
+    """A guardian that was stopped for a moment gets all packets that fit the queue."""
+
+    async def story(stage: Stage) -> None:
+        count = 0
+        while not stage.link.waiting:
+            count += 1
+            stage.link.send(packets.Extend(count, 1, 1, 1, S))
+        stage.link.send(packets.Deescalate(count + 1, "x"))
+        got = await stage.read_all()
+        numbers = [p.n for p in got if isinstance(p, packets.Extend | packets.Deescalate)]
+        assert numbers == list(range(1, count + 2))
+
+    play(story)
+
+
+def test_stopped_guardian_loses_the_oldest_prolongations_and_no_command() -> None:
+    """When it runs again it must go off, and outdated packets must not prolong its lease."""
+
+    async def story(stage: Stage) -> None:
+        sent = stage.fill()
+        stage.link.send(packets.Deescalate(sent + 1, "lease"))
+        got = await stage.read_all()
+        assert got[-1] == packets.Deescalate(sent + 1, "lease")
+        assert len(got) == sent - stage.link.dropped + 1
+
+    play(story)
+
+
+def test_even_a_queue_of_commands_has_room_for_going_off() -> None:
+    """The limit always holds, and the newest Deescalate is always in the queue."""
+
+    async def story(stage: Stage) -> None:
+        stage.fill()
+        for number in range(3 * QUEUE_MAX):
+            stage.link.send(packets.Deescalate(1000 + number, "x"))
+        stage.link.send(packets.CheckReady(1))
+        assert stage.link.waiting == QUEUE_MAX
+        assert (await stage.read_all())[-1] == packets.Deescalate(1000 + 3 * QUEUE_MAX - 1, "x")
+
+    play(story)
+
+
+def test_a_question_that_waits_already_is_not_asked_again() -> None:
+    """A standby repeats it while its guardian is stopped. Other packets must find room."""
+
+    async def story(stage: Stage) -> None:
+        for _ in range(10_000):
+            stage.link.send(packets.CheckReady(0))
+        assert stage.link.waiting == 1
+        assert not stage.link.dropped
+        stage.link.send(packets.OpenRound(1, 2))
+        assert (await stage.read_all())[-1] == packets.OpenRound(1, 2)
+
+    play(story)

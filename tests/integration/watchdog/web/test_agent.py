@@ -1,0 +1,98 @@
+"""The agent check of HAProxy: one line for each connection, whatever the client sends."""
+
+import asyncio
+import socket
+
+import pytest
+
+from tests.integration.web import Stage, closed, play, until
+from tests.unit.watchdog.web import samples
+from watchdog.web import connection_limiter, server
+from watchdog.web.connection_limiter import PER_SOURCE_MAX
+
+
+def free_port() -> int:
+    """A port of loopback that no program uses."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return int(free.getsockname()[1])
+
+
+async def dial(stage: Stage) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """A connection to the port of the agent check."""
+    await until(lambda: b"what=agent_check" in stage.log_file.read_bytes())
+    return await asyncio.open_connection("127.0.0.1", stage.agent_port)
+
+
+async def ask(stage: Stage, said: bytes = b"") -> bytes:
+    """The answer to a client that sends this first."""
+    reader, writer = await dial(stage)
+    writer.write(said)
+    async with asyncio.timeout(20):
+        answer = await reader.read()
+    await closed(writer)
+    return answer
+
+
+@pytest.mark.parametrize("said", [b"", b"alpha\n", b"x" * 3000])
+def test_the_coordinator_is_up(said: bytes) -> None:
+    """HAProxy sends a text first if it is configured so (agent-send)."""
+
+    async def story(stage: Stage) -> None:
+        assert await ask(stage, said) == b"up ready\n"
+
+    play(story, free_port())
+
+
+def test_any_other_node_is_down_with_the_reason() -> None:
+    """HAProxy shows what follows the sign # on its page."""
+
+    async def story(stage: Stage) -> None:
+        stage.node.says(samples.body(state="STANDBY", coordinator="beta"))
+        assert await ask(stage) == b"down #alpha is STANDBY; the coordinator is beta\n"
+        stage.node.stop()
+        await asyncio.sleep(0.2)
+        assert (await ask(stage)).startswith(b"down #the node process does not answer")
+
+    play(story, free_port())
+
+
+def test_silent_clients_lose_their_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They got their answer and do not close."""
+    monkeypatch.setattr(connection_limiter, "QUIET_S", 0.3)
+    monkeypatch.setattr(server, "SWEEP_S", 0.05)
+
+    async def story(stage: Stage) -> None:
+        reader, writer = await dial(stage)
+        async with asyncio.timeout(20):
+            assert await reader.read() == b"up ready\n"
+            while not writer.is_closing():  # until the connection is reset
+                writer.write(b"x")
+                await asyncio.sleep(0.05)
+        await closed(writer)
+
+    play(story, free_port())
+
+
+def test_a_crowd_keeps_no_check_from_its_answer() -> None:
+    """Also not from the health port, which has limits of its own."""
+
+    async def story(stage: Stage) -> None:
+        crowd = [await dial(stage) for _ in range(2 * PER_SOURCE_MAX)]
+        assert await ask(stage) == b"up ready\n"
+        assert (await stage.ask("/leader")).code == 200
+        assert 'reason="displaced"' not in (await stage.ask("/metrics")).body
+        for _, writer in crowd:
+            await closed(writer)
+
+    play(story, free_port())
+
+
+def test_a_port_that_cannot_be_opened_does_not_end_the_health_port() -> None:
+    """Load balancers that use only HTTP must not notice it."""
+
+    async def story(stage: Stage) -> None:
+        await until(lambda: b"event=agent_check_failed" in stage.log_file.read_bytes())
+        assert (await stage.ask("/leader")).code == 200
+        assert b"see [http] agent_check" in stage.log_file.read_bytes()
+
+    play(story, 70_000)

@@ -1,0 +1,77 @@
+"""The page for browsers: who gets it, and what it costs the node."""
+
+import asyncio
+
+import pytest
+
+from ipc.framing import pack_reply, parse_body
+from tests.integration.watchdog.web.test_history import told
+from tests.integration.web import Stage, play
+
+BROWSER = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"
+
+
+def test_a_browser_gets_the_page() -> None:
+    """Any path that load balancers know answers as before, also a browser."""
+
+    async def story(stage: Stage) -> None:
+        found = await stage.ask("/", accept=BROWSER)
+        assert (found.code, found.headers["content-type"]) == (200, "text/html; charset=utf-8")
+        assert found.headers["content-security-policy"].startswith("default-src 'none'")
+        assert found.headers["cache-control"] == "no-store"
+        assert "<h1" in found.body
+        assert (await stage.ask("/leader", accept=BROWSER)).body.startswith("yes: ")
+        page = (await stage.ask("/metrics")).body
+        assert 'quorumdog_http_requests_total{code="200",path="/"} 1.0' in page
+
+    play(story)
+
+
+@pytest.mark.parametrize("accept", ["*/*", "", "application/json", "text/plain, text/*"])
+def test_a_program_gets_the_same_answer_as_before(accept: str) -> None:
+    """There is no path `/` for it."""
+
+    async def story(stage: Stage) -> None:
+        found = await stage.ask("/", accept=accept)
+        assert found.code == 404
+        assert found.body.startswith("no such path; there are: /leader ")
+        assert (await stage.ask("/", "POST", accept=BROWSER)).code == 404
+        assert stage.node.asked == []
+
+    play(story)
+
+
+def test_ten_browsers_cost_as_much_as_one() -> None:
+    """One status in a second, and the histories only after a move."""
+
+    async def story(stage: Stage) -> None:
+        pages = await asyncio.gather(*(stage.ask("/", accept=BROWSER) for _ in range(10)))
+        assert len({page.body for page in pages}) == 1
+        await asyncio.sleep(1.1)
+        await stage.ask("/", accept=BROWSER)
+        verbs = [parse_body(data)["verb"] for data in stage.node.asked]
+        assert verbs == ["status", "history", "status"]
+
+    play(story)
+
+
+def test_without_an_answer_of_the_node_the_page_says_so() -> None:
+    """The health port still works, and the operator must not see an old state."""
+
+    async def story(stage: Stage) -> None:
+        stage.node.stop()
+        found = await stage.ask("/", accept=BROWSER)
+        assert found.code == 200
+        assert "The node process of alpha does not answer</span></h1>" in found.body
+
+    play(story)
+
+
+def test_the_page_has_the_last_moves() -> None:
+    """With their causes."""
+
+    async def story(stage: Stage) -> None:
+        stage.node.histories = pack_reply("7", told())
+        assert "the daemon was told to stop" in (await stage.ask("/", accept=BROWSER)).body
+
+    play(story)

@@ -1,0 +1,72 @@
+"""`/v1/why` and `/v1/history`: one question to the nodes for all clients, and whole answers."""
+
+import asyncio
+import json
+
+from tests.integration.web import Stage, play
+from tests.unit.watchdog.history.answering import FakeDaemon
+from tests.unit.watchdog.history.nodes import Cluster
+
+
+def told(**faults: str) -> dict[str, object]:
+    """What the node process answers after the VIP went from a to b."""
+    cluster = Cluster()
+    cluster.a.say("stop_requested")
+    cluster.resign("a", 5, "stop", "b")
+    cluster.elect("b", 6, "a", "stop")
+    return FakeDaemon(cluster.histories(**faults)).history({})
+
+
+def test_programs_get_the_explanation_and_the_events() -> None:
+    """The same as on the command line."""
+
+    async def story(stage: Stage) -> None:
+        stage.node.says(told(c="timed out"))
+        why = json.loads((await stage.ask("/v1/why")).body)
+        assert why["cause"] == "on a, the daemon was told to stop (SIGTERM)"
+        assert why["silent"] == {"c": "timed out"}
+        history = json.loads((await stage.ask("/v1/history")).body)
+        assert history["events"][-1]["event"] == "escalated"
+
+    play(story)
+
+
+def test_many_clients_cause_one_question() -> None:
+    """It costs something on every node."""
+
+    async def story(stage: Stage) -> None:
+        stage.node.says(told())
+        paths = ("/v1/why", "/v1/history") * 10
+        found = await asyncio.gather(*(stage.ask(path) for path in paths))
+        assert {response.code for response in found} == {200}
+        assert len(stage.node.asked) == 1
+
+    play(story)
+
+
+def test_without_an_answer_it_is_503_with_the_reason() -> None:
+    """The node process is dead, refuses, or is of an earlier version."""
+
+    async def story(stage: Stage) -> None:
+        stage.node.says({"MESSAGE": "unknown verb"}, kind="6")
+        found = await stage.ask("/v1/why")
+        assert (found.code, json.loads(found.body)) == (503, {"error": "it refused: unknown verb"})
+        stage.node.stop()
+        await asyncio.sleep(1.1)
+        assert "does not answer" in (await stage.ask("/v1/history")).body
+
+    play(story)
+
+
+def test_a_cluster_without_a_move_has_an_empty_explanation() -> None:
+    """It has just been installed."""
+
+    async def story(stage: Stage) -> None:
+        stage.node.says({"nodes": {}})
+        assert json.loads((await stage.ask("/v1/why")).body) == {
+            "schema": 1,
+            "to": None,
+            "silent": {},
+        }
+
+    play(story)

@@ -1,0 +1,127 @@
+"""What `status` says about planned work, and how long it may last."""
+
+from datetime import UTC, datetime
+from typing import Any
+
+import click
+import pytest
+
+from tests.unit.watchdog.shell.samples import core_status, plan
+from watchdog.cli.maintenance import options
+from watchdog.cli.monitoring.status import exit_code, render
+from watchdog.shell.views.status import ProcessState, view
+
+LINK = {"connected": True, "rtt_ms": 0.42, "error": ""}
+WALL_MS = int(datetime(2026, 3, 2, 12, 0, tzinfo=UTC).timestamp() * 1000)
+NOW = datetime.fromtimestamp(WALL_MS / 1000, UTC)
+HOUR_MS = 3_600_000
+
+
+def row(kind: str, node: str | None, left_ms: int | None = HOUR_MS) -> dict[str, Any]:
+    """Planned work as the core reports it."""
+    return {
+        "kind": kind,
+        "node": node,
+        "by": "root",
+        "on": "alpha",
+        "reason": "new disk",
+        "age_ms": 60_000,
+        "left_ms": left_ms,
+    }
+
+
+def body(*rows: dict[str, Any], **core: Any) -> dict[str, Any]:
+    """The status of a cluster with this planned work."""
+    around = ProcessState({"beta": LINK, "gamma": LINK}, {}, "rt", wall_ms=WALL_MS)
+    found = core_status() | core
+    for node in found["nodes"]:
+        node["drained"] = any((r["kind"], r["node"]) == ("drain", node["name"]) for r in rows)
+    return view(plan(), found | {"planned_work": list(rows)}, around, None)
+
+
+def at(hour: int) -> str:
+    """This hour of the day in UTC, in the time zone of this machine."""
+    return f"{datetime(2026, 3, 2, hour, 0, tzinfo=UTC).astimezone():%H:%M}"
+
+
+def test_every_order_has_a_line_with_the_command_that_ends_it() -> None:
+    """Who, why, and until when, in the local time."""
+    found = list(options.lines(body(row("drain", "beta"), row("pause", None, None)), NOW))
+    drain, pause = found
+    assert drain == (
+        f"beta is drained until {at(13)} by root: new disk (`quorumdog drain beta --off` ends it)"
+    )
+    assert pause == (
+        "paused without an end by root: new disk; checks, verdicts, priorities and failback move"
+        " nothing (`quorumdog resume` ends it)"
+    )
+    (later,) = options.lines(body(row("switchover", None)), NOW)
+    assert later.startswith(f"switchover to the best other node planned for {at(13)} by root")
+
+
+def test_a_drained_coordinator_still_leads_until_another_node_is_ready() -> None:
+    """Otherwise one would think that the machine can be switched off."""
+    (line,) = options.lines(body(row("drain", "alpha")), NOW)
+    assert "it leads until another node is ready" in line
+
+
+def test_planned_work_alone_is_healthy() -> None:
+    """Even if the drained node is off, or its service is."""
+    found = body(row("drain", "beta"), row("pause", None), row("switchover", "beta"))
+    assert exit_code(found) == 0
+    beta = found["nodes"][1]
+    beta |= {"reachable": False, "state": None, "healthy": False, "alarms": ["VIP_LINK_DOWN"]}
+    assert exit_code(found) == 0
+    beta["drained"] = False
+    assert exit_code(found) == 1
+
+
+def test_the_reason_of_a_drained_node_is_said_once() -> None:
+    """The line about the drain has it already."""
+    core = core_status()
+    core["nodes"][1] |= {"eligible": False, "reason": "drained by root: new disk"}
+    text = render(body(row("drain", "beta"), nodes=core["nodes"]))
+    assert text.count("new disk") == 1
+
+
+def test_when_only_drained_nodes_are_left_status_says_so() -> None:
+    """With the command that ends the outage. It is no healthy state."""
+    core = core_status()
+    core["nodes"][0] |= {"reachable": False, "eligible": False}
+    core["nodes"][1] |= {"eligible": False}
+    found = body(row("drain", "beta"), nodes=core["nodes"], coordinator=None)
+    text = list(options.lines(found, NOW))[-1]
+    assert text.startswith("NO COORDINATOR: beta is drained")
+    assert "`quorumdog drain beta --off`" in text
+    assert exit_code(found) == 1
+
+
+def test_a_daemon_of_an_earlier_version_plans_nothing() -> None:
+    """Its status has no such field."""
+    found = body()
+    del found["planned_work"]
+    assert list(options.lines(found, NOW)) == []
+
+
+def test_every_order_needs_an_end() -> None:
+    """Unless --forever was typed."""
+    assert options.lasting("2h", forever=False) == {"for_ms": 2 * HOUR_MS}
+    assert options.lasting(None, forever=True) == {"forever": True}
+    for span, forever in ((None, False), ("2h", True), ("0s", False), ("10000h", False)):
+        with pytest.raises(click.UsageError):
+            options.lasting(span, forever=forever)
+
+
+@pytest.mark.parametrize("reason", ["a\nb", "x" * 10_000, "\x1b[31m"])
+def test_a_reason_is_one_line_of_text(reason: str) -> None:
+    """Every node stores and shows it."""
+    with pytest.raises(click.BadParameter):
+        options.one_line(reason)
+
+
+def test_behind_sudo_the_user_who_called_it_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise every order would be by root."""
+    monkeypatch.setenv("SUDO_USER", "eve")
+    assert options.user() == "eve"
+    monkeypatch.delenv("SUDO_USER")
+    assert options.user()

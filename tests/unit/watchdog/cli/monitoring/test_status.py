@@ -1,0 +1,476 @@
+"""The output of `status`: a table that fits the screen, and a meaningful exit code."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from tests.unit.watchdog.shell.samples import core_status, plan
+from watchdog.cli.monitoring.status import WIDTH, exit_code, render, rough_duration, verdict
+from watchdog.plan.model import LifecheckPlan
+from watchdog.shell.monitors.moves import LastMove
+from watchdog.shell.views.health import LifecheckState
+from watchdog.shell.views.status import ProcessState, view
+
+LINK = {"connected": True, "rtt_ms": 0.42, "error": ""}
+PATH = {"received": 9, "sent": 9, "copies": 0, "loss_in_percent": 0}
+AROUND = ProcessState({"beta": LINK, "gamma": LINK}, {}, "rt", paths={"beta": PATH})
+MOVE = LastMove("beta", "alpha", "2026-01-02T03:04:05.678Z", "kernel update")
+
+
+def body(
+    around: ProcessState = AROUND,
+    move: LastMove | None = MOVE,
+    **core: Any,
+) -> dict[str, Any]:
+    """Return a status reply of a healthy cluster, with these changes to the core's part."""
+    return view(plan(), core_status() | core, around, move)
+
+
+def test_healthy_cluster_is_one_look() -> None:
+    """If this output changes, the documentation must change too."""
+    assert render(body()).splitlines() == [
+        "pg-prod: coordinator alpha, term 7; alpha is COORDINATOR (escalated)",
+        "  NODE   ADDRESS         STATE        ROLE         PRI  HEARD  RTT      LOSS  REACHABLE",
+        "* alpha  10.0.0.11:9000  COORDINATOR  coordinator  3    -      -        -     this node",
+        "  beta   10.0.0.12:9000  STANDBY      member       2    0.0 s  0.42 ms  0 %   yes",
+        "  gamma  10.0.0.13:9000  STANDBY      witness      1    0.0 s  0.42 ms  -     yes",
+        "VIP db 10.0.0.100/24: held here",
+        "quorum: 3 present, 2 needed; lease left 812 ms; scheduling rt; gate nft",
+        "last move: beta -> alpha, seen by alpha at 2026-01-02T03:04:05.678Z: kernel update",
+    ]
+
+
+def test_the_verdict_names_the_worst_problem_first() -> None:
+    """It is what an operator reads at night."""
+    assert verdict(body()) == ["all is well"]
+    core = core_status()
+    core["nodes"][1] |= {"healthy": False, "reason": "postgres: no process"}
+    core["nodes"][2] |= {"reachable": False, "reason": "silent\x1b[1m"}
+    assert verdict(body(nodes=core["nodes"], coordinator=None)) == [
+        "! no coordinator",
+        "! gamma is not reachable: silent?[1m",
+        "! beta is unhealthy: postgres: no process",
+    ]
+
+
+def test_fingerprint_of_the_key_is_there_to_be_compared() -> None:
+    """A daemon of an earlier version does not report it."""
+    said = body() | {"authkey_fingerprint": "3f2a-91bc"}
+    assert "gate nft; authkey 3f2a-91bc" in render(said)
+    del said["authkey_fingerprint"]
+    assert "authkey" not in render(said)
+
+
+def test_silent_member_is_explained_below_the_table() -> None:
+    """Reasons are often longer than a column."""
+    core = core_status()
+    core["nodes"][1] |= {"reachable": False, "state": None, "last_heard_ms": None}
+    link = {"connected": False, "rtt_ms": None, "error": "connection refused by 10.0.0.12:9000"}
+    text = render(body(ProcessState({"beta": link}, {}, "rt"), nodes=core["nodes"]))
+    assert "  beta   10.0.0.12:9000  unknown      member       2    -      -    -     no\n" in text
+    assert "\nbeta: not reachable: connection refused by 10.0.0.12:9000\n" in text
+
+
+def test_all_problems_are_listed() -> None:
+    """A lost quorum, missing nodes, refusals, alarms and warnings."""
+    refusals = {"wrong_key": {"count": 3, "last_address": "10.0.0.99"}}
+    around = ProcessState({}, refusals, "rt", ["running as root"])
+    lines = render(
+        body(
+            around,
+            None,
+            quorum={"have": 1, "need": 2, "ok": False},
+            coordinator=None,
+            lease_left_ms=0,
+            memory="amnesiac",
+            waiting_for=["beta", "gamma"],
+            may_form=True,
+            alarms=[["SPLIT_BRAIN", "two leaders met"]],
+            escalated=False,
+        )
+    ).splitlines()
+    assert lines[0].startswith("pg-prod: no coordinator")
+    assert lines[5:] == [
+        "VIP db 10.0.0.100/24: not held here",
+        "quorum LOST: 1 present, 2 needed; scheduling rt; gate nft",
+        "memory: nothing is stored here: the others are asked what this node must not forget",
+        "waiting for: beta, gamma (new cluster: `quorumdog form`; to join: `quorumdog node add`)",
+        "refused: wrong_key x3, last from 10.0.0.99",
+        "warning: SPLIT_BRAIN: two leaders met",
+        "warning: running as root",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("memory", "may_form", "line"),
+    [
+        (
+            "amnesiac",
+            True,
+            "waiting for: beta (new cluster: `quorumdog form`; to join: `quorumdog node add`)",
+        ),
+        ("amnesiac", False, "waiting for: beta"),
+        ("accepting a new membership", False, "waiting for: beta; while none of them has accepted"),
+    ],
+)
+def test_form_is_named_only_where_it_works(memory: str, may_form: bool, line: str) -> None:
+    """An operator must not be sent to a command that would refuse."""
+    text = render(body(memory=memory, waiting_for=["beta"], may_form=may_form))
+    (found,) = [said for said in text.splitlines() if said.startswith("waiting for")]
+    assert found.startswith(line)
+    assert ("quorumdog form" in found) is may_form
+
+
+def test_a_lost_quorum_names_the_way_on() -> None:
+    """The help of that command lists the conditions, which need more than one line."""
+    text = render(body(quorum={"have": 1, "need": 2, "ok": False}))
+    assert "are the missing nodes off for good? `quorumdog form --help` has the way on" in text
+
+
+def test_an_alarm_that_is_over_is_history() -> None:
+    """Upgrades wait for exit code 0, but operators still want to know what happened."""
+    past = {"name": "VIP_WAS_GONE", "text": "put back", "ago_ms": 0, "times": 1}
+    said = body(past_alarms=[past, past | {"name": "OLDER"}])
+    line = "last alarm, over: VIP_WAS_GONE at 1970-01-01T00:00:00.000Z: put back"
+    assert render(said).splitlines()[-1] == line
+    assert exit_code(said) == 0
+    said["past_alarms"][0]["times"] = 3
+    assert "Z (3 times): put back" in render(said)
+    del said["past_alarms"]  # a daemon of an earlier version
+    assert "last alarm" not in render(said)
+
+
+def test_no_line_is_wider_than_a_terminal() -> None:
+    """Warnings end with the advice, so they are wrapped, not cut; only very long ones are cut."""
+    text = render(body(ProcessState({}, {}, "rt", ["y " * 100 + "do this", "x" * 3000])))
+    lines = text.splitlines()
+    assert max(map(len, lines)) == WIDTH
+    assert any(line.startswith("    y") and line.endswith("do this") for line in lines)
+    assert len(lines) < 20
+    assert text.endswith("...")
+
+
+def test_no_information_is_repeated() -> None:
+    """A witness is shown by its role, and "state lost" of a new node sounds alarming."""
+    core = core_status()
+    core["nodes"][0] |= {"reason": "state lost"}
+    core["nodes"][2] |= {"reason": "witness"}
+    text = render(body(nodes=core["nodes"], memory="amnesiac"))
+    assert "state lost" not in text
+    assert "\ngamma: " not in text
+    assert "\nalpha: state lost" in render(body(nodes=core["nodes"]))
+
+
+def test_text_of_others_cannot_move_the_cursor() -> None:
+    """A reason may come from another machine."""
+    text = render(body(ProcessState({}, {}, "rt", ["\x1b[2Jnothing to see"])))
+    assert "warning: ?[2Jnothing to see" in text
+
+
+@pytest.mark.parametrize(
+    ("core", "code"),
+    [
+        ({}, 0),
+        ({"quorum": {"have": 1, "need": 2, "ok": False}}, 2),
+        ({"coordinator": None}, 1),
+        ({"memory": "amnesiac"}, 1),
+    ],
+)
+def test_exit_code_is_for_scripts(core: dict[str, Any], code: int) -> None:
+    """0 healthy, 1 degraded, 2 no quorum."""
+    assert exit_code(body(**core)) == code
+
+
+@pytest.mark.parametrize(
+    "change", [{"reachable": False}, {"alarms": ["SPLIT_BRAIN"]}, {"state": "LOADING"}]
+)
+def test_trouble_of_one_member_is_degraded(change: dict[str, object]) -> None:
+    """This also applies if only a peer reports it; an upgrade waits until the node votes again."""
+    core = core_status()
+    core["nodes"][1] |= change
+    assert exit_code(body(nodes=core["nodes"])) == 1
+
+
+def test_a_running_hook_is_shown_and_not_healthy() -> None:
+    """The service is not there yet, so an upgrade must not continue with the next node."""
+    here = body(coordinator_ready=False, hook_runs_ms=4000)
+    assert "\nescalation hook running for 4 s, at most 10 s\n" in render(here)
+    there = body(coordinator_ready=False, coordinator="beta")
+    assert "\nbeta: its escalation hook has not succeeded yet\n" in render(there)
+    assert exit_code(here) == exit_code(there) == 1
+
+
+def test_a_node_that_has_just_started_is_shown_as_starting() -> None:
+    """Users of a new cluster do not know the terms of the first status yet."""
+    core = core_status()
+    core["nodes"][0] |= {"state": "LOADING", "role": "member", "reason": "sitting out"}
+    core["nodes"][1] |= {"state": "LOADING", "reason": "state lost"}
+    text = render(body(nodes=core["nodes"], state="LOADING", phase="leaderless", coordinator=None))
+    assert "alpha is LOADING (starting)\n" in text
+    assert "\nalpha: starting: it waits until what it promised before its start is over\n" in text
+    assert "\nbeta: starting: it asks the others what it must not forget\n" in text
+
+
+def test_a_witness_needs_no_gate() -> None:
+    """`gate none` would make the operator look for another kernel."""
+    core = core_status()
+    core["nodes"][0] |= {"role": "witness", "state": "STANDBY"}
+    text = render(body(nodes=core["nodes"], gate="none", coordinator="beta"))
+    assert "; scheduling rt" in text
+    assert "gate" not in text
+
+
+@pytest.mark.parametrize("width", [40, 60, 80])
+def test_a_narrow_terminal_shows_the_important_columns(width: int) -> None:
+    """No line wraps, and the last column is not cut."""
+    lines = render(body(), width).splitlines()
+    assert max(map(len, lines)) <= width
+    beta = next(line for line in lines if line.startswith("  beta"))
+    assert "STANDBY" in beta
+    assert beta.endswith("yes")
+    assert ("10.0.0.12" in beta) == (width >= 60)
+
+
+POSTGRES: dict[str, Any] = {
+    "name": "postgres",
+    "verdict": "up",
+    "reason": "pid 4711 (+2)",
+    "since_boot_s": 1000.0,
+    "last_boot_s": 9999.6,
+    "fail_count": 0,
+    "on_fail": "release",
+    "when": "always",
+    "probes": [{"kind": "process", "verdict": "up", "reason": "pid 4711", "last_boot_s": 9999.6}],
+}
+WEB: dict[str, Any] = {
+    "name": "web",
+    "verdict": "down",
+    "reason": "http: status 500",
+    "since_boot_s": 9988.0,
+    "last_boot_s": 9998.0,
+    "fail_count": 3,
+    "on_fail": "priority:-10",
+    "when": "always",
+    "probes": [
+        {"kind": "tcp", "verdict": "up", "reason": "", "last_boot_s": 9999.0, "failures": 0},
+        {"kind": "http", "verdict": "down", "reason": "status 500", "failures": 3},
+    ],
+}
+
+
+def health_body(core: dict[str, Any] | None = None, **health: Any) -> dict[str, Any]:
+    """Return a status with this health."""
+    well = LifecheckState({}, is_running=True, is_answering=True, own=("alive", ""))
+    around = ProcessState(AROUND.links, {}, "rt", health=replace(well, **health), now_s=10_000.0)
+    return view(plan(), core or core_status(), around, None)
+
+
+def test_every_check_has_its_age() -> None:
+    """If this output changes, the documentation must change too."""
+    details = {
+        "checks": [POSTGRES, WEB],
+        "accelerators": ["process_connector"],
+    }
+    client = {"name": "mine", "uid": 1000, "pid": 42, "builtin": False, "verdicts": {}}
+    lines = render(health_body(details=details, clients=[client])).splitlines()
+    assert lines[5:-2] == [
+        "  CHECK     VERDICT  FOR     LOOKED     FAILED  ON FAIL       SAYS",
+        "  postgres  up       2 h     0.4 s ago  0       release       pid 4711 (+2)",
+        "  web       down     12.0 s  2.0 s ago  3       priority:-10  http: status 500",
+        "  - tcp     up               1.0 s ago  0",
+        "  - http    down             never      3                     status 500",
+        "lifecheck: says alive; accelerators: process_connector",
+        "other lifechecks: mine (pid 42, uid 1000)",
+    ]
+
+
+def test_features_that_are_not_configured_are_not_shown() -> None:
+    """Without checks the output does not mention them."""
+    text = render(health_body(is_running=False))
+    assert "CHECK" not in text
+    assert "lifecheck" not in text
+
+
+def test_reports_of_dead_nodes_are_shown_with_reason_and_source() -> None:
+    """Operators look at this first when a coordinator has given up the VIP."""
+    core = core_status() | {"called_dead": {"inform": {"beta": "smoke", "alpha": ""}}}
+    core["nodes"][0] |= {"verdicts": ["beta"]}
+    core["nodes"][2] |= {"verdicts": ["beta"]}
+    text = render(health_body(core))
+    assert "\nbeta: called dead by alpha, gamma\n" in text
+    assert "\nalpha calls beta dead: smoke (from inform)\n" in text
+    assert "\nalpha calls itself dead: no reason (from inform)\n" in text
+
+
+def test_the_result_of_the_built_in_lifecheck_is_shown_once() -> None:
+    """The reason is already in the line of the node."""
+    core = core_status() | {"called_dead": {"lifecheck": {"alpha": "db: no process"}}}
+    core["nodes"][0] |= {"reason": "db: no process"}
+    text = render(health_body(core, own=("dead", "db: no process")))
+    assert text.count("db: no process") == 1
+    assert "\nlifecheck: says dead; accelerators: none\n" in text
+
+
+def test_old_news_are_marked() -> None:
+    """If a lifecheck hangs, its last answer is still shown."""
+    text = render(health_body(is_answering=False, own=("dead", "no process")))
+    assert "lifecheck: says dead (no process); accelerators: none; it does not answer" in text
+
+
+def test_long_reasons_are_cut_to_the_screen() -> None:
+    """The reason is the last column, so all other columns stay."""
+    row = POSTGRES | {"reason": "x" * 200}
+    lines = render(health_body(details={"checks": [row]})).splitlines()
+    assert max(map(len, lines)) <= WIDTH
+    assert any(line.startswith("  postgres  up") and line.endswith("...") for line in lines)
+
+
+@pytest.mark.parametrize(
+    ("change", "core", "code"),
+    [
+        ({}, {}, 0),
+        ({"details": {"checks": [POSTGRES]}}, {}, 0),
+        ({"details": {"checks": [WEB]}}, {}, 1),
+        ({}, {"healthy": False}, 1),
+        ({}, {"healthy": None}, 0),
+        ({}, {"verdicts": ["alpha"]}, 1),
+    ],
+)
+def test_ill_health_is_degraded(change: dict[str, Any], core: dict[str, Any], code: int) -> None:
+    """A check of this node, the state of another node, or a report by another node."""
+    facts = core_status()
+    facts["nodes"][1] |= core
+    assert exit_code(health_body(facts, **change)) == code
+
+
+@pytest.mark.parametrize(
+    ("health", "code"),
+    [
+        (LifecheckState({}, is_running=True, own=("alive", "")), 0),
+        (LifecheckState({}, is_running=True, own=("unknown", "not decided: web")), 0),
+        (LifecheckState({}, is_running=True), 1),
+        (LifecheckState({}), 1),
+    ],
+)
+def test_a_cluster_whose_checks_count_for_nothing_is_degraded(
+    health: LifecheckState, code: int
+) -> None:
+    """If the service failed now, the VIP would stay."""
+    expected = LifecheckPlan(
+        is_expected=True, method="heartbeat", on_loss="ignore", deadtime_ms=10_000
+    )
+    around = ProcessState(AROUND.links, {}, "rt", health=health, now_s=10_000.0)
+    assert exit_code(view(plan(lifecheck=expected), core_status(), around, None)) == code
+
+
+def test_a_daemon_of_an_earlier_version_is_understood() -> None:
+    """During an upgrade the command line is newer than the running daemon."""
+    old = health_body()
+    for key in ("lifecheck", "called_dead"):
+        del old[key]
+    for row in old["nodes"]:
+        del row["called_dead_by"]
+    assert render(old).startswith("pg-prod: coordinator alpha")
+    assert exit_code(old) == 0
+
+
+@pytest.mark.parametrize(
+    ("seconds", "text"),
+    [
+        (None, "-"),
+        (0.04, "0.0 s"),
+        (59.9, "59.9 s"),
+        (61.0, "61 s"),
+        (120.0, "2 min"),
+        (7199.0, "119 min"),
+        (7200.0, "2 h"),
+        (200_000.0, "2 d"),
+    ],
+)
+def test_lengths_of_time_have_one_unit(seconds: float | None, text: str) -> None:
+    """One unit is easier to read."""
+    assert rough_duration(seconds) == text
+
+
+@pytest.mark.parametrize(
+    ("edge", "is_said"),
+    [
+        ({"verdict": "alive", "heard_by_it": False}, True),
+        ({"verdict": "alive", "heard_by_it": True}, False),
+        ({"verdict": "dead", "heard_by_it": None}, False),
+        ({}, False),
+    ],
+)
+def test_a_network_that_is_cut_one_way_is_named(edge: dict[str, Any], is_said: bool) -> None:
+    """On this node alone the other one looks healthy."""
+    found = health_body()
+    found["lifecheck"]["heartbeat"] = [{"node": "beta", **edge}]
+    assert ("\nbeta is heard here, but what this" in render(found)) == is_said
+
+
+def test_a_failure_that_does_not_count_yet_is_shown() -> None:
+    """UP is what counts, but the operator must see that the service is gone."""
+    gone = {"pending": "failing, 4 of 100: no process `postgres -D`", "overdue": True}
+    by_hand = {"changed": "fails=100", "changed_left_s": 512.0}
+    found = health_body(details={"checks": [POSTGRES | gone | by_hand]})
+    text = render(found)
+    assert "release  failing, 4 of 100: no process `postgres -D`\n" in text
+    assert "\ncheck postgres is changed by hand: fails=100, for another 8 min (" in text
+    assert exit_code(found) == 1
+
+
+def test_a_recovery_that_does_not_count_yet_is_shown() -> None:
+    """The reason for DOWN stays, because it moved the VIP."""
+    again = {"pending": "works again, 1 of 2: status 200"}
+    text = render(health_body(details={"checks": [WEB | again | {"probes": []}]}), 140)
+    assert "works again, 1 of 2: status 200 (down: http: status 500)" in text
+
+
+def test_patience_and_a_change_by_hand_are_no_trouble_by_themselves() -> None:
+    """An upgrade waits for exit code 0, and one lost packet must not delay it."""
+    doubt = {"pending": "failing, 1 of 3: refused", "overdue": False, "changed": "every=1s"}
+    found = health_body(details={"checks": [POSTGRES | doubt]})
+    assert exit_code(found) == 0
+    assert "every=1s, until it is reset (`quorumdog check reset postgres`)" in render(found)
+
+
+PATRONI = WEB | {"name": "patroni", "on_fail": "elsewhere", "reason": "status 503", "probes": []}
+
+
+def test_a_service_that_is_elsewhere_is_healthy() -> None:
+    """On all nodes but one this check is always down, and that is normal."""
+    core = core_status()
+    core["nodes"][0] |= {"elsewhere": True, "eligible": False, "reason": "not here: patroni: 503"}
+    found = health_body(core, details={"checks": [PATRONI]})
+    assert exit_code(found) == 0
+    text = render(found)
+    assert "patroni  not here" in text
+    assert "no coordinator" not in text
+
+
+def test_a_service_that_is_nowhere_is_named_as_the_reason() -> None:
+    """Each node has its own reason; the summary says what they mean together."""
+    core = core_status() | {"coordinator": None, "escalated": False}
+    for row in core["nodes"]:
+        row |= {"elsewhere": row["role"] != "witness", "eligible": False}
+    found = health_body(core, details={"checks": [PATRONI]})
+    assert exit_code(found) == 1
+    assert 'no coordinator, because a check with on_fail = "elsewhere" is up on no' in render(found)
+
+
+def test_without_a_usable_database_server_there_is_no_coordinator() -> None:
+    """The user has configured no check, so the text names none."""
+    core = core_status() | {"coordinator": None, "escalated": False}
+    for row in core["nodes"]:
+        row |= {"elsewhere": row["role"] != "witness", "eligible": False}
+        row["reason"] = "not here: PostgreSQL: it does not run"
+    text = render(health_body(core))
+    assert "no coordinator, because no server that is reached may become the primary" in text
+    assert "on_fail" not in text
+
+
+def test_a_lifecheck_that_is_not_up_yet_is_starting() -> None:
+    """In the first seconds there is no reason to look into the log."""
+    found = health_body(is_running=False, is_starting=True, own=(None, ""))
+    assert "\nlifecheck: starting; nothing is checked yet\n" in render(found)

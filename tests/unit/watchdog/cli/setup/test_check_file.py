@@ -1,0 +1,231 @@
+"""`check`: faults, warnings, the time budget, and four exit codes."""
+
+import os
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from tests.unit.watchdog.cli.members.test_stored import write_state
+from tests.unit.watchdog.cli.runs import KEY, configured, run
+from watchdog.cli.setup import check_file
+
+
+def check(file: str, *more: str) -> tuple[int, str]:
+    """Return exit code and output of `check` for node a."""
+    result = run("check", "--config", file, "--node", "a", *more)
+    return result.exit_code, result.output
+
+
+def test_good_file_is_ok_and_gets_its_time_budget(tmp_path: Path) -> None:
+    """The exit code is 0, and the output has the most important times."""
+    code, output = check(configured(tmp_path))
+    assert code == 0
+    assert "ok (3 nodes, quorum 2 of 3, this is a)" in output
+    assert "time budget (timing default, scheduling normal):" in output
+    assert "1.85 s at worst" in output
+    assert 'scheduling class: "normal"; this process may use it' in output
+    assert "warning" not in output
+
+
+def test_all_faults_are_printed_with_their_lines(tmp_path: Path) -> None:
+    """The exit code is 2."""
+    code, output = check(configured(tmp_path, 'order = "both"\nuser = 5\n[nodez]\n'))
+    assert code == 2
+    for line, text in [
+        (12, "`hooks.order` must be one of"),
+        (13, "needs a string"),
+        (14, "[nodez]"),
+    ]:
+        assert f"quorumdog.conf:{line}: " in output
+        assert text in output
+    assert output.endswith("3 faults\n")
+    assert "time budget" not in output
+
+
+def test_unreadable_file_has_an_exit_code_of_its_own(tmp_path: Path) -> None:
+    """A script can distinguish a missing file from a wrong one."""
+    code, output = check(f"{tmp_path}/none.conf")
+    assert code == 3
+    assert "cannot be read: No such file" in output
+
+
+def test_warnings_count_only_when_asked(tmp_path: Path) -> None:
+    """With `--strict` a warning changes the exit code."""
+    file = configured(tmp_path, 'de_escalation_timeout = "1s"\n')
+    code, output = check(file)
+    assert code == 0
+    assert f"warning: {file}:12: `hooks.de_escalation_timeout` has no effect" in output
+    assert check(file, "--strict")[0] == 1
+    assert check(configured(tmp_path), "--strict")[0] == 0
+
+
+def test_weak_key_is_a_fault(tmp_path: Path) -> None:
+    """`run` would refuse it, so `check` must do so too."""
+    code, output = check(configured(tmp_path, key=b"x" * 40))
+    assert code == 2
+    assert "is text or a pattern" in output
+
+
+def test_fingerprint_of_the_key_is_printed_to_be_compared(tmp_path: Path) -> None:
+    """The fingerprint depends on the key, not on the format of its file."""
+    code, output = check(configured(tmp_path))
+    assert code == 0
+    assert "\nauthkey: fingerprint e1d7-6462, the same on every node" in output
+    assert "e1d7-6462" in check(configured(tmp_path, key=KEY.hex().encode() + b"\r\n"))[1]
+
+
+def test_guessable_key_that_was_always_taken_is_a_warning(tmp_path: Path) -> None:
+    """The cluster still works with it."""
+    code, output = check(configured(tmp_path, key="passwort passwort grün 1234567890".encode()))
+    assert code == 0
+    assert "is text, which can be guessed" in output
+
+
+def test_hook_that_cannot_run_is_a_warning(tmp_path: Path) -> None:
+    """The hook may be installed later."""
+    code, output = check(configured(tmp_path, 'de_escalation = "/nowhere/x"\n'))
+    assert code == 0
+    assert "warning: " in output
+    assert "the de_escalation hook /nowhere/x cannot be run" in output
+
+
+def test_flag_replaces_an_option_and_is_named_in_faults(tmp_path: Path) -> None:
+    """So a change can be tried without an edit."""
+    file = configured(tmp_path)
+    assert "0.92 s at worst" not in check(file)[1]
+    code, output = check(file, "--set", "cluster.port=0")
+    assert code == 2
+    assert "flag cluster.port: `cluster.port` must be greater than" in output
+    assert check(file, "--set", "cluster.port")[0] == 2
+
+
+def test_machine_that_is_no_node_can_still_check(tmp_path: Path) -> None:
+    """Files are often written on another machine; only a misspelt --node is a fault."""
+    file = configured(tmp_path)
+    result = run("check", "--config", file)
+    assert result.exit_code == 0
+    assert "this node is not known" in result.output
+    assert "several nodes have addresses of this machine: a, b, w" in result.output
+    wrong = run("check", "--config", file, "--node", "aa")
+    assert wrong.exit_code == 2
+    assert "there is no node `aa`" in wrong.output
+
+
+@pytest.mark.parametrize(
+    ("timing", "worst"), [("default", "1.85"), ("wan", "8.06"), ("watchdog", "2.57")]
+)
+def test_budget_follows_the_profile(timing: str, worst: str, tmp_path: Path) -> None:
+    """Each profile is tested with the scheduling class that the test may use."""
+    _, output = check(configured(tmp_path), "--set", f"cluster.timing={timing}")
+    assert f"{worst} s at worst" in output
+
+
+def edited(folder: Path, old: str, new: str) -> str:
+    """Return an edited file, on a machine that has stored the previous members."""
+    file = Path(configured(folder))
+    write_state(folder)
+    file.write_text(file.read_text().replace(old, new))
+    return str(file)
+
+
+def test_member_that_is_not_stored_yet_is_a_warning(tmp_path: Path) -> None:
+    """The node would start with the stored members."""
+    code, output = check(edited(tmp_path, "b = {", 'd = { address = "127.0.0.4" }\nb = {'))
+    assert code == 0
+    assert "running with the stored membership" in output
+    assert "run --accept-membership" in output
+
+
+def test_membership_that_run_refuses_is_a_fault(tmp_path: Path) -> None:
+    """The fault is found before a restart of each node has destroyed the quorum."""
+    file = edited(tmp_path, "b = {", "c = {")
+    code, output = check(file)
+    assert code == 2
+    assert "b is stored, but not in the file" in output
+    assert "run --accept-membership" in output
+    assert " ok (" not in output
+    assert check(file, "--accept-membership")[0] == 0, "the next step of the change is right"
+
+
+def test_state_of_another_node_is_a_fault(tmp_path: Path) -> None:
+    """A renamed node or a copied disk would not start."""
+    file = edited(tmp_path, "a = {", "alpha = {")
+    result = run("check", "--config", file, "--node", "alpha")
+    assert result.exit_code == 2
+    assert "state is not this node's: written by node a of cluster" in result.output
+
+
+def test_a_run_dir_that_is_a_file_and_a_missing_group_are_faults(tmp_path: Path) -> None:
+    """Otherwise only the daemon would notice them, at its start."""
+    file = configured(tmp_path, '[ipc]\ngroup = "no-such-group-here"\n')
+    run_dir = tmp_path / "f"  # a short name, because the path of a socket is limited
+    run_dir.touch()
+    code, output = check(file, "--set", f"cluster.run_dir={run_dir}")
+    assert code == 2
+    assert f"{run_dir} is no directory" in output
+    assert "no group is called no-such-group-here on this machine" in output
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="becomes another user for a moment")
+def test_a_normal_user_sees_which_parts_were_not_checked() -> None:
+    """The author of a file need not be root, but only the daemon may read the stored state."""
+    with TemporaryDirectory() as place:
+        folder = Path(place)
+        folder.chmod(0o755)
+        file = configured(folder)
+        (folder / "data").mkdir(mode=0o700)
+        write_state(folder / "data")
+        os.seteuid(65534)
+        try:
+            code, output = check(file, "--set", f"cluster.data_dir={folder}/data")
+        finally:
+            os.seteuid(0)
+    assert code == 0
+    assert "not looked at: the authkey, which this user may not read; run it as root" in output
+    assert f"not looked at: the stored membership: uid 65534 may not read {place}/data" in output
+
+
+def test_interface_that_this_machine_lacks_is_a_warning(tmp_path: Path) -> None:
+    """The problem is found now, not at the first election; a witness needs no interface."""
+    vip = '[vip.v]\naddress = "127.9.9.9/32"\ninterface = "nosuch0"\n'
+    file = configured(tmp_path, vip)
+    code, output = check(file, "--strict")
+    assert code == 1
+    assert f"warning: {file}:14: this machine has no interface nosuch0" in output
+    assert "there are: " in output
+    assert "nosuch0" not in check(configured(tmp_path, vip.replace("nosuch0", "lo")))[1]
+    assert (
+        "nosuch0" not in run("check", "--config", configured(tmp_path, vip), "--node", "w").output
+    )
+
+
+def test_device_that_this_machine_lacks_is_a_warning(tmp_path: Path) -> None:
+    """The node would refuse to start; a witness needs no device."""
+    file = configured(tmp_path)
+    more = ("--set", "cluster.timing=watchdog", "--set", "cluster.watchdog_device=/nowhere/dog")
+    assert "/nowhere/dog cannot be used: no such file" in check(file, *more)[1]
+    witness = run("check", "--config", file, "--node", "w", *more)
+    assert "cannot be used" not in witness.output
+
+
+def test_program_of_a_check_that_cannot_run_is_a_warning(tmp_path: Path) -> None:
+    """The budget shows how soon the check would be DOWN."""
+    code, output = check(configured(tmp_path, '[check.x]\ncommand = "/nowhere/x"\n'))
+    assert code == 0
+    assert "[check.x] command /nowhere/x cannot be run" in output
+    assert "  check x: DOWN by command within 11 s; then release" in output
+
+
+def test_what_the_running_keeper_warns_of_is_a_warning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A standby is the usual reason not to lead, and no fault."""
+    two = "PostgreSQL: two primaries run, on b and on a, which leads"
+    node = {"name": "b", "rtt_ms": None, "reason": "PostgreSQL: a standby of a"}
+    body = {"nodes": [node], "warnings": [two, "another one"], "postgresql": None}
+    monkeypatch.setattr(check_file, "call", lambda *_, **__: body)
+    output = check(configured(tmp_path))[1]
+    assert two in " ".join(output.split())
+    assert "a standby of a" not in output
+    assert "another one" not in output

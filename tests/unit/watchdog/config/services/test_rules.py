@@ -1,0 +1,70 @@
+"""Rules between services."""
+
+import pytest
+
+from tests.unit.watchdog.config.samples import GOOD, faults, loaded
+from watchdog.config.services.rules import start_order
+
+DISK = '[service.data]\nagent = "ocf:heartbeat:Filesystem"\n'
+
+
+def services(**lines: str) -> str:
+    """Return a file with a service for each name."""
+    return GOOD + "".join(f'[service.{n}]\nagent = "/a"\n{line}\n' for n, line in lines.items())
+
+
+def in_cluster(lines: str) -> str:
+    """Return a file with more options in [cluster]."""
+    return GOOD.replace("[nodes]", f"{lines}\n[nodes]")
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        (services(a='after=["b"]', b='after=["c"]', c='after=["a"]'), "a after b after c after a"),
+        (services(a='after = ["a"]'), "circle: a after a"),
+        (services(a='after = ["dta"]', data=""), "did you mean `data`?"),
+        (services(a='after = ["b"]', b="restarts = -1"), "restarts"),
+        (services(a='after = ["b"]\nbefore_vip = true', b=""), "which waits for them"),
+        (services(a='after = ["b"]\nwhere = "everywhere"', b=""), "would never start"),
+        (services(a="levels = [10]"), "has no meaning for /a"),
+        (services(a='[postgresql]\ndata = "/d"'), "cannot be used together"),
+        (services(**{"a" * 33: ""}), "more than 32 characters"),
+        (services(a="shared_storage = true"), "has no fencing"),
+        (GOOD + '[service.a]\nagent = "systemd:a.target"', "no processes of its own"),
+        (GOOD + DISK, "has no fencing"),
+        (in_cluster('fence = "/f"\nfence_params.alpa.plug = 1'), "did you mean `alpha`?"),
+        (in_cluster('fence = "/f"\nfence_params.action = "status"'), "fences nothing"),
+        (in_cluster("fence_params.plug = 1"), "needs `cluster.fence`"),
+    ],
+    ids=lambda text: text[-24:],
+)
+def test_a_contradiction_is_one_fault(text, said, tmp_path) -> None:
+    """Its consequences are not reported as further faults."""
+    (fault,) = faults(tmp_path, text)
+    assert said in fault
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        in_cluster('fence = ["/f"]') + DISK,
+        in_cluster('watchdog_device = "/dev/watchdog"\ntiming = "watchdog"') + DISK,
+        GOOD + DISK + "shared_storage = false",
+    ],
+    ids=["fence", "watchdog", "own disk"],
+)
+def test_a_disk_is_accepted_with_fencing_or_if_it_is_not_shared(text, tmp_path) -> None:
+    """These are the ways that the fault offers."""
+    assert not faults(tmp_path, text)
+
+
+def test_services_start_in_the_order_of_the_file_unless_it_says_otherwise(tmp_path) -> None:
+    """All nodes must get the same order."""
+    text = services(z='after = ["y"]', y="", x="", w="before_vip = true")
+    assert start_order(loaded(tmp_path, text).config.service) == ["w", "y", "z", "x"]
+
+
+def test_a_service_needs_no_check_beside_it(tmp_path) -> None:
+    """Its agent watches it, so no notice asks for one."""
+    assert loaded(tmp_path, services(app="")).notices == ()

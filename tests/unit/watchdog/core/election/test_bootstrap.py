@@ -1,0 +1,463 @@
+"""Blank, lost or foreign state, and how a node accepts another list of members."""
+
+from dataclasses import replace
+from typing import Any, Final
+
+import pytest
+
+from tests.unit.watchdog.core.support import (
+    BEACON_MS,
+    OTHER_DIGEST,
+    PROMISE_MS,
+    TIMING,
+    WALL_MS,
+    after,
+    hear_all,
+    hello,
+    inc_of,
+    members,
+    parts_of,
+    record,
+    save_all,
+    sent,
+    settings,
+    state_reply,
+)
+from watchdog.child.packets import Welcome
+from watchdog.core.components import NodeComponents
+from watchdog.core.effects import BLOCKED
+from watchdog.core.election.bootstrap import CLOCKS, OTHER_LIST, ROLLED_BACK, RecoveryState
+from watchdog.core.messages import StateReply, StateRequest
+from watchdog.core.settings import LENT_MAX_MS
+
+OVER_MS: Final = PROMISE_MS + 1
+"""When the sit-out of a node that started at START is over."""
+LATE_MS: Final = OVER_MS + BEACON_MS
+"""One interval after the first question: rule (i), which keeps the term, has had its time."""
+ALONE_MS: Final = LENT_MAX_MS + 2 * BEACON_MS + 1
+"""When a node may recover although a member is silent: it has asked again, and waited as above."""
+OLD: Final = (("a", 1), ("b", 1), ("c", 1))
+
+
+def blank(names: str = "abc") -> NodeComponents:
+    """An amnesiac node after its sit-out. It has just asked its peers."""
+    given = settings(names=names, members=members(names))
+    parts = parts_of(amnesiac=True, given=given)
+    parts.guard.welcomed(Welcome(0, off_clean=True))
+    hear_all(parts, after(OVER_MS))
+    parts.formation.tick(after(OVER_MS))
+    return parts
+
+
+def outlived(names: str = "abc") -> NodeComponents:
+    """The same so late that all forgotten promises are over, whatever the timing of the others."""
+    parts = blank(names)
+    for ms in (LENT_MAX_MS, LENT_MAX_MS + BEACON_MS):
+        parts.formation.tick(after(ms))
+    return parts
+
+
+def intact() -> NodeComponents:
+    """A node that has loaded its state and is still sitting out."""
+    parts = parts_of()
+    hear_all(parts, after(0))
+    parts.formation.tick(after(0))
+    return parts
+
+
+def accepting() -> NodeComponents:
+    """A node started with --accept-membership: five members instead of three."""
+    given = settings(members=members("abcde"), old_members=OLD)
+    parts = parts_of(loaded=record(), given=given)
+    save_all(parts, after(0))
+    hear_all(parts, after(OVER_MS))
+    parts.formation.tick(after(OVER_MS))
+    return parts
+
+
+def told(parts: NodeComponents, node: str, ms: float = LATE_MS, **changes: Any) -> RecoveryState:
+    """A member answers the newest question. Returns the memory of the node after that."""
+    answer = state_reply(parts.formation._rid, node, inc=inc_of(node), **changes)
+    parts.formation.answered(node, answer, after(ms))
+    return parts.formation.memory
+
+
+def answer_of(parts: NodeComponents, seq: int = 0, ms: float = OVER_MS) -> StateReply:
+    """The answer of this node to a question of b."""
+    parts.out.drain()
+    parts.formation.answer("b", StateRequest(4, seq), after(ms))
+    ((peer, reply),) = sent(parts.out.drain(), StateReply)
+    assert (peer, reply.rid) == ("b", 4)
+    return reply
+
+
+# --- asking
+
+
+def test_an_amnesiac_asks_after_its_sit_out_and_not_before() -> None:
+    """Only then are the promises that it has forgotten over."""
+    parts = parts_of(amnesiac=True)
+    assert parts.voter.is_amnesiac
+    assert parts.formation.next_ns(after(0)) is None
+    parts.formation.tick(after(PROMISE_MS - 1))
+    assert parts.out.drain() == ()
+    parts.formation.tick(after(PROMISE_MS))
+    asked = sent(parts.out.drain(), StateRequest)
+    assert [peer for peer, _ in asked] == ["b", "c"]
+    assert {request.seq for _, request in asked} == {0}
+
+
+def test_an_amnesiac_repeats_its_question_each_interval_with_the_same_rid() -> None:
+    """An answer may get lost."""
+    parts = blank()
+    first = sent(parts.out.drain(), StateRequest)[0][1].rid
+    parts.formation.tick(after(OVER_MS + BEACON_MS - 1))
+    assert sent(parts.out.drain(), StateRequest) == []
+    assert parts.formation.next_ns(after(OVER_MS)) == after(OVER_MS + BEACON_MS).boot_ns
+    parts.formation.tick(after(OVER_MS + BEACON_MS))
+    assert {request.rid for _, request in sent(parts.out.drain(), StateRequest)} == {first}
+
+
+def test_an_answer_to_another_question_does_not_count() -> None:
+    """Only answers to questions sent after the sit-out count."""
+    parts = blank()
+    for rid in (0, 2):
+        for node in "bc":
+            parts.formation.answered(node, state_reply(rid, node), after(OVER_MS))
+    assert parts.formation.memory is RecoveryState.AMNESIAC
+
+
+def test_a_node_that_was_never_asked_ignores_answers() -> None:
+    """There was no question."""
+    parts = parts_of(amnesiac=True)
+    parts.formation.answered("b", state_reply(0), after(0))
+    assert parts.formation.waiting_for() == ["b", "c"]
+
+
+# --- recovering
+
+
+def test_rule_i_takes_the_highest_term_of_the_answers() -> None:
+    """Every quorum with a contains b, so the clocks are not needed."""
+    heavy = settings(members=members("abc", b={"weight": 3}))
+    parts = parts_of(amnesiac=True, given=heavy)
+    hear_all(parts, after(OVER_MS))
+    parts.formation.tick(after(OVER_MS))
+    assert told(parts, "c", term=30, amnesiac=True) is RecoveryState.AMNESIAC
+    assert told(parts, "b", term=9) is RecoveryState.INTACT
+    assert parts.ledger.term == 30
+
+
+def test_rule_ii_needs_a_quorum_of_answers_and_one_that_remembers() -> None:
+    """Three of five answer, and one has intact state: the term comes from the clock."""
+    parts = outlived("abcde")
+    assert told(parts, "b", ALONE_MS, term=9) is RecoveryState.AMNESIAC
+    assert told(parts, "c", ALONE_MS, term=11, amnesiac=True) is RecoveryState.INTACT
+    assert parts.ledger.term == WALL_MS + round(ALONE_MS)
+
+
+def test_a_silent_member_delays_recovery_until_no_promise_to_it_can_stand() -> None:
+    """Its timing may be the slowest, and this node has forgotten what it promised."""
+    parts = blank()
+    assert told(parts, "b", LENT_MAX_MS - 1, term=9) is RecoveryState.AMNESIAC
+    assert told(parts, "b", LENT_MAX_MS, term=9) is RecoveryState.AMNESIAC
+    parts.out.drain()
+    parts.formation.tick(after(LENT_MAX_MS + 1))
+    asked = sent(parts.out.drain(), StateRequest)
+    assert {request.rid for _, request in asked} == {2}, "what was said before does not count"
+    assert told(parts, "b", ALONE_MS, term=9) is RecoveryState.INTACT
+
+
+def test_a_silent_witness_does_not_delay_recovery() -> None:
+    """A witness never leads, so no promise is held by it."""
+    given = settings(members=members("abc", c={"witness": True}))
+    parts = parts_of(amnesiac=True, given=given)
+    hear_all(parts, after(OVER_MS))
+    parts.formation.tick(after(OVER_MS))
+    assert told(parts, "b", term=9) is RecoveryState.INTACT
+
+
+def test_rule_ii_leaves_rule_i_an_interval_to_keep_the_term() -> None:
+    """With b alone, the term would come from the clock. The answer of c arrives in time."""
+    parts = blank()
+    assert told(parts, "b", ms=LATE_MS - 1, term=9) is RecoveryState.AMNESIAC
+    assert told(parts, "c", ms=LATE_MS - 1, term=11) is RecoveryState.INTACT
+    assert parts.ledger.term == 11
+
+
+def test_rule_ii_needs_every_voter_if_none_has_intact_state() -> None:
+    """Blank nodes with an edited file must not form a cluster beside the old members."""
+    parts = blank()
+    assert told(parts, "b", amnesiac=True, term=0) is RecoveryState.AMNESIAC
+    assert parts.formation.waiting_for() == ["c"]
+    assert told(parts, "c", amnesiac=True, term=0) is RecoveryState.INTACT
+    assert parts.formation.waiting_for() == []
+
+
+def test_rule_ii_takes_a_term_that_no_epoch_has_reached() -> None:
+    """The highest of answers, last epoch and unix_ms, so that epochs never fall."""
+    parts = blank()
+    told(parts, "b", amnesiac=True, term=0)
+    told(parts, "c", amnesiac=True, term=0)
+    assert parts.ledger.term == WALL_MS + round(LATE_MS)
+    parts = blank()
+    told(parts, "b", amnesiac=True, term=2 * WALL_MS)
+    told(parts, "c", amnesiac=True, term=0)
+    assert parts.ledger.term == 2 * WALL_MS
+
+
+def test_rule_ii_takes_the_latest_clock_of_all_who_answer() -> None:
+    """The clock of a new machine may say 1970. Node c knows the term, but is silent."""
+    parts = outlived()
+    parts.formation._wall_ms = 0
+    assert (
+        told(parts, "b", ALONE_MS, term=WALL_MS - 5000, wall_ms=WALL_MS + 7) is RecoveryState.INTACT
+    )
+    assert parts.ledger.term == WALL_MS + 7
+
+
+def test_the_term_is_never_below_the_guardians_last_epoch() -> None:
+    """The guardian has its own file, which may still be there."""
+    parts = blank()
+    parts.guard.welcomed(Welcome(3 * WALL_MS, off_clean=True))
+    told(parts, "b", term=9)
+    told(parts, "c", term=9)
+    assert parts.ledger.term == 3 * WALL_MS
+
+
+def test_form_recovers_without_the_missing_members() -> None:
+    """But not without a quorum."""
+    parts = outlived()
+    assert parts.formation.force()
+    assert parts.formation.memory is RecoveryState.AMNESIAC
+    assert told(parts, "b", ALONE_MS, amnesiac=True, term=0) is RecoveryState.INTACT
+
+
+def test_form_does_nothing_for_a_node_that_remembers() -> None:
+    """It has its state, so there is nothing to form."""
+    assert not intact().formation.force()
+
+
+def test_a_recovered_node_has_no_vote_in_its_term_and_writes_first() -> None:
+    """It may have voted in that term before it lost its state."""
+    parts = blank()
+    told(parts, "b", term=9)
+    told(parts, "c", term=9)
+    assert parts.ledger.voted_for == BLOCKED
+    assert not parts.voter.is_amnesiac
+    assert parts.ledger.max_promise_ms == TIMING.promise_ms
+    assert not parts.formation.is_over
+    save_all(parts, after(OVER_MS))
+    assert parts.formation.is_over
+    assert parts.ledger.holds_vote(parts.ledger.term, BLOCKED)
+
+
+def test_an_answer_that_remembers_longer_promises_prolongs_the_sit_out() -> None:
+    """After it, the node asks again."""
+    parts = blank()
+    told(parts, "b", max_promise_ms=5000)
+    assert told(parts, "c", ms=OVER_MS + 1) is RecoveryState.AMNESIAC
+    assert parts.voter.is_sitting_out(after(4999))
+    parts.out.drain()
+    parts.formation.tick(after(4999))
+    assert parts.out.drain() == ()
+    parts.formation.tick(after(5000))
+    assert {request.rid for _, request in sent(parts.out.drain(), StateRequest)} == {2}
+    told(parts, "b", ms=5000 + BEACON_MS, max_promise_ms=5000)
+    assert told(parts, "c", ms=5000 + BEACON_MS, max_promise_ms=5000) is RecoveryState.INTACT
+    assert parts.ledger.max_promise_ms == 5000
+
+
+def test_answers_during_a_new_sit_out_do_not_count() -> None:
+    """The clock has jumped since the question."""
+    parts = blank()
+    parts.voter.restart_sitout(after(OVER_MS))
+    assert told(parts, "b") is RecoveryState.AMNESIAC
+    assert told(parts, "c") is RecoveryState.AMNESIAC
+
+
+def test_a_member_with_another_list_is_waited_for() -> None:
+    """Until it answers with the same list. An alarm says so."""
+    parts = blank()
+    told(parts, "c", digest=OTHER_DIGEST)
+    assert told(parts, "b", term=9) is RecoveryState.AMNESIAC
+    assert OTHER_LIST in parts.out.alarms
+    assert parts.formation.waiting_for() == ["c"]
+    assert told(parts, "c", term=9) is RecoveryState.INTACT
+    assert OTHER_LIST not in parts.out.alarms
+
+
+def test_a_blank_member_with_another_list_does_not_matter() -> None:
+    """It has no state under any list."""
+    parts = blank()
+    told(parts, "c", digest=OTHER_DIGEST, amnesiac=True)
+    assert told(parts, "b", term=9) is RecoveryState.INTACT
+
+
+@pytest.mark.parametrize(("spread_ms", "alarm"), [(2000, False), (2001, True), (-2001, True)])
+def test_wall_clocks_far_apart_are_an_alarm(spread_ms: int, alarm: bool) -> None:
+    """The first term comes from them."""
+    parts = blank()
+    told(parts, "b", wall_ms=WALL_MS + round(LATE_MS) + spread_ms)
+    assert (CLOCKS in parts.out.alarms) is alarm
+
+
+# --- intact state
+
+
+def test_intact_state_asks_too_during_its_sit_out_and_writes_before_it_is_over() -> None:
+    """So a broken disk is noticed in time."""
+    parts = intact()
+    asked = sent(parts.out.drain(), StateRequest)
+    assert {request.seq for _, request in asked} == {5}
+    assert parts.formation.next_ns(after(0)) == after(BEACON_MS).boot_ns
+    parts.formation.tick(after(OVER_MS))
+    assert parts.formation.next_ns(after(OVER_MS)) is None
+    assert not parts.formation.is_over
+    save_all(parts, after(OVER_MS))
+    assert parts.formation.is_over
+    parts.formation.tick(after(OVER_MS + 1))
+    assert parts.ledger.next_save(after(OVER_MS + 1)) is None
+
+
+def test_state_stays_intact_if_no_peer_remembers_a_newer_one() -> None:
+    """The same seq does not mean that the state is an old copy."""
+    parts = intact()
+    assert told(parts, "b", ms=1, remembered_seq=5) is RecoveryState.INTACT
+    assert parts.out.alarms == {}
+
+
+def test_a_copy_put_back_is_amnesia_while_the_node_sits_out() -> None:
+    """A peer remembers a higher seq of this node."""
+    parts = intact()
+    assert told(parts, "b", ms=1, remembered_seq=6) is RecoveryState.AMNESIAC
+    assert parts.voter.is_amnesiac
+    assert ROLLED_BACK in parts.out.alarms
+    hear_all(parts, after(OVER_MS))
+    parts.formation.tick(after(OVER_MS))
+    told(parts, "b", remembered_seq=6, term=9)
+    assert told(parts, "c", term=9) is RecoveryState.INTACT
+    save = parts.ledger.next_save(after(OVER_MS))
+    assert save is not None
+    assert save.record.seq == 7
+    assert save.record.voted_for == BLOCKED
+
+
+def test_a_higher_answer_after_the_sit_out_only_raises_the_seq_and_alarms() -> None:
+    """The node may have voted by then."""
+    parts = intact()
+    assert told(parts, "b", ms=OVER_MS, remembered_seq=60) is RecoveryState.INTACT
+    assert ROLLED_BACK in parts.out.alarms
+    assert parts.ledger.seq == 60
+
+
+# --- answering
+
+
+def test_the_answer_contains_the_state_of_the_node() -> None:
+    """Its seq, term, longest promise, list of members and wall clock."""
+    reply = answer_of(intact())
+    assert (reply.inc, reply.seq, reply.term) == (inc_of("a"), 5, 7)
+    assert (reply.max_promise_ms, reply.amnesiac) == (TIMING.promise_ms, False)
+    assert reply.wall_ms == WALL_MS + round(OVER_MS)
+    assert answer_of(blank()).amnesiac
+
+
+def test_the_answer_contains_the_longest_promise_ever_made() -> None:
+    """It may have been made to a node that has lost its disk since."""
+    parts = parts_of(loaded=replace(record(), max_promise_ms=5000))
+    assert answer_of(parts).max_promise_ms == 5000
+
+
+def test_the_answer_contains_the_seq_of_earlier_processes_of_the_asker() -> None:
+    """What the present process of that node has reported does not count."""
+    parts = intact()
+    parts.roster.hello_received("b", hello("b", seq=40), after(1))
+    assert answer_of(parts, seq=41).remembered_seq == 0
+    parts.roster.hello_received("b", hello("b", life=1, seq=30), after(2))
+    assert answer_of(parts, seq=30).remembered_seq == 41
+
+
+def test_unix_time_is_read_once_and_carried_on_by_boottime() -> None:
+    """Because the wall clock may jump."""
+    assert intact().formation.unix_ms(after(5000, 10)) == WALL_MS + 5000
+
+
+# --- accepting another list
+
+
+def test_an_accepting_node_answers_as_amnesiac_and_promises_nothing() -> None:
+    """Until enough members of the old list have changed over."""
+    parts = accepting()
+    assert parts.voter.is_amnesiac
+    assert answer_of(parts).amnesiac
+    assert parts.formation.waiting_for() == ["b", "c", "d", "e"]
+
+
+def test_an_accepting_node_keeps_silent_until_its_switch_is_durable() -> None:
+    """Other nodes count on the new list then, and a crash must not bring back the old one."""
+    given = settings(members=members("abcde"), old_members=OLD)
+    parts = parts_of(loaded=record(), given=given)
+    parts.formation.answer("b", StateRequest(4, 0), after(1))
+    assert parts.out.drain() == ()
+    save = parts.ledger.next_save(after(1))
+    assert save is not None
+    assert save.record.old_members == OLD
+
+
+def test_new_members_do_not_help_to_accept() -> None:
+    """Only the old list counts: d and e have never promised anything under it."""
+    parts = accepting()
+    assert told(parts, "d", amnesiac=True) is RecoveryState.ACCEPTING
+    assert told(parts, "e", amnesiac=True) is RecoveryState.ACCEPTING
+
+
+def test_the_new_list_is_used_a_sit_out_after_the_old_one_has_lost_its_quorum() -> None:
+    """The promises of earlier processes of the counted members must be over too."""
+    parts = accepting()
+    assert told(parts, "b", amnesiac=True) is RecoveryState.ACCEPTING
+    end_ms = LATE_MS + PROMISE_MS
+    parts.formation.tick(after(end_ms - 1))
+    assert parts.formation.memory is RecoveryState.ACCEPTING
+    parts.formation.tick(after(end_ms))
+    assert parts.formation.memory is RecoveryState.INTACT
+    assert parts.ledger.old_members == ()
+    assert parts.ledger.voted_for is None
+    assert not parts.voter.is_amnesiac
+
+
+def test_a_member_that_still_uses_the_old_list_is_not_counted() -> None:
+    """Its answer has another digest."""
+    parts = accepting()
+    assert told(parts, "b", digest=OTHER_DIGEST) is RecoveryState.ACCEPTING
+    parts.formation.tick(after(OVER_MS + 3 * PROMISE_MS))
+    assert parts.formation.memory is RecoveryState.ACCEPTING
+    assert OTHER_LIST in parts.out.alarms
+
+
+def test_an_unfinished_switch_is_finished_by_the_next_process() -> None:
+    """The record contains the old list."""
+    given = settings(members=members("abcde"))
+    loaded = replace(record(), old_members=OLD)
+    assert parts_of(loaded=loaded, given=given).formation.memory is RecoveryState.ACCEPTING
+
+
+@pytest.mark.parametrize("trouble", ["sitting out", "not written"])
+def test_nothing_is_accepted_in_a_sit_out_or_before_the_switch_is_durable(trouble: str) -> None:
+    """Enough members have changed over, but this node is not ready itself."""
+    parts = accepting()
+    if trouble == "sitting out":
+        parts.voter.restart_sitout(after(OVER_MS))
+    else:
+        parts.ledger.has_written = False
+    told(parts, "b", amnesiac=True)
+    assert not parts.formation._is_counted
+
+
+def test_a_node_that_accepted_is_not_below_the_guardians_epoch() -> None:
+    """Epochs must never fall."""
+    parts = accepting()
+    parts.guard.welcomed(Welcome(50, off_clean=True))
+    told(parts, "b", amnesiac=True)
+    parts.formation.tick(after(LATE_MS + PROMISE_MS))
+    assert (parts.ledger.term, parts.ledger.voted_for) == (50, BLOCKED)

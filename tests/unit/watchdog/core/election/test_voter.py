@@ -1,0 +1,514 @@
+"""The promise of a voter: when it is given, when it ends, and what a RELEASE does."""
+
+import pytest
+
+from tests.unit.watchdog.core.support import (
+    DIGEST,
+    OTHER_DIGEST,
+    PROMISE_MS,
+    READY,
+    TIMING,
+    after,
+    beacon,
+    fit_parts,
+    hello,
+    inc_of,
+    parts_of,
+    ready,
+    record,
+    release,
+    tenure,
+    vote,
+)
+from watchdog.child.packets import Welcome
+from watchdog.core.election.voter import Voter
+from watchdog.core.members.roster import INCARNATIONS_MAX
+from watchdog.core.messages import GONE_NO, Release, Tenure
+from watchdog.core.settings import LENT_MAX_MS, covering_ms, promise_covers
+from watchdog.timing.instant import MS
+
+SLOWEST_MS = max(ms for ms in range(LENT_MAX_MS) if covering_ms(ms) <= LENT_MAX_MS)
+"""The longest `hard` that a voter with another timing covers."""
+
+
+def voter_of() -> Voter:
+    """A voter that is free to promise anything to b and c."""
+    return fit_parts().voter
+
+
+def granted(voter: Voter, no: int = 1, number: int = 1, ms: float = 0) -> Voter:
+    """The same voter after a promise to b."""
+    voter.give(tenure("b", no), number, ready(ms))
+    return voter
+
+
+# --- may_promise, line by line
+
+
+def test_a_fit_voter_may_promise_any_member() -> None:
+    """Each of the other tests in this group changes one thing."""
+    assert voter_of().may_promise(tenure("b"), 1, DIGEST)
+
+
+def test_an_amnesiac_promises_nothing() -> None:
+    """It may have promised another node before."""
+    voter = voter_of()
+    voter.is_amnesiac = True
+    assert not voter.may_promise(tenure("b"), 1, DIGEST)
+
+
+def test_a_tenure_under_another_list_gets_no_promise() -> None:
+    """Quorums of two lists need not have a voter in common."""
+    assert not voter_of().may_promise(tenure("b"), 1, OTHER_DIGEST)
+
+
+def test_a_voter_that_is_not_off_promises_only_itself() -> None:
+    """While the guardian holds anything, this node still relies on the promises of others."""
+    parts = fit_parts()
+    parts.guard.is_off = False
+    assert not parts.voter.may_promise(tenure("b"), 1, DIGEST)
+    assert parts.voter.may_promise(tenure("a"), 1, DIGEST)
+
+
+def test_a_released_tenure_gets_no_promise() -> None:
+    """It has ended for ever. A later one of the same process has not."""
+    voter = voter_of()
+    voter.release(release("b", no=3), READY)
+    assert not voter.may_promise(tenure("b", 3), 9, DIGEST)
+    assert not voter.may_promise(tenure("b", 2), 9, DIGEST)
+    assert voter.may_promise(tenure("b", 4), 1, DIGEST)
+
+
+def test_only_the_current_incarnation_gets_a_promise() -> None:
+    """A late request of a dead process must not move a promise back."""
+    parts = fit_parts()
+    parts.roster.hello_received("b", hello("b", life=1), READY)
+    assert not parts.voter.may_promise(tenure("b"), 1, DIGEST)
+    assert parts.voter.may_promise(tenure("b", life=1), 1, DIGEST)
+
+
+@pytest.mark.parametrize(
+    ("no", "number", "allowed"),
+    [(2, 5, False), (2, 4, False), (1, 9, False), (2, 6, True), (3, 0, True)],
+)
+def test_a_promise_moves_only_to_a_newer_round(no: int, number: int, allowed: bool) -> None:
+    """A duplicate or late round would count from an older instant."""
+    assert granted(voter_of(), no=2, number=5).may_promise(tenure("b", no), number, DIGEST) is (
+        allowed
+    )
+
+
+def test_rounds_granted_are_remembered_after_the_promise_expired() -> None:
+    """An old beacon that arrives later must not be granted again."""
+    voter = granted(voter_of(), number=5)
+    voter.expire(ready(PROMISE_MS))
+    assert voter.promise is None
+    assert not voter.may_promise(tenure("b"), 5, DIGEST)
+    assert voter.may_promise(tenure("b"), 6, DIGEST)
+
+
+def test_a_standing_promise_refuses_everybody_else() -> None:
+    """A voter has at most one promise at a time."""
+    voter = granted(voter_of())
+    assert not voter.may_promise(tenure("c"), 1, DIGEST)
+    assert not voter.may_promise(tenure("a"), 1, DIGEST)
+
+
+def test_the_holder_itself_may_renew_with_a_new_tenure() -> None:
+    """The holder is compared by node: it knows that its older tenure is over."""
+    assert granted(voter_of()).may_promise(tenure("b", 2), 1, DIGEST)
+
+
+# --- expiry
+
+
+def test_a_promise_ends_by_the_slower_clock() -> None:
+    """A voter must keep it for long enough."""
+    voter = granted(voter_of())
+    assert voter.expire(ready(2 * PROMISE_MS, PROMISE_MS - 1)) is None
+    assert voter.expire(ready(PROMISE_MS - 1, 2 * PROMISE_MS)) is None
+    assert voter.promise is not None
+    assert voter.expire(ready(2 * PROMISE_MS, PROMISE_MS)) == "b"
+    assert voter.promise is None
+
+
+def test_expiry_starts_the_ranks_and_drops_the_silent_holder() -> None:
+    """t0 is the end of the promise. The silent holder has no rank."""
+    parts = fit_parts()
+    granted(parts.voter)
+    parts.voter.expire(ready(PROMISE_MS))
+    assert parts.voter.free_since == ready(PROMISE_MS)
+    assert not parts.roster.peers["b"].is_ranked
+    assert parts.roster.peers["c"].is_ranked
+
+
+def test_the_own_promise_expires_like_any_other() -> None:
+    """A node that promised itself and lost its rounds may vote for another one then."""
+    voter = voter_of()
+    voter.give(tenure("a"), 1, READY)
+    assert voter.expire(ready(PROMISE_MS)) == "a"
+
+
+def test_nothing_is_left_of_a_missing_promise() -> None:
+    """The answer to a pre-vote carries it as retry_ms."""
+    voter = voter_of()
+    assert voter.promise_left_ns(READY) == 0
+    assert granted(voter).promise_left_ns(ready(1000)) == TIMING.promise_ns - 1000 * MS
+
+
+def test_a_node_follows_the_holder_of_its_promise() -> None:
+    """The coordinator that a node knows is the holder of its promise."""
+    voter = voter_of()
+    assert voter.follows() is None
+    voter.give(tenure("a"), 1, READY)
+    assert voter.follows() is None
+    voter.expire(ready(PROMISE_MS))
+    assert granted(voter, ms=PROMISE_MS).follows() == "b"
+
+
+# --- may_vote
+
+
+def test_a_fit_voter_votes_in_a_higher_term_and_in_its_own_if_free() -> None:
+    """One vote per term."""
+    parts = fit_parts()
+    assert parts.ledger.term == 7
+    assert parts.voter.may_vote(vote("b", 8), READY)
+    assert parts.voter.may_vote(vote("b", 7), READY)
+    assert not parts.voter.may_vote(vote("b", 6), READY)
+
+
+def test_the_vote_of_a_term_is_spent_once() -> None:
+    """It is stored. The same candidate may get the same answer again."""
+    voter = fit_parts(loaded=record(voted_for="c")).voter
+    assert not voter.may_vote(vote("b", 7), READY)
+    assert voter.may_vote(vote("c", 7), READY)
+    assert voter.may_vote(vote("b", 8), READY)
+
+
+def test_a_recovered_node_has_no_vote_left_in_its_term() -> None:
+    """It cannot know for which node it voted."""
+    assert not fit_parts(loaded=record(voted_for="!")).voter.may_vote(vote("b", 7), READY)
+
+
+def test_no_vote_during_the_sit_out() -> None:
+    """A promise of an earlier process may still stand."""
+    parts = parts_of()
+    parts.guard.welcomed(Welcome(0, off_clean=True))
+    parts.roster.hello_received("b", hello("b"), after(0))
+    assert not parts.voter.may_vote(vote("b"), after(PROMISE_MS - 1))
+    assert parts.voter.may_vote(vote("b"), after(PROMISE_MS))
+
+
+def test_no_vote_with_a_bad_disk() -> None:
+    """A vote that is not durable could be given twice."""
+    parts = fit_parts()
+    parts.ledger.failed_at = READY
+    assert not parts.voter.may_vote(vote("b"), READY)
+
+
+def test_no_vote_for_a_holder_that_outlasts_the_promise() -> None:
+    """The longest promise of this voter does not cover its hard bound."""
+    voter = voter_of()
+    assert voter.may_vote(vote("b", hard_ms=SLOWEST_MS), READY)
+    assert not voter.may_vote(vote("b", hard_ms=SLOWEST_MS + 1), READY)
+
+
+def test_no_vote_that_would_break_the_promise() -> None:
+    """VOTE and BEACON obey the same rule."""
+    assert not granted(voter_of()).may_vote(vote("c", 9), READY)
+
+
+def test_a_reserve_is_for_its_node_alone_and_ends() -> None:
+    """A named successor goes first, for a moment."""
+    voter = voter_of()
+    voter.release(release("b", successor="c"), READY)
+    assert not voter.may_vote(vote("b", 9, tenure=tenure("b", 2)), READY)
+    assert voter.may_vote(vote("c", 9), READY)
+    voter.expire(ready(TIMING.reserve_ns / MS))
+    assert voter.may_vote(vote("b", 9, tenure=tenure("b", 2)), READY)
+
+
+# --- refusal_of
+
+
+def test_a_beacon_of_an_equal_or_higher_term_is_granted() -> None:
+    """Each of the other tests in this group changes one thing."""
+    voter = voter_of()
+    assert voter.refusal_of(beacon("b", 7), READY) == ""
+    assert voter.refusal_of(beacon("b", 9), READY) == ""
+
+
+def test_a_beacon_is_granted_during_the_sit_out() -> None:
+    """The sit-out prevents only votes: a promise that is given now always binds."""
+    parts = parts_of()
+    parts.guard.welcomed(Welcome(0, off_clean=True))
+    parts.roster.hello_received("b", hello("b"), after(1))
+    assert parts.voter.is_sitting_out(after(2))
+    assert parts.voter.refusal_of(beacon("b", 7), after(2)) == ""
+
+
+def test_a_beacon_of_a_lower_term_is_refused_unless_voted_for_and_promised() -> None:
+    """During a re-election in place the old term goes on."""
+    parts = fit_parts()
+    assert parts.voter.refusal_of(beacon("b", 6), READY) == "term"
+    parts.ledger.vote(9, "b")
+    assert parts.voter.refusal_of(beacon("b", 8), READY) == "term"
+    parts.voter.give(tenure("b"), 1, READY)
+    assert parts.voter.refusal_of(beacon("b", 8), READY) == ""
+    parts.ledger.vote(10, "c")
+    assert parts.voter.refusal_of(beacon("b", 8), READY) == "term"
+
+
+def test_a_beacon_under_another_list_is_refused_as_members() -> None:
+    """The leader must not take this for a higher term."""
+    assert voter_of().refusal_of(beacon("b", digest=OTHER_DIGEST), READY) == "members"
+
+
+def test_a_beacon_of_a_holder_that_outlasts_the_promise_is_refused() -> None:
+    """The reason `promise` makes the leader hand over."""
+    assert voter_of().refusal_of(beacon("b", hard_ms=SLOWEST_MS), READY) == ""
+    assert voter_of().refusal_of(beacon("b", hard_ms=SLOWEST_MS + 1), READY) == "promise"
+
+
+# --- a holder with another timing
+
+
+def test_a_promise_lasts_as_long_as_its_holder_may_be_on() -> None:
+    """While a slower timing is rolled out, the files of the nodes differ."""
+    voter = voter_of()
+    voter.give(tenure("b"), 1, READY, hard_ms=2000)
+    assert voter.promise is not None
+    assert promise_covers(voter.promise.ms, 2000)
+    assert not promise_covers(voter.promise.ms - 1, 2000)
+    assert voter.expire(ready(PROMISE_MS + 1)) is None
+    assert not voter.may_promise(tenure("c"), 1, DIGEST)
+    assert voter.expire(ready(voter.promise.ms)) == "b"
+
+
+def test_a_promise_is_never_shorter_than_this_nodes_own() -> None:
+    """A holder with a faster timing gets no shorter promise."""
+    voter = voter_of()
+    voter.give(tenure("b"), 1, READY, hard_ms=100)
+    assert voter.promise is not None
+    assert voter.promise.ms == TIMING.promise_ms
+
+
+def test_the_next_process_sits_out_the_longest_promise() -> None:
+    """Its length is on disk before the promise is given. The same is true after a suspend."""
+    parts = fit_parts()
+    voter = parts.voter
+    voter.give(tenure("b"), 1, READY, hard_ms=2000)
+    assert parts.ledger.max_promise_ms == voter.owed_ms > TIMING.promise_ms
+    assert not parts.ledger.holds_promise(voter.owed_ms)
+    voter.restart_sitout(READY)
+    assert voter.sitout_left_ns(READY) == voter.owed_ms * MS
+
+
+def test_a_promise_that_stands_is_not_forgotten_with_a_longer_one() -> None:
+    """One promise has expired; a shorter one to another member has not."""
+    parts = fit_parts()
+    parts.voter.give(tenure("b"), 1, READY, hard_ms=5000)
+    long_ms = parts.voter.owed_ms
+    parts.voter.expire(ready(long_ms))
+    parts.voter.give(tenure("c"), 1, ready(long_ms), hard_ms=2000)
+    parts.ledger.forget_longer_promises(ready(long_ms + 1), parts.voter.owed_ms)
+    assert TIMING.promise_ms < parts.ledger.max_promise_ms == parts.voter.owed_ms < long_ms
+
+
+def test_a_hello_shows_how_long_a_promise_the_peer_needs() -> None:
+    """A node that lost its state is told how long it may have promised."""
+    parts = fit_parts()
+    assert parts.voter.needed_ms == TIMING.promise_ms
+    parts.roster.hello_received("b", hello("b", hard_ms=2000), READY)
+    assert promise_covers(parts.voter.needed_ms, 2000)
+    parts.roster.hello_received("b", hello("b", hard_ms=600_000), READY)
+    assert parts.voter.needed_ms == LENT_MAX_MS
+
+
+def test_a_bad_disk_renews_but_follows_no_new_term() -> None:
+    """Renewals need no disk, but a new term must be durable."""
+    parts = fit_parts()
+    parts.ledger.failed_at = READY
+    assert parts.voter.refusal_of(beacon("b", 7), READY) == ""
+    assert parts.voter.refusal_of(beacon("b", 8), READY) == "storage"
+
+
+def test_a_beacon_against_the_promise_is_refused() -> None:
+    """Safety rests on this rule."""
+    assert granted(voter_of()).refusal_of(beacon("c", 99), READY) == "promised"
+
+
+# --- copies
+
+
+def test_only_the_round_granted_last_is_a_copy() -> None:
+    """It is answered again, and does not move the promise."""
+    voter = voter_of()
+    assert not voter.is_copy(tenure("b"), 1)
+    granted(voter, number=2)
+    assert voter.is_copy(tenure("b"), 2)
+    assert not voter.is_copy(tenure("b"), 1)
+    assert not voter.is_copy(tenure("b", 2), 2)
+    voter.expire(ready(PROMISE_MS))
+    assert not voter.is_copy(tenure("b"), 2)
+
+
+# --- the sit-out
+
+
+def test_the_sit_out_ends_by_the_slower_clock() -> None:
+    """Neither a slewed clock nor a suspend shortens it."""
+    voter = parts_of().voter
+    assert voter.is_sitting_out(after(9000, PROMISE_MS - 1))
+    assert voter.is_sitting_out(after(PROMISE_MS - 1, 9000))
+    assert not voter.is_sitting_out(after(9000, PROMISE_MS))
+    voter.expire(after(9001, PROMISE_MS + 1))
+    assert voter.free_since == after(9001, PROMISE_MS + 1)
+    assert voter.sitout_left_ns(after(0)) == 0
+
+
+def test_the_sit_out_is_as_long_as_the_longest_promise_ever_made() -> None:
+    """An earlier process may have promised more than the present file says."""
+    loaded = record()
+    longer = type(loaded)(5, 7, None, 5000, loaded.digest, loaded.members)
+    voter = parts_of(loaded=longer).voter
+    assert voter.is_sitting_out(after(4999))
+    assert not voter.is_sitting_out(after(5000))
+
+
+def test_a_peer_that_remembers_longer_promises_prolongs_the_sit_out() -> None:
+    """A voter with a new disk has forgotten them."""
+    voter = parts_of(amnesiac=True).voter
+    assert not voter.prolong_sitout(TIMING.promise_ms, after(0))
+    assert voter.prolong_sitout(5000, after(PROMISE_MS + 1))
+    assert voter.is_sitting_out(after(4999))
+    assert not voter.is_sitting_out(after(5000))
+
+
+def test_a_prolonged_sit_out_that_is_over_already_is_over() -> None:
+    """Time that has passed counts."""
+    voter = parts_of(amnesiac=True).voter
+    assert voter.prolong_sitout(5000, after(6000))
+    assert not voter.is_sitting_out(after(6000))
+
+
+def test_a_suspend_starts_the_sit_out_anew() -> None:
+    """It is unknown how much of it the machine was suspended."""
+    voter = voter_of()
+    voter.restart_sitout(READY)
+    assert voter.is_sitting_out(ready(PROMISE_MS - 1))
+    assert not voter.is_sitting_out(ready(PROMISE_MS))
+
+
+def test_giving_a_promise_is_noted_for_the_next_process() -> None:
+    """max_promise_ms must be durable before the first longer grant leaves."""
+    parts = fit_parts(loaded=record())
+    parts.ledger.max_promise_ms = 0
+    granted(parts.voter)
+    assert parts.ledger.max_promise_ms == TIMING.promise_ms
+
+
+# --- releases
+
+
+def test_a_release_ends_the_promise_to_its_tenure() -> None:
+    """Its holder is off, so another node can have the promise at once."""
+    voter = granted(voter_of())
+    assert voter.release(release("b"), ready(10))
+    assert voter.promise is None
+    assert voter.free_since == ready(10)
+    assert voter.may_promise(tenure("c"), 1, DIGEST)
+
+
+def test_a_release_of_an_older_tenure_does_not_end_a_newer_promise() -> None:
+    """Otherwise a late RELEASE would end a promise that still binds."""
+    voter = granted(voter_of(), no=2)
+    assert not voter.release(release("b", no=1), READY)
+    assert voter.promise is not None
+
+
+def test_a_release_of_another_incarnation_does_not_end_the_promise() -> None:
+    """A will can only name a process that has ended."""
+    parts = fit_parts()
+    parts.roster.hello_received("b", hello("b", life=1), READY)
+    parts.voter.give(tenure("b", life=1), 1, READY)
+    gone = Release(Tenure("b", inc_of("b"), GONE_NO), 0, None, gone=True)
+    assert not parts.voter.release(gone, READY)
+    assert parts.voter.promise is not None
+
+
+def test_a_release_of_an_older_tenure_does_not_lower_what_is_released() -> None:
+    """The highest number per incarnation counts."""
+    voter = voter_of()
+    voter.release(release("b", no=5), READY)
+    voter.release(release("b", no=2), READY)
+    assert voter.is_released(tenure("b", 5))
+
+
+def test_only_the_first_release_of_a_tenure_makes_a_reserve() -> None:
+    """It is sent three times, and a late copy must not stop another election."""
+    voter = granted(voter_of())
+    voter.release(release("b", successor="c"), READY)
+    assert voter.reserve is not None
+    voter.expire(ready(TIMING.reserve_ns / MS))
+    voter.release(release("b", successor="c"), ready(TIMING.reserve_ns / MS))
+    assert voter.reserve is None
+
+
+def test_a_release_makes_no_reserve_while_another_promise_stands() -> None:
+    """The voter is not free."""
+    voter = granted(voter_of())
+    voter.release(release("c", successor="a"), READY)
+    assert voter.reserve is None
+
+
+def test_a_release_drops_its_holder_from_the_ranking_if_it_is_current() -> None:
+    """Until its next HELLO no node waits for it."""
+    parts = fit_parts()
+    parts.voter.release(release("b"), READY)
+    assert not parts.roster.peers["b"].is_ranked
+    parts.roster.hello_received("c", hello("c", life=1), READY)
+    parts.voter.release(release("c"), READY)
+    assert parts.roster.peers["c"].is_ranked
+
+
+def test_a_release_of_the_node_itself_needs_no_peer() -> None:
+    """A leader applies its own RELEASE to itself."""
+    voter = voter_of()
+    voter.give(tenure("a"), 1, READY)
+    assert voter.release(release("a"), READY)
+    assert voter.promise is None
+
+
+def test_gone_retires_the_incarnation_and_ends_its_reserve() -> None:
+    """A dead process is never current again, and takes nothing over."""
+    parts = fit_parts()
+    parts.voter.release(release("b", successor="c"), READY)
+    gone = Release(Tenure("c", inc_of("c"), GONE_NO), 0, None, gone=True)
+    parts.voter.release(gone, READY)
+    assert parts.voter.reserve is None
+    assert not parts.roster.hello_received("c", hello("c"), READY)
+    assert parts.roster.hello_received("c", hello("c", life=1), READY)
+
+
+def test_a_reserve_of_another_node_is_kept() -> None:
+    """Only trouble of the successor itself ends its reserve."""
+    voter = voter_of()
+    voter.release(release("b", successor="c"), READY)
+    voter.end_reserve_of("b")
+    assert voter.reserve is not None
+    voter.end_reserve_of("c")
+    assert voter.reserve is None
+
+
+def test_the_memory_of_dead_processes_is_limited() -> None:
+    """The newest sixteen incarnations of each node are kept."""
+    voter = voter_of()
+    dead = tenure("b")
+    for life in range(1, 3 * INCARNATIONS_MAX):
+        dead = Tenure("b", life.to_bytes(16, "big"), 1)
+        voter.release(Release(dead, 0, None, gone=False), READY)
+        voter.give(dead, 1, READY)
+    assert len(voter._released["b"]) == len(voter._granted["b"]) == INCARNATIONS_MAX
+    assert voter.is_released(dead)

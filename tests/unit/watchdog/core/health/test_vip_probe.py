@@ -1,0 +1,239 @@
+"""Whether another machine answers for the VIP, and what follows."""
+
+from typing import Any
+
+from tests.unit.watchdog.core.support import (
+    READY,
+    TIMING,
+    fit_parts,
+    hello,
+    members,
+    ready,
+    settings,
+)
+from watchdog.child.packets import ProbeVip
+from watchdog.core.components import NodeComponents
+from watchdog.core.effects import LogEvent
+from watchdog.core.health.vip_probe import AGAIN_NS, CONFLICT, LONG_PROBE_NS
+from watchdog.timing.instant import MS
+
+STRANGER = bytes(range(22))
+PROBE_MS = TIMING.probe_ns // MS
+
+
+def parts_with_vip(**changes: Any) -> NodeComponents:
+    """Node a with a VIP, before any probe."""
+    return fit_parts(given=settings(has_vip=True, **changes))
+
+
+def probes(parts: NodeComponents) -> list[ProbeVip]:
+    """The probes since the last call."""
+    return [e for e in parts.out.drain() if isinstance(e, ProbeVip)]
+
+
+def test_without_a_vip_nothing_is_probed() -> None:
+    """There is nothing to ask for."""
+    parts = fit_parts()
+    parts.probe.holder_fell_silent(READY)
+    assert parts.probe.allows_escalation(READY)
+    parts.probe.follow_up(READY)
+    assert probes(parts) == []
+
+
+def test_a_silent_death_starts_the_probe_at_once_and_it_holds_the_escalation() -> None:
+    """It runs beside the election, so it costs no time."""
+    parts = parts_with_vip()
+    parts.probe.holder_fell_silent(READY)
+    assert [probe.duration_ms for probe in probes(parts)] == [PROBE_MS]
+    assert not parts.probe.allows_escalation(ready(1))
+    assert probes(parts) == []
+    assert parts.probe.finished(1, answered=False, detail="")
+    assert parts.probe.allows_escalation(ready(2))
+
+
+def test_a_witness_probes_nothing() -> None:
+    """It never escalates."""
+    parts = parts_with_vip(members=members("abc", a={"witness": True}))
+    parts.probe.holder_fell_silent(READY)
+    assert probes(parts) == []
+
+
+def test_after_a_confirmed_release_nothing_waits() -> None:
+    """The holder has confirmed that it is off."""
+    parts = parts_with_vip()
+    parts.probe.holder_released()
+    assert parts.probe.allows_escalation(READY)
+    assert probes(parts) == []
+
+
+def test_a_new_process_looks_before_its_first_escalation() -> None:
+    """It does not know whether there was a holder before."""
+    parts = parts_with_vip()
+    assert not parts.probe.allows_escalation(READY)
+    assert len(probes(parts)) == 1
+
+
+def test_an_answered_vip_is_probed_twice_more_for_a_second_and_then_lost() -> None:
+    """With on_conflict = wait: two probes of 1 s, then the node resigns."""
+    parts = parts_with_vip()
+    parts.probe.holder_fell_silent(READY)
+    durations = [p.duration_ms for p in probes(parts)]
+    for rid in (1, 2, 3):
+        assert not parts.probe.is_lost()
+        assert parts.probe.finished(rid, answered=True, detail="02:00")
+        assert parts.probe.is_answered()
+        if rid < 3:
+            assert not parts.probe.allows_escalation(ready(rid))
+            durations += [p.duration_ms for p in probes(parts)]
+    assert durations == [PROBE_MS, LONG_PROBE_NS // MS, LONG_PROBE_NS // MS]
+    assert parts.probe.is_lost()
+    assert CONFLICT in parts.out.alarms
+
+
+def test_an_answer_that_stops_clears_the_conflict() -> None:
+    """The old holder has gone off late."""
+    parts = parts_with_vip()
+    parts.probe.holder_fell_silent(READY)
+    parts.probe.finished(1, answered=True, detail="02:00")
+    parts.probe.allows_escalation(READY)
+    parts.probe.finished(2, answered=False, detail="")
+    assert parts.probe.allows_escalation(READY)
+    assert not parts.probe.is_answered()
+    assert CONFLICT not in parts.out.alarms
+
+
+def test_takeover_goes_on_with_an_alarm() -> None:
+    """With on_conflict = takeover."""
+    parts = parts_with_vip(takeover=True)
+    parts.probe.holder_fell_silent(READY)
+    assert not parts.probe.allows_escalation(READY)
+    for rid in (1, 2, 3, 4):
+        parts.probe.finished(rid, answered=True, detail="02:00")
+    assert parts.probe.allows_escalation(READY)
+    assert not parts.probe.is_lost()
+    assert CONFLICT in parts.out.alarms
+
+
+def test_the_probe_after_the_vip_is_up_only_alarms() -> None:
+    """Nothing waits for it."""
+    parts = parts_with_vip()
+    parts.probe.holder_released()
+    parts.probe.follow_up(READY)
+    assert len(probes(parts)) == 1
+    assert not parts.probe.finished(1, answered=True, detail="02:00")
+    assert CONFLICT in parts.out.alarms
+    assert not parts.probe.is_answered()
+    assert not parts.probe.is_lost()
+
+
+def test_a_stale_result_is_ignored() -> None:
+    """Only answers after the end of the promise count."""
+    parts = parts_with_vip()
+    parts.probe.allows_escalation(READY)
+    parts.probe.holder_fell_silent(READY)
+    assert not parts.probe.finished(1, answered=False, detail="")
+    assert not parts.probe.allows_escalation(ready(1))
+    assert parts.probe.finished(2, answered=False, detail="")
+
+
+def test_a_probe_that_is_never_answered_is_asked_again() -> None:
+    """A guardian that lost the question must not stop the election for ever."""
+    parts = parts_with_vip()
+    parts.probe.holder_fell_silent(READY)
+    probes(parts)
+    wait_ms = 2 * PROBE_MS + LONG_PROBE_NS / MS
+    assert not parts.probe.allows_escalation(ready(wait_ms - 1))
+    assert probes(parts) == []
+    assert not parts.probe.allows_escalation(ready(wait_ms))
+    assert len(probes(parts)) == 1
+
+
+def test_a_node_that_does_not_lead_raises_no_alarm_about_the_holder() -> None:
+    """A process that was stopped while its promise ended probes too."""
+    parts = parts_with_vip()
+    parts.probe.holder_fell_silent(READY)
+    assert parts.probe.finished(1, answered=True, detail="02:00", leads=False)
+    assert CONFLICT not in parts.out.alarms
+
+
+def test_only_the_leader_has_the_alarm_about_a_conflict() -> None:
+    """A node that resigned because of it and follows another one drops the alarm."""
+    parts = parts_with_vip()
+    parts.probe.holder_fell_silent(READY)
+    parts.probe.finished(1, answered=True, detail="02:00")
+    assert CONFLICT in parts.out.alarms
+    parts.probe.another_node_leads()
+    assert CONFLICT not in parts.out.alarms
+
+
+def test_a_leader_with_a_conflict_looks_again_until_it_is_over() -> None:
+    """Otherwise the alarm would stay for ever."""
+    parts = parts_with_vip()
+    parts.probe.holder_released()
+    parts.probe.look_again(READY)
+    assert probes(parts) == [], "nothing to look at without an alarm"
+    parts.probe.follow_up(READY)
+    assert not parts.probe.finished(1, answered=True, detail="02:00")
+    assert len(probes(parts)) == 1
+    late = ready(2 * (AGAIN_NS + LONG_PROBE_NS) / MS)
+    parts.probe.look_again(late)
+    parts.probe.look_again(late)
+    assert len(probes(parts)) == 1
+    assert not parts.probe.finished(2, answered=False, detail="")
+    assert CONFLICT not in parts.out.alarms
+
+
+# --- a machine outside of the cluster
+
+
+def besieged(claims: tuple[bytes, ...]) -> NodeComponents:
+    """After the death of b, which held the VIP against STRANGER, these machines answer."""
+    parts = parts_with_vip()
+    parts.claimants.own_addresses_changed(())
+    parts.claimants.hello_received("b", hello("b", leader="b", claimants=(STRANGER,)), READY)
+    parts.claimants.hello_received("c", hello("c", leader="b", foreign=(STRANGER,)), READY)
+    parts.probe.holder_fell_silent(READY)
+    parts.probe.answered_by(1, claims)
+    parts.probe.finished(1, answered=True, detail="02:00")
+    return parts
+
+
+def test_a_machine_that_the_last_holder_defied_does_not_stop_the_service() -> None:
+    """It did no harm a second ago."""
+    parts = besieged((STRANGER,))
+    assert parts.probe.allows_escalation(READY)
+    assert not parts.probe.is_lost()
+    assert CONFLICT in parts.out.alarms
+    assert "vip_contested" in [e.name for e in parts.out.drain() if isinstance(e, LogEvent)]
+
+
+def test_a_new_machine_stops_the_escalation_and_the_alarm_names_it() -> None:
+    """It may be the old holder."""
+    parts = besieged((STRANGER, bytes(22)))
+    assert not parts.probe.allows_escalation(READY)
+    assert parts.out.alarms[CONFLICT].endswith("it has to go first: 00:00:00:00:00:00")
+
+
+def test_each_probe_reports_anew_which_machines_answer() -> None:
+    """A guardian of an earlier version does not list the machines: then none is known."""
+    parts = besieged((STRANGER,))
+    parts.probe.holder_fell_silent(READY)
+    parts.probe.answered_by(1, (STRANGER,))
+    parts.probe.finished(2, answered=True, detail="02:00")
+    assert not parts.probe.allows_escalation(READY)
+
+
+def test_a_leader_looks_whether_another_machine_has_the_vip() -> None:
+    """A machine with a wrong static address is silent until it is asked."""
+    parts = parts_with_vip()
+    parts.claimants.own_addresses_changed((bytes(6),))
+    parts.probe.follow_up(READY)
+    probes(parts)
+    parts.probe.finished(1, answered=False, detail="")
+    for seconds, claims, is_conflict in ((10, (bytes(22),), False), (20, (STRANGER,), True)):
+        parts.probe.look_again(ready(1000 * seconds))
+        assert len(probes(parts)) == 1
+        parts.probe.answered_by(parts.probe._rid, claims)
+        parts.probe.finished(parts.probe._rid, answered=True, detail="02:00")
+        assert (CONFLICT in parts.out.alarms) is is_conflict, "an own interface is no conflict"
+    assert parts.claimants.others == (STRANGER,)

@@ -1,0 +1,227 @@
+"""The orders of operators about planned work, as every node stores them."""
+
+from itertools import permutations
+
+import pytest
+
+from tests.unit.watchdog.core.support import START, after
+from watchdog.core.maintenance import (
+    CONFIRMED_NS,
+    DRAIN,
+    FOREVER_MS,
+    PAUSE,
+    REFRESH_NS,
+    STAMP_MAX,
+    SWITCHOVER,
+    WORK_MAX,
+    Maintenance,
+    has_ended,
+    is_known,
+    lasting,
+    told_by,
+)
+from watchdog.core.messages import MaintenanceEntry
+from watchdog.timing.instant import MS
+
+MINUTE_MS = 60_000
+
+
+def order(
+    kind: str = DRAIN, node: str | None = "a", stamp: int = 5, **changes: object
+) -> MaintenanceEntry:
+    """An order of root on b, for a minute."""
+    made = MaintenanceEntry(kind, node, stamp, "b", MINUTE_MS, 0, "root", "new disk")
+    return made._replace(**changes)
+
+
+def knowing(*orders: MaintenanceEntry) -> Maintenance:
+    """What node a has learnt at START."""
+    planned = Maintenance("a")
+    for work in orders:
+        planned.learn(work, START)
+    return planned
+
+
+def test_a_drain_concerns_its_node_and_a_pause_all() -> None:
+    """A node without an order has none of this."""
+    assert knowing().drain is None
+    assert not knowing().is_paused
+    assert knowing(order(node="b")).drain is None
+    assert knowing(order(node="b")).find(DRAIN, "b") == order(node="b")
+    assert knowing(order()).drain == order()
+    assert knowing(order(PAUSE, None)).is_paused
+
+
+def test_an_order_about_a_removed_member_is_forgotten() -> None:
+    """No command could end it, because they accept only names of members."""
+    planned = Maintenance("a", ["a", "b"])
+    for work in (order(node="c"), order(SWITCHOVER, "c"), order(PAUSE, None), order(node="b")):
+        planned.learn(work, START)
+    assert [(work.kind, work.node) for work in planned.valid(START)] == [
+        (PAUSE, None),
+        (DRAIN, "b"),
+    ]
+
+
+def test_an_order_ends_by_itself() -> None:
+    """The change says that its time was over."""
+    planned = knowing(order())
+    planned.take_changes()
+    planned.expire(after(MINUTE_MS - 1))
+    assert planned.drain is not None
+    planned.expire(after(MINUTE_MS))
+    assert planned.drain is None
+    (change,) = planned.take_changes()
+    assert change.is_due
+    assert change.before is not None
+    assert planned.take_changes() == []
+
+
+def test_an_order_without_an_end_stays() -> None:
+    """Only an operator ends it."""
+    planned = knowing(order(for_ms=FOREVER_MS))
+    planned.expire(after(3_000_000_000))
+    assert planned.drain is not None
+    planned.learn(order(stamp=6, for_ms=0), after(3_000_000_000))
+    assert planned.drain is None
+    assert [change.is_due for change in planned.take_changes()] == [False, False]
+
+
+def test_all_nodes_agree_whatever_the_order_of_arrival() -> None:
+    """The newest counts, then the higher author, and an end counts more than its order."""
+    orders = (
+        order(stamp=5),
+        order(stamp=7, reason="older author"),
+        order(stamp=7, author="c", reason="newest"),
+        order(stamp=6, for_ms=0),
+    )
+    for arrived in permutations(orders):
+        found = knowing(*arrived).drain
+        assert found is not None
+        assert found.reason == "newest"
+    for arrived in permutations((*orders, order(stamp=7, author="c", for_ms=0))):
+        assert knowing(*arrived).drain is None
+
+
+def test_an_ended_order_never_comes_back() -> None:
+    """A node that was off has it on its disk, perhaps with a clock that was set back."""
+    planned = knowing(order())
+    planned.expire(after(MINUTE_MS))
+    planned.learn(order(age_ms=0), after(2 * MINUTE_MS))
+    assert planned.drain is None
+    back = knowing(order())
+    for work in planned.told:
+        back.learn(work, START)
+    assert back.drain is None
+
+
+def test_the_age_counts_and_not_the_clock_of_the_sender() -> None:
+    """The oldest age that is known is right: messages take time."""
+    planned = Maintenance("a")
+    planned.learn(order(age_ms=20_000), START)
+    planned.learn(order(age_ms=50_000), START)
+    planned.learn(order(age_ms=10_000), START)
+    planned.expire(after(9_999))
+    assert planned.drain is not None
+    planned.expire(after(10_000))
+    assert planned.drain is None
+
+
+def test_an_order_that_is_over_on_arrival_changes_nothing() -> None:
+    """It was read from a disk after a long time."""
+    planned = knowing(order(age_ms=MINUTE_MS))
+    assert planned.drain is None
+    assert planned.take_changes() == []
+    assert all(has_ended(work) for work in planned.told)
+
+
+def test_a_wrong_clock_at_the_boot_ends_no_order() -> None:
+    """After a boot only the wall clock can tell the age of a stored order."""
+    planned = Maintenance("a")
+    planned.learn(order(age_ms=3 * MINUTE_MS), START, is_from_disk=True)
+    assert planned.drain is not None
+    assert planned.told == ()
+    assert len(planned.stored) == 1
+    planned.learn(order(age_ms=1000), after(1))
+    planned.expire(after(CONFIRMED_NS / MS))
+    assert planned.drain is not None
+    assert [work.age_ms for work in planned.told] == [1000]
+
+
+def test_without_a_peer_that_knows_it_a_stored_order_ends_by_the_clock() -> None:
+    """All nodes were off, and the time of the order has passed."""
+    planned = Maintenance("a")
+    planned.learn(order(age_ms=3 * MINUTE_MS), START, is_from_disk=True)
+    planned.expire(after(CONFIRMED_NS / MS))
+    assert planned.drain is None
+    assert all(has_ended(work) for work in planned.told)
+    assert planned.take_changes()[1:] == [], "a switchover that was missed does not follow now"
+
+
+def test_the_ages_are_brought_up_to_date_once_a_minute() -> None:
+    """So that a restart does not begin anew, and HELLO changes rarely."""
+    planned = knowing(order(for_ms=10 * MINUTE_MS))
+    told = planned.told
+    planned.expire(after(REFRESH_NS / MS - 1))
+    assert planned.told is told
+    assert planned.next_ns() == START.boot_ns + REFRESH_NS
+    planned.expire(after(REFRESH_NS / MS))
+    assert [work.age_ms for work in planned.told] == [MINUTE_MS]
+
+
+def test_without_valid_orders_there_is_nothing_to_wait_for() -> None:
+    """An ended order costs no wake-up."""
+    assert knowing().next_ns() is None
+    assert knowing(order(for_ms=0)).next_ns() is None
+
+
+def test_what_another_version_could_send_is_ignored() -> None:
+    """An unknown kind, and a stamp from which no node could count on."""
+    planned = knowing(order("holiday"), order(stamp=STAMP_MAX + 1))
+    assert planned.told == ()
+    assert planned.next_stamp(9) == 9
+
+
+def test_a_new_order_is_newer_than_all_that_are_known() -> None:
+    """Even if they come from a node whose clock is ahead."""
+    assert knowing(order(stamp=5)).next_stamp(9) == 9
+    assert knowing(order(stamp=50), order(PAUSE, None, 70)).next_stamp(9) == 71
+
+
+def test_there_is_a_limit_and_valid_orders_are_kept_first() -> None:
+    """HELLO has room for so many."""
+    ended = [order(node=f"x{number}", stamp=100 + number, for_ms=0) for number in range(WORK_MAX)]
+    planned = knowing(order(), *ended)
+    assert len(planned.told) == WORK_MAX
+    assert planned.drain is not None
+    assert order(node="x0", stamp=100, for_ms=0) not in planned.told
+
+
+def test_whether_a_peer_knows_an_order() -> None:
+    """By what its HELLO has."""
+    assert not is_known(order(), None)
+    assert not is_known(order(), (order(stamp=4), order(PAUSE, None, 9)))
+    assert is_known(order(), (order(PAUSE, None), order(age_ms=7)))
+    assert is_known(order(), (order(stamp=6, for_ms=0),))
+    assert is_known(order(SWITCHOVER, "a"), (order(SWITCHOVER, "b", 6),))
+
+
+@pytest.mark.parametrize(
+    ("for_ms", "text"),
+    [
+        (500, "for 1 s"),
+        (90_000, "for 1 min 30 s"),
+        (5_400_000, "for 1 h 30 min"),
+        (3 * 86_400_000, "for 3 d"),
+        (FOREVER_MS, "without an end"),
+    ],
+)
+def test_durations_are_written_for_people(for_ms: int, text: str) -> None:
+    """In the answer to the operator, and in the log."""
+    assert lasting(order(for_ms=for_ms)) == text
+
+
+def test_who_and_why() -> None:
+    """The reason may be missing."""
+    assert told_by(order()) == "by root: new disk"
+    assert told_by(order(reason="")) == "by root"

@@ -1,0 +1,202 @@
+"""What `status` contains."""
+
+import json
+
+from tests.unit.watchdog.core.rig import REACH_MS, Rig, leader, standby
+from tests.unit.watchdog.core.support import TIMING, beacon, hello, inc_of, members, settings
+from watchdog.child import packets
+from watchdog.child.packets import Escalate
+from watchdog.core import events as ev
+from watchdog.core.messages import Release, Tenure, Vote
+from watchdog.timing.instant import MS, Instant
+
+
+def node(rig: Rig, name: str) -> dict[str, object]:
+    """The entry of one member."""
+    (found,) = (n for n in rig.node.status()["nodes"] if n["name"] == name)
+    return dict(found)
+
+
+def test_status_is_plain_data_and_changes_nothing() -> None:
+    """It is sent as JSON."""
+    rig = leader()
+    first = json.dumps(rig.node.status(), sort_keys=True)
+    assert first == json.dumps(rig.node.status(), sort_keys=True)
+
+
+def test_reading_the_status_does_not_change_an_election() -> None:
+    """Otherwise a recording could not be replayed."""
+    lives = []
+    for is_asked in (False, True):
+        rig = Rig(settings(failback=True))
+        rig.late_ms, rig.is_asked = 4.0, is_asked
+        for cut in ("", "bc", "b", "", "c", "bc", ""):
+            rig.cut = set(cut)
+            rig.advance(4000)
+        lives.append(rig.log)
+    assert lives[0] == lives[1]
+
+
+def test_a_coordinator_reports_term_epoch_quorum_and_lease() -> None:
+    """An operator looks at these first."""
+    status = leader().node.status()
+    assert (status["state"], status["phase"]) == ("COORDINATOR", "escalated")
+    assert (status["term"], status["epoch"], status["coordinator"]) == (8, 8, "a")
+    assert status["quorum"] == {"have": 3, "need": 2, "ok": True}
+    assert 0 < status["lease_left_ms"] <= TIMING.soft_ns // MS
+    assert status["escalated"] is True
+
+
+def test_a_blank_node_reports_for_which_nodes_it_waits() -> None:
+    """Until there is a leader."""
+    rig = Rig(amnesiac=True)
+    status = rig.node.status()
+    assert status["memory"] == "amnesiac"
+    assert status["waiting_for"] == ["b", "c"]
+    assert status["unfit"] == "state lost"
+    assert status["sitout_left_ms"] == TIMING.promise_ns // MS
+    assert status["phase"] == "leaderless"
+
+
+def test_roles_are_coordinator_witness_and_member() -> None:
+    """Each member has one."""
+    rig = standby(settings(members=members("abc", c={"witness": True})))
+    rig.hear("b", beacon("b"))
+    assert [n["role"] for n in rig.node.status()["nodes"]] == ["member", "coordinator", "witness"]
+    assert [n["role"] for n in leader().node.status()["nodes"]] == [
+        "coordinator",
+        "member",
+        "member",
+    ]
+
+
+def test_the_phase_names_what_is_negotiated() -> None:
+    """prevote, candidate, following or leaderless."""
+    rig = standby()
+    assert rig.node.status()["phase"] == "prevote"
+    rig.unanswered.add(Vote)
+    rig.parts.stand(rig.now)
+    assert rig.node.status()["phase"] == "candidate"
+    rig = standby()
+    rig.hear("b", beacon("b"))
+    assert rig.node.status()["phase"] == "following"
+
+
+def test_a_lost_member_has_a_reason_and_no_state() -> None:
+    """Its last state may be wrong by now."""
+    rig = standby()
+    rig.cut.update("bc")
+    rig.advance(1000)
+    assert (node(rig, "b")["reachable"], node(rig, "b")["reason"]) == (False, "silent")
+    assert node(rig, "b")["state"] is None
+    rig.step(ev.LinkClosed("c", inc_of("c"), "reset"))
+    lost = node(rig, "c")
+    assert (lost["reason"], lost["last_heard_ms"], lost["healthy"]) == (
+        "connection closed",
+        None,
+        None,
+    )
+
+
+def test_a_member_with_another_file_is_marked() -> None:
+    """Each part of the file is compared. Parts that only one node knows are not."""
+    rig = standby(settings(config_digests=(("timing", b"1"), ("vip", b"2"), ("mine", b"3"))))
+    rig.hear("b", hello("b", config_digests=(("timing", b"9"), ("vip", b"2"), ("new", b"4"))))
+    assert node(rig, "b")["config_differs"] == ["timing"]
+
+
+def test_a_member_with_another_hook_is_marked_for_as_long_as_it_has_it() -> None:
+    """A node of an earlier version does not report its hooks, and is not marked."""
+    rig = standby(settings(config_digests=(("vip", b"2"),)))
+    rig.step(ev.HooksSeen((("hook.escalation", b"1"),)))
+    rig.hear("b", hello("b", config_digests=(("vip", b"2"), ("hook.escalation", b"9"))))
+    rig.hear("c", hello("c", config_digests=(("vip", b"2"),)))
+    assert node(rig, "b")["config_differs"] == ["hook.escalation"]
+    assert node(rig, "c")["config_differs"] == []
+    rig.step(ev.HooksSeen((("hook.escalation", b"9"),)))
+    assert node(rig, "b")["config_differs"] == []
+
+
+def test_trouble_of_the_own_uplink_is_named() -> None:
+    """It is the reason why this node does not lead."""
+    rig = standby()
+    assert rig.node.status()["uplink"] == ""
+    rig.step(ev.UplinkChanged(up=False, why="carrier lost"))
+    rig.advance(TIMING.reach_ns / MS)
+    assert rig.node.status()["uplink"] == "carrier lost"
+    assert rig.node.status()["state"] == "IN_NW_TROUBLE"
+
+
+def test_a_member_that_stopped_is_shown_as_stopped() -> None:
+    """Then it is not lost."""
+    rig = standby()
+    gone = Release(Tenure("b", inc_of("b"), 2**64 - 1), 0, None, gone=True)
+    rig.hear("b", gone)
+    rig.cut.add("b")
+    rig.advance(1000)
+    assert node(rig, "b")["reason"] == "stopped"
+
+
+def test_a_glance_is_the_status_in_short() -> None:
+    """Subscribers get the whole status whenever the glance has changed."""
+    rig = leader()
+    (escalate,) = (effect for effect in rig.log if isinstance(effect, Escalate))
+    rig.step(packets.HookEnded(escalate.n, ok=True, detail=""))
+    glance, status = rig.node.glance(), rig.node.status()
+    assert (glance.state, glance.coordinator) == (status["state"], status["coordinator"])
+    assert (glance.has_quorum, glance.is_on) == (True, True)
+    assert glance.armed_epoch == status["armed_epoch"] == status["epoch"] == 8
+    assert glance.states == ("STANDBY", "STANDBY")
+    rig.cut.add("b")
+    rig.advance(1000)
+    assert rig.node.glance() == glance._replace(states=(None, "STANDBY"))
+
+
+def test_a_glance_shows_a_candidate() -> None:
+    """Clients of pgpool know a state for it."""
+    rig = standby()
+    assert not rig.node.glance().is_candidate
+    rig.unanswered.add(Vote)
+    rig.parts.stand(rig.now)
+    assert rig.node.glance().is_candidate
+    assert rig.node.glance().armed_epoch == 0
+
+
+def test_a_status_is_of_the_instant_of_the_question() -> None:
+    """Otherwise a lease would look up to an interval longer than it is."""
+    rig = leader()
+    left_ms = rig.node.status()["lease_left_ms"]
+    later = Instant(rig.now.boot_ns + 50 * MS, rig.now.raw_ns + 50 * MS)
+    assert left_ms - 51 <= rig.node.status(later)["lease_left_ms"] <= left_ms - 50
+
+
+def test_another_coordinator_is_ready_when_its_hello_says_so() -> None:
+    """Its last HELLO may be from before its election."""
+    rig = standby()
+    rig.hear("b", beacon("b"))
+    seen = [rig.node.status()["coordinator_ready"]]
+    for runs in (True, False):
+        rig.hear("b", hello("b", state="COORDINATOR", hook_runs=runs))
+        seen.append(rig.node.status()["coordinator_ready"])
+    assert seen == [False, False, True]
+
+
+def test_the_keeper_gets_the_notes_and_terms_of_the_members_that_are_reachable() -> None:
+    """An old note of a lost member must not count."""
+    rig = standby()
+    rig.hear("b", hello("b", note="line 2", term=9))
+    rig.cut.add("c")
+    rig.advance(2 * REACH_MS)
+    council = rig.node.council()
+    assert (council.epoch, council.weight, council.need) == (0, 1, 2)
+    assert [(other.node, other.weight) for other in council.others] == [("b", 1)]
+
+
+def test_the_keeper_gets_the_epoch_of_a_lead_until_it_is_given_up() -> None:
+    """Its consent is for one epoch."""
+    rig = leader()
+    assert rig.node.council()[:2] == (8, "a")
+    rig.mute.add(packets.Deescalate)
+    rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "x"))
+    rig.advance(100)
+    assert rig.node.council().epoch == 0

@@ -1,0 +1,191 @@
+"""A primary database server ends with the tenure, and only then (G12)."""
+
+from tests.unit.watchdog.guardian.rig import VIP_ONLY, Rig, names, only, policy, told
+from watchdog.child.packets import Off, OffFailed
+from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.claim import ClaimPhase
+
+OLD, NEW = "server 70", "server 71"
+POLICY = policy(**VIP_ONLY, has_server=True)
+
+
+def on() -> Rig:
+    """A node that is on, with a primary."""
+    rig = Rig(POLICY).start()
+    rig.feed(act.ServerRegistered(OLD))
+    return rig.on()
+
+
+def test_the_server_is_killed_at_once_and_off_waits_for_its_end() -> None:
+    """The kernel needs time to free its memory. No RELEASE may leave before."""
+    rig = on()
+    rig.silent = {act.KillServer}
+    got = rig.deescalate()
+    assert names(got) == ["RemoveVips", "KillServer"]
+    assert told(got) == []
+    got = rig.feed(act.ServerKilled(OLD))
+    assert told(got) == [Off(2)]
+    assert only(act.SaveLedger, got)[0].ledger == act.LedgerRecord(5, dirty=False)
+
+
+def test_the_end_of_the_lease_of_the_node_process_or_of_the_order_ends_it() -> None:
+    """Whatever takes this node off."""
+    for event in (act.TimerFired(), act.NodeExited(-9), act.StopRequested()):
+        rig = on()
+        if isinstance(event, act.TimerFired):
+            rig.pass_to(rig.ms + 900)
+        got = rig.feed(event)
+        ended = isinstance(event, act.StopRequested)  # the node process resigns first
+        assert [a.server for a in only(act.KillServer, got)] == [OLD] * (not ended)
+
+
+def test_a_server_that_does_not_end_is_killed_again_and_no_release_follows() -> None:
+    """A process in uninterruptible sleep ends when it wakes up, or with the machine."""
+    rig = on()
+    rig.silent = {act.KillServer}
+    rig.deescalate()
+    got = rig.wait(1800)
+    assert len(only(act.KillServer, got)) >= 20
+    assert told(got) == [OffFailed(2, "database server: it does not end")]
+    assert rig.deadline.phase is ClaimPhase.OFF_FAILED
+
+
+def test_a_primary_runs_on_while_this_node_is_off() -> None:
+    """At the first start it is taken over as it is."""
+    rig = Rig(POLICY)
+    rig.feed(act.ServerRegistered(OLD))
+    rig.start()
+    rig.open()
+    rig.silent = {act.SaveLedger}
+    rig.escalate()
+    rig.deescalate()
+    got = rig.feed(act.LedgerSaved(True, ""))
+    assert only(act.KillServer, rig.seen) == []
+    assert only(act.SaveLedger, got)[0].ledger.server == "", "a later guardian spares it, too"
+
+
+def test_a_claim_without_a_named_primary_is_refused() -> None:
+    """Nothing could end it with the lease."""
+    rig = Rig(POLICY).start()
+    rig.open()
+    got = rig.escalate()
+    assert told(got) == [Off(1)]
+    assert only(act.WriteLog, got)[0].text == "the keeper has named no primary"
+
+
+def test_the_server_is_stored_before_the_vips_are_added_and_after_its_restart() -> None:
+    """If this process is killed, the next one must end it."""
+    rig = on()
+    assert only(act.SaveLedger, rig.seen)[-1].ledger.server == OLD
+    got = rig.feed(act.ServerRegistered(NEW))
+    assert only(act.SaveLedger, got)[0].ledger.server == NEW
+    assert [a.server for a in only(act.KillServer, rig.deescalate())] == [NEW]
+
+
+def test_a_disk_that_does_not_store_the_restarted_server_ends_nothing() -> None:
+    """The sentinel knows it, too."""
+    rig = on()
+    rig.silent = {act.SaveLedger}
+    rig.feed(act.ServerRegistered(NEW))
+    got = rig.feed(act.LedgerSaved(False, "EIO"))
+    assert only(act.RaiseAlarm, got) == [act.RaiseAlarm("ledger_failed", "EIO")]
+    assert rig.deadline.phase is ClaimPhase.ON
+    rig.silent = set()
+    assert told(rig.deescalate()) == [Off(2)]
+
+
+def test_a_server_that_came_back_as_a_standby_is_spared() -> None:
+    """It was ended in order, or its service manager has started it again."""
+    rig = on()
+    rig.feed(act.ServerRegistered(""))
+    assert only(act.KillServer, rig.deescalate()) == []
+    assert told(rig.seen)[-1] == Off(2)
+
+
+def test_a_primary_that_is_started_while_going_off_is_ended_too() -> None:
+    """A service manager may start it again as soon as it was killed."""
+    rig = on()
+    rig.silent = {act.KillServer}
+    rig.deescalate()
+    got = rig.feed(act.ServerRegistered(NEW), act.ServerKilled(OLD))
+    assert [a.server for a in only(act.KillServer, got)] == [NEW]
+    assert told(got) == []
+    assert told(rig.feed(act.ServerKilled(NEW))) == [Off(2)]
+
+
+def test_the_server_of_a_killed_guardian_is_ended_at_the_start() -> None:
+    """G8. Before this node may vote for another one."""
+    rig = Rig(POLICY, act.LedgerRecord(5, False, OLD))
+    rig.silent = {act.KillServer}
+    got = rig.feed(act.GuardianStarted())
+    assert only(act.KillServer, got) == [act.KillServer(OLD)]
+    assert rig.deadline.phase is ClaimPhase.GOING_OFF
+    rig.feed(act.ServerKilled(OLD))
+    assert rig.deadline.phase is ClaimPhase.OFF
+    assert only(act.SaveLedger, rig.seen)[-1].ledger == act.LedgerRecord(5, False)
+
+
+def _permitted() -> Rig:
+    """A node with services that has the lease of epoch 5, and no VIP yet."""
+    rig = Rig(policy(**VIP_ONLY, has_server=True, has_services=True))
+    rig.feed(act.ServerRegistered(OLD))
+    rig.start()
+    rig.open()
+    got = rig.escalate()
+    assert [permit.epoch for permit in only(act.PermitServices, got)] == [5]
+    assert "AddVips" not in names(got)
+    return rig
+
+
+def test_with_services_the_vips_wait_for_the_runner_of_this_epoch() -> None:
+    """A new runner asks again, which changes nothing (G14)."""
+    rig = _permitted()
+    assert names(rig.feed(act.VipsAllowed(4))) == []
+    assert "AddVips" in names(rig.feed(act.VipsAllowed(5)))
+    assert names(rig.feed(act.VipsAllowed(5))) == []
+
+
+def test_services_end_with_the_lease_also_before_the_vips_are_up() -> None:
+    """While a stop is owed, the node is not off."""
+    rig = _permitted()
+    rig.silent = {act.KillServer}
+    assert told(rig.wait(1800)) == [OffFailed(1, "services: not all have stopped")]
+    assert "AddVips" not in names(rig.feed(act.VipsAllowed(5)))
+
+
+def promoting():
+    """A node whose keeper has announced a promotion, and whose claim was accepted."""
+    rig = Rig(POLICY).start()
+    rig.feed(act.ServerRegistered(OLD))
+    rig.feed(act.PromotionAnnounced(5))
+    assert not rig.deadline.is_server_bound(5)
+    rig.open()
+    rig.escalate()
+    return rig
+
+
+def test_the_vips_wait_for_an_announced_promotion():
+    """Clients must not reach a standby, or a primary that no quorum has confirmed (G15)."""
+    rig = promoting()
+    assert rig.deadline.is_server_bound(5)
+    assert not rig.deadline.is_server_bound(6)
+    rig.feed(act.VipsAllowed(4))
+    assert only(act.AddVips, rig.seen) == []
+    assert only(act.AddVips, rig.feed(act.VipsAllowed(5)))
+
+
+def test_a_server_that_is_being_promoted_is_killed_with_the_lease():
+    """Neither the keeper nor the node process is needed for that."""
+    rig = promoting()
+    assert only(act.KillServer, rig.wait(1000)) == [act.KillServer(OLD)]
+    assert not rig.deadline.is_server_bound(5)
+
+
+def test_a_restarted_server_is_bound_only_when_its_identity_is_durable():
+    """The next guardian must find it, too."""
+    rig = on()
+    rig.silent = {act.SaveLedger}
+    rig.feed(act.ServerRegistered(NEW))
+    assert not rig.deadline.is_server_bound(5)
+    rig.feed(act.LedgerSaved(True, ""))
+    assert rig.deadline.is_server_bound(5)

@@ -1,0 +1,164 @@
+"""The node process: its end, its will, the next process, and the stop in order (G7)."""
+
+from tests.unit.watchdog.guardian.rig import BARE, HARD_MS, VIP_ONLY, WILL, Rig, names, only, policy
+from watchdog.child.packets import ArmExitRelease, NodeUp
+from watchdog.guardian.rules import actions as act
+
+DE = act.HookKind.DE_ESCALATION
+
+
+def test_after_the_death_of_a_node_come_off_then_its_will_then_a_new_one() -> None:
+    """The will is for an incarnation that has ended, with everything off."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    got = rig.feed(act.NodeExited(-9))
+    assert names(got) == ["RemoveVips", "SendExitRelease"]
+    got = rig.wait(100)
+    assert names(got) == ["SendExitRelease", "SendExitRelease", "StartNode"]
+    assert {action.will for action in only(act.SendExitRelease, rig.seen)} == {WILL}
+
+
+def test_the_will_waits_for_off() -> None:
+    """An earlier RELEASE would let another node go on at the same time."""
+    rig = Rig().start().on()
+    rig.silent = {act.StartHook}
+    rig.feed(act.NodeExited(1))
+    assert only(act.SendExitRelease, rig.wait(400)) == []
+    got = rig.feed(act.HookExited(DE, True, ""))
+    assert len(only(act.SendExitRelease, got)) == 1
+
+
+def test_the_will_is_sent_after_any_exit_code_also_if_nothing_was_on() -> None:
+    """It also frees the promises that a candidate had got."""
+    rig = Rig(policy(**BARE)).start()
+    rig.feed(act.NodeExited(0))
+    rig.wait(50)
+    assert len(only(act.SendExitRelease, rig.seen)) == 3
+
+
+def test_no_will_follows_a_failed_hook_until_the_promises_are_over() -> None:
+    """What the hook should have ended may run elsewhere."""
+    rig = Rig().start().on()
+    rig.silent = {act.StartHook}
+    rig.feed(act.NodeExited(1))
+    rig.feed(act.HookExited(DE, False, "exit code 1"))
+    rig.wait(200)
+    assert only(act.SendExitRelease, rig.seen) == []
+    rig.say(NodeUp(b"j" * 16))
+    rig.say(ArmExitRelease(b"second", ()))
+    rig.wait(HARD_MS)
+    rig.feed(act.NodeExited(1))
+    rig.wait(200)
+    assert {a.will.datagram for a in only(act.SendExitRelease, rig.seen)} == {b"second"}
+
+
+def test_a_successor_starts_at_hard_when_off_cannot_be_confirmed() -> None:
+    """Its state is LOADING. The will follows when all is off."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    rig.vip_fault = "device busy"
+    rig.feed(act.NodeExited(-9))
+    assert "StartNode" not in names(rig.wait(HARD_MS - 50))
+    assert "StartNode" in names(rig.wait(100))
+    rig.say(NodeUp(b"j" * 16))
+    assert only(act.SendExitRelease, rig.seen) == []
+    rig.vip_fault = ""
+    rig.wait(150)
+    assert [a.will for a in only(act.SendExitRelease, rig.seen)] == [WILL] * 3
+
+
+def test_restarts_back_off_and_recover() -> None:
+    """A node process that dies at once must not be started a thousand times a second."""
+    rig = Rig(policy(**BARE))
+    rig.feed(act.GuardianStarted())
+    gaps = []
+    for _ in range(10):
+        died = rig.ms
+        rig.feed(act.NodeExited(1))
+        while "StartNode" not in names(rig.wait(10)):
+            assert rig.ms < died + 6000
+        gaps.append(round((rig.ms - died) / 10) * 10)
+    assert gaps[:4] == [50, 100, 200, 400]
+    assert gaps[-1] == 5000
+    rig.wait(10_000)
+    rig.feed(act.NodeExited(1))
+    assert "StartNode" in names(rig.wait(60)), "ten good seconds begin anew"
+
+
+def test_a_closed_socket_kills_the_process_and_waits_for_it() -> None:
+    """A closed socket does not prove that the process has ended."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    rig.silent = {act.KillNode}
+    got = rig.feed(act.NodeClosed("closed"))
+    assert names(got) == ["RemoveVips"]
+    assert len(only(act.KillNode, got)) == 1
+    assert only(act.SendExitRelease, rig.wait(500)) == []
+    assert len(only(act.SendExitRelease, rig.feed(act.NodeExited(-9)))) == 1
+
+
+def test_a_process_that_cannot_be_started_is_tried_again() -> None:
+    """NodeExited comes without NodeStarted."""
+    rig = Rig(policy(**BARE))
+    rig.silent = {act.StartNode}
+    rig.feed(act.GuardianStarted())
+    rig.feed(act.NodeExited(127))
+    assert "StartNode" in names(rig.wait(60))
+
+
+def test_a_stop_lets_the_node_resign_and_ends_when_all_is_off() -> None:
+    """First SIGTERM to the node process, then its exit, its will, and the guardian's exit."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    assert len(only(act.TerminateNode, rig.feed(act.StopRequested()))) == 1
+    rig.deescalate()
+    got = rig.feed(act.NodeExited(0))
+    assert only(act.ExitGuardian, got) == [], "the will's other copies are still to go"
+    assert only(act.ExitGuardian, rig.wait(50))[0].code == 0
+    assert names(rig.seen).count("StartNode") == 1
+
+
+def test_a_stopping_node_may_close_its_socket_and_finish() -> None:
+    """It may still be sending its RELEASE. The stop timeout limits this."""
+    rig = Rig(policy(stop_timeout_ns=1_000_000_000, **VIP_ONLY)).start().on()
+    rig.silent = {act.KillNode}
+    rig.feed(act.StopRequested())
+    got = rig.feed(act.NodeClosed("closed"))
+    assert names(got) == ["RemoveVips"]
+    assert only(act.KillNode, got) == []
+    assert len(only(act.KillNode, rig.wait(1100))) == 1
+
+
+def test_a_node_that_does_not_stop_is_killed() -> None:
+    """After the timeout, or at once after a second SIGTERM."""
+    rig = Rig(policy(stop_timeout_ns=1_000_000_000, **BARE)).start()
+    rig.feed(act.StopRequested())
+    got = rig.wait(1100)
+    assert len(only(act.KillNode, got)) == 1
+    rig = Rig(policy(**BARE)).start()
+    rig.feed(act.StopRequested())
+    assert len(only(act.KillNode, rig.feed(act.StopRequested()))) == 1
+
+
+def test_a_stop_that_cannot_confirm_off_ends_with_a_fault() -> None:
+    """The service manager must see that something is left."""
+    rig = Rig(policy(stop_timeout_ns=1_000_000_000, **VIP_ONLY)).start().on()
+    rig.vip_fault = "device busy"
+    rig.feed(act.StopRequested())
+    rig.feed(act.NodeExited(0))
+    got = rig.wait(3000)
+    assert only(act.ExitGuardian, got)[0].code == 1
+
+
+def test_a_node_that_refuses_its_configuration_is_not_started_again() -> None:
+    """The next process would refuse it too. The guardian exits with the same code, 2."""
+    rig = Rig(policy(**BARE)).start()
+    rig.feed(act.NodeExited(2))
+    got = rig.wait(200)
+    assert only(act.ExitGuardian, rig.seen)[0].code == 2
+    assert "StartNode" not in names(got)
+
+
+def test_a_stop_during_a_start_reaches_the_process() -> None:
+    """NodeStarted comes after StopRequested."""
+    rig = Rig(policy(**BARE))
+    rig.silent = {act.StartNode}
+    rig.feed(act.GuardianStarted())
+    rig.feed(act.StopRequested())
+    assert len(only(act.TerminateNode, rig.feed(act.NodeStarted()))) == 1

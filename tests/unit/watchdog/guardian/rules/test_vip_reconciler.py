@@ -1,0 +1,175 @@
+"""Announcements, and checks of the addresses on the interfaces."""
+
+from tests.unit.watchdog.guardian.rig import BARE, VIP_ONLY, Rig, names, only, policy, warned
+from watchdog.child.packets import Reannounce, Warned
+from watchdog.guardian.rules import actions as act
+
+
+def alarms(actions: list[act.Action]) -> list[str]:
+    """The names of the alarms."""
+    return [alarm.name for alarm in only(act.RaiseAlarm, actions)]
+
+
+def test_the_machine_is_looked_at_every_second() -> None:
+    """Any program of root may add or remove an address."""
+    rig = Rig(policy(**VIP_ONLY)).start()
+    assert len(only(act.CheckMachine, rig.wait(5001))) == 5
+
+
+def test_a_standby_wakes_once_for_each_look() -> None:
+    """A check is no lease. If the timer fired early, several wake-ups would be needed."""
+    rig = Rig(policy(**VIP_ONLY)).start()
+    rig.wait(3000)
+    rig.wakes = 0
+    looks = only(act.CheckMachine, rig.wait(10_500))
+    assert len(looks) == rig.wakes == 10
+
+
+def test_a_node_without_vips_looks_at_nothing() -> None:
+    """It has no addresses to compare."""
+    rig = Rig(policy(**BARE)).start()
+    assert only(act.CheckMachine, rig.wait(3000)) == []
+
+
+def test_a_look_without_an_answer_is_not_repeated() -> None:
+    """Checks must not pile up."""
+    rig = Rig(policy(**VIP_ONLY)).start()
+    rig.silent = {act.CheckMachine}
+    assert len(only(act.CheckMachine, rig.wait(5001))) == 1
+
+
+def test_a_vip_removed_by_another_program_is_added_again_and_announced() -> None:
+    """Clients need the address at once; the operator gets an alarm."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    rig.vips_here = 0
+    back = rig.feed(act.MachineChecked(0, 1))
+    assert alarms(back) == warned(back) == ["vip_was_gone"]
+    assert only(act.RefreshVips, back)
+    assert "Announce" in names(back)
+
+
+def test_a_vip_added_again_by_a_refresh_is_reported_each_time() -> None:
+    """The operator must find the program that removes it, so every case is logged."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    for _ in range(3):
+        rig.wait(600)
+        rig.open()
+        rig.extend()
+        rig.wait(500)
+        rig.open()
+        rig.vips_here = 0
+        back = rig.extend()
+        assert alarms(back) == warned(back) == ["vip_was_gone"]
+        assert "10.0.0.100 on eth0" in only(act.RaiseAlarm, back)[0].text
+        assert [a.event for a in only(act.RunNotify, back)] == ["vip_put_back"]
+        assert "Announce" in names(back)
+
+
+def test_a_vip_that_is_there_while_off_is_removed() -> None:
+    """Another node has it, or will have it."""
+    rig = Rig(policy(**VIP_ONLY)).start()
+    gone = rig.feed(act.MachineChecked(1, 0))
+    assert alarms(gone) == ["vip_was_left"]
+    assert names(gone) == ["RemoveVips"]
+
+
+def test_without_a_difference_nothing_is_reported() -> None:
+    """This is the normal case, every second."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    assert rig.feed(act.MachineChecked(1, 0)) == []
+
+
+def test_an_answer_that_comes_while_going_off_changes_nothing() -> None:
+    """The answer is outdated."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    rig.silent = {act.RemoveVips}
+    rig.deescalate()
+    assert rig.feed(act.MachineChecked(1, 0)) == []
+
+
+def test_the_vips_are_announced_again_when_part_of_the_network_is_back() -> None:
+    """That part has missed the earlier announcements."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    rig.wait(500)
+    assert names(rig.say(Reannounce())) == ["Announce"]
+
+
+def test_while_off_nothing_is_announced() -> None:
+    """An announcement would send clients to this node."""
+    rig = Rig(policy(**VIP_ONLY)).start()
+    assert names(rig.say(Reannounce())) == []
+
+
+def test_a_removal_that_the_kernel_tells_is_looked_at_at_once() -> None:
+    """Until it is added again, clients have no service."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    rig.wait(300)
+    rig.vips_here = 0
+    back = rig.feed(act.AddressRemoved())
+    assert only(act.CheckMachine, back)
+    assert only(act.RefreshVips, back)
+    assert "Announce" in names(back)
+
+
+def test_a_fight_about_the_address_is_looked_at_five_times_a_second() -> None:
+    """Another program removes it again and again, and the guardian has other work."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    rig.open()
+    rig.extend()
+    looks = []
+    for _ in range(80):
+        looks += only(act.CheckMachine, rig.feed(act.AddressRemoved()) + rig.wait(10))
+    assert 4 <= len(looks) <= 6
+
+
+def test_a_removal_while_off_is_our_own() -> None:
+    """The guardian has removed it itself."""
+    rig = Rig(policy(**VIP_ONLY)).start()
+    rig.wait(300)
+    assert rig.feed(act.AddressRemoved()) == []
+
+
+def test_a_changed_interface_is_announced_at_once_and_logged() -> None:
+    """Otherwise clients would use the old hardware address until the next repetition."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    rig.wait(300)
+    told = rig.feed(act.InterfaceChanged("eth0 is up again"))
+    assert names(told) == ["Announce"]
+    assert [log.text for log in only(act.WriteLog, told)] == ["eth0 is up again"]
+
+
+def test_an_interface_that_changes_all_the_time_is_announced_five_times_a_second() -> None:
+    """The last change is announced, too."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    rig.wait(300)
+    told = []
+    for _ in range(30):
+        told += names(rig.feed(act.InterfaceChanged("again")) + rig.wait(10))
+    assert told.count("Announce") == 2
+    assert "Announce" in names(rig.wait(200))
+
+
+def test_an_interface_that_changes_while_off_is_not_announced() -> None:
+    """Another node has the address."""
+    rig = Rig(policy(**VIP_ONLY)).start()
+    assert rig.feed(act.InterfaceChanged("eth0 is up again")) == []
+
+
+def test_a_vip_that_cannot_be_here_is_an_alarm_until_it_can() -> None:
+    """The others are held.
+
+    When it can be added, this does not count as removed by another program.
+    """
+    rig = Rig(policy(**VIP_ONLY)).start()
+    rig.silent = {act.AddVips, act.RefreshVips}
+    rig.open()
+    rig.escalate()
+    lacking = act.VipsAdded(True, "", left_out="IPv6 is off")
+    assert alarms(rig.feed(lacking)) == ["vip_left_out"]
+    assert rig.feed(lacking) == [], "it is known"
+    back = rig.feed(act.VipsAdded(True, "", put_back="fd00::100 on eth0"))
+    assert alarms(back) == []
+    assert act.SendToNode(Warned("vip_left_out", "")) in back
+    assert "Announce" in names(back)
+    rig.feed(lacking)
+    assert act.SendToNode(Warned("vip_left_out", "")) in rig.deescalate(), "over with the tenure"

@@ -1,0 +1,396 @@
+"""Several keepers with their real decisions, and a server for each that does what it is told.
+
+The election is played by a rule: a fit node leads until it is not fit any more, or until its keeper
+has prepared a planned resignation. Notes arrive at once. `settle` runs until nothing changes, also
+after all time limits of the keepers.
+"""
+
+from dataclasses import dataclass, field
+from itertools import count
+
+from watchdog.resources.postgresql.rules.actions import (
+    AwaitLease,
+    Detach,
+    DetachResult,
+    Fetch,
+    Follow,
+    Order,
+    Promote,
+    RegisterPromotion,
+    Rejoin,
+    ReleaseServer,
+    RestartPrimary,
+    ResumeReplay,
+    SetApplyDelay,
+    ShutDown,
+    StartStandby,
+    StopServer,
+    TerminateQueries,
+)
+from watchdog.resources.postgresql.rules.cluster_view import ClusterView, PeerView
+from watchdog.resources.postgresql.rules.record import KeeperRecord
+from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
+from watchdog.resources.postgresql.rules.takeover import Takeover
+from watchdog.resources.postgresql.rules.validator import PrimaryValidator
+
+ROUNDS_MAX = 200
+STEP_MS = 8_000
+STEPS = 2
+"""`settle` lets this much time pass after the last change, to see whether a time limit ends."""
+CHECKPOINT = 1
+"""Bytes of a shutdown checkpoint."""
+ASYNCHRONOUS = SynchronousStandbys()
+
+SHORT_NAMES = {
+    "RegisterPromotion": "register",
+    "ReleaseServer": "leave",
+    "RestartPrimary": "resume",
+    "StartStandby": "start",
+    "StopServer": "stop",
+}
+
+
+@dataclass
+class Node:
+    """One node. `server` is None on a witness."""
+
+    name: str
+    members: tuple[str, ...]
+    server: ServerState | None
+    synchronous: SynchronousStandbys = ASYNCHRONOUS
+    upstream: str | None = None
+    is_up: bool = True
+    is_drained: bool = False
+    is_stalled: bool = False
+    has_standbys: bool = True
+    """As a primary, it sees all other members connected."""
+    is_broken: bool = False
+    """No order to start its server succeeds."""
+    is_manual: bool = False
+    """With `failover = "off"`."""
+    memory: KeeperRecord = field(default_factory=KeeperRecord)
+    orders: list[str] = field(default_factory=list)
+    inherited: int = 0
+    judge: PrimaryValidator = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.start()
+
+    def start(self) -> None:
+        """A new keeper: it has only what is on the disk."""
+        has_server = self.server is not None
+        takes_over = has_server and not self.is_manual
+        takeover = Takeover(self.name, self.members) if takes_over else None
+        self.judge = PrimaryValidator(
+            self.name, self.memory, has_server=has_server, takeover=takeover
+        )
+        self.look()
+
+    def look(self, now_ms: int = 0) -> None:
+        """The keeper looks at its server. One that was not shut down says nothing of its WAL."""
+        if self.server is None:
+            return
+        is_connected = self.upstream is not None and not self.is_stalled
+        seen = self.server._replace(
+            is_streaming=is_connected and self.server.role is ServerRole.STANDBY
+        )
+        if self.synchronous.need and not seen.policy.names:
+            names = f"ANY {self.synchronous.need} ({', '.join(self.synchronous.names)})"
+            seen = seen._replace(policy=seen.policy._replace(names=names))
+        if seen.role is ServerRole.PRIMARY and self.has_standbys and not seen.senders:
+            seen = seen._replace(senders=tuple(sorted({*self.members} - {self.name})))
+        if seen.role is ServerRole.ABSENT:
+            why = "it does not run"
+            seen = (
+                seen._replace(why=why) if seen.is_shut_down else ServerState(ServerRole.ABSENT, why)
+            )
+        self.judge.looked(seen, now_ms)
+
+
+class Cluster:
+    """Servers `a`, `b` and so on, of which `a` is the primary, and one witness `w`."""
+
+    def __init__(self, names: str = "abc", synchronous: SynchronousStandbys = ASYNCHRONOUS) -> None:
+        members = tuple(names)
+        self.nodes = {
+            name: Node(
+                name, members, ServerState(ServerRole.STANDBY, "", 7, 1, 100), synchronous, "a"
+            )
+            for name in members
+        }
+        self.nodes["a"].server = ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
+        self.nodes["a"].start()
+        self.nodes["w"] = Node("w", members, None)
+        self.leader: str | None = None
+        self.epoch = 0
+        self.holder: str | None = None
+        """The node that has the VIPs."""
+        self.holders: list[str] = []
+        self.is_paused = False
+        self.preparation = 0
+        self.successor = ""
+        self.must = False
+        self.failures: list[str] = []
+        """Why planned switchovers have failed."""
+        self.now_ms = 0
+        self._epochs = count(1)
+        self._numbers = count(1)
+
+    @property
+    def reachable(self) -> list[Node]:
+        """The nodes that are up."""
+        return [node for node in self.nodes.values() if node.is_up]
+
+    def settle(self) -> str | None:
+        """Let all keepers work until nothing changes. Returns who has the VIPs."""
+        self._rest()
+        for _ in range(STEPS):
+            self.now_ms += STEP_MS
+            for node in self.reachable:
+                node.look(self.now_ms)
+            self._rest()
+        return self.holder
+
+    def _rest(self) -> None:
+        before = None
+        for _ in range(ROUNDS_MAX):
+            self.happens()
+            self._elect()
+            self._convene()
+            for node in self.reachable:
+                if (wanted := node.judge.to_save()) is not None:
+                    node.memory = wanted
+                    node.judge.saved(wanted)
+                elif (order := node.judge.order()) is not None:
+                    self.obey(node, order)
+            said = [(n.judge.decide(), n.memory) for n in self.reachable]
+            now = (self.leader, self.holder, self.preparation, said)
+            if now == before:
+                return
+            before = now
+        raise AssertionError(f"the keepers never come to rest: {before}")
+
+    def happens(self) -> None:
+        """Something that happens between two steps of the keepers."""
+
+    # --- the election
+
+    def _elect(self) -> None:
+        """The leader stays while it is fit and has a quorum. Then the first fit node follows."""
+        has_quorum = len(self.reachable) * 2 > len(self.nodes)
+        if self.leader is not None and not has_quorum:
+            before = self.leader
+            self._end_tenure()
+            self.lease_ended(before)
+        fit = [n.name for n in self.reachable if not (n.judge.decide().elsewhere or n.is_drained)]
+        if self.leader not in fit:
+            self._end_tenure()
+            if fit and has_quorum:
+                self.leader, self.epoch = fit[0], next(self._epochs)
+        elif self.nodes[self.leader].judge.decide().confirmed == self.epoch != 0:
+            if self.holder is None:
+                self.holders.append(self.leader)
+            self.holder = self.leader
+            if self.preparation:
+                self._resign_if_prepared(fit)
+
+    def lease_ended(self, name: str) -> None:
+        """The guardian kills the server."""
+        self.crash(name)
+
+    def _end_tenure(self) -> None:
+        self.leader = self.holder = None
+        self.preparation = 0
+
+    def switch_over(self, successor: str = "", *, must: bool = False) -> None:
+        """An operator wants another coordinator. `must`: the daemon of the coordinator stops."""
+        if self.holder is not None and not self.preparation:
+            self.preparation, self.successor, self.must = next(self._numbers), successor, must
+
+    def _resign_if_prepared(self, fit: list[str]) -> None:
+        """As `core.election.preparation`: resign for a fit successor, or lead on after a failure.
+
+        A node that must leave is gone then, because its daemon has stopped.
+        """
+        before = self.leader
+        assert before is not None
+        said = self.nodes[before].judge.decide().preparation
+        if said.done != self.preparation:
+            return
+        if said.successor in fit:
+            self.nodes[said.successor].inherited = self.epoch
+            self._end_tenure()
+            self.leader, self.epoch = said.successor, next(self._epochs)
+            if self.must:
+                self.lose(before)
+        elif self.must and not said.successor:
+            self.lose(before)
+        elif said.failure:
+            self.failures.append(said.failure)
+            self.preparation = 0
+
+    def _convene(self) -> None:
+        everyone = [PeerView(node.name, 1, node.judge.decide().note) for node in self.reachable]
+        for node in self.reachable:
+            others = tuple(other for other in everyone if other.node != node.name)
+            leads = self.leader == node.name
+            facts = ClusterView(
+                epoch=self.epoch if leads else 0,
+                coordinator=self.leader,
+                need=len(self.nodes) // 2 + 1,
+                others=others,
+                weight=1,
+                preparation=self.preparation if leads else 0,
+                successor=self.successor if leads else "",
+                must=self.must and leads,
+                inherited=node.inherited,
+                paused=self.is_paused,
+                eligible=not node.is_drained,
+            )
+            if facts != node.judge.council:
+                node.judge.convened(facts)
+
+    # --- the servers
+
+    def obey(self, node: Node, order: Order) -> None:
+        """The server does what its keeper wants."""
+        assert node.server is not None
+        node.judge.begun(order)
+        if isinstance(order, RegisterPromotion | AwaitLease):  # the guardian agrees at once
+            node.judge.done(order, None)
+            if (following := node.judge.order()) is not None:
+                self.obey(node, following)
+            return
+        name = type(order).__name__
+        node.orders.append(SHORT_NAMES.get(name, name.lower()))
+        if node.is_broken and isinstance(order, StartStandby | Rejoin | RestartPrimary):
+            node.judge.failed(order, "planted")
+            node.look(self.now_ms)
+            return
+        result = None
+        match order:
+            case Detach():
+                node.upstream = None
+                result = self._stopped(node, node.server)
+            case Follow(upstream):
+                self.connect(node, upstream)
+            case Fetch(source):
+                self.copy(source, node)
+            case TerminateQueries() | ResumeReplay():
+                self._replay(node)
+            case SetApplyDelay("0"):
+                self.change(node.name, apply_delay="")
+                self._replay(node)
+            case SetApplyDelay(value):
+                self.change(node.name, apply_delay=value)
+            case StopServer():
+                self.crash(node.name)
+            case Promote():
+                node.upstream = None
+                timeline = node.server.timeline + 1
+                node.server = node.server._replace(role=ServerRole.PRIMARY, timeline=timeline)
+            case ShutDown():
+                result = self._shut_down(node, node.server)
+            case ReleaseServer():
+                pass
+            case RestartPrimary():
+                assert node.server.is_shut_down, "it was not shut down"
+                node.server = node.server._replace(role=ServerRole.STANDBY, is_shut_down=False)
+                node.upstream = None
+            case StartStandby(upstream) | Rejoin(upstream):
+                is_running = node.server.role is ServerRole.PRIMARY
+                assert isinstance(order, Rejoin) or not is_running, "it is no standby"
+                source = self.nodes.get(upstream)
+                is_there = (
+                    source is not None and source.is_up and source.server.role is ServerRole.PRIMARY
+                )
+                if isinstance(order, Rejoin) or (is_there and not self.may_follow(node, source)):
+                    self.copy(upstream, node)
+                node.server = node.server._replace(role=ServerRole.STANDBY, is_shut_down=False)
+                self.connect(node, upstream)
+        node.look(self.now_ms)
+        node.judge.done(order, result)
+
+    def _replay(self, node: Node) -> None:
+        """Nothing holds up its replay any more."""
+        self.change(node.name, replay=ReplayState.IDLE, backlog=0, is_end_known=True)
+        self.connect(node, node.upstream or "")
+
+    @staticmethod
+    def _stopped(node: Node, server: ServerState) -> DetachResult:
+        return DetachResult(
+            server.system, server.timeline, server.position, node.synchronous, server.is_end_known
+        )
+
+    def _shut_down(self, node: Node, server: ServerState) -> DetachResult:
+        """Like a walsender, it ends only when the connected standbys have everything."""
+        server = server._replace(position=server.position + CHECKPOINT)
+        node.server = server
+        for other in self.reachable:
+            is_following = other.upstream == node.name and self.is_connected(other)
+            if other is not node and is_following and self.may_follow(other, node):
+                self.copy(node.name, other)
+                other.look(self.now_ms)
+        node.server = server._replace(role=ServerRole.ABSENT, is_shut_down=True)
+        return self._stopped(node, server)
+
+    def connect(self, node: Node, upstream: str) -> None:
+        """The standby receives from this server, if its WAL is a part of that one's."""
+        node.upstream = upstream or None
+        source = self.nodes.get(upstream)
+        if source is None or source.server is None or node.server is None:
+            return
+        if source.server.role is not ServerRole.PRIMARY or not source.is_up:
+            return
+        if self.may_follow(node, source) and node.server.replay is ReplayState.IDLE:
+            self.copy(upstream, node)
+        else:
+            node.is_stalled = True
+
+    def is_connected(self, node: Node) -> bool:
+        """True if the standby receives until the end of a shutdown."""
+        return node.is_up
+
+    def may_follow(self, node: Node, source: Node) -> bool:
+        """True if the WAL of `node` is a part of that of `source`."""
+        assert node.server is not None
+        assert source.server is not None
+        return node.server.position <= source.server.position
+
+    def copy(self, upstream: str, node: Node) -> None:
+        """The standby gets all that it lacks."""
+        source = self.nodes[upstream].server
+        assert source is not None
+        assert node.server is not None
+        node.server = node.server._replace(timeline=source.timeline, position=source.position)
+        node.is_stalled = False
+
+    # --- what tests do
+
+    def change(self, name: str, **server: object) -> None:
+        """Something happens to a server."""
+        node = self.nodes[name]
+        assert node.server is not None
+        node.server = node.server._replace(**server)
+        node.look(self.now_ms)
+
+    def crash(self, name: str) -> None:
+        """All processes of a server are killed."""
+        self.change(name, role=ServerRole.ABSENT, is_shut_down=False)
+
+    def lose(self, *names: str) -> None:
+        """These machines are lost."""
+        for name in names:
+            self.nodes[name].is_up = False
+            if self.leader == name:
+                self._end_tenure()
+
+    def bring_back(self, name: str) -> None:
+        """The machine starts again, with what is on its disk."""
+        self.nodes[name].is_up = True
+        self.nodes[name].start()
+
+    def why(self, name: str) -> str:
+        """Why this node may not lead."""
+        return self.nodes[name].judge.decide().elsewhere

@@ -1,0 +1,32 @@
+"""The orders in the words of the log."""
+
+import pytest
+
+from watchdog.resources.postgresql.rules.actions import (
+    Detach,
+    Follow,
+    Promote,
+    Rejoin,
+    RestartPrimary,
+    ShutDown,
+    StartStandby,
+    words,
+)
+
+
+@pytest.mark.parametrize(
+    ("order", "text"),
+    [
+        (Detach(7), "stop receiving"),
+        (Promote(7), "promote the server"),
+        (Follow("b", 7), "follow b"),
+        (ShutDown(7, 1000), "shut the server down"),
+        (RestartPrimary(7), "start the server again as the primary"),
+        (StartStandby("b"), "start the server as a standby of b"),
+        (StartStandby(""), "start the server as a standby of no node"),
+        (Rejoin("b"), "make the server a standby of b again"),
+    ],
+)
+def test_an_order_has_words_for_the_log(order, text) -> None:
+    """Operators read them when an order fails."""
+    assert words(order) == text

@@ -1,0 +1,213 @@
+"""Which conditions become problems, on which node, and when."""
+
+from typing import Any
+
+import pytest
+
+from tests.unit.watchdog.resources.postgresql.rules.samples import sample, sender
+from watchdog.resources.postgresql.rules import readiness, stats
+from watchdog.resources.postgresql.rules.grace import GraceFilter
+from watchdog.resources.postgresql.rules.readiness import ReadinessRules, ServerSettings
+from watchdog.resources.postgresql.rules.requirements import rejoin_problems
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
+
+STANDBY = sample(role="standby")
+
+
+class Observer:
+    """One keeper in a cluster whose primary is on `a`."""
+
+    def __init__(self, node: str, members: str = "abc") -> None:
+        self.others = {name: f"10.0.0.{ord(name)}" for name in members if name != node}
+        self.peers: dict[str, dict[str, object]] = {n: {"standby_name": n} for n in self.others}
+        self.state = ClusterState()
+        self.state.primary, self.state.peers = "a", self.peers
+        self.state.publish("standby_name", node)
+        self.rules = ReadinessRules(node, {node: "", **self.others}, self.state, lag_max=1000)
+        self.settings = ServerSettings()
+        self._grace = GraceFilter()
+        self._now_ms = 0
+
+    def after(self, seconds: int, seen: dict[str, Any] | ReadinessProblem) -> list[str]:
+        """Poll once a second, and return what is reported at the end."""
+        facts, failure, state, found = {}, None, self.state, []
+        if isinstance(seen, ReadinessProblem):
+            failure = seen
+        else:
+            facts = stats.facts(seen, self.others, self.rules.standby_names())
+        for _ in range(seconds):
+            self._now_ms += 1000
+            new = self.rules.findings(facts, self.settings, failure)
+            found = self._grace.update(new, self._now_ms, state.primary, is_paused=state.is_paused)
+        return [f"{finding.node} {finding.problem.code}" for finding in found]
+
+
+@pytest.mark.parametrize(
+    ("seen", "code"),
+    [
+        (readiness.DOWN, "server_down"),
+        (STANDBY | {"streaming": False}, "not_streaming"),
+        (STANDBY | {"replay_paused": True}, "replay_paused"),
+        (STANDBY | {"replay_behind_bytes": 1}, "replay_blocked"),
+        (sample(), "not_a_standby"),
+    ],
+)
+def test_a_fault_is_reported_only_while_it_lasts(
+    seen: dict[str, Any] | ReadinessProblem, code: str
+) -> None:
+    """A blip raises no alarm, and one good poll ends none."""
+    keeper = Observer("b")
+    assert keeper.after(60, STANDBY) == keeper.after(2, seen) == []
+    assert keeper.after(40, seen) == keeper.after(1, STANDBY) == [f"b {code}"]
+    assert keeper.after(1, STANDBY) == []
+
+
+def test_a_crash_loop_is_reported_although_its_symptoms_alternate() -> None:
+    """None of them lasts for its grace period."""
+    keeper = Observer("b")
+    for _ in range(3):
+        keeper.after(3, readiness.NOT_ACCEPTING)
+        keeper.after(3, STANDBY | {"streaming": False})
+    assert keeper.after(1, readiness.DOWN) == ["b server_down"]
+
+
+def test_a_standby_gets_time_to_follow_a_new_primary() -> None:
+    """And has nothing to stream from while there is none."""
+    keeper, detached = Observer("b"), STANDBY | {"streaming": False}
+    keeper.state.primary = None
+    assert keeper.after(60, detached) == []
+    keeper.state.primary = "c"
+    assert keeper.after(10, detached) == []
+    assert keeper.after(1, detached) == ["b not_streaming"]
+
+
+def test_a_pause_excuses_a_stopped_server_but_not_its_settings() -> None:
+    """The operator is still there to correct them."""
+    keeper = Observer("b")
+    keeper.state.is_paused = True
+    assert keeper.after(60, readiness.DOWN) == []
+    keeper.settings = ServerSettings({"max_connections": "100"})
+    keeper.peers["a"]["limits"] = [200]
+    assert keeper.after(1, readiness.DOWN) == ["b settings_below_primary"]
+
+
+@pytest.mark.parametrize(("node", "key"), [("a", "next_limits"), ("c", "limits")])
+def test_settings_that_will_be_too_low_are_a_warning(node: str, key: str) -> None:
+    """After the primary's next restart, or after a failover to the other standby."""
+    keeper = Observer("b")
+    keeper.settings = ServerSettings({"max_connections": "100"})
+    keeper.peers[node][key] = [200]
+    assert keeper.after(60, STANDBY) == []
+    (advice,) = keeper.rules.advice(keeper.settings)
+    assert f"on {node}: max_connections (100 < 200)" in advice
+
+
+def test_replay_that_advances_is_not_blocked() -> None:
+    """A busy standby always has a backlog."""
+    keeper = Observer("b")
+    for step in range(5):
+        busy = STANDBY | {"replay_behind_bytes": 9, "replay_lsn": f"0/{step}"}
+        assert keeper.after(20, busy) == []
+
+
+def test_a_delayed_standby_is_only_a_warning() -> None:
+    """It does not even reconnect before it has replayed the WAL on its disk."""
+    standby, primary = Observer("b"), Observer("a")
+    standby.settings = ServerSettings({"recovery_min_apply_delay": "3600000"})
+    waiting = STANDBY | {"replay_behind_bytes": 9, "replay_delayed": True, "streaming": False}
+    primary.peers["b"]["awaits_delay"] = True
+    assert standby.after(60, waiting) == primary.after(60, sample(sender("c"))) == []
+    assert "recovery_min_apply_delay" in "".join(standby.rules.advice(standby.settings))
+
+
+def test_a_primary_needs_no_restart_after_a_recovery_target_was_removed() -> None:
+    """Unlike a standby, which still obeys it."""
+    primary, standby = Observer("a"), Observer("b")
+    primary.settings = standby.settings = ServerSettings({"recovery_target_name": "x"})
+    assert primary.after(1, sample()) == []
+    assert standby.after(1, STANDBY) == ["b recovery_target_set"]
+
+
+@pytest.mark.parametrize(
+    ("senders", "published", "expected"),
+    [
+        ([sender("c")], {}, []),
+        ([], {}, ["c not_streaming"]),
+        ([], {"problems": [{}]}, []),
+        ([sender("c", 1)], {}, ["c not_streaming"]),
+        ([sender("c", 1001)], {}, ["c lag_exceeded"]),
+        ([sender("Own", 1001)], {"standby_name": "own"}, ["c lag_exceeded"]),
+        ([sender("own", 1001, address="10.0.0.99")], {}, ["c lag_exceeded"]),
+        ([sender("own")], {}, []),
+        (
+            [sender("x", address="10.0.0.99", is_standby=False)],
+            {"standby_name": "c"},
+            ["c not_streaming"],
+        ),
+    ],
+)
+def test_the_primary_reports_what_a_standby_cannot(
+    senders: list[dict[str, Any]], published: dict[str, object], expected: list[str]
+) -> None:
+    """Also for a keeper of version 0.2.0, which publishes nothing."""
+    keeper = Observer("a")
+    keeper.peers["c"] = published
+    assert keeper.after(60, sample(sender("b"), *senders)) == expected
+
+
+@pytest.mark.parametrize(
+    ("members", "names", "blocks"),
+    [
+        ("abc", "ANY 1 (a, b, c)", ""),
+        ("abc", "B, c", ""),
+        ("abc", "*", ""),
+        ("abcd", "ANY 2 (b, c, d, barman)", ""),
+        ("abc", "ANY 1 (b, c, barman)", "failover"),
+        ("abc", "ANY 2 (a, b, c)", "commits"),
+        ("abc", "b", "commits"),
+        ("ab", "ANY 1 (a, b)", "commits"),
+    ],
+)
+def test_synchronous_names_must_work_without_the_primary(
+    members: str, names: str, blocks: str
+) -> None:
+    """The promoted standby cannot confirm its own commits."""
+    found = Observer("a", members).after(60, sample(*map(sender, members[1:]), synchronous=names))
+    assert found == ([f"a synchronous_blocks_{blocks}"] if blocks else [])
+
+
+@pytest.mark.parametrize("was_seen", [True, False])
+def test_the_application_name_of_an_absent_member_is_not_a_stranger(was_seen: bool) -> None:
+    """Its node may be drained and switched off."""
+    keeper, names = Observer("a"), "ANY 1 (b, own)"
+    if was_seen:
+        keeper.peers["c"]["standby_name"] = "own"
+        assert keeper.after(60, sample(sender("b"), sender("own"), synchronous=names)) == []
+    del keeper.peers["c"]
+    assert keeper.after(60, sample(sender("b"), synchronous=names)) == []
+
+
+@pytest.mark.parametrize(("names", "outsider"), [("*", "debezium"), ("ANY 1 (a, b, c)", "a")])
+def test_a_non_member_that_can_confirm_commits_is_a_problem(names: str, outsider: str) -> None:
+    """The old WAL sender of a standby that has reconnected is not one."""
+    senders = [sender(name, sync="quorum") for name in "bcc"]
+    assert Observer("a").after(60, sample(*senders, synchronous=names)) == []
+    senders.append(sender(outsider, sync="quorum", address="192.0.2.9"))
+    assert Observer("a").after(60, sample(*senders, synchronous=names)) == [
+        "a synchronous_bypassed"
+    ]
+
+
+def test_a_delayed_standby_that_does_not_stream_is_a_problem_if_it_is_the_only_one() -> None:
+    primary = Observer("a", "ab")
+    primary.peers["b"]["awaits_delay"] = True
+    assert primary.after(60, sample()) == ["b not_streaming"]
+
+
+@pytest.mark.parametrize(
+    ("rejoin", "has_tablespaces", "count"),
+    [("copy", False, 0), ("copy", True, 1), ("rewind", False, 1), ("off", True, 0)],
+)
+def test_a_server_needs_either_a_rewind_or_a_clone(rejoin, has_tablespaces, count) -> None:
+    found = rejoin_problems(rejoin, [], can_rewind=False, has_tablespaces=has_tablespaces)
+    assert len(list(found)) == count

@@ -1,0 +1,55 @@
+"""The line of a primary."""
+
+import pytest
+
+from watchdog.resources.postgresql.rules.record import (
+    PrimaryRecord,
+    is_same,
+    line_of,
+    newest,
+    objection,
+    words,
+)
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+
+LINE = PrimaryRecord(9, 7, 3, "alpha")
+
+
+def test_only_a_primary_has_a_line() -> None:
+    """A standby writes nothing of its own."""
+    assert line_of(ServerState(ServerRole.PRIMARY, "", 7, 3), "a", 9) == PrimaryRecord(9, 7, 3, "a")
+    assert line_of(ServerState(ServerRole.STANDBY, "", 7, 3), "a", 9) is None
+
+
+def test_the_line_of_the_last_election_is_the_newest() -> None:
+    """The same server claims its line anew in each epoch."""
+    later = LINE._replace(epoch=10)
+    assert newest(None, later, LINE) == later
+    assert newest(None) is None
+    assert is_same(LINE, later)
+    assert not is_same(LINE, None)
+
+
+@pytest.mark.parametrize(
+    ("known", "why"),
+    [
+        (None, ""),
+        (LINE._replace(epoch=8), ""),
+        (PrimaryRecord(8, 7, 2, "beta"), ""),
+        (PrimaryRecord(8, 7, 4, "beta"), "an old primary"),
+        (PrimaryRecord(8, 7, 3, "beta"), "beta has written on the same timeline 3"),
+        (PrimaryRecord(8, 8, 3, "alpha"), "another database cluster"),
+    ],
+)
+def test_a_server_with_older_or_other_data_must_not_lead(
+    known: PrimaryRecord | None, why: str
+) -> None:
+    """`known` is what any keeper remembers."""
+    assert why in objection(LINE, known)
+    assert bool(why) == bool(objection(LINE, known))
+
+
+def test_a_line_has_words_for_the_log() -> None:
+    """They say who wrote last."""
+    assert words(LINE) == "alpha, timeline 3, epoch 9"
+    assert words(None) == ""

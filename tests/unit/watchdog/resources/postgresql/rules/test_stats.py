@@ -1,0 +1,96 @@
+"""What is said of the servers: the loss of a failover, and what an operator should change."""
+
+from typing import Any
+
+import pytest
+
+from tests.unit.watchdog.resources.postgresql.rules.samples import sample, sender
+from watchdog.resources.postgresql.rules.stats import (
+    GIB,
+    LeaseTimes,
+    SynchronousSince,
+    advice,
+    facts,
+    hard_needed,
+)
+
+MEMBERS = {"alpha": "10.0.0.1", "beta": "10.0.0.2", "gamma": "10.0.0.3"}
+LIMITS = LeaseTimes(soft=900, slack=100, hard=1200)
+
+
+def answer(
+    *standbys: tuple[str, int, float], synchronous: str = "", role: str = "primary"
+) -> dict[str, Any]:
+    """The facts of a server with these standbys: name, bytes and seconds behind."""
+    found = sample(*(sender(*row) for row in standbys), synchronous=synchronous, role=role)
+    return facts(found, MEMBERS, {})
+
+
+def said(found: dict[str, Any], memory: int = 0, *, can_rewind: bool = True) -> list[str]:
+    """The advice for it."""
+    return list(advice(found, MEMBERS, memory=memory, limits=LIMITS, can_rewind=can_rewind))
+
+
+def test_a_failover_loses_what_the_best_standby_lacks() -> None:
+    """That one is promoted. A `pg_receivewal` is no server."""
+    found = answer(("beta", 5000, 0.4), ("gamma", 300, 0.1), ("pg_receivewal", 0, 0))
+    assert (found["loss_bytes"], found["loss_s"]) == (300, 0.1)
+    assert [row["node"] for row in found["standbys"]] == ["beta", "gamma"]
+
+
+def test_with_synchronous_replication_no_committed_row_is_lost() -> None:
+    """What a standby lacks was not confirmed yet."""
+    found = answer(("beta", 5000, 0.4), synchronous="ANY 1 (alpha, beta, gamma)")
+    assert (found["loss_bytes"], found["loss_s"]) == (0, 0)
+
+
+@pytest.mark.parametrize("role", ["primary", "standby"])
+def test_without_a_standby_nothing_is_known_of_a_loss(role: str) -> None:
+    """Only the primary knows its standbys, and without one no node takes over."""
+    found = answer(role=role)
+    assert found["loss_bytes"] is None
+    assert said(found) == ["no standby is connected, so none can take over"] * (role == "primary")
+
+
+def test_a_large_server_needs_a_longer_hard() -> None:
+    """80 ms for each GiB, after `soft`, with the margin of the guardian."""
+    assert hard_needed(2 * GIB, LIMITS) == 1200
+    assert hard_needed(16 * GIB, LIMITS) == 2300
+    found = answer(("beta", 0, 0))
+    assert said(found, 2 * GIB) == []
+    (text,) = said(found, 16 * GIB)
+    assert text.startswith("hard is 1200 ms, and to end this server with 16.0 GiB")
+    assert text.endswith('set hard = "2300ms" in [timing]')
+
+
+def test_settings_that_do_not_fit_are_named() -> None:
+    """Each with what to do."""
+    found = answer(("beta", 0, 0), synchronous="ANY 1 (*, delta, beta)")
+    texts = "; ".join(said(found, can_rewind=False))
+    for words in ("name the nodes", "has delta: no node has that name", "pg_rewind cannot work"):
+        assert words in texts
+
+
+@pytest.mark.parametrize(("lag", "loss"), [(5000, 5000), (0, None)])
+def test_a_weak_synchronous_commit_never_promises_zero_loss(lag: int, loss: int | None) -> None:
+    """The names alone make no commit wait."""
+    weak = {"synchronous": "beta", "synchronous_commit": "off", "commits_wait": False}
+    found = facts(sample(sender("beta", lag), **weak), MEMBERS, {})
+    assert found["loss_bytes"] == loss
+    assert said(found)[0].startswith("synchronous_commit is off, so a failover can lose")
+
+
+def test_a_commit_that_a_non_member_confirmed_can_be_lost() -> None:
+    """`*` also matches pg_receivewal."""
+    senders = sender("beta", 5000, sync="quorum"), sender("pg_receivewal", sync="quorum")
+    assert facts(sample(*senders, synchronous="ANY 1 (*)"), MEMBERS, {})["loss_bytes"] == 5000
+
+
+def test_commits_from_before_synchronous_replication_count_until_a_standby_has_them() -> None:
+    since, members = SynchronousSince(), {"b": "10.0.0.2"}
+
+    def loss(standby_lsn: str, primary_lsn: str) -> int:
+        seen = sample(sender("b", 5, flush_lsn=standby_lsn), synchronous="b", flush_lsn=primary_lsn)
+        return facts(seen, members, {}, since)["loss_bytes"]
+
+    assert (loss("0/10", "0/15"), loss("0/15", "0/1A")) == (5, 0)

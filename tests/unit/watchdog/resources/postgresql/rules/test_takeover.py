@@ -1,0 +1,416 @@
+"""What several keepers do together when a primary is lost."""
+
+from collections.abc import Callable
+
+import pytest
+
+from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster, Node
+from tests.unit.watchdog.resources.postgresql.rules.stories import tell
+from watchdog.resources.postgresql.rules import selection, validator
+from watchdog.resources.postgresql.rules.actions import Order, Promote
+from watchdog.resources.postgresql.rules.choice import Candidate, CandidateChoice, LastPrimary
+from watchdog.resources.postgresql.rules.handover import PrimaryHandover
+from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
+from watchdog.resources.postgresql.rules.selection import Selection
+from watchdog.resources.postgresql.rules.server import ServerRole
+from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
+from watchdog.resources.postgresql.rules.takeover import Takeover
+
+ANY_ONE = SynchronousStandbys(1, ("a", "b", "c"))
+
+
+def test_an_existing_primary_is_taken_over_as_it_is() -> None:
+    """Nothing is done to it, and nothing is promoted because a daemon started."""
+    cluster = Cluster()
+    assert cluster.settle() == "a"
+    assert cluster.nodes["a"].orders == []
+    assert "promote" not in cluster.nodes["b"].orders + cluster.nodes["c"].orders
+    assert cluster.why("b") == "PostgreSQL: a standby of a"
+
+
+def test_without_a_known_primary_nothing_is_promoted() -> None:
+    """A daemon may start before the primary does."""
+    cluster = Cluster()
+    cluster.lose("a")
+    assert cluster.settle() is None
+    assert "no node has led to its primary yet" in cluster.why("b")
+
+
+@pytest.mark.parametrize("is_machine_lost", [True, False])
+def test_the_standby_that_is_ahead_takes_over(is_machine_lost: bool) -> None:
+    """Though another node wins the first election."""
+    cluster = Cluster()
+    cluster.settle()
+    cluster.change("c", position=120)
+    if is_machine_lost:
+        cluster.lose("a")
+    else:
+        cluster.change("a", role=ServerRole.ABSENT, why="it does not run")
+    assert cluster.settle() == "c"
+    assert cluster.holders == ["a", "c"]
+    assert cluster.nodes["b"].orders[-2:] == ["detach", "follow"]
+    assert cluster.nodes["b"].upstream == "c"
+    assert "promote" not in cluster.nodes["b"].orders
+
+
+def test_a_restart_of_daemons_moves_nothing() -> None:
+    """The primary still runs, so it leads again, whoever is elected first."""
+    cluster = Cluster()
+    cluster.settle()
+    for node in cluster.nodes.values():
+        node.start()
+    cluster.leader = cluster.holder = None
+    assert cluster.settle() == "a"
+    assert all("promote" not in node.orders for node in cluster.nodes.values())
+
+
+def test_an_old_primary_stays_out_until_it_is_a_standby_again() -> None:
+    """Also if the new primary is lost by then."""
+    cluster = Cluster("ab")
+    cluster.settle()
+    cluster.lose("a")
+    assert cluster.settle() == "b"
+    cluster.lose("b")
+    cluster.bring_back("a")
+    assert cluster.settle() is None
+    assert "an old primary" in cluster.why("a")
+    cluster.bring_back("b")
+    assert cluster.settle() == "b"
+    cluster.change("a", role=ServerRole.STANDBY, timeline=2)
+    assert cluster.settle() == "b"
+    assert cluster.nodes["a"].upstream == "b"
+
+
+def test_a_standby_that_never_saw_the_last_timeline_waits_for_its_owner() -> None:
+    """Rows of that timeline would be lost."""
+    cluster = Cluster()
+    cluster.settle()
+    cluster.lose("a", "c")
+    cluster.nodes["v"] = cluster.nodes["w"]  # the witnesses are enough for a quorum
+    assert cluster.settle() == "b"
+    cluster.lose("b")
+    cluster.bring_back("c")
+    assert cluster.settle() is None
+    assert "waits for b: no other server has timeline 2" in cluster.why("c")
+
+
+def test_with_synchronous_replication_every_possible_confirmation_is_awaited() -> None:
+    """The reason names the nodes."""
+    cluster = Cluster(synchronous=ANY_ONE)
+    cluster.settle()
+    cluster.change("c", position=120)
+    cluster.nodes["v"] = cluster.nodes["w"]
+    cluster.lose("a", "c")
+    assert cluster.settle() is None
+    assert "waits for c or a" in cluster.why("b")
+    cluster.bring_back("c")
+    assert cluster.settle() == "c"
+
+
+def test_a_promotion_without_the_lead_is_no_right_to_lead() -> None:
+    """The lease was lost between the promotion and the agreement of the others."""
+    cluster = Cluster()
+    cluster.settle()
+    cluster.lose("a")
+    node = cluster.nodes["b"]
+    node.memory = node.memory._replace(fork=2)
+    node.start()
+    cluster.change("b", role=ServerRole.PRIMARY, timeline=2)
+    assert cluster.settle() == "c"
+    assert cluster.why("b") != ""
+
+
+def test_the_stored_fork_stays_while_the_server_is_promoted() -> None:
+    """A look may show the new timeline when the server is still a standby."""
+    cluster = Cluster()
+    cluster.settle()
+    obey, wanted = cluster.obey, []
+
+    def slowly(node: Node, order: Order) -> None:
+        if isinstance(order, Promote):
+            assert node.server is not None
+            node.judge.begun(order)
+            node.judge.looked(node.server._replace(timeline=node.server.timeline + 1), 0)
+            wanted.append(node.judge.to_save())
+        obey(node, order)
+
+    cluster.obey = slowly
+    cluster.lose("a")
+    assert cluster.settle() == "b"
+    assert wanted == [None]
+    assert cluster.nodes["b"].memory.fork == 0, "a quorum has agreed"
+
+
+def test_after_an_outage_of_all_nodes_no_standby_replaces_the_last_primary() -> None:
+    """No keeper has seen whether its standby had every row. The last primary leads again."""
+    cluster = Cluster()
+    cluster.settle()
+    cluster.lose("a", "b", "c", "w")
+    for name in "bcw":
+        cluster.bring_back(name)
+    assert cluster.settle() is None
+    assert "waits for a: after an outage of all nodes" in cluster.why("b")
+    cluster.bring_back("a")
+    assert cluster.settle() == "a"
+
+
+# --- stories
+
+SEEDS = 50
+
+
+@pytest.mark.parametrize("synchronous", [SynchronousStandbys(), ANY_ONE], ids=["async", "sync"])
+def test_no_promise_is_broken_in_random_stories(synchronous: SynchronousStandbys) -> None:
+    """Machines are lost and come back while a client writes."""
+    stories = [tell(seed, synchronous) for seed in range(SEEDS)]
+    assert [story.broken for story in stories if story.broken] == []
+    assert sum(story.takeovers for story in stories) > SEEDS / 3, "too few to prove much"
+    assert sum(story.switchovers for story in stories) > SEEDS / 3, "too few to prove much"
+
+
+def without_asking(patch: pytest.MonkeyPatch) -> None:
+    """The winner of an election promotes its own standby."""
+
+    def choice(self: Selection) -> CandidateChoice | None:
+        return CandidateChoice(self._view.node, "planted") if self._stopped else None
+
+    patch.setattr(Selection, "choice", property(choice))
+
+
+def old_primary_is_fit(patch: pytest.MonkeyPatch) -> None:
+    """Any server that takes writes may lead."""
+    patch.setattr(validator, "objection", lambda _, __: "")
+
+
+def timeline_is_ignored(patch: pytest.MonkeyPatch) -> None:
+    """The longest WAL wins."""
+
+    def longest(answers: list[Candidate], last: LastPrimary, *_: object) -> CandidateChoice:
+        level = [answer._replace(timeline=last.line.timeline) for answer in answers]
+        return CandidateChoice(max(level, key=lambda answer: answer.position).node, "planted")
+
+    patch.setattr(selection, "choose", longest)
+
+
+def successor_without_proof(patch: pytest.MonkeyPatch) -> None:
+    """Any standby may follow a planned shutdown."""
+    patch.setattr(
+        PrimaryHandover, "_following", lambda self: sorted(self._notes.keys() & set("abc"))
+    )
+
+    def compare(self: Takeover, line: PrimaryRecord | None) -> None:
+        self._complete = line if self._view.server.role is ServerRole.STANDBY else None
+
+    patch.setattr(Takeover, "_compare", compare)
+
+
+def always_inherits(patch: pytest.MonkeyPatch) -> None:
+    """An elected standby takes every primary for one that was shut down for it."""
+
+    def inherits(self: Selection) -> bool:
+        view, line = self._view, self._view.memory.line
+        return line is not None and line.node != view.node and line.epoch < view.council.epoch
+
+    patch.setattr(Selection, "is_successor", property(inherits))
+
+
+@pytest.mark.parametrize(
+    "plant", [without_asking, old_primary_is_fit, successor_without_proof, always_inherits]
+)
+def test_the_stories_find_a_planted_bug(
+    plant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise they would prove nothing."""
+    plant(monkeypatch)
+    assert any(
+        tell(seed, synchronous, only_losses=seed % 2 == 0).broken
+        for seed in range(2 * SEEDS)
+        for synchronous in (ANY_ONE, SynchronousStandbys())
+    )
+
+
+def test_the_other_keepers_refuse_a_server_that_was_chosen_without_its_timeline(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The choice alone would lead to old data (test_choice). Here the claim finds no quorum."""
+    timeline_is_ignored(monkeypatch)
+    assert not any(tell(seed, SynchronousStandbys()).broken for seed in range(SEEDS))
+
+
+def test_a_coordinator_whose_server_became_a_standby_gives_up_the_vips_first() -> None:
+    """An operator may have restarted it with `standby.signal`. Then it may be promoted again."""
+    cluster = Cluster()
+    cluster.settle()
+    cluster.change("a", role=ServerRole.STANDBY)
+    assert "a standby again" in cluster.why("a")
+    assert cluster.settle() == "a"
+    assert cluster.epoch > 1
+    server = cluster.nodes["a"].server
+    assert server is not None
+    assert (server.role, server.timeline) == (ServerRole.PRIMARY, 2)
+
+
+# --- what is lost
+
+
+def behind(lag_max: int | None = None) -> Cluster:
+    """The primary was 400 bytes ahead of all standbys when its machine was lost."""
+    cluster = Cluster()
+    for node in cluster.nodes.values():
+        if node.judge._takeover is not None:
+            node.judge._takeover.selection.lag_max = lag_max
+    cluster.settle()
+    cluster.change("a", position=500)
+    cluster.settle()
+    cluster.lose("a")
+    return cluster
+
+
+def test_a_failover_knows_what_it_loses() -> None:
+    """As far as the primary has said it, once a second."""
+    cluster = behind()
+    promotions: list[Promote] = []
+    obey = cluster.obey
+
+    def seen(node: Node, order: Order) -> None:
+        promotions.extend([order] if isinstance(order, Promote) else [])
+        obey(node, order)
+
+    cluster.obey = seen  # type: ignore[method-assign]
+    assert cluster.settle() == "b"
+    assert [order.lost for order in promotions] == [400]
+
+
+def test_a_standby_that_lacks_more_than_is_allowed_waits_for_the_primary_or_an_operator() -> None:
+    """Who is told first what may be lost."""
+    cluster = behind(lag_max=100)
+    assert cluster.settle() is None
+    assert "waits for a: b lacks 400 bytes, and 100 are allowed" in cluster.why("b")
+    keeper = cluster.nodes["c"].judge
+    text = "what a has written last may be lost: at least 400 bytes of WAL"
+    assert keeper.take_over(is_accepted=False) == (True, text)
+    assert cluster.settle() is None
+    assert keeper.take_over(is_accepted=True) == (True, text)
+    assert cluster.settle() == "c"
+    assert "promote" not in cluster.nodes["b"].orders
+
+
+def forgotten_failover() -> Cluster:
+    """The old primary a is back, the new one is down, and the witness has been reinstalled."""
+    cluster = Cluster("ab")
+    cluster.settle()
+    cluster.lose("a")
+    assert cluster.settle() == "b"
+    cluster.lose("b")
+    cluster.nodes["w"].memory = KeeperRecord()
+    cluster.nodes["w"].start()
+    cluster.change("a", role=ServerRole.STANDBY)
+    cluster.bring_back("a")
+    assert cluster.settle() is None
+    assert "waits for b: too few nodes remember the last primary" in cluster.why("a")
+    return cluster
+
+
+def test_a_reinstalled_witness_does_not_vouch_for_an_old_primary() -> None:
+    cluster = forgotten_failover()
+    cluster.bring_back("b")
+    assert cluster.settle() == "b"
+
+
+def test_an_operator_can_take_over_with_a_reinstalled_witness() -> None:
+    cluster = forgotten_failover()
+    assert cluster.nodes["a"].judge.take_over(is_accepted=True)[0]
+    assert cluster.settle() == "a"
+
+
+def test_a_primary_whose_standbys_are_far_behind_leads_again_after_a_crash() -> None:
+    """Its machine is still there, so nothing need be lost."""
+    cluster = behind(lag_max=100)
+    cluster.bring_back("a")
+    cluster.crash("a")
+    assert cluster.settle() == "a"
+    assert cluster.nodes["a"].server.position == 500
+
+
+def test_a_standby_is_not_behind_because_the_last_position_is_old() -> None:
+    """The primary says its position once a second, and the standby has more by then."""
+    cluster = behind(lag_max=0)
+    cluster.change("c", position=700)
+    assert cluster.settle() == "c"
+
+
+def test_an_operator_cannot_accept_a_loss_where_nothing_is_lost() -> None:
+    """A switchover loses nothing, and a primary needs no promotion."""
+    cluster = Cluster()
+    cluster.settle()
+    assert cluster.nodes["a"].judge.take_over(is_accepted=True)[0] is False
+    done, why = cluster.nodes["b"].judge.take_over(is_accepted=True)
+    assert (done, "quorumdog switchover" in why) == (False, True)
+    assert cluster.settle() == "a"
+    done, why = cluster.nodes["w"].judge.take_over(is_accepted=True)
+    assert (done, 'failover = "auto"' in why) == (False, True)
+
+
+def test_a_server_that_was_promoted_in_vain_is_rebuilt() -> None:
+    """Another one has begun a timeline with the same number, so it cannot follow as it is."""
+    cluster = Cluster()
+    cluster.settle()
+    obey = cluster.obey
+
+    def interrupted(node: Node, order: Order) -> None:
+        obey(node, order)
+        if isinstance(order, Promote) and node.name == "b":
+            cluster.lose("b")
+
+    cluster.obey = interrupted
+    cluster.lose("a")
+    cluster.settle()
+    cluster.bring_back("a")
+    cluster.crash("a")
+    assert cluster.settle() == "c"
+    cluster.bring_back("b")
+    cluster.crash("b")
+    assert cluster.settle() == "c"
+    assert cluster.nodes["b"].orders[-2:] == ["rejoin", "follow"]
+
+
+def test_a_prepared_successor_that_comes_too_late_promotes_nothing_without_a_choice() -> None:
+    """Another node has led since then, and the successor has not heard of it."""
+    cluster = Cluster()
+    cluster.settle()
+    b = cluster.nodes["b"]
+    b.inherited = cluster.epoch
+    cluster.lose("b")
+    cluster.crash("a")
+    assert cluster.settle() == "c"
+    cluster.lose("c")
+    cluster.bring_back("b")
+    cluster.settle()
+    assert "promote" not in b.orders
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("synchronous", [SynchronousStandbys(), SynchronousStandbys(1, ("a", "b"))])
+def test_a_promotion_that_took_longer_than_the_tenure_was_not_in_vain(
+    synchronous: SynchronousStandbys, is_restarted: bool
+) -> None:
+    """It is stopped, and promoted again in a later tenure: no other standby may replace it."""
+    cluster = Cluster("ab", synchronous)
+    cluster.settle()
+    obey = cluster.obey
+
+    def slowly(node: Node, order: Order) -> None:
+        obey(node, order)
+        if isinstance(order, Promote):
+            cluster.lose("w")
+            cluster.obey = obey
+
+    cluster.obey = slowly
+    cluster.lease_ended = lambda _: None
+    cluster.lose("a")
+    assert cluster.settle() is None
+    assert "stop" in cluster.nodes["b"].orders
+    if is_restarted:
+        cluster.nodes["b"].start()
+    cluster.bring_back("w")
+    assert cluster.settle() == "b"

@@ -1,0 +1,44 @@
+"""What a look at a server does that does not let the keeper in."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from watchdog.resources.postgresql import monitor, postmaster
+from watchdog.resources.postgresql.client.protocol import PgErrorResponse
+from watchdog.resources.postgresql.client.session import PgRefusedError
+from watchdog.resources.postgresql.monitor import SIGNAL, ServerMonitor
+from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.rules.server import ServerRole
+
+
+class Told:
+    """Stores which servers the guardian gets to know."""
+
+    def __init__(self) -> None:
+        self.primaries: list[int] = []
+
+    async def tell(self, pid: int, *, is_primary: bool) -> None:
+        """Store it."""
+        assert is_primary
+        self.primaries.append(pid)
+
+
+@pytest.mark.parametrize("is_standby", [True, False])
+def test_a_primary_ends_with_the_lease_also_if_it_refuses_the_keeper(
+    is_standby: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It may have been restarted, and the guardian would know only the process before it."""
+
+    async def refuse(*_: object) -> None:
+        raise PgRefusedError(PgErrorResponse("53300", "too many clients"))
+
+    if is_standby:
+        (tmp_path / SIGNAL).touch()
+    monkeypatch.setattr(postmaster, "find", lambda _: Postmaster(42, 5432, "", "127.0.0.1"))
+    monkeypatch.setattr(monitor.PgSession, "log_in", refuse)
+    told = Told()
+    found = asyncio.run(ServerMonitor(str(tmp_path), "postgres", told).look())
+    assert found.role is ServerRole.REFUSING
+    assert told.primaries == ([] if is_standby else [42])

@@ -1,0 +1,143 @@
+"""Three planners, with agents that obey. It fails when a service is held on two nodes."""
+
+from dataclasses import replace
+from typing import Any
+
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.services.rules import commands, payload, view
+from watchdog.resources.services.rules.payload import (
+    ElectionState,
+    OperatorCommand,
+    RunnerPeer,
+    ServicesPayload,
+)
+from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.state import ServiceState, State
+
+NAMES = ("a", "b", "c")
+ADDRESSES = {"a": "::1", "b": "::2", "c": "::3"}
+GOALS: dict[str, State] = {
+    "start": "running",
+    "stop": "stopped",
+    "promote": "promoted",
+    "demote": "running",
+}
+
+
+def service(name: str, **more: Any) -> ServicePlan:
+    """A service with the defaults."""
+    return replace(ServicePlan(name, "/agent", "program", "/agent"), **more)
+
+
+PAIR = (service("data"), service("app", after=("data",)))
+
+
+class Cluster:
+    """`a` leads. No guardian kills anything here, so only the planners keep the nodes apart."""
+
+    def __init__(self, *services: ServicePlan, has_fence: bool = False) -> None:
+        self.services = services or PAIR
+        self.has_fence = has_fence
+        self.facts = ElectionState(
+            1, "a", missing=1, has_vips=True, servers=ADDRESSES, in_file=ADDRESSES
+        )
+        self.now = 1
+        self.real: dict[tuple[str, str], State] = {}
+        self.done: list[str] = []
+        self.failing: set[str] = set()
+        self.hanging: set[str] = set()
+        self.coming: set[str] = set()
+        self.away: set[str] = set()
+        self.silent: set[str] = set()
+        self.witnesses: set[str] = set()
+        self.notes: dict[str, ServicesPayload | None] = dict.fromkeys(NAMES)
+        self.nodes: dict[str, ServicePlanner] = {}
+        for name in NAMES:
+            self.restart(name)
+
+    def restart(self, name: str) -> None:
+        """A new runner, which finds the file and the cgroups of the old one."""
+        old = self.nodes.get(name)
+        lives = [
+            ServiceState(one, old.lives[one.name].epoch if old else 0) for one in self.services
+        ]
+        stored = self.notes[name] or ServicesPayload()
+        self.nodes[name] = ServicePlanner(
+            name, self.facts.servers[name], lives, stored, has_fence=self.has_fence
+        )
+
+    def elect(self, name: str) -> None:
+        """Another epoch begins."""
+        self.facts = self.facts._replace(
+            epoch=self.facts.epoch + 1, coordinator=name, is_leaving=False
+        )
+
+    def order(self, node: str, action: str, name: str) -> tuple[bool, str]:
+        """An operator's command."""
+        return commands.obey(
+            self.nodes[node], action, name, OperatorCommand(self.now, "", "ann", "work")
+        )
+
+    def crash(self, node: str, name: str) -> None:
+        """A service dies, and its next monitor is due."""
+        self.real[node, name] = "stopped"
+        self.nodes[node].lives[name].hurry()
+
+    def settle(self, after_ms: int = 0) -> list[str]:
+        """Let time pass and all nodes act. Returns the actions."""
+        self.now += after_ms
+        self.done = []
+        for name in NAMES * 30:
+            self.step(name)
+        return self.done
+
+    def step(self, name: str) -> None:
+        """A node ends its jobs, and decides."""
+        if name in self.away | self.silent:
+            return
+        self.now += 1
+        planner = self.nodes[name]
+        peers = tuple(
+            RunnerPeer(
+                other,
+                1,
+                None if other in self.silent else self.notes[other],
+                is_witness=other in self.witnesses,
+                coming_weight=int(other in self.coming),
+            )
+            for other in NAMES
+            if other != name and other not in self.away
+        )
+        facts = self.facts._replace(peers=peers)
+        if name != facts.coordinator:
+            facts = facts._replace(epoch=0, has_vips=False, is_leaving=False)
+        planner.observe(facts, self.now)
+        for life in planner.lives.values():
+            self._work(name, life)
+        planner.decide()
+        if f"{name} save" not in self.hanging:
+            planner.fencing.saved(planner.fencing.holders)
+        self.notes[name] = payload.read(planner.fencing.heading + view.note_of(planner, 0).text)
+
+    def _work(self, node: str, life: ServiceState) -> None:
+        job, name = life.job, life.plan.name
+        if job is None or (line := f"{node} {job.verb} {name}") in self.hanging:
+            return
+        if job.verb != "monitor":
+            self.done.append(line)
+        state = GOALS.get(job.verb, self.real.get((node, name), "stopped"))
+        if line in self.failing:
+            state = "stop_failed" if job.verb == "stop" else "failed"
+        else:
+            self.real[node, name] = state
+        if job.epoch and job.verb in ("start", "promote") and state != "failed":
+            assert [x for x in NAMES if self.real.get((x, name)) == state] == [node], line
+        life.ended(state, "broken", self.now, is_paused=self.facts.is_paused)
+
+
+def running(*services: ServicePlan, has_fence: bool = False) -> Cluster:
+    """A cluster in which `a` has started everything."""
+    cluster = Cluster(*services, has_fence=has_fence)
+    cluster.settle()
+    assert cluster.nodes["a"].started == 1
+    return cluster

@@ -1,0 +1,37 @@
+"""What an operator is answered."""
+
+from tests.unit.watchdog.resources.services.rules.cluster import running
+from watchdog.resources.services.rules.commands import unaware
+from watchdog.resources.services.rules.payload import RunnerPeer
+
+
+def test_a_command_that_cannot_work_is_refused_with_the_way_out() -> None:
+    """An unknown name, a stopped service, and a node that is alone."""
+    cluster = running()
+    assert cluster.order("a", "stop", "ap")[1].endswith("the services are: data, app")
+    cluster.order("a", "stop", "data")
+    assert "stopped by an operator" in cluster.order("a", "restart", "app")[1]
+    cluster.away = {"b", "c"}
+    cluster.settle()
+    assert "no quorum" in cluster.order("a", "start", "data")[1]
+
+
+def test_the_answer_waits_for_the_reachable_nodes() -> None:
+    """They repeat the order in their notes."""
+    cluster = running()
+    cluster.order("a", "reset", "")
+    assert unaware(cluster.nodes["a"]) == ["b", "c"]
+    cluster.settle()
+    assert unaware(cluster.nodes["a"]) == []
+
+
+def test_the_answer_names_a_node_that_could_lead_without_the_order() -> None:
+    """It could if the rest of its quorum is a witness."""
+    cluster = running()
+    cluster.away = {"b"}
+    cluster.settle()
+    assert "warning" not in cluster.order("a", "stop", "app")[1]
+    witness = RunnerPeer("c", 1, None, is_witness=True)
+    facts = cluster.facts._replace(peers=(witness,), servers={"a": "::1", "b": "::2"})
+    cluster.nodes["a"].observe(facts, cluster.now)
+    assert "has not reached b, and a witness" in cluster.order("a", "stop", "app")[1]

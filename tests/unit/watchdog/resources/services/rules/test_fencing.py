@@ -1,0 +1,131 @@
+"""Who is fenced, and who is not."""
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.cluster import (
+    ADDRESSES,
+    Cluster,
+    running,
+    service,
+)
+
+
+def _after_the_loss_of_a() -> Cluster:
+    cluster = running(has_fence=True)
+    cluster.away, cluster.real = {"a"}, {}
+    cluster.elect("b")
+    return cluster
+
+
+def test_nothing_starts_until_a_quorum_has_stored_the_holder() -> None:
+    """Otherwise a successor might not know whom to fence."""
+    cluster = Cluster(has_fence=True)
+    cluster.hanging = {"b save", "c save"}
+    assert cluster.settle() == []
+    cluster.hanging = {"b save"}
+    assert cluster.settle() == ["a start data", "a start app"]
+
+
+def test_a_node_that_never_saw_the_holder_learns_it_from_its_quorum() -> None:
+    """Also after a restart of that one."""
+    cluster = Cluster(has_fence=True)
+    cluster.away = {"b"}
+    cluster.settle()
+    cluster.away = {"a"}
+    cluster.restart("c")
+    cluster.elect("b")
+    assert cluster.settle() == []
+    assert cluster.nodes["b"].fencing.target == ("a@::1", 1)
+
+
+def test_a_failed_fence_is_repeated_after_a_pause() -> None:
+    """The VIPs wait, too."""
+    cluster = _after_the_loss_of_a()
+    cluster.settle()
+    planner = cluster.nodes["b"]
+    planner.fencing.ended("no answer", cluster.now)
+    assert (cluster.settle(), planner.fencing.target, planner.wants_vips) == ([], None, False)
+    cluster.settle(1000)
+    planner.fencing.ended("", cluster.now)
+    assert cluster.settle() == ["b start data", "b start app"]
+
+
+def test_a_release_makes_the_fence_unnecessary() -> None:
+    """Its guardian has confirmed the stop."""
+    cluster = _after_the_loss_of_a()
+    cluster.facts = cluster.facts._replace(released=1)
+    assert cluster.settle() == ["b start data", "b start app"]
+
+
+def test_a_reachable_holder_is_fenced_only_if_its_stop_fails() -> None:
+    """An operator cannot call it off either."""
+    cluster = running(has_fence=True)
+    cluster.hanging = {"a stop app"}
+    cluster.elect("b")
+    assert (cluster.settle(), cluster.nodes["b"].fencing.target) == ([], None)
+    assert not cluster.order("b", "fenced", "a")[0]
+    cluster.hanging, cluster.failing = set(), {"a stop app"}
+    assert (cluster.settle(), cluster.nodes["b"].fencing.target) == (["a stop app"], ("a@::1", 1))
+
+
+@pytest.mark.parametrize(("leader", "away"), [("b", "a"), ("b", ""), ("a", "")])
+def test_the_successor_of_a_replaced_holder_is_not_taken_for_it(leader: str, away: str) -> None:
+    """It is not fenced, and it cannot say that the old machine has stopped."""
+    cluster = _after_the_loss_of_a()
+    cluster.settle()
+    cluster.facts = cluster.facts._replace(servers=ADDRESSES | {"a": "::4"})
+    cluster.notes["a"], cluster.away = None, set(away)
+    del cluster.nodes["a"]
+    cluster.restart("a")
+    cluster.elect(leader)
+    assert (cluster.settle(), cluster.nodes[leader].fencing.target) == ([], None)
+    assert "a at ::1 cannot be fenced, because it was replaced" in cluster.nodes[leader].waiting
+    assert cluster.order("c", "fenced", "a")[0]
+    assert cluster.settle() == [f"{leader} start data", f"{leader} start app"]
+
+
+def test_only_a_machine_of_the_file_is_fenced() -> None:
+    """The notes and the members come from processes that are not root."""
+    cluster = _after_the_loss_of_a()
+    cluster.facts = cluster.facts._replace(in_file=ADDRESSES | {"a": "::4"})
+    assert (cluster.settle(), cluster.nodes["b"].fencing.target) == ([], None)
+    cluster.facts = cluster.facts._replace(in_file=ADDRESSES)
+    assert (cluster.settle(), cluster.nodes["b"].fencing.target) == ([], ("a@::1", 1))
+
+
+def test_while_the_voters_change_the_next_ones_must_store_the_holder_too() -> None:
+    """Only then does the heading let the election make another change."""
+    cluster = Cluster(has_fence=True)
+    cluster.facts = cluster.facts._replace(coming_missing=1)
+    cluster.coming, cluster.hanging = {"c"}, {"c save"}
+    assert cluster.settle() == []
+    a, b, c = (planner.fencing.heading.split() for planner in cluster.nodes.values())
+    assert (a[1] == b[1], a[1] == c[1], a[2]) == (True, False, "0")
+    cluster.hanging = set()
+    assert cluster.settle() == ["a start data", "a start app"]
+    assert cluster.nodes["a"].fencing.heading.split() == ["holders", a[1], "1"]
+
+
+def test_after_three_failures_the_next_node_tries_the_fence() -> None:
+    """The last one keeps the lead. After its success all nodes may lead again."""
+    cluster = _after_the_loss_of_a()
+    for name in "bc":
+        cluster.elect(name)
+        for _ in range(3):
+            cluster.settle(5000)
+            assert not cluster.nodes[name].elsewhere
+            cluster.nodes[name].fencing.ended("no route", cluster.now)
+        cluster.settle(5000)
+        assert ("no route" in cluster.nodes[name].elsewhere) == (name == "b")
+    cluster.nodes["c"].fencing.ended("", cluster.now)
+    assert cluster.settle() == ["c start data", "c start app"]
+    assert not any(planner.elsewhere for planner in cluster.nodes.values())
+
+
+def test_a_failed_stop_of_a_service_of_every_node_is_no_reason_to_fence() -> None:
+    """The holder still stops the others in order."""
+    cluster = running(service("log", where="everywhere"), service("app"), has_fence=True)
+    cluster.failing, cluster.hanging = {"a stop log"}, {"a stop app"}
+    cluster.crash("a", "log")
+    cluster.elect("b")
+    assert (cluster.settle(), cluster.nodes["b"].fencing.target) == (["a stop log"], None)

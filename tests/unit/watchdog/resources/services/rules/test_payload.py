@@ -1,0 +1,57 @@
+"""A note as text."""
+
+import string
+import zlib
+from random import Random
+
+import pytest
+
+from ipc.requests import NOTE_MAX
+from watchdog.resources.services.rules.operator_commands import BY_SIZE_MAX, REASON_SIZE_MAX
+from watchdog.resources.services.rules.payload import (
+    OperatorCommand,
+    ServiceRow,
+    ServicesPayload,
+    StorageHolder,
+    cut,
+    read,
+)
+from watchdog.wire.maintenance import SIZE_MAX
+
+
+@pytest.mark.parametrize(
+    "text", ["", "[]", "{}", "[" * 9000, ServicesPayload().text.replace("0", '"0"')]
+)
+def test_another_text_is_no_note(text: str) -> None:
+    """For example that of a keeper."""
+    assert read(text) is None
+
+
+def test_the_largest_note_fits_into_hello_and_its_orders_into_the_file() -> None:
+    """With 16 services, and long names and texts."""
+    rng, number = Random(1), 2**41
+
+    def word(size: int) -> str:
+        return "".join(rng.choices(string.ascii_lowercase + string.digits, k=size))
+
+    names, nodes = [word(32) for _ in range(16)], [word(63) for _ in range(9)]
+    row = ServiceRow("stop_failed", 9999, 9999, cut("\N{DOG}" * 999), number, word(32), word(32))
+    orders = {}
+    for name in names:
+        orders[f"stop {name}"] = OperatorCommand(
+            number, "yes", word(BY_SIZE_MAX), word(REASON_SIZE_MAX)
+        )
+        orders[f"reset {name}"] = OperatorCommand(rng.randrange(number))
+        orders[f"restart {name}"] = OperatorCommand(rng.randrange(number), rng.choice(nodes))
+    machines = [f"{node}@fd00:1111:2222:3333:{rng.randbytes(8).hex(':', 2)}" for node in nodes]
+    stored = ServicesPayload({}, orders, dict.fromkeys(machines, StorageHolder(number)))
+    note = stored._replace(rows=dict.fromkeys(names, row), waiting=word(300), machine=machines[0])
+    assert read(note.text) == note
+    assert len(note.text) <= NOTE_MAX
+    assert len(zlib.compress(stored.text.encode())) <= SIZE_MAX
+
+
+@pytest.mark.parametrize("machine", ["a", "a\nport=1@::1", "-a@::1", "a@::1\n", "a@::1 -v"])
+def test_a_note_with_an_invalid_holder_is_no_note(machine: str) -> None:
+    """So the name is neither stored nor passed on."""
+    assert read(ServicesPayload(holders={machine: StorageHolder(1)}).text) is None

@@ -1,0 +1,178 @@
+"""The order of the actions, and when a service may go up."""
+
+from random import Random
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, running, service
+from watchdog.resources.services.rules.planner import SILENT_MS
+from watchdog.resources.services.rules.state import AGAIN_MS
+
+RESTART = ["a stop app", "a stop data", "a start data", "a start app"]
+ALL_KINDS = (
+    service("base", where="everywhere"),
+    service("disk", where="promoted", after=("base",)),
+    service("data", after=("disk",)),
+    service("app", after=("data",)),
+    service("cache", where="promoted", after=("data",)),
+    service("other"),
+)
+
+
+def test_the_vips_come_between_the_early_services_and_the_others() -> None:
+    """Each waits for the one before."""
+    cluster = Cluster(service("data", before_vip=True), service("app"))
+    cluster.facts = cluster.facts._replace(has_vips=False)
+    cluster.hanging = {"a start data"}
+    assert (cluster.settle(), cluster.nodes["a"].wants_vips) == ([], False)
+    cluster.hanging = set()
+    assert (cluster.settle(), cluster.nodes["a"].wants_vips) == (["a start data"], True)
+    cluster.facts = cluster.facts._replace(has_vips=True)
+    assert cluster.settle() == ["a start app"]
+
+
+def test_a_restart_includes_what_comes_after_the_service() -> None:
+    """Only the one that has failed counts a failure."""
+    cluster = running()
+    cluster.crash("a", "data")
+    assert cluster.settle() == RESTART
+    assert [life.fail_count for life in cluster.nodes["a"].lives.values()] == [1, 0]
+
+
+def test_a_planned_move_cancels_a_start_and_waits_for_the_last_stop() -> None:
+    """A start may take minutes."""
+    cluster = Cluster()
+    cluster.hanging = {"a start app", "a stop data"}
+    cluster.settle()
+    cluster.facts = cluster.facts._replace(is_leaving=True)
+    assert (cluster.settle(), cluster.nodes["a"].has_stopped) == (["a stop app"], False)
+    cluster.hanging = set()
+    assert (cluster.settle(), cluster.nodes["a"].has_stopped) == (["a stop data"], True)
+
+
+def test_a_service_is_demoted_before_the_next_node_promotes_it() -> None:
+    """It goes on running, and follows the new one."""
+    cluster = running(service("db", where="promoted"))
+    cluster.facts = cluster.facts._replace(is_leaving=True)
+    assert cluster.settle() == ["a demote db"]
+    cluster.elect("b")
+    assert cluster.settle() == ["b promote db", "c follow db", "a follow db"]
+
+
+def test_a_failed_demotion_is_followed_by_a_stop() -> None:
+    """Then it starts again, not promoted."""
+    cluster = running(service("db", where="promoted"))
+    cluster.failing = {"a demote db"}
+    cluster.facts = cluster.facts._replace(is_leaving=True)
+    assert cluster.settle() == ["a demote db", "a stop db", "a start db"]
+
+
+def test_a_failed_stop_keeps_what_it_needs_and_blocks_the_successor() -> None:
+    """The stop is repeated."""
+    cluster = running()
+    cluster.failing = {"a stop app"}
+    cluster.elect("b")
+    assert cluster.settle() == ["a stop app"]
+    assert cluster.nodes["a"].has_stopped
+    assert "could not be stopped" in cluster.nodes["a"].elsewhere
+    cluster.failing = set()
+    assert cluster.settle(AGAIN_MS) == ["a stop app", "a stop data", "b start data", "b start app"]
+
+
+def test_the_other_nodes_are_asked_again_before_a_restart() -> None:
+    """An answer counts for one start."""
+    cluster = running()
+    cluster.real["c", "app"] = "running"
+    cluster.crash("a", "app")
+    assert cluster.settle() == ["a stop app", "c stop app", "a start app"]
+
+
+def test_a_node_without_a_runner_is_waited_for_only_a_while() -> None:
+    """It may have an earlier version, or no services yet."""
+    cluster = Cluster()
+    cluster.silent = {"c"}
+    assert cluster.settle() == []
+    assert cluster.settle(SILENT_MS) == ["a start data", "a start app"]
+
+
+def test_a_pause_delays_the_restart() -> None:
+    """And the failure does not count."""
+    cluster = running()
+    cluster.facts = cluster.facts._replace(is_paused=True)
+    cluster.crash("a", "data")
+    assert cluster.settle() == []
+    cluster.facts = cluster.facts._replace(is_paused=False)
+    assert cluster.settle() == RESTART
+    assert cluster.nodes["a"].lives["data"].fail_count == 0
+
+
+def test_the_last_node_that_fails_keeps_the_lead() -> None:
+    """There is no circle. The first one is asked again when its time has passed."""
+    cluster = Cluster()
+    cluster.failing = {f"{name} start app" for name in NAMES}
+    for name in NAMES:
+        cluster.elect(name)
+        cluster.settle(1000)
+        assert bool(cluster.nodes[name].elsewhere) == (name != "c")
+    assert cluster.settle(598_000) == []
+    assert "fail count 1" in cluster.nodes["c"].elsewhere
+
+
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_a_service_of_every_node_moves_the_vip_only_if_another_needs_it(*, is_needed: bool) -> None:
+    """Otherwise it is only restarted."""
+    app = service("app", after=("base",) * is_needed)
+    cluster = running(service("base", where="everywhere", restarts=0), app)
+    cluster.crash("a", "base")
+    cluster.settle()
+    assert bool(cluster.nodes["a"].elsewhere) == is_needed
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_after_random_faults_everything_runs_once(seed: int) -> None:
+    """And never twice in between."""
+    rng, cluster = Random(seed), running(*ALL_KINDS)
+    for _ in range(40):
+        node, name = rng.choice(NAMES), rng.choice(ALL_KINDS).name
+        line = f"{node} {rng.choice(('start', 'stop', 'promote', 'demote', 'monitor'))} {name}"
+        match rng.randrange(8):
+            case 0:
+                cluster.elect(node)
+            case 1:
+                cluster.crash(node, name)
+            case 2:
+                cluster.restart(node)
+            case 3:
+                cluster.order(node, rng.choice(("stop", "start", "restart", "reset")), name)
+            case 4:
+                cluster.failing ^= {line}
+            case 5:
+                cluster.hanging = {line}
+            case 6:
+                cluster.facts = cluster.facts._replace(is_paused=rng.random() < 0.5)
+            case _:
+                cluster.facts = cluster.facts._replace(is_leaving=rng.random() < 0.5)
+        for _ in range(rng.randrange(20)):
+            cluster.step(rng.choice(NAMES))
+    cluster.failing, cluster.hanging = set(), set()
+    cluster.facts = cluster.facts._replace(is_paused=False, is_leaving=False)
+    cluster.settle(60_000)
+    for one in ALL_KINDS:
+        cluster.order("a", "start", one.name)
+    cluster.order("a", "reset", "")
+    cluster.settle()
+    assert cluster.settle(60_000) == []
+    assert all(x.is_complete for x in cluster.nodes[cluster.facts.coordinator or ""].needed)
+
+
+def test_a_failed_stop_of_a_service_of_every_node_does_not_block_a_move() -> None:
+    """Also if it comes after the promoted one."""
+    cluster = running(
+        service("db", where="promoted"), service("log", where="everywhere", after=("db",))
+    )
+    cluster.failing = {"a stop log"}
+    cluster.crash("a", "log")
+    assert cluster.settle() == ["a stop log"]
+    cluster.elect("b")
+    done = cluster.settle()
+    assert done.index("a stop db") < done.index("b promote db")

@@ -1,0 +1,22 @@
+"""What status shows."""
+
+from tests.unit.watchdog.resources.services.rules.cluster import Cluster
+from watchdog.resources.services.rules import view
+
+
+def test_a_standby_shows_the_failure_of_the_coordinator() -> None:
+    """The alarm is that of the node itself."""
+    cluster = Cluster()
+    cluster.failing = {"a start app"}
+    cluster.settle()
+    planner = cluster.nodes["b"]
+    data, app = view.status_of(planner, view.note_of(planner, 0), cluster.now, {})["list"]
+    assert (data["state"], data["node"], app["node"], app["fail_count"]) == (
+        "running",
+        "a",
+        None,
+        1,
+    )
+    assert app["nodes"]["a"]["barred_s"] == 599
+    assert list(view.alarms_of(cluster.nodes["a"])) == ["SERVICE_FAILED"]
+    assert view.alarms_of(planner) == {}

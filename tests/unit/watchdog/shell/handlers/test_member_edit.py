@@ -1,0 +1,116 @@
+"""The members that a command asks for, and the lines that give the same members in a file."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ipc.requests import parse_verb
+from tests.unit.watchdog.config.samples import loaded
+from tests.unit.watchdog.shell import samples
+from watchdog.config.plan import resolve
+from watchdog.core.members.membership import are_same
+from watchdog.plan.model import parse_plan
+from watchdog.shell.handlers.member_edit import (
+    EditError,
+    MemberTable,
+    edited,
+    lines,
+    remarks,
+    table_of,
+)
+from watchdog.shell.members import seats_of
+
+PLAN = samples.plan()
+DELTA = {"add": {"delta": "10.0.0.14"}}
+
+
+def after(fields: dict[str, Any], weights: tuple[int, ...] = (1, 1, 1)) -> MemberTable:
+    """The table after a request, in a cluster with these final weights."""
+    pairs = zip(seats_of(PLAN.node.members), weights, strict=False)
+    seats = tuple(seat._replace(weight=weight) for seat, weight in pairs)
+    return edited(table_of(seats, PLAN), parse_verb({"verb": "change_members", **fields}), PLAN)
+
+
+@pytest.mark.parametrize(
+    ("before", "fields", "weights"),
+    [
+        ((1, 1, 1), DELTA, (1, 1, 1, 1)),
+        ((1,), {"add": {"db.2": "10.0.0.14"}, "witness": True}, (1, 1)),
+        ((3, 2), DELTA, (3, 2, 2)),
+        ((2, 3, 4), {"remove": ["beta"]}, (1, 2)),
+        ((2, 2, 1), DELTA, (2, 2, 1, 1)),
+        ((1, 1, 1), {"remove": ["gamma"], "tie_breaker": "beta"}, (2, 3)),
+        ((3, 2), {"tie_breaker": "beta"}, (2, 3)),
+        ((2, 2, 3), {"replace": {"gamma": "10.0.0.24"}}, (2, 2, 3)),
+        ((1, 0, 1), {"replace": {"beta": "10.0.0.12"}}, (1, 1, 1)),
+    ],
+)
+def test_a_file_with_the_printed_lines_has_the_new_members(
+    tmp_path: Path, before: tuple[int, ...], fields: dict[str, Any], weights: tuple[int, ...]
+) -> None:
+    """Otherwise `status` would call a corrected file outdated for ever."""
+    table = after(fields, before)
+    assert tuple(seat.weight for seat in table.seats) == weights
+    tie = f'tie_breaker = "{table.tie_breaker}"' if table.tie_breaker else ""
+    text = "\n".join(["[cluster]", 'name = "x"', tie, "[nodes]", *lines(table, PLAN), ""])
+    members = parse_plan(json.dumps(resolve(loaded(tmp_path, text), "alpha"))).node.members
+    assert are_same(seats_of(members), table.seats)
+    assert members[0].priority == 3
+
+
+def test_a_replaced_node_gets_a_whole_vote_although_the_file_lacks_the_tie_breaker() -> None:
+    """With weight 1, the two nodes other than the tie-breaker would be no quorum."""
+    table = after({"replace": {"gamma": "10.0.0.24"}}, (3, 2, 0))
+    assert [seat.weight for seat in table.seats] == [3, 2, 2]
+
+
+def test_a_node_that_was_left_out_gets_no_vote_by_another_change() -> None:
+    """It may be off for good."""
+    assert [seat.weight for seat in after(DELTA, (1, 0, 0)).seats] == [1, 0, 0, 1]
+
+
+@pytest.mark.parametrize(
+    ("fields", "words"),
+    [
+        ({"add": {"beta": "10.0.0.14"}}, "beta is a member already"),
+        ({"add": {"D": "10.0.0.14"}}, "'D' is not valid"),
+        ({"add": {"d": "10.0.0.12"}}, "the address of beta already"),
+        ({"add": {"d": "10.0.0.14", "e": "10.0.0.14"}}, "the address of d already"),
+        ({"add": {"d": PLAN.group.vips[0].address}}, "is a VIP"),
+        ({"add": {"d": "fd00::14"}}, "no IPv4 address"),
+        ({"add": {"d": "db4"}}, "names are not resolved"),
+        ({"add": {"d": "127.0.0.1"}}, "cannot dial"),
+        ({"add": {"d": "255.255.255.255"}}, "cannot dial"),
+        ({"add": {"d": "224.0.0.1"}}, "cannot dial"),
+        ({"add": {f"n{n}": f"10.0.1.{n}" for n in range(1, 15)}}, "more than 16"),
+        ({"remove": ["d"]}, "no member is called d; the members are: alpha, beta, gamma"),
+        ({"remove": ["alpha", "beta", "gamma"]}, "the last member"),
+        ({"remove": ["alpha", "beta"]}, "that can lead"),
+        ({"remove": ["beta"], "tie_breaker": "beta"}, "no member is called beta"),
+        ({"replace": {"beta": "10.0.0.12"}}, "needs no command"),
+        ({"replace": {"beta": "10.0.0.13"}}, "the address of gamma already"),
+    ],
+)
+def test_bad_input_is_refused_with_its_reason(fields: dict[str, Any], words: str) -> None:
+    """A list that no file can have could never be written down."""
+    with pytest.raises(EditError, match=words):
+        after(fields)
+
+
+@pytest.mark.parametrize(
+    ("fields", "words"),
+    [
+        (DELTA, "4 voters are an even number: if half"),
+        ({**DELTA, "tie_breaker": "beta"}, "only the one with beta"),
+        ({"remove": ["gamma"]}, "quorumdog node tie-breaker alpha"),
+        ({"remove": ["gamma"], "tie_breaker": "beta"}, "if beta fails"),
+        ({"remove": ["beta", "gamma"]}, "only alpha can lead"),
+    ],
+)
+def test_a_weak_cluster_gets_a_remark(fields: dict[str, Any], words: str) -> None:
+    """It is not refused: it may be one step of several."""
+    (remark,) = remarks(after(fields))
+    assert words in remark
+    assert not list(remarks(after(DELTA, (1, 1))))

@@ -1,0 +1,138 @@
+"""Each change is pushed once to every registered client. Without clients there is no work."""
+
+from typing import Any
+
+import pytest
+
+from tests.unit.watchdog.shell.channels import FakeChannel
+from watchdog.core.status import ClusterSnapshot, PeerSnapshot, StatusSummary
+from watchdog.shell.handlers.subscribers import Subscribers, changes
+
+CALM = StatusSummary(
+    "STANDBY", False, "beta", True, False, 0, ("COORDINATOR", "STANDBY"), is_ready=True
+)
+
+
+class Stage:
+    """Subscribers of a node. The test sets its glance, and counts how often it was read."""
+
+    def __init__(self) -> None:
+        self.glance = CALM
+        self.glances = self.listings = 0
+        self.council = ClusterSnapshot(0, "beta", 2, (PeerSnapshot("beta", 1, ""),), 1)
+        self.subscribers = Subscribers(self._glance, self._listing, lambda: self.council)
+
+    def _glance(self) -> StatusSummary:
+        self.glances += 1
+        return self.glance
+
+    def _listing(self) -> dict[str, object]:
+        self.listings += 1
+        return {"NodeCount": 3, "LeaderNodeName": self.glance.coordinator}
+
+    def change(self, **fields: Any) -> None:
+        """Change the node, and call `look`."""
+        self.glance = self.glance._replace(**fields)
+        self.subscribers.look()
+
+
+def test_without_clients_nothing_is_compared() -> None:
+    """There are 19 steps in a second."""
+    stage = Stage()
+    stage.change(coordinator="alpha")
+    assert (stage.glances, stage.listings) == (0, 0)
+
+
+def test_the_list_comes_at_once_and_then_only_changes() -> None:
+    """The list at the registration contains all earlier changes."""
+    stage, channel = Stage(), FakeChannel()
+    stage.change(coordinator="alpha")
+    assert stage.subscribers.add(channel, native=False)["LeaderNodeName"] == "alpha"
+    stage.change()
+    assert channel.pushed == []
+    stage.change(coordinator=None)
+    assert channel.pushed == [
+        ("4", {"NodeCount": 3, "LeaderNodeName": None, "Event": "coordinator"})
+    ]
+    stage.change()
+    assert len(channel.pushed) == 1
+    assert stage.listings == 2
+
+
+@pytest.mark.parametrize(
+    ("fields", "events"),
+    [
+        ({}, []),
+        ({"armed_epoch": 7}, []),
+        ({"state": "COORDINATOR"}, ["state"]),
+        ({"is_candidate": True}, ["state"]),
+        ({"coordinator": "alpha"}, ["coordinator"]),
+        ({"has_quorum": False}, ["quorum"]),
+        ({"is_on": True}, ["escalation"]),
+        ({"is_ready": False}, ["ready"]),
+        ({"states": ("COORDINATOR", "LOADING")}, ["state"]),
+        ({"states": ("COORDINATOR", None)}, ["membership", "state"]),
+        ({"states": (None, None), "has_quorum": False}, ["quorum", "membership", "state"]),
+    ],
+)
+def test_each_thing_that_changed_is_named(fields: dict[str, Any], events: list[str]) -> None:
+    """A client may wait for only one kind of change."""
+    assert list(changes(CALM, CALM._replace(**fields))) == events
+
+
+def test_each_client_gets_pushes_until_it_has_gone() -> None:
+    """Other clients that leave make no difference."""
+    stage, one, two = Stage(), FakeChannel(1), FakeChannel(2)
+    stage.subscribers.add(one, native=False)
+    stage.subscribers.add(two, native=False)
+    stage.change(has_quorum=False)
+    stage.subscribers.remove(one)
+    stage.change(has_quorum=True)
+    assert [len(channel.pushed) for channel in (one, two)] == [1, 2]
+    assert len(stage.subscribers) == 1
+
+
+def test_a_native_client_gets_the_armed_epoch_and_its_end() -> None:
+    """A check that counts only while this node is on needs the epoch."""
+    stage, native, plain = Stage(), FakeChannel(1), FakeChannel(2)
+    stage.subscribers.add(native, native=True)
+    stage.subscribers.add(plain, native=False)
+    stage.change(is_on=True)
+    stage.change(armed_epoch=7)
+    stage.change(is_on=False, armed_epoch=0)
+    assert native.bodies("q") == [
+        {"event": "disarmed"},
+        {"event": "armed", "epoch": 7},
+        {"event": "disarmed"},
+    ]
+    assert plain.bodies("q") == []
+    assert [body["Event"] for body in plain.bodies("4")] == ["escalation", "escalation"]
+
+
+def test_a_client_that_registers_late_gets_the_armed_epoch() -> None:
+    """For example a lifecheck that was restarted."""
+    stage, late = Stage(), FakeChannel()
+    stage.change(is_on=True, armed_epoch=7)
+    stage.subscribers.add(late, native=True)
+    assert late.bodies("q") == [{"event": "armed", "epoch": 7}]
+
+
+def test_the_keeper_alone_is_informed_of_the_notes_of_others() -> None:
+    """At once, because a takeover may wait for them. Other clients have no use for them."""
+    stage, keeper, other = Stage(), FakeChannel(1), FakeChannel(2)
+    stage.subscribers.add(keeper, native=True, is_keeper=True)
+    stage.subscribers.add(other, native=True)
+    stage.subscribers.look()
+    stage.council = stage.council._replace(others=(PeerSnapshot("beta", 1, "line 2"),))
+    stage.subscribers.look()
+    stage.subscribers.look()
+    councils = [body for kind, body in keeper.pushed if body["event"] == "council"]
+    assert [body["others"] for body in councils] == [
+        [{"node": "beta", "weight": 1, "note": ""}],
+        [{"node": "beta", "weight": 1, "note": "line 2"}],
+    ]
+    assert [body["event"] for _, body in other.pushed] == ["disarmed"]
+    stage.subscribers.remove(keeper)
+    stage.council = stage.council._replace(epoch=9)
+    stage.subscribers.look()
+    assert len(councils) == 2

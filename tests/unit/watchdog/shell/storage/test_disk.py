@@ -1,0 +1,23 @@
+"""Names for what may be in the place of the state file."""
+
+import stat
+
+import pytest
+
+from watchdog.shell.storage.disk import kind_of
+
+
+@pytest.mark.parametrize(
+    ("mode", "words"),
+    [
+        (stat.S_IFDIR, "a directory"),
+        (stat.S_IFIFO, "a fifo"),
+        (stat.S_IFSOCK, "a socket"),
+        (stat.S_IFREG, "a file"),
+        (stat.S_IFCHR, "a device"),
+        (stat.S_IFBLK, "a device"),
+    ],
+)
+def test_every_kind_of_file_has_a_name(mode: int, words: str) -> None:
+    """The operator must know what to move away."""
+    assert kind_of(mode | 0o600) == words

@@ -1,0 +1,168 @@
+"""Each effect is performed by the right part, and only there."""
+
+import os
+from collections.abc import Iterator
+
+import pytest
+
+from watchdog.child import packets
+from watchdog.core import effects
+from watchdog.core.messages import MaintenanceEntry, Message, StateRequest
+from watchdog.log.writer import LogWriter
+from watchdog.shell.effect_executor import EffectExecutor
+from watchdog.timing.instant import Instant
+
+WILL = packets.ArmExitRelease(b"sealed", (("10.0.0.12", 9000),))
+RECORD = effects.HardState(1, 2, None, 0, b"d" * 32, (("alpha", 1),))
+S = Instant(1, 2)
+
+
+class World:
+    """Stands in for peers, storage, guardian and control, and stores their calls."""
+
+    def __init__(self) -> None:
+        self.done: list[tuple[object, ...]] = []
+
+    def close(self, peer: str, why: str) -> None:
+        """As Routes."""
+        self.done.append(("close", peer, why))
+
+    def save(self, ticket: int, record: effects.HardState) -> None:
+        """As Storage."""
+        self.done.append(("save", ticket, record))
+
+    def answer(self, rid: int, ok: bool, text: str) -> None:
+        """As Control."""
+        self.done.append(("answer", rid, ok, text))
+
+
+class WorkFile:
+    """Stands in for the file of planned work."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+
+    def save(self, work: tuple[MaintenanceEntry, ...]) -> None:
+        """As WorkFile."""
+        self._world.done.append(("work", work))
+
+
+class Peers:
+    """Stands in for Routes."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self.close = world.close
+
+    def send(self, peer: str, message: Message) -> None:
+        """As Routes."""
+        self._world.done.append(("send", peer, message))
+
+
+class Guard:
+    """Stands in for the connection to the guardian."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+
+    def send(self, packet: packets.ToGuardian) -> None:
+        """As GuardLink."""
+        self._world.done.append(("guard", type(packet).__name__, packet))
+
+
+class Stage:
+    """A performer and its world."""
+
+    def __init__(self) -> None:
+        reader, writer = os.pipe()
+        self._reader, self._writer = reader, writer
+        self.world = World()
+        self.log = LogWriter("alpha", "node", fd=writer)
+        self.performer = EffectExecutor(
+            peers=Peers(self.world),
+            storage=self.world,
+            work=WorkFile(self.world),
+            guard=Guard(self.world),
+            control=self.world,
+            log=self.log,
+            will=WILL,
+            epoch=lambda: 77,
+            use_members=lambda membership: self.world.done.append(("members", membership)),
+        )
+
+    def lines(self) -> list[str]:
+        """Close the log, and return its lines."""
+        self.log.close()
+        os.close(self._writer)
+        with os.fdopen(self._reader) as lines:
+            return lines.read().splitlines()
+
+
+@pytest.fixture
+def stage() -> Iterator[Stage]:
+    """A new stage."""
+    made = Stage()
+    yield made
+    made.log.close()
+
+
+@pytest.mark.parametrize(
+    ("effect", "done"),
+    [
+        (packets.Deescalate(1, "x"), ("guard", "Deescalate", packets.Deescalate(1, "x"))),
+        (packets.OpenRound(1, 2), ("guard", "OpenRound", packets.OpenRound(1, 2))),
+        (packets.Extend(1, 2, 3, 4, S), ("guard", "Extend", packets.Extend(1, 2, 3, 4, S))),
+        (
+            packets.Escalate(1, 2, 3, 4, S),
+            ("guard", "Escalate", packets.Escalate(1, 2, 3, 4, S)),
+        ),
+        (packets.ProbeVip(1, 30), ("guard", "ProbeVip", packets.ProbeVip(1, 30))),
+        (packets.CheckReady(1), ("guard", "CheckReady", packets.CheckReady(1))),
+        (effects.SealExitRelease(), ("guard", "ArmExitRelease", WILL)),
+        (effects.Save(5, RECORD), ("save", 5, RECORD)),
+        (effects.SaveMaintenance(()), ("work", ())),
+        (effects.Send("beta", StateRequest(1, 2)), ("send", "beta", StateRequest(1, 2))),
+        (effects.CloseLink("beta", "old"), ("close", "beta", "old")),
+        (effects.CommandReply(3, ok=True, text="done"), ("answer", 3, True, "done")),
+    ],
+)
+def test_effect_reaches_its_part(
+    stage: Stage, effect: effects.Effect, done: tuple[object, ...]
+) -> None:
+    """One effect, one call, in the same step."""
+    stage.performer.perform(effect)
+    assert stage.world.done == [done]
+
+
+def test_state_change_is_one_line_and_one_packet(stage: Stage) -> None:
+    """The state_change hook gets the coordinator before and after."""
+    for coordinator in ("beta", "alpha"):
+        stage.performer.perform(
+            effects.StateChanged("STANDBY", "COORDINATOR", "election_won", "votes", 7, coordinator)
+        )
+    sent = [packet for _, _, packet in stage.world.done]
+    assert sent == [
+        packets.Notify("STANDBY", "COORDINATOR", "", "beta", 77, "votes"),
+        packets.Notify("STANDBY", "COORDINATOR", "beta", "alpha", 77, "votes"),
+    ]
+    line = stage.lines()[0]
+    assert line.startswith("event=election_won level=info node=alpha ")
+    assert " state=COORDINATOR was=STANDBY term=7 coordinator=beta reason=votes " in line
+
+
+def test_notes_and_alarms_are_log_lines(stage: Stage) -> None:
+    """An alarm is an error, a note is information."""
+    stage.performer.perform(effects.LogEvent("vote_granted", (("to", "beta"), ("term", "7"))))
+    stage.performer.perform(effects.Alarm("SPLIT_BRAIN", "two leaders met"))
+    note, alarm = stage.lines()
+    assert note.startswith("event=vote_granted level=info ")
+    assert " to=beta term=7 " in note
+    assert alarm.startswith("event=alarm level=error ")
+    assert ' name=SPLIT_BRAIN text="two leaders met" ' in alarm
+
+
+def test_exit_is_remembered_with_its_code(stage: Stage) -> None:
+    """The daemon's loop checks it after all effects of the step."""
+    assert stage.performer.exit_code is None
+    stage.performer.perform(effects.Exit(0, "stopped"))
+    assert stage.performer.exit_code == 0

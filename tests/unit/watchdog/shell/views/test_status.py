@@ -1,0 +1,250 @@
+"""The status reply contains the core's data and those of the node process."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from tests.unit.watchdog.shell.samples import core_status, plan
+from watchdog.shell.monitors.moves import LastMove
+from watchdog.shell.views.health import LifecheckState
+from watchdog.shell.views.status import ProcessState, heartbeat, view, warnings
+
+AROUND = ProcessState(
+    links={
+        "beta": {
+            "connected": False,
+            "rtt_ms": 0.4,
+            "error": "connection refused by 10.0.0.12:9000",
+        },
+        "gamma": {"connected": True, "rtt_ms": 0.2, "error": "closed by the peer"},
+    },
+    refusals={"wrong_key": {"count": 2, "last_address": "10.0.0.99"}},
+    scheduling="rt",
+)
+
+
+def test_reply_has_every_field_that_is_documented() -> None:
+    """docs/ipc.md and scripts of users use these names."""
+    body = view(plan(), core_status(), AROUND, None)
+    assert set(body) == {
+        "schema", "cluster", "local", "state", "phase", "quorum", "coordinator", "term", "epoch",
+        "lease_left_ms", "escalated", "watchdog", "memory", "waiting_for", "may_form",
+        "sitout_left_ms",
+        "unfit", "uplink", "nodes", "vips", "last_move", "last_reload", "gate", "scheduling",
+        "refusals", "alarms", "warnings", "lifecheck", "called_dead", "datagrams", "stalls",
+        "authkey_fingerprint", "key", "past_alarms", "planned_work",
+        "membership",
+        "coordinator_ready", "hook_runs_s", "hook_timeout_s",
+        "handover_timeout_s", "postgresql", "postgresql_problems", "services",
+    }  # fmt: skip
+    rows: Any = body["nodes"]
+    assert set(rows[0]) == {
+        "name", "id", "address", "port", "state", "role", "priority", "eligible", "reachable",
+        "last_heard_s", "rtt_ms", "checks", "reason", "alarms", "healthy", "elsewhere",
+        "called_dead_by", "vetoed", "udp", "last_round", "drained", "config_differs",
+    }  # fmt: skip
+    assert body["schema"] == 1
+
+
+def test_nodes_keep_the_order_of_the_file_and_get_their_numbers() -> None:
+    """The number is the place in [nodes], whatever order the core has."""
+    core = core_status()
+    core["nodes"].reverse()
+    rows: Any = view(plan(), core, AROUND, None)["nodes"]
+    assert [(row["id"], row["name"], row["role"]) for row in rows] == [
+        (0, "alpha", "coordinator"),
+        (1, "beta", "member"),
+        (2, "gamma", "witness"),
+    ]
+
+
+def test_silent_member_is_explained_by_its_connection() -> None:
+    """The error of the connection helps an operator more than "not heard"."""
+    core = core_status()
+    core["nodes"][1] |= {"reachable": False, "reason": "never heard", "last_heard_ms": None}
+    core["nodes"][2] |= {"reachable": False, "reason": "silent", "last_heard_ms": 2345}
+    rows: Any = view(plan(), core, AROUND, None)["nodes"]
+    assert rows[1]["reason"] == "connection refused by 10.0.0.12:9000"
+    assert rows[1]["last_heard_s"] is None
+    assert rows[2]["reason"] == "silent"
+    assert rows[2]["last_heard_s"] == 2.3
+
+
+def test_vips_are_held_by_an_escalated_node_only() -> None:
+    """`held` is only about this node."""
+    for is_on in (True, False):
+        body = view(plan(), core_status() | {"escalated": is_on}, AROUND, None)
+        assert body["vips"] == [{"name": "db", "address": "10.0.0.100/24", "held": is_on}]
+
+
+def test_a_vip_that_is_left_out_is_not_held() -> None:
+    """This node holds the other VIPs."""
+    around = replace(AROUND, absent=frozenset({"db"}))
+    body = view(plan(), core_status() | {"escalated": True}, around, None)
+    assert body["vips"] == [{"name": "db", "address": "10.0.0.100/24", "held": False}]
+
+
+def test_hooks_that_differ_are_named_apart_from_the_file() -> None:
+    """Different hooks may be intended; different configurations are not."""
+    core = core_status()
+    core["nodes"][1] |= {"config_differs": ["hook.escalation", "hook.state_change", "vip"]}
+    found = warnings(plan(), core, AROUND)
+    assert found[0] == "beta has another configuration in: vip"
+    assert "beta has other contents in the file of its hook: escalation, state_change" in found[1]
+
+
+def test_alarms_and_a_wrong_scheduling_class_become_warnings() -> None:
+    """`warnings` has all that an operator should look at."""
+    core = core_status() | {"alarms": [["SPLIT_BRAIN", "two leaders met"]]}
+    core["nodes"][1] |= {"alarms": ["STORAGE_BAD"], "config_differs": ["timing", "vip"]}
+    around = ProcessState({}, {}, "normal", ["running as root"])
+    assert warnings(plan(), core, around) == [
+        "SPLIT_BRAIN: two leaders met",
+        "beta has alarms: STORAGE_BAD",
+        "beta has another configuration in: timing, vip",
+        "scheduling class is normal, the configuration says rt",
+        "running as root",
+    ]
+
+
+def test_an_alarm_that_is_over_has_the_time_at_which_it_was_raised() -> None:
+    """The core counts from the start of the machine. The status shows wall clock time."""
+    past = {"name": "GATE_WAS_GONE", "text": "flushed", "ago_ms": 61_000, "times": 2}
+    around = ProcessState({}, {}, "rt", wall_ms=1_770_000_061_000)
+    body = view(plan(), core_status() | {"past_alarms": [past]}, around, None)
+    at = "2026-02-02T02:40:00.000Z"
+    assert body["past_alarms"] == [
+        {"name": "GATE_WAS_GONE", "text": "flushed", "at": at, "times": 2}
+    ]
+    assert (body["alarms"], body["warnings"]) == ([], [])
+
+
+def test_last_move_is_shown_with_its_four_facts() -> None:
+    """From, to, when and why: the questions after each failover."""
+    body = view(
+        plan(), core_status(), AROUND, LastMove("beta", "alpha", "2026-01-02", "switchover")
+    )
+    assert body["last_move"] == {
+        "from": "beta",
+        "to": "alpha",
+        "at": "2026-01-02",
+        "reason": "switchover",
+    }
+
+
+def test_each_node_shows_the_nodes_that_call_it_dead() -> None:
+    """Verdicts of a quorum make a coordinator resign. A single one does not."""
+    core = core_status() | {"called_dead": {"inform": {"beta": "smoke"}}}
+    core["nodes"][0] |= {"verdicts": ["beta"]}
+    core["nodes"][2] |= {"verdicts": ["alpha", "beta"]}
+    body = view(plan(), core, AROUND, None)
+    rows: Any = body["nodes"]
+    assert [row["called_dead_by"] for row in rows] == [["gamma"], ["alpha", "gamma"], []]
+    assert body["called_dead"] == {"inform": {"beta": "smoke"}}
+
+
+def test_checks_are_those_of_the_node_that_answers() -> None:
+    """For the checks of another node, ask that node."""
+    row = {"name": "db", "verdict": "up", "since_boot_s": 90.0, "last_boot_s": 99.9}
+    around = ProcessState({}, {}, "rt", health=LifecheckState({"checks": [row]}), now_s=100.0)
+    rows: Any = view(plan(), core_status(), around, None)["nodes"]
+    assert rows[0]["checks"]["db"] == {
+        "name": "db", "verdict": "up", "age_s": 10.0, "last_s": 0.1, "probes": [],
+    }  # fmt: skip
+    assert [row["checks"] for row in rows[1:]] == [{}, {}]
+
+
+def path(*, udp: bool | None, is_blocked: bool = False) -> dict[str, object]:
+    """Sample data about the datagrams to a peer."""
+    round_by = "udp" if udp else "tcp"
+    counters = {"received": 5, "sent": 7, "copies": 1}
+    return {"udp": udp, "is_blocked": is_blocked, "last_round": round_by, **counters}
+
+
+def test_each_node_shows_how_its_rounds_come() -> None:
+    """Datagrams are summed over all peers. This node sends none to itself."""
+    paths = {"beta": path(udp=False), "gamma": path(udp=True)}
+    around = replace(AROUND, paths=paths, datagrams={"wills": 2, "unsent": 0})
+    body: Any = view(plan(), core_status(), around, None)
+    ways = [(row["udp"], row["last_round"]) for row in body["nodes"]]
+    assert ways == [(None, None), (False, "tcp"), (True, "udp")]
+    assert body["datagrams"] == {"received": 10, "sent": 14, "copies": 2, "wills": 2, "unsent": 0}
+    assert not any("UDP" in text for text in body["warnings"])
+
+
+def test_a_firewall_for_datagrams_is_worth_a_warning_while_the_node_is_heard() -> None:
+    """If the node is down, that is reported already."""
+    paths = {name: path(udp=False, is_blocked=True) for name in ("beta", "gamma")}
+    core = core_status()
+    for row in core["nodes"]:
+        row["reachable"] = row["name"] != "gamma"
+    found = [text for text in warnings(plan(), core, replace(AROUND, paths=paths)) if "UDP" in text]
+    (text,) = found
+    assert text == (
+        "UDP to beta (10.0.0.12 port 9000) does not get through: is there a firewall? "
+        "TCP alone carries the rounds, and packet loss may move the VIP"
+    )
+
+
+# --- the heartbeat rows
+
+LINK = {"connected": True, "rtt_ms": 0.31}
+PATH = {"udp": True, "loss_in_percent": 0, "loss_out_percent": 3}
+
+
+def beta(
+    node: dict[str, Any], link: dict[str, Any] = LINK, path: dict[str, Any] = PATH
+) -> dict[str, object]:
+    """The heartbeat row of beta, with these data."""
+    nodes = {row["name"]: row for row in core_status()["nodes"]}
+    nodes["beta"] |= node
+    first, _ = heartbeat(plan(), nodes, {"beta": link}, {"beta": path})
+    return first
+
+
+def test_a_row_has_the_fields_that_programs_know() -> None:
+    """The released version has the same fields."""
+    assert beta({"last_heard_ms": 40}) == {
+        "node": "beta",
+        "verdict": "alive",
+        "heard_s": 0.04,
+        "rtt_ms": 0.31,
+        "loss_in_percent": 0,
+        "loss_out_percent": 3,
+        "heard_by_it": True,
+    }
+
+
+@pytest.mark.parametrize(
+    ("node", "verdict"),
+    [
+        ({"reachable": False, "last_heard_ms": 9000}, "dead"),
+        ({"reachable": False, "last_heard_ms": None}, "unknown"),
+    ],
+)
+def test_for_a_silent_node_it_is_unknown_whether_it_hears_us(
+    node: dict[str, Any], verdict: str
+) -> None:
+    """A node that was never heard may also be behind a firewall."""
+    found = beta(node)
+    assert (found["verdict"], found["heard_by_it"]) == (verdict, None)
+
+
+@pytest.mark.parametrize(
+    ("is_connected", "udp", "hears_us"),
+    [(True, None, True), (True, False, True), (False, True, True), (False, False, False)],
+)
+def test_a_node_hears_us_by_datagram_or_by_tcp(
+    is_connected: bool, udp: bool | None, hears_us: bool
+) -> None:
+    """Standbys mostly use TCP. A TCP connection ends if it is not confirmed."""
+    found = beta({}, {"connected": is_connected}, {"udp": udp})
+    assert found["heard_by_it"] is hears_us
+
+
+def test_before_anything_is_known_every_peer_has_its_row() -> None:
+    """The keys are always the same."""
+    found = heartbeat(plan(), {row["name"]: row for row in core_status()["nodes"]}, {}, {})
+    assert [row["node"] for row in found] == ["beta", "gamma"]
+    assert {row["rtt_ms"] for row in found} == {None}

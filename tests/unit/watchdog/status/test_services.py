@@ -1,0 +1,40 @@
+"""Which states of services are problems."""
+
+import pytest
+
+from tests.unit.watchdog.web.samples import body
+from watchdog.status.services import problems, services
+
+
+def with_app(waiting="", place=None, **changes):
+    """Return a status; `place` changes the service on alpha, `changes` the service as a whole."""
+    made = body()
+    made["services"]["waiting"] = waiting
+    (app,) = made["services"]["list"]
+    app |= changes
+    app["nodes"]["alpha"] |= {"state": app["state"], **(place or {})}
+    return made
+
+
+@pytest.mark.parametrize(
+    ("status", "found"),
+    [
+        (with_app(), []),
+        (with_app("fencing beta", state="stopped"), [("service app is stopped", "fencing beta")]),
+        (with_app(state="stopped", stopped={"by": "ann"}), []),
+        (with_app(where="promoted"), [("service app is not promoted", "")]),
+        (
+            with_app(state="stop_failed", stopped={"by": "ann"}, place={"why": "busy"}),
+            [("service app could not be stopped on alpha", "busy")],
+        ),
+    ],
+)
+def test_a_problem_is_what_an_operator_must_look_at(status, found) -> None:
+    """A restart that has helped is none."""
+    assert list(problems(status)) == found
+
+
+@pytest.mark.parametrize("value", [None, 5, [], {"list": 5}, {"list": [5]}])
+def test_a_status_of_another_version_has_no_services(value) -> None:
+    """The health port must answer nevertheless."""
+    assert services({"services": value}) == []

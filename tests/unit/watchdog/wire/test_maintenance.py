@@ -1,0 +1,63 @@
+"""Planned work as bytes."""
+
+import msgpack
+import pytest
+
+from tests.wire.samples import DRAIN
+from watchdog.core.maintenance import WORK_MAX
+from watchdog.system import slot_format
+from watchdog.wire.fields import read_work
+from watchdog.wire.maintenance import MaintenanceRecordError, pack_work, unpack_work
+
+NOW_MS = 1_770_000_000_000
+
+
+def test_orders_grow_older_while_no_process_runs() -> None:
+    """By the wall clock, because no other clock goes on while the machine is off."""
+    packed = pack_work((DRAIN, DRAIN._replace(for_ms=0, age_ms=0)), NOW_MS)
+    assert unpack_work(packed, NOW_MS)[0] == DRAIN
+    first, ended = unpack_work(packed, NOW_MS + 5_000)
+    assert first == DRAIN._replace(age_ms=DRAIN.age_ms + 5_000)
+    assert ended.age_ms == 0
+
+
+def test_a_clock_that_was_set_back_makes_no_order_younger() -> None:
+    """Otherwise a machine without a battery for its clock would never end one."""
+    assert unpack_work(pack_work((DRAIN,), NOW_MS), 0) == (DRAIN,)
+
+
+def test_the_largest_orders_fit_into_a_slot() -> None:
+    """Their texts are cut."""
+    wide = DRAIN._replace(by="\N{ROCKET}" * 64, reason="\N{ROCKET}" * 200, node="n" * 63)
+    packed = pack_work((wide,) * WORK_MAX, NOW_MS)
+    slot_format.encode(2**63, packed, b"c" * 32, "n" * 63)
+    found = unpack_work(packed, NOW_MS)
+    assert len(found) == WORK_MAX
+    assert wide.reason.startswith(found[0].reason)
+
+
+def test_texts_that_are_too_long_for_hello_are_refused() -> None:
+    """With sixteen of them, HELLO would not fit into a frame."""
+    for work in (DRAIN._replace(by="x" * 65), DRAIN._replace(reason="x" * 201)):
+        with pytest.raises(ValueError, match="shorter texts"):
+            read_work(work)
+
+
+@pytest.mark.parametrize(
+    "packed",
+    [
+        b"",
+        b"\xc1",
+        msgpack.packb(7),
+        msgpack.packb([2, NOW_MS, []]),
+        msgpack.packb([1, NOW_MS]),
+        msgpack.packb([1, "now", []]),
+        msgpack.packb([1, NOW_MS, 5]),
+        msgpack.packb([1, NOW_MS, [["drain"]]]),
+        msgpack.packb([1, NOW_MS, [[1, 2, 3, 4, 5, 6, 7, 8]]]),
+    ],
+)
+def test_anything_else_is_refused(packed: bytes) -> None:
+    """With one kind of error."""
+    with pytest.raises(MaintenanceRecordError):
+        unpack_work(packed, NOW_MS)

@@ -1,0 +1,1 @@
+"""What the guardian's child processes share: start-up, packets and connections."""

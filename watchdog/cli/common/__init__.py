@@ -1,0 +1,1 @@
+"""Argument parsing, output and daemon access shared by the commands."""

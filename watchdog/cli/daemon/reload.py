@@ -1,0 +1,168 @@
+"""`quorumdog reload`: asks the daemon on this machine to read its file again.
+
+The daemon reads and tests the file itself. This command needs the file only to find the control
+socket, and must find it also if the last edit has broken the file or changed its port.
+"""
+
+import contextlib
+import json
+import os
+import re
+import sys
+import time
+import tomllib
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from ipc import client
+from ipc.key import clean
+from watchdog.cli.common import clusters, local
+from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printable
+from watchdog.config.text import decode
+
+ANSWER_S: Final = 35.0
+"""Longer than the daemon's own limit for an answer."""
+PID_MAX: Final = 1 << 22
+START_LOOKS: Final = 100
+START_PAUSE_S: Final = 0.1
+_PLACE: Final = re.compile(r"^\s*(?:run_dir|port)\s*=.*$", re.MULTILINE)
+
+
+@click.command(cls=HintingCommand)
+@click.option("--config", default=local.CONFIG_FILE, show_default=True, help=local.CONFIG_HELP)
+@click.option("--node", metavar="NAME", help=local.NODE_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=local.SET_HELP)
+@click.option("--socket", metavar="PATH", help=local.SOCKET_HELP)
+@click.option("--pid", type=click.IntRange(1, PID_MAX), help="Find the daemon by its main process.")
+@click.option("--dry-run", is_flag=True, help="Print what would change, and change nothing.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
+def command(
+    *,
+    config: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    socket: str | None,
+    pid: int | None,
+    dry_run: bool,
+    as_json: bool,
+) -> None:
+    """Let the daemon on this machine read its file again. Run it on each node.
+
+    With one fault in the file nothing changes. Options that need a restart keep their values and
+    are named. The --set and --node options of `run` still count. All changes of `check set` end.
+
+    Exit code: 0 done, 1 refused (the reason is printed), 2 the file has faults, 3 the file cannot
+    be read or the daemon is unreachable.
+    """
+    socket = socket or _socket_of(pid)
+    daemon = _find(config, settings, socket)
+    if pid is not None:
+        _wait_for(daemon.socket)
+    fields: dict[str, object] = {"dry_run": dry_run, "node": node}
+    body = _ask(daemon, fields | {"file": None if socket else str(Path(config).absolute())})
+    if "code" not in body:  # the daemon knows its file by another name, and has done nothing
+        if os.path.realpath(config) != os.path.realpath(body["file"]):
+            what = f"the daemon at {daemon.socket} reads {printable(body['file'])}, not {config}"
+            fail(REFUSED_CODE, what, "put the changes into that file, and name it with --config")
+        body = _ask(daemon, fields)
+    if as_json:
+        click.echo(json.dumps(body, indent=2))
+    else:
+        for line in "\n".join(lines(body, clusters.unit_of(Path(config)))).split("\n"):
+            click.echo(printable(line), err=not body["ok"])
+    sys.exit(body["code"])
+
+
+def lines(body: Mapping[str, Any], unit: str) -> Iterator[str]:
+    """Yield the text for the outcome of a reload."""
+    if not body["ok"]:
+        yield from body["faults"]
+        count = len(body["faults"])
+        yield f"{count} fault{'s' if count != 1 else ''}; nothing was changed"
+        return
+    did = "would reload" if body["dry_run"] else "has reloaded"
+    none = "" if body["changes"] or body["restart"] else " no option has changed"
+    yield f"{body['node']} {did} {body['file']}:{none}"
+    yield from (f"  {line}" for line in body["changes"])
+    if body["restart"]:
+        yield "not changed, because it needs a restart:"
+        yield from (f"  {line}" for line in body["restart"])
+        yield f"  do: `systemctl restart {unit}` on each node, standbys first"
+    yield from (f"notice: {text}" for text in body["notices"])
+    yield from (f"warning: {text}" for text in body["warnings"])
+    for name, tables in body["differing"].items():
+        yield f"{name} runs another configuration in: {', '.join(tables)}; copy and reload it there"
+    if body["dry_run"]:
+        yield "dry run: nothing was changed"
+
+
+def _ask(daemon: DaemonSocket, fields: dict[str, object]) -> dict[str, Any]:
+    try:
+        return client.call(daemon.socket, "reload", fields, key=daemon.key, timeout_s=ANSWER_S)
+    except client.UnreachableError as error:
+        daemon.give_up(error)
+    except client.RefusedError as error:
+        if "unknown verb" in error.message:
+            what = "the daemon is of an earlier version, which cannot reload; nothing was changed"
+            fail(REFUSED_CODE, what, "restart it, one node after the other, standbys first")
+        fail(REFUSED_CODE, f"reload refused: {printable(error.message)}")
+
+
+def _wait_for(socket: Path) -> None:
+    """Wait a moment: for systemd the daemon has started before it has its control socket."""
+    for _ in range(START_LOOKS):
+        if os.access(socket, os.F_OK):
+            return
+        time.sleep(START_PAUSE_S)
+
+
+def _socket_of(pid: int | None) -> str | None:
+    """Return the control socket in the plan of a guardian; None if we may not look at that."""
+    if pid is None:
+        return None
+    try:
+        os.getpgid(pid)  # it exists, even if /proc hides it
+        words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+        plan = Path(f"/proc/{pid}/fd/{int(words[words.index(b'--plan-fd') + 1])}")
+        return str(json.loads(plan.read_bytes())["node_process"]["ipc"]["path"])
+    except (PermissionError, FileNotFoundError):
+        return None
+    except (OSError, ValueError, LookupError):
+        advice = "`systemctl show -p MainPID quorumdog` has the right one"
+        fail(local.UNREACHABLE_CODE, f"process {pid} is no running quorumdog", advice)
+
+
+def _find(config: str, settings: tuple[str, ...], socket: str | None) -> DaemonSocket:
+    tables = _tables(config)
+    path = Path(socket) if socket else local.socket_in(tables, config, settings)
+    if not socket and not os.access(path, os.F_OK):
+        # The port or run_dir may be new. A daemon of another file refuses the request.
+        for folder in (str(path.parent), clusters.run_dir_of(Path(config))):
+            other = Path(folder, f"{clusters.SOCKET}{clusters.port_in(folder)}")
+            if os.access(other, os.F_OK):
+                path = other
+                break
+    daemon = DaemonSocket(path, None, config)
+    with contextlib.suppress(OSError, ValueError, LookupError, TypeError):  # root needs no key
+        return replace(daemon, key=clean(Path(tables["ipc"]["authkey_file"]).read_bytes()).decode())
+    return daemon
+
+
+def _tables(config: str) -> dict[str, Any]:
+    """Return the tables of the file; of a broken one, what leads to the control socket."""
+    try:
+        text = decode(Path(config).read_bytes())
+    except (OSError, ValueError):
+        return {}
+    with contextlib.suppress(ValueError, RecursionError):
+        return tomllib.loads(text)
+    cluster: dict[str, Any] = {}
+    for line in _PLACE.findall(text):
+        with contextlib.suppress(ValueError, RecursionError):
+            cluster = tomllib.loads(line.strip()) | cluster
+    return {"cluster": cluster} if cluster else {}

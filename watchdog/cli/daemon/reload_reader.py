@@ -1,0 +1,219 @@
+"""The process that validates the configuration for a reload. Only the guardian starts it.
+
+It has the guardian's rights and environment, and may wait for a disk. It reads the file with the
+options of `run`, tests it as `check` does, and applies nothing. Descriptor 3 is the running plan.
+The next plan goes to descriptor 4, unless there is a fault, and a report to descriptor 5.
+"""
+
+import contextlib
+import errno
+import fcntl
+import json
+import os
+import pwd
+import socket
+import struct
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final
+
+from watchdog.cli.common.configured import flags_of
+from watchdog.cli.daemon.make_plan import source_of
+from watchdog.cli.setup.check_file import RELOAD_LOOKS, ConfigReport
+from watchdog.config import reloading
+from watchdog.config.errors import EXIT_FAULTS, ConfigError, OptionProblem
+from watchdog.config.load import load
+from watchdog.config.local.files import (
+    USER,
+    hook_marks,
+    program_problems,
+    socket_key,
+    socket_key_warnings,
+)
+from watchdog.config.plan import resolve
+from watchdog.config.schema import Config
+from watchdog.guardian.programs.children import account_for
+from watchdog.guardian.storage import directories
+from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
+
+RUNNING_FD, NEXT_FD, REPORT_FD = 3, 4, 5
+LIST_SIZE_MAX: Final = 16_000
+"""Bytes of one list of the report, so that the whole fits into one message."""
+EXIT_REFUSED: Final = 1
+SIOCGIFFLAGS: Final = 0x8913
+IFF_RUNNING: Final = 0x40
+IFREQ: Final = struct.Struct("16sH22x")
+FIRST_FREE_PORT: Final = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
+
+
+def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str, Any]]:
+    """Return the next plan, or None if the file has a fault, and the report."""
+    try:
+        found = _checked(running)
+        made = _next(running, found)
+    except ConfigError as error:
+        return None, _refusal(error)
+    key = socket_key(found.config, os.environ)
+    return made.plan, {
+        "code": 0,
+        "changes": _lines(made.changes),
+        "restart": _lines(made.restart),
+        "warnings": _lines(found.warnings),
+        "members": [
+            [row["name"], row["address"], row["weight"], row["witness"]]
+            for row in made.plan["node_process"]["file_members"]
+        ],
+        "ipc_key": None if key is None else key.decode(),
+    }
+
+
+def _refusal(error: ConfigError) -> dict[str, Any]:
+    """A fault may quote a password, and the health port shows status and history to everyone."""
+    report = {"code": error.exit_code, "faults": _lines(error.faults)}
+    if error.exit_code == EXIT_FAULTS:
+        first = error.faults[0].where
+        report["public_faults"] = [f"{first}: has a fault; see `quorumdog reload --dry-run`"]
+    return report
+
+
+def _checked(running: Mapping[str, Any]) -> ConfigReport:
+    source = running["source"]
+    loaded = load(source["file"], env=os.environ, flags=flags_of(source["settings"]))
+    name = running["node"]
+    if name not in loaded.config.nodes:
+        what = f"this daemon is the node {name}, which is not in [nodes]"
+        hint = "put it back; if it has left the cluster, stop this daemon"
+        raise ConfigError([loaded.fault(OptionProblem(("nodes",), what, hint=hint))])
+    found = ConfigReport(loaded, name, is_here=True, is_reload=True, warnings=[*loaded.warnings])
+    for look in RELOAD_LOOKS:
+        look(found)
+    if not found.faults:
+        # `check` only warns of these. Here they would lock out all clients of a running daemon.
+        found.refuse(socket_key_warnings(found.config, os.environ))
+    if found.faults:
+        raise ConfigError(found.faults)
+    return found
+
+
+def _next(running: Mapping[str, Any], found: ConfigReport) -> reloading.ReloadResult:
+    wanted = resolve(found.loaded, running["node"], env=os.environ)
+    wanted["source"] = source_of(found.loaded, ())
+    wanted["node_process"]["hook_marks"] = hook_marks(found.config)
+    found.refuse(reloading.obstacles(running, wanted))
+    found.refuse(_dead_links(running, wanted))
+    found.refuse(_broken_checks(running, wanted, found.config))
+    found.refuse(_bad_ports(running["http"], wanted["http"]))
+    if found.faults:
+        raise ConfigError(found.faults, EXIT_REFUSED)
+    made = reloading.reloaded(running, wanted, found.config)
+    if len(json.dumps(made.plan)) > PLAN_SIZE_MAX:
+        problem = OptionProblem(
+            (), "is too large for the daemon", hint="use fewer or shorter checks"
+        )
+        raise ConfigError([found.loaded.fault(problem)], EXIT_FAULTS)
+    return made
+
+
+def _broken_checks(
+    running: Mapping[str, Any], wanted: Mapping[str, Any], config: Config
+) -> Iterator[OptionProblem]:
+    """Find new or changed checks with a program that cannot run."""
+    old, new = ((plan["lifecheck"] or {}).get("checks", []) for plan in (running, wanted))
+    why = "a check that cannot work could move the VIPs"
+    account, _ = account_for(USER)
+    for row in new:
+        if row not in old:
+            for problem in program_problems(config, row["name"], account, only_fatal=True):
+                yield replace(problem, why=problem.why or why)
+
+
+def _dead_links(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[OptionProblem]:
+    """Find new VIPs on an interface without a link."""
+    known = {(vip["address"], vip["interface"]) for vip in running["vips"]}
+    for vip in () if running["witness"] else wanted["vips"]:
+        name = vip["interface"]
+        if (vip["address"], name) not in known and _is_dead(name):
+            what = f"{name} is down or has no carrier"
+            why = "all VIPs would move away from this node because of the new one"
+            hint = f"bring the link up (`ip link show {name}`), and reload again"
+            yield OptionProblem(("vip", vip["name"], "interface"), what, why, hint)
+
+
+def _is_dead(interface: str) -> bool:
+    try:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
+            answer = fcntl.ioctl(asking, SIOCGIFFLAGS, IFREQ.pack(interface.encode(), 0))
+    except OSError:
+        return False  # the guardian refuses an interface that does not exist
+    return not IFREQ.unpack(answer)[1] & IFF_RUNNING
+
+
+def _bad_ports(
+    old: Mapping[str, Any] | None, new: Mapping[str, Any] | None
+) -> Iterator[OptionProblem]:
+    """Find new ports of [http] that cannot be opened: the old ones would close for nothing."""
+    ours = {port for _, port in _places(old).values()}
+    for option, (address, port) in _places(new).items():
+        if port not in ours and _is_taken(address, port):
+            what = f"another program listens on {address} port {port}"
+            hint = f"choose another port, or see which program it is: `ss -ltnp sport = {port}`"
+            yield OptionProblem(("http", option), what, hint=hint)
+        elif port not in ours and port < (least := _least_port()):
+            what = f"the health port has no privileges, so it cannot listen on port {port}"
+            yield OptionProblem(("http", option), what, hint=f"choose a port from {least} on")
+
+
+def _least_port() -> int:
+    try:
+        if os.geteuid() == 0:
+            pwd.getpwnam(USER)  # without this user the helpers run as root
+        return int(FIRST_FREE_PORT.read_text(encoding="ascii"))
+    except (KeyError, OSError):
+        return 0
+
+
+def _places(http: Mapping[str, Any] | None) -> dict[str, tuple[str, int]]:
+    tables = {"listen": http, "agent_check": http and http.get("agent")}
+    return {option: (at["address"], at["port"]) for option, at in tables.items() if at}
+
+
+def _is_taken(address: str, port: int) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as trial:
+            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            trial.bind((address, port))
+    except OSError as error:
+        return error.errno == errno.EADDRINUSE
+    return False
+
+
+def _lines(items: Iterable[object]) -> list[str]:
+    lines, size = [str(item) for item in items], 0
+    for count, line in enumerate(lines):
+        size += len(json.dumps(line))
+        if size > LIST_SIZE_MAX:
+            return [*lines[:count], f"and {len(lines) - count} more"]
+    return lines
+
+
+def _restore_owners(node: NodePlan) -> None:
+    """`systemctl reload` gives the RuntimeDirectory= and StateDirectory= of a drop-in to root."""
+    if os.environ.keys() & {"RUNTIME_DIRECTORY", "STATE_DIRECTORY"}:
+        # The node process reports a folder that it cannot use, and this reload may correct it.
+        with contextlib.suppress(OSError, directories.DirectoryError):
+            directories.take_back(node, account_for(node.user)[0])
+
+
+def main() -> None:
+    """Read the file and write the results."""
+    running = os.pread(RUNNING_FD, PLAN_SIZE_MAX, 0)
+    _restore_owners(parse_plan(running).node)
+    plan, report = reread(json.loads(running))
+    for descriptor, value in ((NEXT_FD, plan), (REPORT_FD, report)):
+        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
+            json.dump(value, file)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,119 @@
+"""`quorumdog run`: validates everything, then becomes the guardian.
+
+The file is turned into a plan, which is passed on in a memory file, and this process is replaced.
+So the memory used for validation is freed, and the guardian never parses text of a user.
+"""
+
+import importlib.util
+import json
+import os
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+import click
+
+from watchdog.cli.common.configured import FILE_HELP, NODE_HELP, SET_HELP
+from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.local import fail
+from watchdog.cli.common.stderr import nonblocking_stderr
+from watchdog.cli.daemon.make_plan import plan_or_exit
+from watchdog.config.load import DEFAULT_FILE
+from watchdog.config.local import membership
+from watchdog.guardian.storage import locks
+from watchdog.system import file_errors
+
+EXIT_REFUSED: Final = 2
+EXIT_FAULT: Final = 1
+PARTS: Final = ("guardian", "shell", "core", "wire")
+
+
+@click.command(cls=HintingCommand)
+@click.option("--config", "file", default=DEFAULT_FILE, show_default=True, help=FILE_HELP)
+@click.option("--node", metavar="NAME", help=NODE_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+@click.option(
+    "--record", type=click.Path(dir_okay=False), help="Record every event and effect in this file."
+)
+@click.option("--accept-membership", is_flag=True, help="Obey the members of the file from now on.")
+def command(
+    *,
+    file: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    record: str | None,
+    accept_membership: bool,
+) -> None:
+    """Run the daemon in the foreground.
+
+    Exit code: 0 stopped as asked, 2 the configuration or the membership is refused (3 the file
+    cannot be read), 1 anything else.
+    """
+    check_package()
+    with nonblocking_stderr():
+        plan, notice = plan_or_exit(
+            file,
+            node,
+            settings,
+            accept_membership=accept_membership,
+            record=None if record is None else str(Path(record).absolute()),
+        )
+        notices = [text for text in (notice, remember(plan)) if text is not None]
+        plan["node_process"]["notices"] = notices
+        for text in notices:
+            click.echo(f"warning: {text}", err=True)
+    become_guardian(plan)
+
+
+def remember(plan: Mapping[str, Any]) -> str | None:
+    """Create the data directory, and store the addresses of the members there.
+
+    The addresses only help to notice a member that moves, so a failure gives a warning and the node
+    starts. Whether the node can store its vote is tested by the node process.
+    """
+    data_dir = plan["data_dir"]
+    if locks.is_running(data_dir):
+        return None  # another daemon uses it: the guardian will refuse to start
+    try:
+        Path(data_dir).mkdir(mode=0o750, parents=True, exist_ok=True)
+    except OSError as error:
+        way = "the node keeps its vote there: make the directory, or set [cluster] data_dir"
+        fail(
+            EXIT_REFUSED,
+            f"cannot make {data_dir}: {error.strerror}",
+            file_errors.remedy(error, way),
+        )
+    try:
+        membership.write_addresses(plan)
+    except OSError as error:
+        way = "the daemon must be able to write there"
+        return (
+            f"cannot write to {data_dir}: {error.strerror}; {file_errors.remedy(error, way)}. "
+            "Until then a member whose address changes in the file is not noticed"
+        )
+    return None
+
+
+def check_package() -> None:
+    """End the program if PyPI's `watchdog` (a file monitor) has overwritten our package."""
+    has_ours = all(importlib.util.find_spec(f"watchdog.{part}") for part in PARTS)
+    if has_ours and importlib.util.find_spec("watchdog.observers") is None:
+        return
+    fail(
+        EXIT_FAULT,
+        "the package `watchdog` of this environment is (partly) another project's",
+        "why: PyPI's `watchdog` (file system events) installs into the same directory",
+        f"do:  {sys.executable} -m pip uninstall watchdog, then install quorumdog again;",
+        "     or give quorumdog an environment of its own: `make install`",
+    )
+
+
+def become_guardian(plan: Mapping[str, Any]) -> NoReturn:
+    """Replace this process by the guardian, which inherits the plan as a memory file."""
+    descriptor = os.memfd_create("quorumdog-plan", 0)
+    os.write(descriptor, json.dumps(plan).encode())
+    os.lseek(descriptor, 0, os.SEEK_SET)
+    sys.stderr.flush()
+    module = ("-I", "-m", "watchdog.guardian")
+    os.execv(sys.executable, [sys.executable, *module, "--plan-fd", str(descriptor)])

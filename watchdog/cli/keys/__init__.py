@@ -1,0 +1,1 @@
+"""Commands that generate and rotate the authentication key."""

@@ -1,0 +1,97 @@
+"""`quorumdog key save`: writes the key in use to `authkey_file`, which the daemon may not write."""
+
+import contextlib
+import os
+from pathlib import Path
+
+import click
+
+from ipc import client
+from watchdog.cli.common.configured import FILE_HELP, SET_HELP, loaded_or_exit, refuse
+from watchdog.cli.common.local import CONFIG_FILE, REFUSED_CODE, DaemonSocket, fail, find
+from watchdog.cli.keys.stored_key import LocalKeys, keys_of
+from watchdog.config.errors import ConfigError
+from watchdog.config.load import LoadedConfig
+from watchdog.config.local.files import CREDENTIAL, CREDENTIALS_ENV, key_problems
+from watchdog.system import file_errors, private_file
+from watchdog.wire import authkey, keyring
+
+
+@click.command()
+@click.argument("file", required=False)
+@click.option("--config", default=CONFIG_FILE, show_default=True, help=FILE_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+def save(*, file: str | None, config: str, settings: tuple[str, ...]) -> None:
+    """Write the key in use to authkey_file, after `key rotate`.
+
+    Run it as root on every node. The daemon needs no restart, and need not run. With FILE the key
+    goes to that new file instead, for a new machine or a store of secrets.
+
+    Exit code: 0 done, 1 refused, 2 faults in the configuration, 3 it cannot be read.
+    """
+    loaded = loaded_or_exit(config, settings)
+    configured = loaded.config.cluster.authkey_file
+    if configured.startswith(CREDENTIAL) and not (file and os.environ.get(CREDENTIALS_ENV)):
+        fail(
+            REFUSED_CODE,
+            f"authkey_file is {configured}, and only systemd knows the file behind it",
+            "name the file of LoadCredential=: quorumdog key save --set cluster.authkey_file=PATH",
+        )
+    keys = _keys(loaded)
+    fingerprint = authkey.fingerprint(keys.used)
+    daemon = find(config, None, settings, None)
+    _compare(daemon, fingerprint)
+    target = Path(file or configured)
+    is_configured = os.path.realpath(target) == os.path.realpath(configured)
+    if not is_configured and os.path.lexists(target):
+        fail(REFUSED_CODE, f"{target} exists already", "name a new FILE")
+    if is_configured and keys.used == keys.configured:
+        click.echo(f"{target} has the key in use already ({fingerprint})")
+    else:
+        _write(target, keys.used)
+        click.echo(f"wrote the key {fingerprint} to {target}")
+    if keys.is_waiting:
+        click.echo("A rotation still waits: run this again when the new key is in use.")
+    if is_configured:
+        # This only ends a warning. A daemon that does not run reads the file at its start.
+        with contextlib.suppress(client.UnreachableError, client.RefusedError):
+            client.call(daemon.socket, "key_saved", {"fingerprint": fingerprint}, key=daemon.key)
+
+
+def _compare(daemon: DaemonSocket, fingerprint: str) -> None:
+    """End the program if a running daemon uses another key than the files give."""
+    try:
+        key = client.call(daemon.socket, "status", key=daemon.key).get("key")
+    except (client.UnreachableError, client.RefusedError):
+        return
+    if isinstance(key, dict) and key["used"] != fingerprint:
+        fail(
+            REFUSED_CODE,
+            f"the daemon uses the key {key['used']}, but its files give {fingerprint}",
+            "if it was started with another data_dir or authkey_file, name that with --set",
+            f"otherwise {authkey.FETCH}",
+        )
+
+
+def _keys(loaded: LoadedConfig) -> LocalKeys:
+    cluster = loaded.config.cluster
+    if problems := list(key_problems(loaded.config, os.environ)):
+        refuse(ConfigError([loaded.fault(problem) for problem in problems]))
+    try:
+        return keys_of(loaded.config)
+    except PermissionError as error:
+        fail(REFUSED_CODE, f"cannot read {error.filename}: {error.strerror}", "run this as root")
+    except (OSError, keyring.KeyringError) as error:
+        stored = Path(cluster.data_dir, keyring.FILE_NAME)
+        fail(REFUSED_CODE, f"cannot read {stored}: {error}", authkey.FETCH)
+    except keyring.RetiredKeyError:
+        fail(REFUSED_CODE, f"the authkey {cluster.authkey_file} was retired", authkey.FETCH)
+
+
+def _write(target: Path, key: bytes) -> None:
+    try:
+        private_file.replace(target.resolve(), key)
+    except OSError as error:
+        first = "run this as root" if isinstance(error, PermissionError) else "check its directory"
+        way = file_errors.remedy(error, f"{first}, or name another FILE")
+        fail(REFUSED_CODE, f"{target} cannot be written: {error.strerror}", way)

@@ -1,0 +1,1 @@
+"""Commands that move the coordinator or suspend failover."""

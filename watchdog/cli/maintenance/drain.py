@@ -1,0 +1,95 @@
+"""`quorumdog drain`: keeps a node from leading for a while, so that one can work on it.
+
+Any node takes the command, about any node. If the node leads, it hands over first.
+"""
+
+import time
+from typing import Final
+
+import click
+
+from watchdog.cli.common import hints
+from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.local import (
+    CONFIG_FILE,
+    CONFIG_HELP,
+    NODE_HELP,
+    REFUSED_CODE,
+    SET_HELP,
+    SOCKET_HELP,
+    DaemonSocket,
+    fail,
+    find,
+    printable,
+)
+from watchdog.cli.maintenance import options
+
+POLL_S: Final = 0.05
+WAIT_S: Final = 30.0
+
+
+@click.command(cls=HintingCommand)
+@click.argument("name", metavar="NODE")
+@click.option("--for", "span", metavar="TIME", help=options.FOR_HELP)
+@click.option("--forever", is_flag=True, help=options.FOREVER_HELP)
+@click.option("--off", is_flag=True, help="End the drain: the node may lead again.")
+@click.option("--reason", default="", callback=options.reason, help=options.REASON_HELP)
+@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
+@click.option("--node", metavar="NAME", help=NODE_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+def command(
+    *,
+    name: str,
+    span: str | None,
+    forever: bool,
+    off: bool,
+    reason: str,
+    config: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    socket: str | None,
+) -> None:
+    """Keep a node from leading while you work on it. It still votes.
+
+    Example: quorumdog drain beta --for 2h --reason "new disk"
+
+    When it is done earlier: quorumdog drain beta --off
+
+    If NODE leads, it hands over first, and this command returns when another node leads. The drain
+    survives restarts of the daemon and of the machine. It is refused if no other node could lead.
+    Every node takes this command, about any node.
+
+    Exit code: 0 done, 1 refused or still leading (the reason is printed), 3 the daemon is
+    unreachable.
+    """
+    if off and (span is not None or forever):
+        raise click.UsageError("--off ends the drain now: it takes no --for and no --forever")
+    fields: dict[str, object] = {"off": True}
+    if not off:
+        fields = {"reason": reason, **options.lasting(span, forever=forever)}
+    daemon = find(config, node, settings, socket)
+    status = daemon.status()
+    name = hints.node(name, status.get("nodes", ()))
+    fields |= {"node": name, "by": options.user()}
+    click.echo(daemon.order("drain", fields))
+    if not off and status["coordinator"] == name:
+        _wait(daemon, name)
+
+
+def _wait(daemon: DaemonSocket, name: str) -> None:
+    """Wait until another node than `name` leads."""
+    body = daemon.status()
+    bound_s = WAIT_S + body.get("handover_timeout_s", 0.0)  # services stop first
+    for _ in range(int(bound_s / POLL_S)):
+        if body["coordinator"] not in {None, name}:
+            click.echo(f"coordinator is {printable(body['coordinator'])}")
+            return
+        time.sleep(POLL_S)
+        body = daemon.status()
+    fail(
+        REFUSED_CODE,
+        f"{name} still leads: no other node was ready within {bound_s:g} s",
+        "it hands over as soon as one is; `quorumdog status` has the reasons",
+        f"`quorumdog drain {name} --off` takes the drain back",
+    )

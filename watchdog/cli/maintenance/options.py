@@ -1,0 +1,108 @@
+"""What the verbs for planned work have in common: how long, why, by whom; and how it is shown.
+
+Rule: every order has an end, unless `--forever` was typed.
+"""
+
+import os
+import pwd
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from typing import Any, Final
+
+import click
+
+from watchdog.cli.common.times import SPAN_FORMS, read_span, short_moment
+
+REASON_MAX: Final = 200
+FOR_HELP: Final = "How long: 90s, 30m, 2h, 3d."
+FOREVER_HELP: Final = "Until it is ended by hand."
+REASON_HELP: Final = "For `status`, the log and the history of all nodes."
+ENDS: Final = {
+    "drain": "quorumdog drain {node} --off",
+    "pause": "quorumdog resume",
+    "switchover": "quorumdog switchover --cancel",
+}
+"""The command that ends each kind of planned work."""
+
+
+def lasting(span: str | None, *, forever: bool) -> dict[str, object]:
+    """Return the fields for `--for` or `--forever`. Raises click.UsageError if none is given."""
+    if forever and span is not None:
+        raise click.UsageError("--for or --forever? Choose one")
+    if forever:
+        return {"forever": True}
+    if span is None:
+        raise click.UsageError(f"--for is missing: {SPAN_FORMS}; or --forever")
+    try:
+        return {"for_ms": read_span(span)}
+    except click.BadParameter as error:
+        raise click.UsageError(f"--for {error.message}") from None
+
+
+def reason(_: click.Context, __: click.Parameter, value: str) -> str:
+    """Check the option `--reason`."""
+    return one_line(value)
+
+
+def one_line(value: str) -> str:
+    """Check a reason: one line of text, which every node stores. Raises click.BadParameter."""
+    value = value.strip()
+    if len(value) > REASON_MAX:
+        raise click.BadParameter(f"the reason has {len(value)} characters, at most {REASON_MAX}")
+    if not value.isprintable():
+        raise click.BadParameter("the reason must be one line of printable text")
+    return value
+
+
+def user() -> str:
+    """Return who types: behind sudo the user who called it."""
+    try:
+        name = os.environ.get("SUDO_USER") or pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        name = f"uid {os.getuid()}"
+    return name[:REASON_MAX] if name.isprintable() else f"uid {os.getuid()}"
+
+
+def until(row: Mapping[str, Any], now: datetime | None = None) -> str:
+    """Return the end of planned work in the local time: `until 14:00`."""
+    if row["until"] is None:
+        return "without an end"
+    at = datetime.fromisoformat(row["until"])
+    return f"until {short_moment(at, now or datetime.now(UTC))}"
+
+
+def lines(body: Mapping[str, Any], now: datetime | None = None) -> Iterator[str]:
+    """Yield a sentence for each order in a status, with the command that ends it."""
+    for row in body.get("planned_work", ()):  # earlier versions do not have this field
+        by = f"by {row['by']}: {row['reason']}" if row["reason"] else f"by {row['by']}"
+        end = f"`{ENDS[row['kind']].format(node=row['node'])}` ends it"
+        when = until(row, now)
+        match row["kind"]:
+            case "drain":
+                is_leading = row["node"] == body["coordinator"]
+                how = "; it leads until another node is ready" if is_leading else ""
+                yield f"{row['node']} is drained {when} {by}{how} ({end})"
+            case "pause":
+                what = "checks, verdicts, priorities and failback move nothing"
+                yield f"paused {when} {by}; {what} ({end})"
+            case _:
+                to = row["node"] or "the best other node"
+                yield f"switchover to {to} planned for {when.removeprefix('until ')} {by} ({end})"
+    if nobody := _nobody_left(body):
+        yield nobody
+
+
+def _nobody_left(body: Mapping[str, Any]) -> str:
+    """Say that no node leads because of a drain, and how to end this."""
+    if body["coordinator"] is not None or not body["quorum"]["ok"]:
+        return ""
+    reached = [row for row in body["nodes"] if row["reachable"]]
+    drained = [row["name"] for row in reached if row.get("drained")]
+    if not drained or any(row["eligible"] for row in reached):
+        return ""
+    names = " and ".join(drained)
+    verb = "is" if len(drained) == 1 else "are"
+    return (
+        f"NO COORDINATOR: {names} {verb} drained, and no other node can lead now; "
+        f"`{ENDS['drain'].format(node=drained[0])}` lets {drained[0]} lead"
+    )

@@ -1,0 +1,60 @@
+"""`quorumdog pause`: checks, verdicts, priorities and failback do not move the VIPs for a while.
+
+The lease goes on: it is what keeps the VIPs from being on two nodes.
+"""
+
+from typing import Final
+
+import click
+
+from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.local import (
+    CONFIG_FILE,
+    CONFIG_HELP,
+    NODE_HELP,
+    SET_HELP,
+    SOCKET_HELP,
+    find,
+)
+from watchdog.cli.maintenance import options
+
+STILL: Final = """\
+Checks, verdicts, priorities and failback move nothing now. Elections go on: a coordinator that dies
+or loses its lease still gives up the VIPs, and another node takes them, one with working checks
+first. `quorumdog resume` ends the pause."""
+
+
+@click.command(cls=HintingCommand)
+@click.option("--for", "span", metavar="TIME", help=options.FOR_HELP)
+@click.option("--forever", is_flag=True, help=options.FOREVER_HELP)
+@click.option("--reason", default="", callback=options.reason, help=options.REASON_HELP)
+@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
+@click.option("--node", metavar="NAME", help=NODE_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+def command(
+    *,
+    span: str | None,
+    forever: bool,
+    reason: str,
+    config: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    socket: str | None,
+) -> None:
+    """Let no check move the VIPs while you work on the services.
+
+    Example: quorumdog pause --for 30m --reason "new database version"
+
+    In the whole cluster checks, verdicts, priorities and failback move nothing. Elections go on: a
+    coordinator that dies or loses its lease still gives up the VIPs, because nothing else is safe,
+    and another node takes them, one with working checks first. `quorumdog switchover` and
+    `quorumdog drain` work as always.
+
+    Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
+    """
+    fields = options.lasting(span, forever=forever)
+    daemon = find(config, node, settings, socket)
+    daemon.status()
+    click.echo(daemon.order("pause", {**fields, "reason": reason, "by": options.user()}))
+    click.echo(STILL)

@@ -1,0 +1,197 @@
+"""`quorumdog switchover`: moves the coordinator to another node, now or at a later time.
+
+Any node accepts the command and forwards it to the coordinator. The order for a later time is
+stored by all nodes, so you need not stay logged in for it.
+"""
+
+import time
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Any, Final
+
+import click
+
+from watchdog.cli.common import hints
+from watchdog.cli.common.hints import HintingCommand, text
+from watchdog.cli.common.local import (
+    CONFIG_FILE,
+    CONFIG_HELP,
+    NODE_HELP,
+    REFUSED_CODE,
+    SET_HELP,
+    SOCKET_HELP,
+    DaemonSocket,
+    fail,
+    find,
+    printable,
+)
+from watchdog.cli.common.times import read_coming, short_moment
+from watchdog.cli.maintenance import options
+from watchdog.status import services
+
+ANSWER_S: Final = 35.0
+POLL_S: Final = 0.05
+WAIT_S: Final = 30.0
+SETTLED_S: Final = 0.5
+"""An alarm about an earlier attempt is gone after this time."""
+HANDOVER_FAILED: Final = "HANDOVER_FAILED"
+
+
+@click.command(cls=HintingCommand)
+@click.argument("node_to", metavar="[TO]", required=False)
+@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
+@click.option("--node", metavar="NAME", help=NODE_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@click.option("--to", help="The node that shall lead; without it the best of the others.")
+@click.option(
+    "--reason",
+    default="operator",
+    show_default=True,
+    callback=text,
+    help="For the log and `status`.",
+)
+@click.option("--at", metavar="TIME", help="Not now, but then: 02:30, or 2026-01-31 02:30.")
+@click.option("--cancel", is_flag=True, help="Take back the switchover that --at has planned.")
+@click.option("--dry-run", is_flag=True, help="Only say what would happen.")
+@click.option("--wait", is_flag=True, help="Return when the other node has taken over completely.")
+def command(
+    *,
+    node_to: str | None,
+    to: str | None,
+    reason: str,
+    at: str | None,
+    cancel: bool,
+    dry_run: bool,
+    wait: bool,
+    **where: Any,  # noqa: ANN401 config, node, settings and socket, for `find`
+) -> None:
+    """Move the coordinator (and its VIPs) to another node: `quorumdog switchover beta`.
+
+    TO is the same as --to: a name from the configuration, or an address that `status` shows.
+
+    With --at the nodes do it later by themselves: `quorumdog switchover beta --at 02:30`. Until
+    then `quorumdog status` shows it, and `quorumdog switchover --cancel` takes it back. If the node
+    is not ready then, it is tried for a minute.
+
+    With --wait this returns when the new coordinator has the VIPs and its escalation hook has
+    succeeded, however long that takes within [hooks] escalation_timeout. It also waits for the
+    services to stop and to start.
+
+    Exit code: 0 done, 1 refused or failed (the reason is printed), 3 the daemon is unreachable.
+    """
+    if to == "" and node_to is None:  # scripts for 0.1.0 may rely on this
+        click.echo("quorumdog: --to is empty, so the best of the other nodes is chosen", err=True)
+    if node_to == "":
+        raise click.UsageError(
+            "the name of the node is empty; name one, or leave it out for the best of the others"
+        )
+    if node_to is not None and to not in {None, node_to}:
+        raise click.UsageError(f"{node_to} or {to}? Name one node")
+    if cancel and (node_to or to or at or dry_run or wait):
+        raise click.UsageError("--cancel takes back what is planned, and needs nothing else")
+    if at is not None and wait:
+        raise click.UsageError("--at or --wait? a planned switchover needs no waiting client")
+    at_ms = None if at is None else _moment(at)
+    daemon = find(**where)
+    status = daemon.status()
+    if cancel:
+        fields = {"cancel": True, "by": options.user()}
+        click.echo(daemon.order("plan_switchover", fields, "switchover --cancel"))
+        return
+    before, to = status["coordinator"], to or node_to
+    to = to and hints.node(to, status.get("nodes", ()))
+    if at_ms is not None and not dry_run:
+        _plan(daemon, to, at_ms, options.one_line(reason))
+        return
+    fields = {"to": to, "reason": reason, "dry_run": dry_run}
+    answer = daemon.ask("switchover", fields, timeout_s=ANSWER_S)
+    when = "" if at_ms is None else f"{_shown(at_ms)}, as things are now: "
+    click.echo(when + printable(answer.get("MESSAGE") or "accepted"))
+    if wait and not dry_run:
+        taker = wait_for_taker(daemon, before)
+        if to in {None, taker}:
+            wait_for_hook(daemon, taker)
+        click.echo(f"coordinator is {printable(taker)}")
+        if to not in {None, taker}:
+            advice = f"`quorumdog status` on {to} has the reason"
+            fail(REFUSED_CODE, f"{taker} took the place, not {to}", advice)
+
+
+def _moment(at: str) -> int:
+    """Return the time of a planned switchover, in ms since 1970."""
+    try:
+        return read_coming(at, datetime.now())  # noqa: DTZ005 the local time, as people mean it
+    except click.BadParameter as error:
+        raise click.UsageError(f"--at {error.message}") from None
+
+
+def _shown(at_ms: int) -> str:
+    return f"at {short_moment(datetime.fromtimestamp(at_ms / 1000, UTC), datetime.now(UTC))}"
+
+
+def _plan(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> None:
+    fields: dict[str, object] = {
+        "to": to,
+        "in_ms": at_ms - time.time_ns() // 1_000_000,
+        "reason": "" if reason == "operator" else reason,
+        "by": options.user(),
+    }
+    answer = daemon.order("plan_switchover", fields, "switchover --at")
+    click.echo(f"{answer} {_shown(at_ms)}; `{options.ENDS['switchover']}` takes it back")
+
+
+def wait_for_taker(daemon: DaemonSocket, before: str | None) -> str:
+    """Wait for another coordinator. The old one may have to end a database server first."""
+    started_s = time.monotonic()
+    while True:
+        body = daemon.status()
+        now = body["coordinator"]
+        if now is not None and now != before:
+            return str(now)
+        passed_s = time.monotonic() - started_s
+        if passed_s >= SETTLED_S and (why := _failure(body, before)):
+            fail(REFUSED_CODE, printable(why), "mend the cause, then try again")
+        bound_s = WAIT_S + body.get("handover_timeout_s", 0.0)
+        if passed_s >= bound_s:
+            advice = "see `quorumdog status` and the log of the nodes for the reason"
+            return fail(REFUSED_CODE, f"no other coordinator within {bound_s:g} s", advice)
+        time.sleep(POLL_S)
+
+
+def _failure(body: Mapping[str, Any], before: str | None) -> str:
+    """Why the old coordinator leads on; "" if it may still hand over."""
+    rows = [row for row in body.get("nodes", ()) if row["name"] == before]
+    if not rows or HANDOVER_FAILED not in rows[0].get("alarms", ()):
+        return ""
+    texts = (one["text"] for one in body.get("alarms", ()) if one["name"] == HANDOVER_FAILED)
+    return next(texts, f"{before} leads on: `quorumdog status` there says why")
+
+
+def wait_for_hook(daemon: DaemonSocket, taker: str) -> None:
+    """Wait until `taker` has the VIPs and its hook has succeeded; ends the program on a failure.
+
+    The guardian ends a hook that takes too long. Daemons of earlier versions do not report hooks.
+    """
+    advice = f"`quorumdog status` and the log on {taker} have the reason"
+    started_s = time.monotonic()
+    while True:
+        body = daemon.status()
+        if body["coordinator"] != taker:
+            fail(REFUSED_CODE, printable(f"{taker} gave the place up again{_why(body)}"), advice)
+        if body.get("coordinator_ready", True):
+            return
+        if failure := services.failure(body):
+            fail(REFUSED_CODE, printable(f"{taker} leads, but {failure}"), advice)
+        bound_s = WAIT_S + body.get("hook_timeout_s", 0.0)
+        if time.monotonic() - started_s >= bound_s:
+            what = f"the escalation hook of {taker} has not succeeded within {bound_s:g} s"
+            if waiting := services.waiting(body):
+                what = f"{taker} is not ready within {bound_s:g} s: {waiting}"
+            fail(REFUSED_CODE, printable(what), advice)
+        time.sleep(POLL_S)
+
+
+def _why(body: Mapping[str, Any]) -> str:
+    move = body.get("last_move")
+    return f": {move['reason']}" if move and move["to"] == body["coordinator"] else ""

@@ -1,0 +1,165 @@
+"""`quorumdog node`: adds, removes and replaces members while the cluster runs.
+
+Here are the words of the command line. `node_change` carries a change out.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+import click
+
+from watchdog.cli.common import hints
+from watchdog.cli.common.hints import HintingGroup
+from watchdog.cli.common.local import (
+    CONFIG_FILE,
+    CONFIG_HELP,
+    NODE_HELP,
+    REFUSED_CODE,
+    SET_HELP,
+    SOCKET_HELP,
+    fail,
+    find,
+)
+from watchdog.cli.members.node_change import MemberOperation
+from watchdog.config.local.addresses import broadcasts, interface_addresses
+from watchdog.timing import duration
+
+EXIT_CODES: Final = (
+    "Exit code: 0 done, 1 refused or not finished in time (the reason is printed), 3 no daemon."
+)
+TIE_HELP: Final = "The node whose vote decides a tie from now on."
+WAIT_HELP: Final = "Return only when the new machine runs and has its vote."
+TIMEOUT_HELP: Final = "How long to wait for upgrades of other nodes, and for a new machine."
+
+
+def _seconds(_: click.Context, __: click.Parameter, text: str) -> float:
+    ms = duration.in_ms(text) or duration.in_ms(f"{text}s")
+    if not ms:
+        raise click.BadParameter(f"{text!r} is no time to wait; write it like 30s or 10m")
+    return float(ms) / 1000
+
+
+def _shared() -> list[click.Parameter]:
+    """The options of all changes."""
+    return [
+        click.Option(["--dry-run"], is_flag=True, help="Only say what would happen."),
+        click.Option(
+            ["--timeout"],
+            default="60s",
+            show_default=True,
+            metavar="TIME",
+            callback=_seconds,
+            help=TIMEOUT_HELP,
+        ),
+        click.Option(["--config"], default=CONFIG_FILE, show_default=True, help=CONFIG_HELP),
+        click.Option(["--node"], metavar="NAME", help=NODE_HELP),
+        click.Option(["--set", "settings"], multiple=True, metavar="KEY=VALUE", help=SET_HELP),
+        click.Option(["--socket"], metavar="PATH", help=SOCKET_HELP),
+    ]
+
+
+@click.group(cls=HintingGroup)
+@click.pass_context
+def command(ctx: click.Context) -> None:
+    """Add, remove or replace a node while the cluster runs.
+
+    Run it once, on any member. The VIPs stay where they are, unless their own node goes. Afterwards
+    put the printed lines into the file of every node, and run `quorumdog reload` there.
+    """
+    if ctx.default_map:  # the file of --cluster
+        ctx.default_map = {ctx.invoked_subcommand or "": ctx.default_map}
+
+
+@command.command(params=_shared(), epilog=EXIT_CODES)
+@click.argument("machines", metavar="NAME=ADDRESS...", nargs=-1, required=True)
+@click.option("--witness", is_flag=True, help="The new nodes vote, and never hold the VIPs.")
+@click.option("--tie-breaker", metavar="NAME", help=TIE_HELP)
+@click.option("--wait", is_flag=True, help=WAIT_HELP)
+def add(*, machines: tuple[str, ...], witness: bool, **options: Any) -> None:  # noqa: ANN401
+    """Add nodes: `quorumdog node add d=10.0.0.14`.
+
+    The new machine may be started before or after this command. It gets its vote when it runs.
+    """
+    _carry_out({"add": _machines(machines), "witness": witness}, **options)
+
+
+@command.command(params=_shared(), epilog=EXIT_CODES)
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.option("--tie-breaker", metavar="NAME", help=TIE_HELP)
+def remove(*, names: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
+    """Remove nodes, running or not: `quorumdog node remove c`.
+
+    A coordinator hands the VIPs over first.
+    """
+    _refuse_repeated(names)
+    _carry_out({"remove": list(names)}, **options)
+
+
+@command.command(params=_shared(), epilog=EXIT_CODES)
+@click.argument("machines", metavar="NAME=ADDRESS...", nargs=-1, required=True)
+@click.option("--wait", is_flag=True, help=WAIT_HELP)
+def replace(*, machines: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
+    """Replace the machine of a node: `quorumdog node replace c=10.0.0.24`.
+
+    The former machine loses its vote first, and is refused from then on. To give a node its vote
+    back after `quorumdog form --without`, name its present address.
+    """
+    _carry_out({"replace": _machines(machines)}, **options)
+
+
+@command.command("tie-breaker", params=_shared(), epilog=EXIT_CODES)
+@click.argument("tie_breaker", metavar="NAME")
+def choose_tie_breaker(**options: Any) -> None:  # noqa: ANN401
+    """Let the vote of this node decide between two halves."""
+    _carry_out({}, **options)
+
+
+def _carry_out(
+    fields: dict[str, Any],
+    *,
+    dry_run: bool,
+    timeout: float,
+    tie_breaker: str | None = None,
+    wait: bool = False,
+    **where: Any,  # noqa: ANN401 config, node, settings and socket, for `find`
+) -> None:
+    daemon = find(**where)
+    status = daemon.status()
+    if "remove" in fields:
+        fields["remove"] = [hints.node(word, status["nodes"]) for word in fields["remove"]]
+    change = MemberOperation(daemon, status, {**fields, "tie_breaker": tie_breaker}, timeout)
+    if dry_run:
+        change.foresee()
+    else:
+        change.make(waits_for_start=wait)
+
+
+def _machines(words: Iterable[str]) -> dict[str, str]:
+    """Return the addresses by name."""
+    pairs = [word.partition("=") for word in words]
+    for name, equals, address in pairs:
+        if not (name and address):
+            word = name + equals + address
+            raise click.UsageError(f"{word!r}: write NAME=ADDRESS, such as d=10.0.0.14")
+    _refuse_repeated([name for name, _, _ in pairs])
+    machines = {name: address for name, _, address in pairs}
+    _refuse_broadcasts(machines.values())
+    return machines
+
+
+def _refuse_broadcasts(addresses: Iterable[str]) -> None:
+    """The daemon tests all else about an address, but it does not know the local networks."""
+    try:
+        networks = broadcasts(interface_addresses())
+    except OSError:
+        return  # a wrong address gets no vote, so the change is safe without this test
+    for address in addresses:
+        if address in networks:
+            what = f"{address} is the broadcast address of {networks[address]}"
+            fail(REFUSED_CODE, what, "write the machine's own address")
+
+
+def _refuse_repeated(names: Sequence[str]) -> None:
+    for name in names:
+        if names.count(name) > 1:
+            raise click.UsageError(f"{name} is named twice; each node has a name of its own")

@@ -1,0 +1,67 @@
+"""Reads the members that this node has stored, from its state file, without changing the file."""
+
+import os
+import stat
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from watchdog.config.local.membership import Stored
+from watchdog.core.members.membership import Membership
+from watchdog.system import slot_format
+from watchdog.wire.record import RecordError, unpack_record
+
+FILE_NAME: Final = "state"
+
+
+@dataclass(frozen=True, slots=True)
+class StoredState:
+    """Content of the state file; all fields are empty if nothing was stored yet."""
+
+    members: Stored | None = None
+    """(name, weight) of each stored member; None if there is no valid record of this node."""
+    term: int = 0
+    foreign: str = ""
+    """Which node or cluster the file belongs to, if not to this one: then the node cannot start."""
+    hidden: str = ""
+    """Why the file could not be read."""
+    listed: Membership | None = None
+    """The whole list, from the first `quorumdog node` command on."""
+
+
+def memory_of(plan: Mapping[str, Any]) -> StoredState:
+    """Read the state file of this plan.
+
+    A damaged file counts as empty: the node process will then ask its peers.
+    """
+    file = Path(plan["data_dir"], FILE_NAME)
+    try:
+        raw = _read(file)
+    except PermissionError:
+        return StoredState(hidden=f"uid {os.geteuid()} may not read {file}")
+    loaded = slot_format.choose(raw, bytes.fromhex(plan["cluster_id"]), plan["node"])
+    if loaded.fault is slot_format.SlotDamage.FOREIGN:
+        return StoredState(foreign=f"{file} is not this node's: {loaded.detail}")
+    if loaded.payload is None or loaded.fault is not None:
+        return StoredState()
+    try:
+        record = unpack_record(loaded.payload)
+        return StoredState(record.members or None, record.term, listed=record.membership)
+    except RecordError:
+        return StoredState()
+
+
+def _read(file: Path) -> bytes:
+    """Return the content of the file; b"" if it is no regular file (a pipe could block)."""
+    try:
+        opened = os.open(file, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+    except PermissionError:
+        raise
+    except OSError:
+        return b""
+    try:
+        is_file = stat.S_ISREG(os.fstat(opened).st_mode)
+        return os.read(opened, slot_format.FILE_SIZE) if is_file else b""
+    finally:
+        os.close(opened)

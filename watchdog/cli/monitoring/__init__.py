@@ -1,0 +1,1 @@
+"""Commands that report the state and the history of the cluster."""

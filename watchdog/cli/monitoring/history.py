@@ -1,0 +1,121 @@
+"""`quorumdog history`: lists what happened on all nodes, or only the moves of the VIPs."""
+
+import contextlib
+import json
+import time
+from collections.abc import Iterator
+from datetime import datetime
+from typing import Final
+
+import click
+
+from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.local import (
+    CONFIG_FILE,
+    CONFIG_HELP,
+    NODE_HELP,
+    SET_HELP,
+    SOCKET_HELP,
+    printable,
+)
+from watchdog.cli.common.stdout import has_reader
+from watchdog.cli.common.times import moment, read_moment
+from watchdog.cli.monitoring.history_fetcher import HistoryFetcher
+from watchdog.history.answers import event_json, histories_in, move_json
+from watchdog.history.causes import explain
+from watchdog.history.moves import NodeEvent, NodeHistory, find, in_order
+from watchdog.history.reading import everything, near, run
+
+DEFAULT_SINCE: Final = "24h"
+POLL_S: Final = 1.0
+TOGETHER: Final = 1000
+"""Lines that are printed at once, which is much faster."""
+STDOUT: Final = 1
+
+
+@click.command(cls=HintingCommand)
+@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
+@click.option("--node", metavar="NAME", help=NODE_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@click.option(
+    "--since",
+    default=DEFAULT_SINCE,
+    show_default=True,
+    metavar="TIME",
+    help="From this time on: 03:12, or 2h for the last two hours.",
+)
+@click.option("--moves", "only_moves", is_flag=True, help="Only the moves of the VIPs.")
+@click.option("--follow", is_flag=True, help="Go on, and print what happens.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
+def command(
+    *,
+    config: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    socket: str | None,
+    since: str,
+    only_moves: bool,
+    follow: bool,
+    as_json: bool,
+) -> None:
+    """List what happened on all nodes, in the order of the elections.
+
+    `quorumdog why` explains a move. docs/log.md explains the events.
+
+    Exit code: 0 shown, 3 the daemon is unreachable.
+    """
+    if only_moves and follow:
+        raise click.UsageError("--follow shows events; leave --moves out")
+    since_ms = read_moment(since, datetime.now().astimezone())
+    asker = HistoryFetcher(config, node, settings, socket)
+    histories = run(everything(since_ms), asker)
+    for one in histories:
+        if one.fault:
+            click.echo(printable(f"{one.name}: {one.fault}"), err=True)
+    if only_moves:
+        _print_moves(histories, since_ms, as_json=as_json)
+        return
+    events = [event for event in in_order(histories) if event.at_ms >= since_ms]
+    _print_events(events, as_json=as_json)
+    if follow:
+        with contextlib.suppress(KeyboardInterrupt):
+            _follow(asker, histories, as_json=as_json)
+
+
+def _print_moves(histories: list[NodeHistory], since_ms: int, *, as_json: bool) -> None:
+    for move in find(histories):
+        if move.at_ms < since_ms:
+            continue
+        if as_json:
+            click.echo(json.dumps(move_json(move)))
+            continue
+        cause = explain(move, near(histories, move)).cause or "the cause is not known"
+        line = f"{moment(move.at_ms)}  {move.giver or '-'} -> {move.taker}  {cause}"
+        click.echo(printable(line))
+
+
+def _print_events(events: list[NodeEvent], *, as_json: bool) -> None:
+    for start in range(0, len(events), TOGETHER):
+        part = events[start : start + TOGETHER]
+        texts = (json.dumps(event_json(e)) if as_json else " ".join(_words(e)) for e in part)
+        click.echo("\n".join(map(printable, texts)))
+
+
+def _words(event: NodeEvent) -> Iterator[str]:
+    entry = event.entry
+    yield f"{moment(event.at_ms)}  {event.history.name}  {entry.part}  {entry.event}"
+    for name, value in entry.fields.items():
+        text = "none" if value is None else str(value)
+        yield f"{name}={json.dumps(text, ensure_ascii=False) if ' ' in text or not text else text}"
+
+
+def _follow(asker: HistoryFetcher, histories: list[NodeHistory], *, as_json: bool) -> None:
+    """Print new entries until the reader is gone. Each poll reads one page of each node."""
+    last = {one.name: one.entries[-1].no if one.entries else 0 for one in histories}
+    while has_reader(STDOUT):
+        time.sleep(POLL_S)
+        found = histories_in(asker({}))
+        events = [e for e in in_order(found) if e.entry.no > last.get(e.history.name, 0)]
+        _print_events(events, as_json=as_json)
+        last |= {one.name: one.entries[-1].no for one in found if one.entries}

@@ -1,0 +1,78 @@
+"""Asks the daemon for the histories of all nodes.
+
+If it is not reachable, root can still read that of this node, from the files in `data_dir`.
+"""
+
+import base64
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from ipc.client import UnreachableError
+from watchdog.cli.common.local import DaemonSocket, find, printable
+from watchdog.history.file import NAME, HistoryFile
+from watchdog.history.page import LOCAL_SIZE, HistoryQuery, packed
+from watchdog.history.reading import Fields
+
+NOT_ASKED: Final = "not asked, because the daemon on this machine does not answer"
+
+
+class HistoryFetcher:
+    """Call it with the fields of a request; it returns the body of the reply."""
+
+    def __init__(
+        self, config: str, node: str | None, settings: tuple[str, ...], socket: str | None
+    ) -> None:
+        """The options of the command line. With a `socket`, no files are read."""
+        self._daemon: DaemonSocket = find(config, node, settings, socket)
+        self._options = None if socket else (config, node, settings)
+        self._nodes: list[str] = []
+        """This node and the others, if only the files of this one can be read."""
+        self._file: HistoryFile | None = None
+
+    def __call__(self, fields: Fields) -> Mapping[str, Any]:
+        """Ask; ends the program if there is no answer at all."""
+        if self._file is None:
+            try:
+                return self._daemon.history(fields)
+            except UnreachableError as error:
+                self._file = self._files(error)
+        return self._stored(self._file, fields)
+
+    def _files(self, error: UnreachableError) -> HistoryFile:
+        if self._options is None or not Path(self._options[0]).is_file():
+            self._daemon.give_up(error)
+        from watchdog.cli.common.configured import flags_of
+        from watchdog.cli.daemon.make_plan import local_node
+        from watchdog.config.errors import ConfigError
+        from watchdog.config.load import load
+
+        config, node, settings = self._options
+        try:
+            loaded = load(config, env=os.environ, flags=flags_of(settings))
+            name = local_node(loaded, node)
+            folder = loaded.config.cluster.data_dir
+            Path(folder, NAME).open("rb").close()
+        except (ConfigError, OSError):
+            self._daemon.give_up(error)
+        self._nodes = [name, *(one for one in loaded.config.nodes if one != name)]
+        click.echo(f"quorumdog: {printable(error)}; only the history of {name} is read", err=True)
+        return HistoryFile(folder)
+
+    def _stored(self, file: HistoryFile, fields: Fields) -> Mapping[str, Any]:
+        """The same body as the daemon would return."""
+        name, *others = self._nodes
+        query = HistoryQuery(
+            LOCAL_SIZE,
+            int(str(fields.get("before", 0))),
+            int(str(fields.get("until_ms", 0))),
+            bool(fields.get("moves")),
+        )
+        page = packed(file.page(query), query.packed_max)
+        data = base64.b64encode(page.lines).decode()
+        found = {name: {"ahead_ms": 0, "before": page.before, "page": data}}
+        silent = {other: {"fault": NOT_ASKED} for other in others}
+        return {"schema": 1, "local": name, "nodes": found | ({} if "node" in fields else silent)}

@@ -1,0 +1,151 @@
+"""`quorumdog replay`: shows what a recorded node did and why, by running its decisions again.
+
+Rule: the events go through the same core as in the daemon. So a different decision is a difference
+between two versions, or a bug; the first one is shown, and the exit code is 1.
+"""
+
+from collections.abc import Iterator
+from dataclasses import fields, is_dataclass
+from enum import Enum
+from pathlib import Path
+from typing import Final
+
+import click
+
+from watchdog import __version__
+from watchdog.child import packets
+from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.local import UNREACHABLE_CODE, fail, printable
+from watchdog.core import effects, events, messages
+from watchdog.history.recording import (
+    RecordedStart,
+    Recording,
+    RecordingError,
+    ReplayedStep,
+    recorded_name,
+)
+from watchdog.timing import clock
+from watchdog.timing.instant import MS, Instant
+
+DIFFERS_CODE: Final = 1
+REFUSED_CODE: Final = 2
+ROUTINE: Final = (
+    events.Ticked,
+    events.Saved,
+    packets.RoundOpened,
+    packets.ReadyChecked,
+)
+"""Events that come all the time; they are shown only if something new follows."""
+RENEWAL: Final = (effects.Save, packets.OpenRound, packets.Extend, packets.CheckReady)
+"""Effects that renew the lease of a healthy cluster."""
+CHATTER: Final = (messages.Hello, messages.Beacon, messages.Nack)
+"""Messages that healthy nodes exchange all the time, with the grants that answer a Beacon."""
+HELLO: Final = ("state", "leader", "term", "unfit", "alarms")
+"""The fields of a HELLO that are shown."""
+BYTES_SHOWN: Final = 4
+
+
+@click.command(cls=HintingCommand)
+@click.argument("file", type=click.Path(path_type=Path))
+@click.option("--all", "shows_all", is_flag=True, help="Also steps that only renew the lease.")
+def command(*, file: Path, shows_all: bool) -> None:
+    """Show what the node of a recording did, step by step.
+
+    FILE was written by `quorumdog run --record FILE`. Each event is followed by what the node
+    decided because of it.
+
+    Exit code: 0 this version decides the same, 1 it does not (the first such step is shown), 2 the
+    file is no recording that this version knows, 3 it cannot be read.
+    """
+    try:
+        _replay(Recording(file), shows_all=shows_all)
+    except RecordingError as error:
+        fail(REFUSED_CODE, str(error))
+    except OSError as error:
+        fail(UNREACHABLE_CODE, f"cannot read {file}: {error.strerror}")
+
+
+def _replay(recording: Recording, *, shows_all: bool) -> None:
+    start, count, last = recording.start, 0, recording.start.now
+    members = ", ".join(member.name for member in start.settings.members)
+    click.echo(printable(f"{_time(start, start.now)} node {start.settings.name} of {members}"))
+    for step in recording.replay():
+        count, last = count + 1, step.now
+        if step.effects != step.recorded:
+            _differs(recording, step)
+        if shows_all or _is_news(step):
+            click.echo(f"{_time(start, step.now)} {_words(step.event)}")
+            for effect in step.effects:
+                click.echo(f"    {_words(effect)}")
+    seconds = (last.boot_ns - start.now.boot_ns) / MS / 1000
+    click.echo(f"{count} steps in {seconds:.1f} s: this version decides the same")
+    if not recording.is_complete:
+        click.echo("the recording ends too early: the disk was full or too slow", err=True)
+
+
+def _is_news(step: ReplayedStep) -> bool:
+    match step.event:
+        case events.MessageReceived(message=message):
+            is_routine = _is_chatter(message)
+        case event:
+            is_routine = isinstance(event, ROUTINE)
+    return not is_routine or any(_matters(effect) for effect in step.effects)
+
+
+def _matters(effect: effects.Effect) -> bool:
+    if isinstance(effect, effects.Send):
+        return not _is_chatter(effect.message)
+    return not isinstance(effect, RENEWAL)
+
+
+def _is_chatter(message: messages.Message) -> bool:
+    is_renewal = isinstance(message, messages.Grant) and not message.is_vote
+    return is_renewal or isinstance(message, CHATTER)
+
+
+def _differs(recording: Recording, step: ReplayedStep) -> None:
+    when = f"{_time(recording.start, step.now)} {_words(step.event)}"
+    made_by = f"the recording is of version {recording.version}, this is {__version__}"
+    recorded = "; ".join(_words(effect) for effect in step.recorded) or "nothing"
+    now = "; ".join(_words(effect) for effect in step.effects) or "nothing"
+    what = f"this version decides otherwise at {when}"
+    fail(DIFFERS_CODE, what, f"recorded: {recorded}", f"now: {now}", made_by)
+
+
+def _time(start: RecordedStart, now: Instant) -> str:
+    """Return the date and time, as in the log."""
+    return clock.timestamp(start.wall_ms + (now.boot_ns - start.now.boot_ns) // MS)
+
+
+def _words(value: object) -> str:
+    """Return an event, effect or message as one line: its name and its fields."""
+    return printable(" ".join([recorded_name(type(value)), *_fields(value)]))
+
+
+def _fields(value: object) -> Iterator[str]:
+    names = getattr(value, "_fields", None)
+    if names is None:
+        assert is_dataclass(value)
+        names = [field.name for field in fields(value)]
+    for name in HELLO if isinstance(value, messages.Hello) else names:
+        yield f"{name}={_value(getattr(value, name))}"
+
+
+def _value(value: object) -> str:
+    match value:
+        case Enum():
+            return str(value.value)
+        case bytes():
+            return value[:BYTES_SHOWN].hex() or "-"
+        case Instant():
+            return f"{value.boot_ns / MS / 1000:.3f}"
+        case None | "":
+            return "-"
+        case tuple() if not hasattr(value, "_fields"):
+            return f"[{','.join(_value(item) for item in value)}]"
+        case tuple():
+            return f"{recorded_name(type(value))}({', '.join(_fields(value))})"
+        case _ if is_dataclass(value):
+            return f"{recorded_name(type(value))}({', '.join(_fields(value))})"
+        case _:
+            return str(value)

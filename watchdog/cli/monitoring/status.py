@@ -1,0 +1,467 @@
+"""`quorumdog status`: shows the coordinator and all nodes, with the reason for each problem.
+
+Exit codes for scripts: 0 healthy, 1 degraded, 2 no quorum, 3 no daemon.
+Rule: nothing is printed about features that are not configured.
+"""
+
+import json
+import sys
+import textwrap
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import click
+
+from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.local import (
+    CONFIG_FILE,
+    CONFIG_HELP,
+    NODE_HELP,
+    SET_HELP,
+    SOCKET_HELP,
+    find,
+    printable,
+)
+from watchdog.cli.common.stdout import has_reader
+from watchdog.cli.common.table import columns, cut, fitted
+from watchdog.cli.maintenance import options
+from watchdog.cli.monitoring import member_lines, server_lines
+from watchdog.cli.services import service_lines
+from watchdog.history.causes import DATABASE
+from watchdog.status import postgresql, services
+
+WIDTH: Final = 100
+REFRESH_S: Final = 1.0
+CLEAR: Final = "\x1b[H\x1b[2J"
+SETTLED: Final = ("STANDBY", "COORDINATOR")
+"""Normal states. In others, for example after a start, a node does not count for a quorum."""
+LOADING: Final = "LOADING"
+STARTING: Final = {
+    "state lost": "it asks the others what it must not forget",
+    "sitting out": "it waits until what it promised before its start is over",
+}
+"""Explains the reasons of a node in state LOADING."""
+TEXT_LINES_MAX: Final = 6
+MEMORY: Final = {
+    "amnesiac": "nothing is stored here: the others are asked what this node must not forget",
+}
+"""Explains short texts of the daemon."""
+HEADINGS: Final = ("  NODE", "ADDRESS", "STATE", "ROLE", "PRI", "HEARD", "RTT", "LOSS", "REACHABLE")
+SPARE: Final = ("LOSS", "RTT", "ROLE", "HEARD", "PRI", "ADDRESS")
+"""Columns that are left out on a narrow screen, in this order."""
+CHECK_HEADINGS: Final = ("CHECK", "VERDICT", "FOR", "LOOKED", "FAILED", "ON FAIL", "SAYS")
+CHECK_SPARE: Final = ("FAILED", "LOOKED", "ON FAIL", "FOR")
+SAYS_WIDTH_MIN: Final = 30
+"""Width in characters to which the last column may shrink before another column is left out."""
+ELSEWHERE: Final = "elsewhere"
+"""With this on_fail, DOWN means that the VIP belongs to another node; it is not a fault."""
+LIFECHECK: Final = "lifecheck"
+"""Name of the built-in lifecheck as a source of verdicts."""
+NONE: Final = "-"
+UNTOLD: Final[dict[str, Any]] = {
+    "checks": (),
+    "heartbeat": (),
+    "clients": (),
+    "running": False,
+}
+"""Used for daemons of earlier versions, which do not report this."""
+MINUTE_S: Final = 60
+HOUR_S: Final = 60 * MINUTE_S
+DAY_S: Final = 24 * HOUR_S
+
+
+@click.command(cls=HintingCommand)
+@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
+@click.option("--node", metavar="NAME", help=NODE_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
+@click.option("--watch", is_flag=True, help="Draw anew every second, until Ctrl-C.")
+def command(
+    *,
+    config: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    socket: str | None,
+    as_json: bool,
+    watch: bool,
+) -> None:
+    """Show the nodes, the quorum, the VIPs and the last move.
+
+    Exit code: 0 healthy, 1 degraded, 2 no quorum, 3 the daemon cannot be reached, 4 the answer
+    cannot be written.
+    """
+    daemon = find(config, node, settings, socket)
+    body = daemon.status()
+    try:
+        while watch:
+            click.echo(CLEAR + _shown(body))
+            time.sleep(REFRESH_S)
+            if not has_reader(1):
+                sys.exit(exit_code(body))
+            body = daemon.status()
+    except KeyboardInterrupt:
+        sys.exit(exit_code(body))
+    click.echo(json.dumps(body, indent=2) if as_json else _shown(body))
+    sys.exit(exit_code(body))
+
+
+def _shown(body: dict[str, Any]) -> str:
+    """Return the text; on a terminal it begins with what is wrong.
+
+    Programs that read the text get it without these lines, as in earlier versions.
+    """
+    width = columns(1, WIDTH)
+    if not sys.stdout.isatty():
+        return render(body, width)
+    return "\n".join(
+        (*(click.style(line, bold=True) for line in verdict(body, width)), render(body, width))
+    )
+
+
+def verdict(body: dict[str, Any], width: int = WIDTH) -> list[str]:
+    """Return one line for each problem; `all is well` if there is none."""
+    found = [f"! {problem}" for problem in problems(body)] or ["all is well"]
+    return [cut(printable(line), width) for line in found]
+
+
+def exit_code(body: dict[str, Any]) -> int:
+    """Return 0 if healthy, 2 without quorum, 1 if anything else needs attention.
+
+    A drained node may be off, restarting or unhealthy: that is planned.
+    """
+    if not body["quorum"]["ok"]:
+        return 2
+    return 1 if any(problems(body)) else 0
+
+
+def problems(body: Mapping[str, Any]) -> Iterator[str]:
+    """Yield each reason for another exit code than 0, the worst first."""
+    leader = body["coordinator"]
+    if member_lines.is_outside(body):
+        yield f"{body['local']} is no member of the cluster"
+        return
+    if not body["quorum"]["ok"]:
+        yield f"{body['local']} hears no quorum"
+    if leader is None:
+        yield "no coordinator" if body["quorum"]["ok"] else "no coordinator is known here"
+    elif not body.get("coordinator_ready", True) and not services.failure(body):
+        yield f"{leader} is still taking over"
+    for what, why in services.problems(body):
+        yield f"{what}: {why}" if why else what
+    working = [row for row in body["nodes"] if not row.get("drained")]
+    for row in sorted(working, key=lambda row: bool(row["reachable"])):  # missing ones first
+        yield from _node_problems(row)
+    yield from map(str, postgresql.in_status(body))
+    if not any(row.get("drained") for row in body["nodes"] if row["name"] == body["local"]):
+        yield from _own_problems(body)
+
+
+def _node_problems(row: Mapping[str, Any]) -> Iterator[str]:
+    name, why = row["name"], f": {row['reason']}" if row["reason"] else ""
+    if not row["reachable"]:
+        yield f"{name} is not reachable{why}"
+    elif row["state"] not in SETTLED:
+        yield f"{name} is in state {row['state'] or 'unknown'}"
+    if row["alarms"]:
+        yield f"{name} has alarms: {', '.join(row['alarms'])}"
+    if row["healthy"] is False:
+        yield f"{name} is unhealthy{why if row['reachable'] else ''}"
+    if row.get("called_dead_by"):
+        yield f"{name} is called dead by {', '.join(row['called_dead_by'])}"
+
+
+def _own_problems(body: Mapping[str, Any]) -> Iterator[str]:
+    """Yield problems of the node that answers. If it is drained, it has no service that matters."""
+    if body["memory"] != "intact":
+        yield f"the stored state of {body['local']} is not usable: {body['memory']}"
+    lifecheck = body.get("lifecheck", UNTOLD)
+    if lifecheck.get("expected", False) and lifecheck["verdict"] is None:
+        yield f"the lifecheck of {body['local']} has no result"
+    for check in lifecheck["checks"]:
+        if _is_bad(check):
+            yield f"the check {_text(check, 'name')} is down on {body['local']}"
+
+
+def _is_bad(check: Mapping[str, Any]) -> bool:
+    """True if a check is DOWN, or is UP only because `check set` raised its limits."""
+    is_elsewhere = check.get("on_fail") == ELSEWHERE
+    return bool(check.get("overdue")) or (check.get("verdict") == "down" and not is_elsewhere)
+
+
+def render(body: dict[str, Any], width: int = WIDTH) -> str:
+    """Return the table, cut to `width`, and the lines below it, wrapped."""
+    edges = body.get("lifecheck", UNTOLD)["heartbeat"]
+    losses = {edge["node"]: edge.get("loss_in_percent") for edge in edges}
+    rows = [_node_row(row, body, losses.get(row["name"])) for row in body["nodes"]]
+    nodes = fitted(HEADINGS, rows, width, SPARE, indent="")
+    lines = textwrap.wrap(_headline(body), width, subsequent_indent="    ")
+    lines += [cut(line, width) for line in (*nodes, *_check_table(body, width))]
+    lines += [cut(line, width) for line in service_lines.table(body, width)]
+    for text in _footer(body):
+        lines += textwrap.wrap(
+            text, width, subsequent_indent="    ", max_lines=TEXT_LINES_MAX, placeholder="..."
+        )
+    return "\n".join(map(printable, lines))
+
+
+def _headline(body: dict[str, Any]) -> str:
+    who = f"coordinator {body['coordinator']}" if body["coordinator"] else "no coordinator"
+    phase = f" ({'starting' if body['state'] == LOADING else body['phase']})"
+    return (
+        f"{body['cluster']}: {who}, term {body['term']}; {body['local']} is {body['state']}{phase}"
+    )
+
+
+def _node_row(row: dict[str, Any], body: dict[str, Any], loss: int | None) -> tuple[str, ...]:
+    is_local = row["name"] == body["local"]
+    is_coordinator = row["name"] == body["coordinator"]
+    heard, rtt = row["last_heard_s"], row["rtt_ms"]
+    return (
+        f"{'*' if is_coordinator else ' '} {row['name']}",
+        f"{row['address']}:{row['port']}",
+        row["state"] or "unknown",
+        row["role"],
+        str(row["priority"]),
+        "-" if is_local or heard is None else f"{heard:.1f} s",
+        "-" if rtt is None else f"{rtt:.2f} ms",
+        "-" if loss is None else f"{loss} %",
+        "this node" if is_local else "yes" if row["reachable"] else "no",
+    )
+
+
+def _check_table(body: Mapping[str, Any], width: int) -> Iterator[str]:
+    """Yield the table of this node's checks; its lines may be cut at the end."""
+    lifecheck = body.get("lifecheck", UNTOLD)
+    if lifecheck["checks"]:
+        rows = [row for check in lifecheck["checks"] for row in _check_rows(check)]
+        yield from fitted(CHECK_HEADINGS, rows, width, CHECK_SPARE, least=SAYS_WIDTH_MIN)
+
+
+def _check_rows(check: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
+    probes = check.get("probes") or []
+    is_single = len(probes) <= 1
+    is_elsewhere = check.get("on_fail") == ELSEWHERE and check.get("verdict") == "down"
+    yield (
+        _text(check, "name"),
+        "not here" if is_elsewhere else _text(check, "verdict"),
+        rough_duration(check.get("age_s")),
+        _last_look(check),
+        _count(check.get("fail_count")),
+        _text(check, "on_fail"),
+        _says(check),
+    )
+    for probe in [] if is_single else probes:
+        failures = _count(probe.get("failures"))
+        says = ": ".join(filter(None, (probe.get("pending"), _text(probe, "reason", ""))))
+        yield (
+            f"- {_text(probe, 'kind')}",
+            _text(probe, "verdict"),
+            "",
+            _last_look(probe),
+            failures,
+            "",
+            says,
+        )
+
+
+def _last_look(row: Mapping[str, Any]) -> str:
+    last = row.get("last_s")
+    return "never" if last is None else f"{rough_duration(last)} ago"
+
+
+def rough_duration(seconds: object) -> str:
+    """Return a duration in one unit, such as `8 min`; the age of a check needs no more."""
+    if not isinstance(seconds, int | float):
+        return NONE
+    if seconds < MINUTE_S:
+        return f"{seconds:.1f} s"
+    for unit_s, name in ((DAY_S, "d"), (HOUR_S, "h"), (MINUTE_S, "min")):
+        if seconds >= 2 * unit_s:
+            return f"{int(seconds // unit_s)} {name}"
+    return f"{int(seconds)} s"
+
+
+def _says(check: Mapping[str, Any]) -> str:
+    """Return what was seen last if it does not count yet; otherwise the reason of the verdict."""
+    pending, reason = _text(check, "pending", ""), _text(check, "reason", "")
+    if pending and reason and check.get("verdict") == "down":
+        return f"{pending} (down: {reason})"
+    return pending or reason
+
+
+def _text(row: Mapping[str, Any], field: str, default: str = NONE) -> str:
+    return str(row.get(field) or default)
+
+
+def _count(value: object) -> str:
+    return str(value) if isinstance(value, int) else NONE
+
+
+def _footer(body: dict[str, Any]) -> Iterator[str]:
+    yield from member_lines.lines(body)
+    if member_lines.is_outside(body):
+        return  # the advice for a member without a quorum would be wrong here
+    yield from options.lines(body)
+    for row in body["nodes"]:
+        if row["reason"] and not _is_said_elsewhere(row, body):
+            place = "" if row["reachable"] else "not reachable: "
+            yield f"{row['name']}: {place}{_reason(row)}"
+    yield from service_lines.lines(body)
+    if not services.waiting(body):
+        yield from _hook(body)
+    yield from _health(body)
+    for vip in body["vips"]:
+        place = "held here" if vip["held"] else "not held here"
+        yield f"VIP {vip['name']} {vip['address']}: {place}"
+    yield from server_lines.lines(body)
+    yield from (f"problem: {problem}" for problem in postgresql.in_status(body))
+    quorum = body["quorum"]
+    lost = "" if quorum["ok"] else " LOST"
+    lease = body["lease_left_ms"]
+    lease_text = f"; lease left {lease} ms" if lease else ""
+    votes = f"{quorum['have']} present, {quorum['need']} needed"
+    yield f"quorum{lost}: {votes}{lease_text}; {_machine(body)}"
+    if body["memory"] != "intact":
+        yield f"memory: {MEMORY.get(body['memory'], body['memory'])}"
+    if body["waiting_for"]:
+        missing = ", ".join(body["waiting_for"])
+        yield f"waiting for: {missing}{_way_on(body)}"
+    elif not quorum["ok"] and not body["uplink"]:
+        yield "are the missing nodes off for good? `quorumdog form --help` has the way on"
+    if move := body["last_move"]:
+        giver = move["from"] or "nobody"
+        what = f"{giver} -> {move['to']}, seen by {body['local']} at {move['at']}"
+        yield f"last move: {what}: {move['reason']}"
+    if last := body.get("last_reload"):
+        result = "succeeded" if last["ok"] else "failed"
+        yield f"last reload: {result} at {last['at']} (by {last['by']})"
+    for past in body.get("past_alarms", [])[:1]:  # earlier versions do not have this field
+        times = f" ({past['times']} times)" if past["times"] > 1 else ""
+        yield f"last alarm, over: {past['name']} at {past['at']}{times}: {past['text']}"
+    for kind, refused in body["refusals"].items():
+        yield f"refused: {kind} x{refused['count']}, last from {refused['last_address']}"
+    for text in body["warnings"]:
+        yield f"warning: {text}"
+
+
+def _reason(row: dict[str, Any]) -> str:
+    """Return the reason of a node; after a start it would sound alarming without an explanation."""
+    if row["state"] != LOADING:
+        return str(row["reason"])
+    return f"starting: {STARTING.get(row['reason'], row['reason'])}"
+
+
+def _is_said_elsewhere(row: dict[str, Any], body: dict[str, Any]) -> bool:
+    """True if the reason repeats the role of the node, or a line about this node's memory."""
+    is_forgetful = row["name"] == body["local"] and body["memory"] != "intact"
+    said = {row["role"], "state lost"} if is_forgetful else {row["role"]}
+    is_drained = row.get("drained") and row["reason"].startswith("drained ")
+    return is_drained or row["reason"] in said
+
+
+def _hook(body: dict[str, Any]) -> Iterator[str]:
+    """Say that the escalation hook has not finished, although the VIPs are already there."""
+    leader, runs_s = body["coordinator"], body.get("hook_runs_s")
+    if runs_s is not None:
+        yield f"escalation hook running for {runs_s:g} s, at most {body['hook_timeout_s']:g} s"
+    elif leader not in {None, body["local"]} and not body.get("coordinator_ready", True):
+        yield f"{leader}: its escalation hook has not succeeded yet"
+
+
+def _health(body: Mapping[str, Any]) -> Iterator[str]:
+    """Yield sentences about nodes reported as dead, lost connections, and lifechecks."""
+    for row in body["nodes"]:
+        if row.get("called_dead_by"):
+            yield f"{row['name']}: called dead by {', '.join(row['called_dead_by'])}"
+    for source, words in body.get("called_dead", {}).items():
+        for subject, reason in words.items():
+            is_own = subject == body["local"]
+            if is_own and source == LIFECHECK:
+                continue  # the line of the lifecheck has this already
+            who = "itself" if is_own else subject
+            yield f"{body['local']} calls {who} dead: {reason or 'no reason'} (from {source})"
+    yield from _missing_service(body)
+    yield from _one_way_links(body)
+    yield from _changed_checks(body.get("lifecheck", UNTOLD)["checks"])
+    known = [row["reason"] for row in body["nodes"]]
+    yield from _lifecheck(body.get("lifecheck", UNTOLD), known)
+
+
+def _missing_service(body: Mapping[str, Any]) -> Iterator[str]:
+    """Report that no reachable node has the service that the VIP follows."""
+    reached = [row for row in body["nodes"] if row["reachable"]]
+    if not any(row.get(ELSEWHERE) for row in reached) or not body["quorum"]["ok"]:
+        return
+    if body["coordinator"] is not None or any(row["eligible"] for row in reached):
+        return
+    if any(row["reason"].startswith(DATABASE) for row in reached):
+        yield (
+            "no coordinator, because no server that is reached may become the primary: the reason"
+            " of each is above"
+        )
+    else:
+        yield (
+            'no coordinator, because a check with on_fail = "elsewhere" is up on no node that is'
+            " reached: what it looks for is missing"
+        )
+
+
+def _one_way_links(body: Mapping[str, Any]) -> Iterator[str]:
+    """Report peers whose messages arrive here, but which do not receive ours."""
+    for row in body.get("lifecheck", UNTOLD)["heartbeat"]:
+        if row.get("verdict") == "alive" and row.get("heard_by_it") is False:
+            yield f"{row['node']} is heard here, but what this node sends does not arrive there"
+
+
+def _changed_checks(checks: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    """Report checks that were changed by `check set`, because such changes are easily forgotten."""
+    for check in checks:
+        if not check.get("changed"):
+            continue
+        left = check.get("changed_left_s")
+        end = "until it is reset" if left is None else f"for another {rough_duration(left)}"
+        name = _text(check, "name")
+        yield (
+            f"check {name} is changed by hand: {check['changed']}, {end}"
+            f" (`quorumdog check reset {name}`)"
+        )
+
+
+def _lifecheck(lifecheck: Mapping[str, Any], known: Sequence[str]) -> Iterator[str]:
+    if lifecheck.get("starting"):
+        yield "lifecheck: starting; nothing is checked yet"
+    elif lifecheck["running"]:
+        verdict = lifecheck["verdict"] or "nothing yet"
+        is_news = lifecheck["reason"] and lifecheck["reason"] not in known
+        why = f" ({lifecheck['reason']})" if is_news else ""
+        stale = "" if lifecheck["answering"] else "; it does not answer, so this may be old"
+        used = ", ".join(lifecheck["accelerators"]) or "none"
+        yield f"lifecheck: says {verdict}{why}; accelerators: {used}{stale}"
+    others = [
+        f"{client['name']} (pid {client['pid']}, uid {client['uid']})"
+        for client in lifecheck["clients"]
+        if not client["builtin"]
+    ]
+    if others:
+        yield f"other lifechecks: {', '.join(others)}"
+
+
+def _machine(body: dict[str, Any]) -> str:
+    fingerprint = body.get("authkey_fingerprint")  # earlier versions do not have this field
+    key = f"; authkey {fingerprint}" if fingerprint else ""
+    # A witness never holds a VIP, so it has no gate.
+    own = next(row for row in body["nodes"] if row["name"] == body["local"])
+    gate = f"; gate {body['gate']}" if body["vips"] and own["role"] != "witness" else ""
+    return f"scheduling {body['scheduling']}{gate}{key}"
+
+
+def _way_on(body: dict[str, Any]) -> str:
+    """Return what the operator can do instead of waiting, if it would have an effect."""
+    is_blank = body["memory"] == "amnesiac"
+    if body.get("may_form", is_blank):
+        return " (new cluster: `quorumdog form`; to join: `quorumdog node add`)"
+    if is_blank:
+        return ""
+    return "; while none of them has accepted the new members, the old file takes the change back"

@@ -1,0 +1,205 @@
+"""`quorumdog wait`: returns when the cluster is in the wanted state.
+
+The daemon reports each change, so nothing is polled. If the daemon is restarted, the wait
+continues with the new one. The timeout limits the total time.
+"""
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+import click
+
+from ipc.client import RefusedError, Subscription, UnreachableError
+from watchdog.cli.common import hints
+from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.local import (
+    CONFIG_FILE,
+    CONFIG_HELP,
+    NODE_HELP,
+    REFUSED_CODE,
+    SET_HELP,
+    SOCKET_HELP,
+    DaemonSocket,
+    fail,
+    find,
+    printable,
+)
+from watchdog.timing import duration
+
+NAME: Final = "wait"
+USAGE_CODE: Final = 2
+AGAIN_S: Final = 0.2
+STATES: Final = {
+    "LOADING": (1,),
+    "WAITING_FOR_QUORUM": (3,),
+    "COORDINATOR": (4,),
+    "STANDBY": (7, 6),
+    "IN_NW_TROUBLE": (9,),
+}
+"""Our states with pgpool's numbers; a candidate (6) counts as a standby."""
+READY: Final = "LeaderReady"
+NO_QUORUM: Final = -1
+NOBODY: Final = "Not Set"
+
+Nodes = Mapping[str, Any]
+Condition = Callable[[Nodes], bool]
+
+
+def seconds(_: click.Context, __: click.Parameter, text: str) -> float:
+    """Read a duration with its unit, as in the configuration; click reports an invalid one."""
+    ms = duration.in_ms(text)
+    if ms is None:
+        raise click.BadParameter(f"{text!r}: write a number and ms, s, m or h, such as 30s")
+    return ms / 1000
+
+
+@click.command(cls=HintingCommand)
+@click.option(
+    "--state",
+    type=click.Choice(list(STATES), case_sensitive=False),
+    help="This node's state.",
+)
+@click.option("--coordinator", metavar="NODE", help="The node that shall lead.")
+@click.option(
+    "--quorum",
+    type=click.Choice(["yes", "no"], case_sensitive=False),
+    help="Whether this node shall hear a quorum.",
+)
+@click.option(
+    "--ready",
+    is_flag=True,
+    help="The coordinator has its VIPs and services up, and its escalation hook has succeeded.",
+)
+@click.option(
+    "--timeout",
+    "timeout_s",
+    default="30s",
+    show_default=True,
+    metavar="TIME",
+    callback=seconds,
+    help="How long at most, with its unit.",
+)
+@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
+@click.option("--node", metavar="NAME", help=NODE_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+def command(
+    *,
+    state: str | None,
+    coordinator: str | None,
+    quorum: str | None,
+    ready: bool,
+    timeout_s: float,
+    config: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    socket: str | None,
+) -> None:
+    """Wait until this machine's node sees the cluster as you want it.
+
+    Several conditions must hold at the same time. The daemon may be restarted while you wait.
+
+    Exit code: 0 it is so, 1 not within the time, 3 the daemon is unreachable.
+    """
+    if state is None and coordinator is None and quorum is None and not ready:
+        raise click.UsageError("say for what: --state, --coordinator or --quorum, or --ready")
+    deadline_s = time.monotonic() + timeout_s
+    daemon = find(config, node, settings, socket)
+    subscription = daemon.subscribe(NAME)
+    if coordinator is not None:
+        fields = {"name": "NodeName", "address": "HostName", "port": "WdPort"}
+        rows = [
+            {key: row[field] for key, field in fields.items()} for row in _rows(subscription.nodes)
+        ]
+        coordinator = hints.node(coordinator, rows)
+    conditions = _conditions(state, coordinator, quorum)
+    if ready:
+        conditions.append(lambda nodes: bool(nodes.get(READY)))
+    names = [row["NodeName"] for row in _rows(subscription.nodes)]
+    if coordinator is not None and coordinator not in names:
+        subscription.close()
+        known = f"the nodes are: {', '.join(sorted(names))}"
+        fail(USAGE_CODE, f"no node is called {coordinator}", known)
+    if ready and READY not in subscription.nodes:
+        subscription.close()
+        fail(USAGE_CODE, "the daemon is of an earlier version, and does not say when it is ready")
+    seen = wait(daemon, subscription, conditions, deadline_s)
+    if not _holds(seen, conditions):
+        hook = (
+            "; its escalation hook has not succeeded yet, or a service does not run"
+            if ready and not seen[READY]
+            else ""
+        )
+        fail(REFUSED_CODE, f"not within {timeout_s:g} s: {_summary(seen)}{hook}")
+    click.echo(_summary(seen))
+
+
+def wait(
+    daemon: DaemonSocket,
+    subscription: Subscription,
+    conditions: Sequence[Condition],
+    deadline_s: float,
+) -> Nodes:
+    """Return the node list that meets all conditions, or the last one at `deadline_s`."""
+    while True:
+        try:
+            with subscription:
+                return _watch(subscription, conditions, deadline_s)
+        except UnreachableError as error:
+            gone = error
+        subscription = _reconnect(daemon, gone, deadline_s)
+
+
+def _reconnect(daemon: DaemonSocket, gone: UnreachableError, deadline_s: float) -> Subscription:
+    """Connect to the daemon again; ends the program (3) if that fails until the deadline."""
+    while (left_s := deadline_s - time.monotonic()) > 0:
+        time.sleep(min(AGAIN_S, left_s))
+        try:
+            return daemon.resubscribe(NAME)
+        except UnreachableError as error:
+            gone = error
+        except RefusedError as error:
+            gone = UnreachableError(str(daemon.socket), error.message)
+    return daemon.give_up(gone)
+
+
+def _watch(subscription: Subscription, conditions: Sequence[Condition], deadline_s: float) -> Nodes:
+    while not _holds(subscription.nodes, conditions):
+        left_s = deadline_s - time.monotonic()
+        if left_s <= 0:
+            break
+        subscription.wait(left_s)
+    return subscription.nodes
+
+
+def _conditions(state: str | None, coordinator: str | None, quorum: str | None) -> list[Condition]:
+    found: list[Condition] = []
+    if state is not None:
+        numbers = STATES[state.upper()]
+        found.append(lambda nodes: _rows(nodes)[0]["State"] in numbers)
+    if coordinator is not None:
+        found.append(lambda nodes: bool(nodes["LeaderNodeName"] == coordinator))
+    if quorum is not None:
+        wanted = quorum.lower() == "yes"
+        found.append(lambda nodes: (nodes["QuorumStatus"] != NO_QUORUM) is wanted)
+    return found
+
+
+def _holds(nodes: Nodes, conditions: Sequence[Condition]) -> bool:
+    return all(condition(nodes) for condition in conditions)
+
+
+def _rows(nodes: Nodes) -> list[dict[str, Any]]:
+    rows: list[dict[str, Any]] = nodes["WatchdogNodes"]
+    return rows
+
+
+def _summary(nodes: Nodes) -> str:
+    local = _rows(nodes)[0]
+    names = (name for name, numbers in STATES.items() if local["State"] in numbers)
+    state = next(names, local["StateName"])
+    leader = nodes["LeaderNodeName"]
+    coordinator = "no coordinator" if leader == NOBODY else f"coordinator {leader}"
+    quorum = "no quorum" if nodes["QuorumStatus"] == NO_QUORUM else "quorum"
+    return printable(f"{local['NodeName']} is {state}, {coordinator}, {quorum}")

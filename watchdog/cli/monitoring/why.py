@@ -1,0 +1,108 @@
+"""`quorumdog why`: explains the last move of the VIPs, or an earlier one, in a few sentences.
+
+The daemon collects the histories of all nodes; `watchdog.history.causes` finds the explanation.
+"""
+
+import json
+from collections.abc import Iterator
+from datetime import datetime
+from typing import Final
+
+import click
+
+from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.local import (
+    CONFIG_FILE,
+    CONFIG_HELP,
+    NODE_HELP,
+    REFUSED_CODE,
+    SET_HELP,
+    SOCKET_HELP,
+    fail,
+    printable,
+)
+from watchdog.cli.common.times import moment, read_moment
+from watchdog.cli.monitoring.history_fetcher import HistoryFetcher
+from watchdog.history.answers import why_json
+from watchdog.history.causes import Explanation, explain
+from watchdog.history.reading import last_move, nearest_move, run
+
+LAST_MAX: Final = 1000
+
+
+@click.command(cls=HintingCommand)
+@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
+@click.option("--node", metavar="NAME", help=NODE_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@click.option(
+    "--last",
+    type=click.IntRange(1, LAST_MAX),
+    default=1,
+    metavar="N",
+    help="The Nth last move instead of the last one.",
+)
+@click.option("--at", metavar="TIME", help="The move nearest to this time: 03:12, or 2h ago.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
+def command(
+    *,
+    config: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    socket: str | None,
+    last: int,
+    at: str | None,
+    as_json: bool,
+) -> None:
+    """Say why the VIPs moved: what happened first, and what followed.
+
+    All nodes are asked; those that do not answer are named. It can be typed on any node.
+
+    Exit code: 0 explained, 1 no such move is known, or the cause is not, 3 the daemon is
+    unreachable.
+    """
+    at_ms = None if at is None else read_moment(at, datetime.now().astimezone())
+    steps = last_move(last) if at_ms is None else nearest_move(at_ms)
+    move, known, is_first, histories = run(steps, HistoryFetcher(config, node, settings, socket))
+    if move is None:
+        text = f"the histories of all nodes have {known} moves"
+        silent = [f"{one.name}: {one.fault}" for one in histories if one.fault]
+        fail(REFUSED_CODE, "no such move is known", text, *map(printable, silent))
+    if at_ms is not None and is_first and move.at_ms > at_ms:
+        text = f"quorumdog: no move is known before {moment(at_ms)}; this is the first one after it"
+        click.echo(text, err=True)
+    found = explain(move, histories)
+    if as_json:
+        click.echo(json.dumps(why_json(found), indent=2))
+    else:
+        for line in lines(found):
+            click.echo(printable(line))
+    if not found.cause:
+        raise SystemExit(REFUSED_CODE)
+
+
+def lines(found: Explanation) -> Iterator[str]:
+    """The explanation for people."""
+    move = found.move
+    where = f"from {move.giver} to {move.taker}" if move.giver else f"to {move.taker}"
+    if move.giver == move.taker:
+        where = f"away from {move.taker} and back to it"
+    yield f"{moment(move.at_ms)}: the VIPs moved {where}"
+    yield f"  first:    {found.cause or 'not known'}"
+    yield f"  then:     {'; '.join(found.then)}"
+    yield f"  away:     {_away(found)}"
+    if found.look:
+        yield f"  look at:  {found.look}"
+    for text in found.besides:
+        yield f"  besides:  {text}"
+    for text in found.unknown:
+        yield f"  unknown:  {text}"
+
+
+def _away(found: Explanation) -> str:
+    allowed = f"{found.allowed_ms / 1000:.2f} s"
+    limit = f"after a silent death it is {allowed} at most" if found.allowed_ms else ""
+    if found.away_ms is None:
+        return f"not recorded; {limit}" if limit else "not recorded"
+    away = f"{found.away_ms / 1000:.2f} s"
+    return f"{away} ({limit})" if limit else away

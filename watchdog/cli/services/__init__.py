@@ -1,0 +1,1 @@
+"""Commands that list, control and test services."""

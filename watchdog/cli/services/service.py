@@ -1,0 +1,223 @@
+"""`quorumdog service`: lists the services, and restarts, stops or starts one.
+
+Any node takes the commands.  The daemon answers when it has the order; the command then watches the
+status until the order is carried out, so that a script can rely on the exit code.
+"""
+
+# ruff: noqa: ANN401 click passes the options by name
+
+import json
+import sys
+import textwrap
+import time
+from collections.abc import Mapping
+from typing import Any, Final
+
+import click
+
+from watchdog.cli.common import hints, local
+from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printable
+from watchdog.cli.common.table import columns, cut
+from watchdog.cli.maintenance import options as planned
+from watchdog.cli.services import service_lines
+from watchdog.status import services
+from watchdog.status.services import UP, ServiceStatus
+
+WIDTH: Final = 100
+POLL_S: Final = 0.05
+WAIT_S: Final = 30.0
+"""In addition to the timeouts of the services."""
+TELL_S: Final = 2.0
+WHERE: Final = (
+    click.Option(
+        ["--config"], default=local.CONFIG_FILE, show_default=True, help=local.CONFIG_HELP
+    ),
+    click.Option(["--node"], metavar="NAME", help=local.NODE_HELP),
+    click.Option(["--set", "settings"], multiple=True, metavar="KEY=VALUE", help=local.SET_HELP),
+    click.Option(["--socket"], metavar="PATH", help=local.SOCKET_HELP),
+)
+JSON: Final = click.Option(["--json", "as_json"], is_flag=True, help="Print one JSON object.")
+ORDER: Final = (
+    click.Argument(["name"]),
+    click.Option(["--reason"], default="", callback=planned.reason, help=planned.REASON_HELP),
+    click.Option(["--no-wait"], is_flag=True, help="Return as soon as the nodes have the order."),
+    *WHERE,
+)
+
+
+@click.group(cls=hints.HintingGroup, invoke_without_command=True, params=[JSON, *WHERE])
+@click.pass_context
+def command(ctx: click.Context, /, **options: Any) -> None:
+    """List the services with state, node and fail count; restart, stop, start or test one.
+
+    Exit code: 0 all is well or done, 1 a service has a problem or the command failed, 3 the daemon
+    is unreachable.
+    """
+    if ctx.invoked_subcommand is None:
+        ctx.invoke(show, **options)
+    else:  # options may stand before the word, too
+        given = {key: value for key, value in options.items() if value}
+        ctx.default_map = {ctx.invoked_subcommand: given}
+
+
+@command.command("list", params=[JSON, *WHERE])
+def show(*, as_json: bool, **where: Any) -> None:
+    """List the services; the same as `service` alone."""
+    body = local.find(**where).status()
+    _known(body)
+    width = columns(1, WIDTH)
+    lines = [cut(line, width) for line in service_lines.table(body, width)]
+    for text in service_lines.lines(body):
+        lines += textwrap.wrap(text, width, subsequent_indent="    ")
+    if body["coordinator"] is None:
+        lines.append("there is no coordinator: `quorumdog status` says why")
+    click.echo(
+        json.dumps(body["services"], indent=2) if as_json else "\n".join(map(printable, lines))
+    )
+    sys.exit(int(body["coordinator"] is None or any(services.problems(body))))
+
+
+@command.command(params=[*ORDER])
+def restart(**options: Any) -> None:
+    """Stop and start a service where it runs.
+
+    The services that are `after` it are restarted, too. This does not count as a failure. A service
+    with where = "everywhere" is restarted on this node only.
+    """
+    _carry_out("restart", **options)
+
+
+@command.command(params=[*ORDER])
+def stop(**options: Any) -> None:
+    """Stop a service on all nodes, until `start`.
+
+    The services that are `after` it stop, too. The VIPs stay. The order survives restarts.
+    """
+    _carry_out("stop", **options)
+
+
+@command.command(params=[*ORDER])
+def start(**options: Any) -> None:
+    """Start a service again after `stop`."""
+    _carry_out("start", **options)
+
+
+@command.command(params=[click.Argument(["name"], required=False), *WHERE])
+def reset(name: str | None, **where: Any) -> None:
+    """Clear the fail counts of a service, or of all.
+
+    Nodes on which it has failed may run it again. A service that runs is not moved.
+    """
+    daemon = local.find(**where)
+    body = daemon.status()
+    _known(body)
+    click.echo(_order(daemon, "reset", "" if name is None else _named(body, name).name))
+
+
+@command.command(params=[click.Argument(["name"], metavar="NODE"), *WHERE])
+def fenced(name: str, **where: Any) -> None:
+    """Confirm that you have switched a node off.
+
+    The services then start without the fence agent. If NODE can still write to the shared storage,
+    this destroys the data.
+    """
+    daemon = local.find(**where)
+    click.echo(_order(daemon, "fenced", hints.node(name, daemon.status()["nodes"])))
+
+
+@command.command(params=[click.Argument(["name"]), *WHERE])
+@click.option("--force", is_flag=True, help="Also if the service may run on another node.")
+def test(name: str, *, force: bool, **where: Any) -> None:
+    """Test the agent of a service on this node.
+
+    It really starts the service, without the cluster: status, start twice, status, stop twice,
+    status. Each answer that breaks the conventions is explained. While the daemon runs, type
+    `quorumdog service stop NAME` first.
+    """
+    from watchdog.cli.services.service_test import try_agent
+
+    sys.exit(try_agent(name, force=force, **where))
+
+
+def _known(body: Mapping[str, Any]) -> list[ServiceStatus]:
+    """Return the services; ends the program if the node knows none."""
+    found = services.services(body)
+    if not found:
+        fail(
+            REFUSED_CODE,
+            f"{printable(body['local'])} reports no services",
+            "its daemon was started without a [service.NAME] (the first one needs a restart), it "
+            "is a witness, or it is just starting",
+        )
+    return found
+
+
+def _named(body: Mapping[str, Any], name: str) -> ServiceStatus:
+    known = {service.name: service for service in _known(body)}
+    if name not in known:
+        fail(REFUSED_CODE, f"there is no service {name!r}", f"there are: {', '.join(known)}")
+    return known[name]
+
+
+def _order(daemon: DaemonSocket, action: str, name: str, reason: str = "") -> str:
+    fields: dict[str, object] = {"action": action, "by": planned.user(), "reason": reason}
+    return daemon.order("service", fields | ({"name": name} if name else {}), f"service {action}")
+
+
+def _carry_out(action: str, *, name: str, reason: str, no_wait: bool, **where: Any) -> None:
+    daemon = local.find(**where)
+    body = daemon.status()
+    before = _named(body, name)
+    click.echo(_order(daemon, action, name, reason))
+    if no_wait:
+        return
+    bound_s = WAIT_S + body.get("handover_timeout_s", 0) + body.get("hook_timeout_s", 0)
+    began, told = time.monotonic(), {""}
+    while (passed_s := time.monotonic() - began) < bound_s:
+        body = daemon.status()
+        now = _named(body, name)
+        if _is_done(action, before, now):
+            nodes = service_lines.nodes_of(now)
+            click.echo(printable(f"{name} is {now.state}{f' on {nodes}' if nodes else ''}"))
+            return
+        if failure := _failure(action, before, now):
+            fail(REFUSED_CODE, printable(failure), "`quorumdog service` shows what happens next")
+        if passed_s > TELL_S and action == "start" and (cause := _hindrance(body, now)):
+            fail(REFUSED_CODE, printable(f"{name} cannot start yet: {cause}"))
+        if passed_s > TELL_S and (waiting := services.waiting(body)) not in told:
+            told.add(waiting)
+            click.echo(printable(waiting), err=True)
+        time.sleep(POLL_S)
+    advice = "the order stays; `quorumdog service` shows what is waited for"
+    fail(REFUSED_CODE, f"the {action} of {name} has not finished within {bound_s:g} s", advice)
+
+
+def _is_done(action: str, before: ServiceStatus, now: ServiceStatus) -> bool:
+    if action == "stop":
+        return all(place.state in {"stopped", "failed"} for place in now.places.values())
+    starts = {node: place.starts for node, place in before.places.items()}
+    is_new = any(p.state in UP and p.starts != starts.get(node) for node, p in now.places.items())
+    return now.is_up and (action == "start" or is_new)
+
+
+def _hindrance(body: Mapping[str, Any], now: ServiceStatus) -> str:
+    """Return why a start does not begin, if waiting would not help; otherwise ""."""
+    place = now.places.get(body["local" if now.where == "everywhere" else "coordinator"])
+    if place is None:
+        return "" if body["quorum"]["ok"] else "there is no quorum"
+    if now.state != "stopped":
+        return ""
+    if place.barred_s is not None:
+        return f"it has failed before; after the repair, type `quorumdog service reset {now.name}`"
+    stopped = ", ".join(other.name for other in _known(body) if other.stop)
+    return f"an operator has stopped {stopped}" if stopped and not services.waiting(body) else ""
+
+
+def _failure(action: str, before: ServiceStatus, now: ServiceStatus) -> str:
+    """Return what has gone wrong since the order; "" if it may still succeed."""
+    for node, place in now.places.items():
+        if place.state == "stop_failed":
+            return f"{now.name} could not be stopped on {node}: {place.why}"
+        if action != "stop" and place.fail_count > before.places.get(node, place).fail_count:
+            return f"{now.name} has failed on {node}: {place.why}"
+    return ""

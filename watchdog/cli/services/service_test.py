@@ -1,0 +1,124 @@
+"""`quorumdog service test`: runs the trial of an agent on this node, and prints its steps.
+
+Rule: the test must not make a service run twice.  If the daemon runs, the service must be
+stopped in the cluster.  If it does not, a service on shared storage needs --force.
+"""
+
+import asyncio
+import contextlib
+import tempfile
+import textwrap
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import click
+
+from ipc.client import RefusedError, UnreachableError, call
+from watchdog.cli.common.configured import loaded_or_exit, refuse
+from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, find
+from watchdog.config.errors import ConfigError
+from watchdog.config.local.addresses import find_node, machine_addresses
+from watchdog.config.services.local import agent_problems, service_plan
+from watchdog.guardian.resources import service_groups
+from watchdog.guardian.storage import directories, locks
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents.agent import Agent, unit_of
+from watchdog.resources.agents.calls import AgentContext
+from watchdog.resources.agents.trial import AgentTrial, TrialStep
+from watchdog.status import services
+from watchdog.timing.duration import format_ms
+
+
+def try_agent(
+    name: str,
+    *,
+    force: bool,
+    config: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    socket: str | None,
+) -> int:
+    """Test the agent of the service `name`, and return the exit code."""
+    loaded = loaded_or_exit(config, settings)
+    known, nodes = loaded.config.service, loaded.config.nodes
+    if name not in known:
+        there = f"there are: {', '.join(known) or 'none'}"
+        fail(REFUSED_CODE, f"there is no service {name!r} in {config}", there)
+    here, unknown = find_node(nodes, node, machine_addresses())
+    problems = list(agent_problems(name, known[name]))
+    if node is not None and here is None and unknown is not None:
+        problems.append(unknown)
+    if problems:
+        refuse(ConfigError(map(loaded.fault, problems)))
+    service = service_plan(name, known[name])
+    if not force:
+        _refuse_if_in_use(
+            service, find(config, node, settings, socket), loaded.config.cluster.data_dir
+        )
+    click.echo(f"{name}: {service.agent}")
+    if service.after:
+        click.echo(f"  the test does not start what it needs: {', '.join(service.after)}")
+    addresses = {key: row.address for key, row in nodes.items() if row.role != "witness"}
+    with tempfile.TemporaryDirectory(prefix="quorumdog-service-") as folder:
+        site = AgentContext(here or next(iter(addresses)), addresses, folder)
+        trial = AgentTrial(Agent(service, site), _print)
+        with _unit_allowed(name, loaded.config.cluster.data_dir):
+            asyncio.run(trial.run())
+    if trial.breaches:
+        click.echo(f"{trial.breaches} of the steps broke the conventions")
+        return REFUSED_CODE
+    click.echo("the agent keeps the conventions")
+    if not trial.pid:
+        every = format_ms(service.monitors[0].every_ms)
+        click.echo(f"no main process is known (`pid_file`), so a failure is seen within {every}")
+    return 0
+
+
+@contextlib.contextmanager
+def _unit_allowed(name: str, data_dir: str) -> Iterator[None]:
+    """On the coordinator, let systemd start the unit of this service."""
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError):  # no daemon has run here, or the start shows the error
+            tree = service_groups.PREFIX + directories.group_tag_of(data_dir)
+            for mark in service_groups.ServiceGroups(tree).trial_marks(name):
+                stack.callback(service_groups.remove, mark)
+                Path(mark).mkdir()
+        yield
+
+
+def _refuse_if_in_use(service: ServicePlan, daemon: DaemonSocket, data_dir: str) -> None:
+    name = service.name
+    try:
+        body: dict[str, Any] = call(daemon.socket, "status", key=daemon.key)
+    except (UnreachableError, RefusedError):
+        body = {}
+    found = next((row for row in services.services(body) if row.name == name), None)
+    if not found and (body or locks.is_running(data_dir)):
+        fail(
+            REFUSED_CODE,
+            f"the daemon runs, but does not report {name}, which may run on another node",
+            "if the service is new, or is stopped on all nodes, add --force",
+        )
+    if found and (not found.stop or any(p.state != "stopped" for p in found.places.values())):
+        fail(
+            REFUSED_CODE,
+            f"the cluster manages {name}, so the test could make it run twice",
+            f"type `quorumdog service stop {name}` before the test, and `start` after it",
+        )
+    if found and unit_of(service) and service.where != "everywhere" and not body["escalated"]:
+        what = f"while the daemon runs, {unit_of(service)} can start only on the coordinator"
+        fail(REFUSED_CODE, what, "run the test there, or stop quorumdog on this node")
+    if service.shared_storage and not (found and all(row["reachable"] for row in body["nodes"])):
+        fail(
+            REFUSED_CODE,
+            f"{name} uses shared storage, and it is not known whether another node has it",
+            "make sure that none has, then add --force",
+        )
+
+
+def _print(step: TrialStep) -> None:
+    result, verdict = step.result, "WRONG" if step.breach else "ok"
+    click.echo(f"  {verdict:6}{step.title:14}{result.took_ms:6} ms  {result.state:9} {result.text}")
+    for line in textwrap.wrap(step.breach, 92):
+        click.echo(f"        {line}")

@@ -1,0 +1,114 @@
+"""Finds out whether the audit log of this machine gets a record of every renewal of the gate.
+
+Rule: only root may ask the kernel, which also shows the rules that exclude records. Other users
+can only see whether `auditd` is running. See linux/audit.h.
+"""
+
+import errno
+import os
+import socket
+import struct
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from watchdog.config.derived import timing_of
+from watchdog.config.errors import OptionProblem
+from watchdog.config.schema import Config
+from watchdog.config.timing import in_ms
+from watchdog.system import netlink
+
+NETLINK_AUDIT: Final = 9
+GET: Final = 1000
+LIST_RULES: Final = 1013
+NETFILTER_CFG: Final = 1325
+"""Type of the record that the kernel writes for each table of an nftables transaction."""
+EXCLUDE_LIST: Final = 5
+MESSAGE_TYPE: Final = 12
+IS_EQUAL: Final = 0x40000000
+FIELDS_MAX: Final = 64
+BYTES_OF_A_RENEWAL: Final = 1150
+"""Size in the log of auditd 3.0: three tables, the system call, and the command line."""
+TIMEOUT_S: Final = 1.0
+_STATUS: Final = struct.Struct("=II")
+_RULE: Final = struct.Struct(f"=III64I{FIELDS_MAX}I{FIELDS_MAX}I{FIELDS_MAX}I")
+
+
+class AuditRule(NamedTuple):
+    """One audit rule: its list, and its conditions as (field, operator, value)."""
+
+    kernel_list: int
+    conditions: tuple[tuple[int, int, int], ...]
+
+    @property
+    def leaves_out_the_gate(self) -> bool:
+        """True if the rule excludes at least some records of changed nftables rules."""
+        wanted = (MESSAGE_TYPE, IS_EQUAL, NETFILTER_CFG)
+        return self.kernel_list == EXCLUDE_LIST and wanted in self.conditions
+
+
+def rule_of(body: bytes) -> AuditRule:
+    """Parse a rule as the kernel sends it."""
+    kernel_list, _, count, *words = _RULE.unpack_from(body)
+    fields, values, operators = (
+        words[FIELDS_MAX * part : FIELDS_MAX * part + min(count, FIELDS_MAX)] for part in (1, 2, 3)
+    )
+    return AuditRule(kernel_list, tuple(zip(fields, operators, values, strict=True)))
+
+
+def is_recorded() -> bool:
+    """True if changes of nf_tables are written to the audit log, as far as this user can see."""
+    try:
+        with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_AUDIT) as kernel:
+            return records(kernel)
+    except OSError as error:
+        return error.errno in {errno.EPERM, errno.ECONNREFUSED} and _has_daemon()
+
+
+def records(kernel: socket.socket) -> bool:
+    """Ask the kernel. Raises OSError."""
+    kernel.settimeout(TIMEOUT_S)
+    return _is_on(kernel) and not any(rule.leaves_out_the_gate for rule in _rules(kernel))
+
+
+def _is_on(kernel: socket.socket) -> bool:
+    kernel.send(netlink.request(GET, 0, 1, b""))
+    for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE)):
+        if message.kind == netlink.NLMSG_ERROR:
+            raise OSError(netlink.error_of(message.body), "audit: refused")
+        if message.kind == GET:
+            return bool(_STATUS.unpack_from(message.body)[1])
+    return False
+
+
+def _rules(kernel: socket.socket) -> Iterator[AuditRule]:
+    kernel.send(netlink.request(LIST_RULES, 0, 2, b""))
+    while True:
+        for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE)):
+            if message.kind != LIST_RULES:
+                return
+            yield rule_of(message.body)
+
+
+def _has_daemon() -> bool:
+    for folder in Path("/proc").iterdir():
+        with suppress(OSError):  # it is no process, or has ended
+            if (folder / "comm").read_bytes() == b"auditd\n":
+                return True
+    return False
+
+
+def audit_problem(config: Config) -> OptionProblem:
+    """Return the warning for an audited machine, with the audit rule to add."""
+    beacon_ms = in_ms(timing_of(config.cluster, config.hooks, config.timing))["beacon"]
+    a_day = 86_400_000 / beacon_ms * BYTES_OF_A_RENEWAL / 1e9
+    program = os.path.realpath(sys.executable)
+    rule = f"-a always,exclude -F msgtype=NETFILTER_CFG -F auid=unset -F exe={program}"
+    return OptionProblem(
+        ("cluster", "gate"),
+        f"this machine is audited: while it is coordinator, its log grows by {a_day:.1f} GB a day",
+        "each renewal of the kernel gate is recorded, and pushes older records out",
+        f"`auditctl {rule}`, and the same line in /etc/audit/rules.d (docs/operations.md)",
+    )

@@ -1,0 +1,150 @@
+"""`quorumdog check`: validates the configuration; its subcommands are for single checks.
+
+Rule: without a subcommand it validates the whole file. `test` runs a check now; `set` and `reset`
+send a request to the daemon. Each imports its module only when it is used.
+"""
+
+from typing import Any, Final
+
+import click
+
+from watchdog.cli.common.hints import is_file
+from watchdog.cli.common.local import CONFIG_FILE, SOCKET_HELP, DaemonSocket, find
+
+NODE_HELP: Final = "Which node this is; otherwise found by its address."
+FILE_HELP: Final = "The configuration file."
+SET_HELP: Final = "Replace one option of the file, such as cluster.port=9001; may be repeated."
+AGAIN_HELP: Final = "The configuration file; may also stand before the word."
+USER_HELP: Final = "Look as this user; root looks as the daemon's user when there is one."
+
+
+class CheckGroup(click.Group):
+    """The group, with a helpful answer to `quorumdog check postgres`."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Resolve as click does, but explain what to type for an unknown word."""
+        if args and args[0] not in self.commands and not args[0].startswith("-"):
+            if is_file(args[0]):
+                ctx.fail(f"to look at that file: `quorumdog check --config {args[0]}`")
+            words = ", ".join(self.commands)
+            hint = f"to run a check: `quorumdog check test {args[0]}`"
+            ctx.fail(f"`check` knows no {args[0]!r}, only {words}; {hint}")
+        return super().resolve_command(ctx, args)
+
+
+@click.group(cls=CheckGroup, invoke_without_command=True)
+@click.option("--config", "file", default=CONFIG_FILE, show_default=True, help=FILE_HELP)
+@click.option("--node", metavar="NAME", help=NODE_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+@click.option("--strict", is_flag=True, help="Exit with 1 when there are warnings.")
+@click.option("--accept-membership", is_flag=True, help="Judge as `run --accept-membership` would.")
+@click.pass_context
+def command(
+    ctx: click.Context,
+    *,
+    file: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    strict: bool,
+    accept_membership: bool,
+) -> None:
+    """Say everything that is wrong with the configuration, all at once.
+
+    On the machine of a node that includes what `run` would refuse there. Then warnings, and the
+    time budget: how long a failover takes, and what it needs.
+
+    Exit code: 0 ok, 1 warnings (with --strict), 2 faults, 3 the file cannot be read.
+    """
+    if ctx.invoked_subcommand is None:
+        from watchdog.cli.setup.check_file import check_file
+
+        check_file(file, node, settings, strict=strict, accepts=accept_membership)
+
+
+@command.command("test")
+@click.argument("name")
+@click.option("--config", "file", metavar="FILE", help=AGAIN_HELP)
+@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+@click.option("--user", metavar="NAME", help=USER_HELP)
+@click.pass_context
+def try_check(
+    ctx: click.Context, *, name: str, file: str | None, settings: tuple[str, ...], user: str | None
+) -> None:
+    """Run the probes of the check NAME once, here and now, and say what each of them sees.
+
+    No daemon is needed, and none is told. Nothing is restarted, whatever is found.
+
+    Exit code: 0 the check would be UP, 1 DOWN, 2 faults or no such check, 3 no file.
+    """
+    from watchdog.cli.checks.check_test import run_check
+
+    above = _above(ctx)
+    run_check(name, file or above["file"], (*above["settings"], *settings), user)
+
+
+@command.command("set")
+@click.argument("name")
+@click.argument("changes", nargs=-1, required=True, metavar="KEY=VALUE...")
+@click.option("--all", "is_all", is_flag=True, help="On every node; prints a line for each.")
+@click.option("--config", "file", metavar="FILE", help=AGAIN_HELP)
+@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@click.pass_context
+def change(
+    ctx: click.Context,
+    *,
+    name: str,
+    changes: tuple[str, ...],
+    is_all: bool,
+    file: str | None,
+    socket: str | None,
+) -> None:
+    """Change the running check NAME on this node, until a reset, a reload or a restart.
+
+    Keys: every, timeout, fails, rises, window. Example: quorumdog check set postgres every=1s
+    timeout=500ms. With several probes, 2.every=10s is for the second one alone.
+
+    on_fail=report: the check goes on, and nothing moves when it fails. for=10m: after ten minutes
+    everything is as configured again. For the restart of a service that must not move the VIP:
+    quorumdog check set postgres on_fail=report for=10m
+
+    Exit code: 0 done, 1 refused (the reason is printed), 2 no such key or value, 3 no daemon.
+    With --all, 1 also if a node has not confirmed it; the others are changed then.
+    """
+    from watchdog.cli.checks.check_change import set_check
+
+    set_check(_daemon(ctx, file, socket), name, changes, is_all=is_all)
+
+
+@command.command("reset")
+@click.argument("name")
+@click.option("--all", "is_all", is_flag=True, help="On every node; prints a line for each.")
+@click.option("--config", "file", metavar="FILE", help=AGAIN_HELP)
+@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@click.pass_context
+def restore(
+    ctx: click.Context, *, name: str, is_all: bool, file: str | None, socket: str | None
+) -> None:
+    """Give the running check NAME its configured pace back, and clear its fail count.
+
+    Exit code: 0 done, 1 refused (the reason is printed), 3 no daemon.
+    """
+    from watchdog.cli.checks.check_change import reset_check
+
+    reset_check(_daemon(ctx, file, socket), name, is_all=is_all)
+
+
+def _daemon(ctx: click.Context, file: str | None, socket: str | None) -> DaemonSocket:
+    """Return the daemon; ends the program if it belongs to another node than --node."""
+    above = _above(ctx)
+    daemon = find(file or above["file"], above["node"], above["settings"], socket)
+    if above["node"] is not None:
+        daemon.status()
+    return daemon
+
+
+def _above(ctx: click.Context) -> dict[str, Any]:
+    """Return the options that were given before the subcommand."""
+    assert ctx.parent is not None
+    return ctx.parent.params

@@ -1,0 +1,366 @@
+"""`quorumdog check` without a subcommand: prints the faults, or the meaning of the numbers.
+
+Rule: everything that `run` would refuse on this machine is a fault.  What this user may not read is
+listed as not checked.  `LOOKS` has all tests, in order.  Notices need no change, so --strict
+ignores them.
+Exit codes: 0 ok, 1 warnings with --strict, 2 faults, 3 the file cannot be read.
+"""
+
+import grp
+import os
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+import click
+
+from ipc.client import RefusedError, UnreachableError, call
+from watchdog.cli.common import clusters
+from watchdog.cli.common.configured import flags_of, note, warn
+from watchdog.cli.keys.stored_key import keys_of
+from watchdog.cli.members.stored import memory_of
+from watchdog.cli.setup.audit import audit_problem, is_recorded
+from watchdog.cli.setup.conflicts import shared
+from watchdog.cli.setup.privileges import (
+    reset_problems,
+    scheduling_problem,
+    scheduling_refusal,
+    vip_problem,
+)
+from watchdog.config.budget import budget
+from watchdog.config.derived import final_weights, socket_path
+from watchdog.config.errors import EXIT_FAULTS, ConfigDiagnostic, ConfigError, OptionProblem
+from watchdog.config.load import LoadedConfig, examine
+from watchdog.config.local.addresses import (
+    find_node,
+    interface_addresses,
+    is_local,
+    machine_addresses,
+)
+from watchdog.config.local.files import (
+    check_warnings,
+    hook_warnings,
+    key_file,
+    key_fingerprint,
+    key_problems,
+    key_warnings,
+    pki_problems,
+    pki_warnings,
+)
+from watchdog.config.local.interfaces import interface_problems
+from watchdog.config.local.membership import is_accepted, read_addresses, reconcile
+from watchdog.config.plan import resolve, timing_ms
+from watchdog.config.postgresql import postgresql_warnings
+from watchdog.config.schema import Config
+from watchdog.config.services.local import cgroup_problem, service_problems, service_warnings
+from watchdog.status import postgresql
+from watchdog.timing.round_trips import too_long
+from watchdog.wire import authkey
+from watchdog.wire.keyring import KeyringError, RetiredKeyError
+
+STRICT_CODE: Final = 1
+ASK_S: Final = 1.0
+"""Time limit for the daemon to report measured distances; without an answer they are skipped."""
+
+
+@dataclass(slots=True)
+class ConfigReport:
+    """The valid file, the local node, and everything found so far."""
+
+    loaded: LoadedConfig
+    name: str | None
+    """The name of the local node, if it is known."""
+    is_here: bool
+    """True if this machine has the address of that node: then it is judged as by `run`."""
+    accepts: bool = False
+    """Judge as `run --accept-membership` would."""
+    is_reload: bool = False
+    """A reload changes no membership, so other nodes in the file are no fault."""
+    faults: list[ConfigDiagnostic] = field(default_factory=list)
+    warnings: list[ConfigDiagnostic] = field(default_factory=list)
+    unread: list[str] = field(default_factory=list)
+    """What could not be checked, and why."""
+
+    @property
+    def config(self) -> Config:
+        """The valid configuration."""
+        return self.loaded.config
+
+    @property
+    def may_lead_here(self) -> bool:
+        """True if this machine belongs to a node that may hold the VIPs."""
+        return (
+            self.is_here
+            and self.name is not None
+            and self.config.nodes[self.name].role != "witness"
+        )
+
+    def refuse(self, problems: Iterable[OptionProblem | None]) -> None:
+        """Add faults."""
+        self.faults += [self.loaded.fault(problem) for problem in problems if problem is not None]
+
+    def warn(self, problems: Iterable[OptionProblem | None]) -> None:
+        """Add warnings."""
+        self.warnings += [self.loaded.fault(problem) for problem in problems if problem is not None]
+
+    def refuse_as_root(self, problems: Iterable[OptionProblem | None]) -> None:
+        """Add missing permissions: faults for root, otherwise warnings, as `run` may be by root."""
+        (self.refuse if self.is_here and os.geteuid() == 0 else self.warn)(problems)
+
+
+def check_file(
+    file: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    *,
+    strict: bool,
+    accepts: bool = False,
+) -> NoReturn:
+    """Print all faults, or the warnings and the time budget; then exit with the code."""
+    found = _begin(file, node, settings, accepts=accepts)
+    for look in LOOKS:
+        look(found)
+    if found.faults:
+        _end(found.faults, EXIT_FAULTS)
+    click.echo(_headline(found.loaded, found.name))
+    if not _is_key_hidden(found.config):
+        fingerprint = key_fingerprint(found.config, os.environ)
+        click.echo(f"authkey: fingerprint {fingerprint}, the same on every node of this cluster")
+    for text in found.unread:
+        click.echo(f"not looked at: {text}")
+    warn(found.warnings, err=False)
+    note(found.loaded.notices)
+    _print_budget(found.loaded)
+    sys.exit(STRICT_CODE if strict and found.warnings else 0)
+
+
+def _begin(
+    file: str, node: str | None, settings: tuple[str, ...], *, accepts: bool
+) -> ConfigReport:
+    """Read the file and find the local node; ends the program if the file has faults."""
+    try:
+        examined = examine(file, env=os.environ, flags=flags_of(settings))
+    except ConfigError as error:
+        _end(error.faults, error.exit_code)
+    loaded = examined.loaded
+    if loaded is None:
+        _end(examined.faults, EXIT_FAULTS)
+    machine = machine_addresses()
+    name, finding = find_node(loaded.config.nodes, node, machine)
+    is_here = name is not None and is_local(loaded.config.nodes[name].address, machine)
+    found = ConfigReport(loaded, name, is_here, accepts, warnings=[*loaded.warnings])
+    is_misspelt = node is not None and name is None
+    (found.refuse if is_misspelt else found.warn)([finding])
+    return found
+
+
+def _end(faults: Sequence[ConfigDiagnostic], code: int) -> NoReturn:
+    for fault in faults:
+        click.echo(str(fault))
+    click.echo(f"{len(faults)} fault{'s' if len(faults) != 1 else ''}")
+    sys.exit(code)
+
+
+def _headline(loaded: LoadedConfig, name: str | None) -> str:
+    weights = final_weights(loaded.config.cluster, loaded.config.nodes)
+    total = sum(weights.values())
+    here = f"this is {name}" if name else "this node is not known"
+    count = len(weights)
+    nodes = f"{count} node{'s' if count != 1 else ''}"
+    return f"{loaded.file}: ok ({nodes}, quorum {total // 2 + 1} of {total}, {here})"
+
+
+# --- the tests
+
+
+def _key(found: ConfigReport) -> None:
+    if _is_key_hidden(found.config):
+        found.unread.append("the authkey, which this user may not read; run it as root")
+        return
+    problems = list(key_problems(found.config, os.environ))
+    found.refuse(problems)
+    if not problems:
+        found.warn(key_warnings(found.config, os.environ))
+        _rotated_key(found)
+
+
+def _rotated_key(found: ConfigReport) -> None:
+    path, file = ("cluster", "authkey_file"), found.config.cluster.authkey_file
+    try:
+        keys = keys_of(found.config)
+    except (OSError, KeyringError):
+        return  # the daemon starts with the key file then, and `status` warns
+    except RetiredKeyError:
+        why = "the cluster has a newer key, and the node would not start"
+        found.refuse([OptionProblem(path, f"the authkey {file} was retired", why, authkey.FETCH)])
+        return
+    if keys.used != keys.configured:
+        what = f"the authkey {file} is old: this node uses {authkey.fingerprint(keys.used)}"
+        why = "a node that has only this file cannot join"
+        found.warn([OptionProblem(path, what, why, "run `quorumdog key save`")])
+
+
+def _is_key_hidden(config: Config) -> bool:
+    """True if the key exists but only root may read it."""
+    if os.geteuid() == 0:
+        return False
+    try:
+        os.close(os.open(key_file(config.cluster.authkey_file, os.environ), os.O_RDONLY))
+    except PermissionError:
+        return True
+    except OSError:
+        return False
+    return False
+
+
+def _certificates(found: ConfigReport) -> None:
+    problems = list(pki_problems(found.config))
+    found.refuse(problems)
+    if not problems:
+        found.warn(pki_warnings(found.config))
+
+
+def _rights(found: ConfigReport) -> None:
+    found.refuse_as_root([vip_problem(found.config, found.name)])
+    found.refuse_as_root([cgroup_problem(found.config, found.name)])
+    if found.is_here and os.geteuid() == 0:
+        found.refuse([scheduling_problem(found.config)])
+
+
+def _programs(found: ConfigReport) -> None:
+    found.warn(hook_warnings(found.config, found.name))
+    found.warn(check_warnings(found.config, found.name))
+    found.warn(postgresql_warnings(found.config, found.name))
+    found.refuse(service_problems(found.config, found.name))
+    found.warn(service_warnings(found.config, found.name))
+
+
+def _interfaces(found: ConfigReport) -> None:
+    if found.may_lead_here and found.name is not None:
+        found.warn(interface_problems(found.config, found.name, interface_addresses()))
+
+
+def _neighbours(found: ConfigReport) -> None:
+    if found.is_here:
+        file = Path(found.loaded.file).absolute()
+        found.warn(shared(found.config, file, clusters.known()))
+
+
+def _audit(found: ConfigReport) -> None:
+    has_gate = found.config.cluster.gate != "none" and found.config.vip
+    if found.may_lead_here and has_gate and is_recorded():
+        found.warn([audit_problem(found.config)])
+
+
+def _resets(found: ConfigReport) -> None:
+    if found.may_lead_here:
+        found.refuse_as_root(reset_problems(found.config))
+
+
+def _folders(found: ConfigReport) -> None:
+    """Find paths that should be directories but are not."""
+    if not found.is_here:
+        return
+    cluster = found.config.cluster
+    for option, directory in (("data_dir", cluster.data_dir), ("run_dir", cluster.run_dir)):
+        if os.access(directory, os.F_OK) and not Path(directory).is_dir():
+            what = f"{directory} is no directory"
+            hint = f"move away what is there, or set another {option}"
+            found.refuse([OptionProblem(("cluster", option), what, "", hint)])
+
+
+def _socket_group(found: ConfigReport) -> None:
+    group = found.config.ipc.group
+    if group is None or not found.is_here:
+        return
+    try:
+        grp.getgrnam(group)
+    except KeyError:
+        what = f"no group is called {group} on this machine"
+        hint = f"make it (`groupadd --system {group}`), or name another one"
+        found.refuse([OptionProblem(("ipc", "group"), what, "the daemon would not start", hint)])
+
+
+def _measured(found: ConfigReport) -> None:
+    """Warn of what only the running daemon knows: distances, and its database server."""
+    if not found.is_here:
+        return
+    try:
+        path = Path(socket_path(found.config.cluster))
+        body: dict[str, Any] = call(path, "status", timeout_s=ASK_S)
+    except (UnreachableError, RefusedError):
+        return
+    measured = {row["name"]: row["rtt_ms"] for row in body["nodes"]}
+    what = too_long(measured, timing_ms(found.config)["rtt_max"])
+    found.warn([OptionProblem(("cluster", "timing"), what)] if what else [])
+    said = (text for text in body.get("warnings", []) if "PostgreSQL" in text)
+    found.warn(OptionProblem(("postgresql",), text) for text in said)
+    server = body.get("postgresql") or {}  # earlier versions do not have this field
+    found.warn(OptionProblem(("postgresql",), text) for text in server.get("advice", []))
+    found.warn(
+        OptionProblem(("postgresql",), f"PostgreSQL on {one.node}: {one.cause}", "", one.remedy)
+        for one in postgresql.in_status(body)
+    )
+
+
+def _membership(found: ConfigReport) -> None:
+    """Compare the members in the file with those that this node has stored and uses."""
+    if not found.is_here or found.name is None:
+        return
+    file, accepts = found.loaded.file, found.accepts
+    plan = resolve(found.loaded, found.name, env=os.environ, accept_membership=accepts)
+    memory = memory_of(plan)
+    if memory.hidden:
+        found.unread.append(f"the stored membership: {memory.hidden}; run it as root")
+    if memory.foreign:
+        hint = (
+            "correct [cluster] name, data_dir or --node; or, if this machine now belongs here for "
+            "good, move the file away"
+        )
+        found.faults.append(
+            ConfigDiagnostic(file, memory.foreign, "the daemon would not start", hint)
+        )
+    if found.is_reload:
+        return
+    if is_accepted(plan, memory.members, memory.term, memory.listed):
+        plan["node_process"]["accept_membership"] = True
+    addresses = read_addresses(plan["data_dir"], plan["cluster_id"])
+    try:
+        _, alarm = reconcile(plan, memory.members, addresses, memory.listed)
+    except ConfigError as error:
+        found.faults += error.faults
+        return
+    if alarm is not None:
+        found.warnings.append(ConfigDiagnostic(file, alarm))
+
+
+LOOKS: Final[tuple[Callable[[ConfigReport], None], ...]] = (
+    _key,
+    _certificates,
+    _rights,
+    _programs,
+    _interfaces,
+    _neighbours,
+    _audit,
+    _resets,
+    _folders,
+    _socket_group,
+    _membership,
+    _measured,
+)
+"""All tests; each adds its findings."""
+RELOAD_LOOKS: Final = tuple(look for look in LOOKS if look is not _measured)
+"""Those for a reload, whose reader must not wait for the daemon."""
+
+
+def _print_budget(loaded: LoadedConfig) -> None:
+    head, *lines = budget(loaded.config)
+    click.echo(f"time budget ({head}):")
+    for line in lines:
+        click.echo(f"  {line}")
+    kind = loaded.config.cluster.scheduling
+    refusal = scheduling_refusal(kind)
+    verdict = "this process may use it" if refusal is None else f"not permitted here ({refusal})"
+    click.echo(f'  scheduling class: "{kind}"; {verdict}')

@@ -1,0 +1,387 @@
+"""`quorumdog init`: writes the configuration and key of a new cluster, and prints the next steps.
+
+Rule: the file has passed `check` before it is written, existing files are never overwritten, and
+after a failure nothing is left behind.  If this machine has another cluster, the new one gets its
+own ports and directories (`clusters`).
+"""
+
+import contextlib
+import ipaddress
+import json
+import os
+import shlex
+import socket
+import tempfile
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+import click
+
+from watchdog.cli.common import clusters
+from watchdog.cli.common.as_root import as_root
+from watchdog.cli.common.configured import note, refuse, warn
+from watchdog.cli.common.local import fail
+from watchdog.cli.common.repeated_options import RepeatedOptionsCommand, once
+from watchdog.cli.keys.key import write_key
+from watchdog.cli.setup.privileges import best_scheduling
+from watchdog.cli.setup.unit import starting
+from watchdog.config.errors import ConfigDiagnostic, ConfigError
+from watchdog.config.load import LoadedConfig, examine
+from watchdog.config.local.addresses import interface_addresses, is_local, machine_addresses
+from watchdog.config.timing import PROFILES
+from watchdog.config.values import is_name
+from watchdog.system import file_errors
+
+Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+KEY_NAME: Final = "authkey"
+NAME: Final = "main"
+FAILED_CODE: Final = 1
+CHECK_HINT: Final = (
+    "# What must work where the VIP is; docs/configuration.md has every kind of check."
+)
+CHECK: Final = ("#[check.postgres]", '#process = "/usr/lib/postgresql/15/bin/postgres -D"')
+HTTP: Final = "#[http]                                  # health pages for load balancers"
+NODES_FORM: Final = "NAME=ADDRESS,..."
+VIP_FORM: Final = "ADDRESS/PREFIX@INTERFACE"
+
+
+@click.command(cls=RepeatedOptionsCommand)
+@click.option(
+    "--nodes", required=True, multiple=True, metavar=NODES_FORM, help="Every node, best first."
+)
+@click.option(
+    "--vip",
+    "vips",
+    multiple=True,
+    metavar=VIP_FORM,
+    help="Repeat it. Without @INTERFACE: the one of this machine that is in its network.",
+)
+@click.option(
+    "--witness",
+    "witnesses",
+    multiple=True,
+    metavar="NAME",
+    help="The node that votes but never holds the VIP.",
+)
+@click.option(
+    "--watch",
+    multiple=True,
+    callback=once,
+    metavar="'COMMAND LINE'",
+    help="The service: its process, by how `ps -eo args` shows it. When it ends, the VIP moves.",
+)
+@click.option(
+    "--name", multiple=True, callback=once, help=f"The cluster's name.  [default: {NAME}]"
+)
+@click.option(
+    "--timing",
+    default=["default"],
+    show_default=True,
+    multiple=True,
+    callback=once,
+    type=click.Choice(list(PROFILES)),
+)
+@click.option(
+    "--dir",
+    "directory",
+    multiple=True,
+    callback=once,
+    help=f"Where to write.  [default: {clusters.DIRECTORY}; for a further cluster its folder NAME]",
+)
+def command(
+    *,
+    nodes: tuple[str, ...],
+    vips: tuple[str, ...],
+    witnesses: tuple[str, ...],
+    watch: str | None,
+    name: str | None,
+    timing: str,
+    directory: str | None,
+) -> None:
+    """Write the configuration and the key of a new cluster, and print what remains to do.
+
+    Example: quorumdog init --nodes a=10.0.0.11,b=10.0.0.12,c=10.0.0.13
+    --vip 10.0.0.100/24@eth0 --witness c --watch '/usr/lib/postgresql/15/bin/postgres -D'
+
+    With --name NAME a machine that has a cluster already gets a further one, which has ports and
+    folders of its own. Nothing that exists is overwritten.
+    """
+    members = _members(_split(nodes))
+    roles = _witnesses(_split(witnesses), members)
+    floating = _vips(_split(vips))
+    folder = _folder(directory, name)
+    file, key = folder / clusters.FILE_NAME, folder / KEY_NAME
+    for existing in (file, key):
+        if os.path.lexists(existing):
+            _refuse_existing(existing, is_named=name is not None)
+    others = list(clusters.known(others=clusters.siblings(folder)))
+    resources = clusters.free_resources(name or NAME, folder, others)
+    _refuse_taken(floating, resources)
+    check = CHECK if watch is None else _check(watch)
+    text = render(
+        name or NAME, key, timing, best_scheduling(), members, roles, floating, resources, check
+    )
+    loaded = _examined(text)
+    _refuse_unwritable(folder)
+    _write(file, key, text)
+    click.echo(f"wrote {file} and {key}")
+    warn(ConfigDiagnostic(str(file), w.what, w.why, w.hint) for w in loaded.warnings)
+    note(ConfigDiagnostic(str(file), n.what, n.why, n.hint) for n in loaded.notices)
+    _print_resources(resources)
+    _print_rest(members, file, key)
+
+
+def render(
+    name: str,
+    key: Path,
+    timing: str,
+    scheduling: str,
+    members: dict[str, str],
+    witnesses: Iterable[str],
+    vips: Iterable[tuple[str, str]],
+    resources: clusters.ClusterDefaults,
+    check: Iterable[str],
+) -> str:
+    """Return the text of the configuration; the first node gets the highest priority."""
+    lines = [
+        "# One file, identical on every node; `quorumdog check` says what is wrong with it.",
+        "[cluster]",
+        f'name = "{name}"',
+        f'authkey_file = "{key}"',
+        f'timing = "{timing}"',
+        f'scheduling = "{scheduling}"',
+    ]
+    own = clusters.ClusterDefaults()
+    for option in ("port", "data_dir", "run_dir"):
+        value = getattr(resources, option)
+        if value != getattr(own, option):
+            lines.append(f"{option} = {value}" if option == "port" else f'{option} = "{value}"')
+    if timing == "watchdog":
+        lines.append('watchdog_device = "/dev/watchdog"  # resets a coordinator that stands still')
+    if len(members) % 2 == 0:
+        best = next((member for member in members if member not in witnesses), "")
+        if best:
+            why = "an even number of nodes: its vote decides a half"
+            lines.append(f'tie_breaker = "{best}"  # {why}')
+    lines += ["", "[nodes]"]
+    for index, (member, address) in enumerate(members.items()):
+        role = 'role = "witness"' if member in witnesses else f"priority = {len(members) - index}"
+        lines.append(f'{_key(member)} = {{ address = "{address}", {role} }}')
+    for index, (address, interface) in enumerate(vips):
+        lines += ["", f"[vip.vip{index + 1}]", f'address = "{address}"']
+        lines.append(f'interface = "{interface}"')
+    lines += ["", CHECK_HINT, *check, "", HTTP, f'#listen = "0.0.0.0:{resources.http_port}"']
+    return "\n".join(lines) + "\n"
+
+
+def _check(command: str) -> tuple[str, ...]:
+    """Return a check for the process with this command line, named after its program."""
+    program = command.strip().partition(" ")[0].rpartition("/")[2].rstrip(":").lower()
+    name = program if is_name(program) else "service"
+    return f"[check.{_key(name)}]", f"process = {json.dumps(command, ensure_ascii=False)}"
+
+
+def _key(name: str) -> str:
+    """Return the name of a node as a TOML key: with dots it needs quotes."""
+    return f'"{name}"' if "." in name else name
+
+
+def _split(values: Iterable[str]) -> list[str]:
+    """Split values at commas; blanks around them, and commas at either end, are ignored."""
+    found = []
+    for value in values:
+        parts = [part.strip() for part in value.split(",")]
+        found += [part for index, part in enumerate(parts) if part or 0 < index < len(parts) - 1]
+    return found
+
+
+def _members(entries: Iterable[str]) -> dict[str, str]:
+    found: dict[str, str] = {}
+    for entry in entries:
+        name, equals, address = (part.strip() for part in entry.partition("="))
+        if not equals or not name or not address or '"' in entry or "\n" in entry:
+            raise click.UsageError(f"--nodes {entry!r}: write NAME=ADDRESS,NAME=ADDRESS,...")
+        if name != name.lower():
+            raise click.UsageError(
+                f"--nodes {entry}: this is no valid name: {name!r}; write it in small letters: "
+                f"{name.lower()}={address}"
+            )
+        if name in found:
+            raise click.UsageError(f"--nodes names {name} twice")
+        found[name] = address
+    if not found:
+        raise click.UsageError("--nodes names no node: write NAME=ADDRESS,NAME=ADDRESS,...")
+    return found
+
+
+def _witnesses(names: list[str], members: dict[str, str]) -> list[str]:
+    for name in names:
+        if name not in members:
+            known = ", ".join(members)
+            raise click.UsageError(f"--witness {name}: it must be one of --nodes: {known}")
+    return names
+
+
+def _vips(entries: Iterable[str]) -> list[tuple[str, str]]:
+    """Return (address with prefix, interface) of each VIP; missing parts are added."""
+    found = []
+    for entry in entries:
+        address, at, interface = entry.partition("@")
+        if '"' in entry or "\n" in entry or (at and not interface):
+            raise click.UsageError(f"--vip {entry!r}: write {VIP_FORM}")
+        if not interface or "/" not in address:
+            address, interface = _completed(entry, address, interface)
+        found.append((address, interface))
+    return found
+
+
+def _completed(entry: str, address: str, interface: str) -> tuple[str, str]:
+    """Add prefix and interface, if exactly one network of this machine fits the address."""
+    here = _networks()
+    fitting = [found for found in here if _is_in(address, found[1]) and interface in {"", found[0]}]
+    if len(fitting) == 1:
+        [(name, network)] = fitting
+        return address if "/" in address else f"{address}/{network.prefixlen}", name
+    if interface:
+        return address, interface  # `check` will report what is missing
+    if fitting:
+        why = f"{' and '.join(name for name, _ in fitting)} are in its network"
+    else:
+        useful = [f"{name} {net}" for name, net in here if not net.is_loopback | net.is_link_local]
+        why = f"no interface here is in its network (there are: {', '.join(useful) or 'none'})"
+    raise click.UsageError(f"--vip {entry!r}: write {VIP_FORM}; {why}")
+
+
+def _is_in(address: str, network: Network) -> bool:
+    """True if the address belongs to the network; its own prefix, if any, must be the same."""
+    try:
+        vip = ipaddress.ip_interface(address)
+    except ValueError:
+        return False
+    return vip.ip in network and ("/" not in address or vip.network == network)
+
+
+def _networks() -> list[tuple[str, Network]]:
+    """Return (interface, network) for every address of this machine, without duplicates."""
+    found: dict[tuple[str, Network], None] = {}
+    for held in interface_addresses():
+        with contextlib.suppress(OSError):  # the interface may have been removed
+            found[socket.if_indextoname(held.interface), held.network] = None
+    return list(found)
+
+
+def _folder(directory: str | None, name: str | None) -> Path:
+    """Return the directory for the files of the new cluster."""
+    if directory is not None:
+        return Path(directory).expanduser().absolute()
+    first = next(clusters.known(), None)
+    has_first = first is not None and first.file.parent == clusters.DIRECTORY
+    if name is None or first is None or not has_first or first.name in {"", name}:
+        return clusters.DIRECTORY
+    return clusters.DIRECTORY / name
+
+
+def _refuse_unwritable(folder: Path) -> None:
+    """End the program before anything is written, if the directory is not writable."""
+    existing = folder
+    while not os.path.lexists(existing):
+        existing = existing.parent
+    if not existing.is_dir():
+        fail(FAILED_CODE, f"{existing} is no directory", "choose another place with --dir")
+    if not os.access(existing, os.W_OK | os.X_OK):
+        way = "its file system is read-only" if os.geteuid() == 0 else as_root()
+        advice = "or choose another place with --dir"
+        fail(FAILED_CODE, f"{existing} cannot be written to; nothing was done", way, advice)
+
+
+def _refuse_existing(file: Path, *, is_named: bool) -> None:
+    advice = ["move it away, or choose another place with --dir"]
+    if not is_named and file.parent == clusters.DIRECTORY:
+        advice.append("for a further cluster on this machine give it a name: --name NAME")
+    fail(FAILED_CODE, f"{file} exists already and is not overwritten", *advice)
+
+
+def _refuse_taken(vips: Iterable[tuple[str, str]], resources: clusters.ClusterDefaults) -> None:
+    """Refuse a VIP of another cluster: it would have two holders."""
+    for cluster in resources.beside:
+        for address, _ in vips:
+            is_taken = address.partition("/")[0] in cluster.vips
+            if is_taken and clusters.DIRECTORY in cluster.file.parents:
+                raise click.UsageError(
+                    f"--vip {address}: it is a VIP of the cluster {cluster.name} ({cluster.file}); "
+                    f"each cluster needs VIPs of its own"
+                )
+
+
+def _examined(text: str) -> LoadedConfig:
+    """Validate the text before it is written; with faults the program ends (2)."""
+    with tempfile.TemporaryDirectory() as folder:
+        draft = Path(folder, clusters.FILE_NAME)
+        draft.write_text(text, encoding="utf-8")
+        try:
+            found = examine(str(draft))
+        except ConfigError as error:
+            refuse(_unplaced(error.faults))
+    if found.loaded is None:
+        refuse(_unplaced(found.faults))
+    return found.loaded
+
+
+def _unplaced(faults: Iterable[ConfigDiagnostic]) -> ConfigError:
+    """Remove the line numbers from faults: the user has never seen this text."""
+    return ConfigError(
+        ConfigDiagnostic("init", fault.what, fault.why, fault.hint) for fault in faults
+    )
+
+
+def _write(file: Path, key: Path, text: str) -> None:
+    """Write both files, or none."""
+    with contextlib.ExitStack() as undo:
+        try:
+            if not file.parent.exists():
+                file.parent.mkdir(mode=0o755, parents=True)
+                undo.callback(file.parent.rmdir)
+            write_key(key)
+            undo.callback(key.unlink)
+            with file.open("x", encoding="utf-8") as opened:
+                undo.callback(file.unlink)
+                opened.write(text)
+        except OSError as error:
+            way = file_errors.remedy(error, "choose another place with --dir")
+            fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", way)
+        undo.pop_all()
+
+
+def _print_resources(resources: clusters.ClusterDefaults) -> None:
+    if resources.beside:
+        names = ", ".join(cluster.name or str(cluster.file) for cluster in resources.beside)
+        click.echo(
+            f"beside {names} it has folders of its own: {resources.data_dir}, {resources.run_dir}"
+        )
+    click.echo(f"open between the nodes: port {resources.port} (TCP and UDP)")
+
+
+def _print_rest(members: dict[str, str], file: Path, key: Path) -> None:
+    here = machine_addresses()
+    others = [address for address in members.values() if not is_local(address, here)]
+    click.echo("what remains:" if others else "what remains, on this only node:")
+    for address in others:
+        host = f"[{address}]" if ":" in address else address
+        click.echo(f"  ssh root@{address} mkdir -p {shlex.quote(str(file.parent))}")
+        copied = shlex.join([str(file), str(key), f"root@{host}:{file.parent}/"])
+        click.echo(f"  scp -p {copied}")
+    if others:
+        click.echo("then on every node:")
+    instance = clusters.instance_of(file)
+    if instance:
+        say, unit = f"quorumdog --cluster {instance} {{}}", f"{clusters.unit_of(file)}.service"
+    elif file.parent == clusters.DIRECTORY:
+        say, unit = "quorumdog {}", "quorumdog.service"
+    else:
+        say, unit = f"quorumdog {{}} --config {shlex.quote(str(file))}", ""
+    click.echo(f"  {say.format('check')}")
+    run = say.format("run")
+    for start in starting(unit, run) if unit else [run]:
+        click.echo(f"  {start}")
+    click.echo(f"and look: {say.format('status')}")

@@ -1,0 +1,181 @@
+"""Turns the raw table of one check into a valid check, or into a list of all its faults.
+
+Rule: a key belongs to the check, to the pace of a probe, or to the kind of a probe. The kind is
+read first, so that the message about a wrong key can say to which kind it belongs.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+from pydantic import BaseModel, ValidationError
+
+from watchdog.config.checks.schema import (
+    KIND_KEYS,
+    KINDS,
+    PROBES_MAX,
+    PROCESS_KEYS,
+    CheckConfig,
+    CheckOptions,
+    ProbeConfig,
+    ProbeKind,
+    ProbeTimingOptions,
+)
+from watchdog.config.diagnostics.suggestions import with_suggestions
+from watchdog.config.diagnostics.translate import problems, unknown, wrong_type
+from watchdog.config.errors import OptionProblem, Path, dotted
+from watchdog.config.options import did_you_mean
+
+Model = TypeVar("Model", bound=BaseModel)
+
+_OWN = frozenset(CheckOptions.model_fields)
+_PACE = frozenset(ProbeTimingOptions.model_fields)
+_WHY_ONE = "each probe has its own pace, so two of them need a table each"
+_EXAMPLE = 'write for example process = "/usr/bin/postgres -D" or tcp = "127.0.0.1:5432"'
+
+
+@dataclass
+class _CheckParser:
+    """Collects the faults."""
+
+    faults: list[OptionProblem] = field(default_factory=list)
+
+    def validated(self, model: type[Model], path: Path, value: object) -> Model | None:
+        """Return the validated model; None if it has faults, which are recorded."""
+        try:
+            return model.model_validate(value)
+        except ValidationError as error:
+            self.faults += with_suggestions(problems(error, path), model, path, value)
+            return None
+
+    def fault(self, path: Path, what: str, why: str = "", hint: str = "") -> None:
+        """Record a fault."""
+        self.faults.append(OptionProblem(path, what, why, hint))
+
+
+def read_check(name: str, raw: Mapping[str, Any]) -> tuple[CheckConfig | None, list[OptionProblem]]:
+    """Read `[check.NAME]` with its probes. The check is None if there are faults."""
+    reading, path = _CheckParser(), ("check", name)
+    own = {key: value for key, value in raw.items() if key in _OWN}
+    options = reading.validated(CheckOptions, path, own)
+    rest = {key: value for key, value in raw.items() if key not in _OWN}
+    several = rest.pop("probe", None)
+    if several is None:
+        probes = [_inline(reading, path, rest)]
+    else:
+        probes = _tables(reading, path, several)
+        _refuse_mixture(reading, path, rest)
+    if options is None or reading.faults:
+        return None, reading.faults
+    return CheckConfig(options, tuple(probe for probe in probes if probe is not None)), []
+
+
+def _inline(reading: _CheckParser, path: Path, raw: Mapping[str, Any]) -> ProbeConfig | None:
+    keys = [key for key in raw if key in KIND_KEYS]
+    kinds = list(dict.fromkeys(KIND_KEYS[key] for key in keys))
+    if len(kinds) == 1:
+        return _probe(reading, path, kinds[0], raw)
+    if kinds:
+        name = dotted(path)
+        shown = " and ".join(f"`{key}`" for key in keys)
+        hint = f'write a [[{name}.probe]] with kind = "..." for each of them'
+        reading.fault((*path, keys[1]), f"[{name}] has {shown} side by side", _WHY_ONE, hint)
+    _of_no_kind(reading, path, raw, told=bool(kinds))
+    return None
+
+
+def _of_no_kind(reading: _CheckParser, path: Path, raw: Mapping[str, Any], *, told: bool) -> None:
+    """Report the faults that can be found although the kind of the probe is unknown."""
+    reading.validated(
+        ProbeTimingOptions, path, {key: value for key, value in raw.items() if key in _PACE}
+    )
+    for key in raw:
+        if key not in _PACE and not _kinds_with(key):
+            reading.faults.append(unknown((*path, key)))
+    if not told:
+        what = f"[{dotted(path)}] has no probe"
+        reading.fault(path, what, "a check without a probe would always be UP", _EXAMPLE)
+
+
+def _tables(reading: _CheckParser, path: Path, several: object) -> list[ProbeConfig | None]:
+    name = dotted(path)
+    if isinstance(several, dict):
+        hint = f"write it with two brackets: [[{name}.probe]]"
+        reading.fault((*path, "probe"), f"[{name}.probe] is one table, not an array", "", hint)
+        return []
+    if not isinstance(several, list):
+        reading.faults.append(wrong_type((*path, "probe"), "an array of tables", several))
+        return []
+    if not 1 <= len(several) <= PROBES_MAX:
+        what = f"[{name}] has {len(several)} probes; there may be 1 to {PROBES_MAX}"
+        reading.fault((*path, "probe"), what, "each of them runs on its own and costs something")
+    found = []
+    for place, raw in enumerate(several[:PROBES_MAX], 1):
+        inside = (*path, f"probe[{place}]")
+        if isinstance(raw, dict):
+            found.append(_with_kind(reading, inside, raw))
+        else:
+            reading.faults.append(wrong_type(inside, "a table", raw))
+    return found
+
+
+def _with_kind(reading: _CheckParser, path: Path, raw: Mapping[str, Any]) -> ProbeConfig | None:
+    rest = dict(raw)
+    if "kind" not in rest:
+        known = [KIND_KEYS[key] for key in rest if key in KIND_KEYS]
+        hint = f'add kind = "{known[0] if known else "tcp"}"'
+        what = f"`{dotted(path)}.kind` is missing"
+        reading.fault(path, what, "it says what the probe looks at", hint)
+        _of_no_kind(reading, path, rest, told=True)
+        return None
+    kind = reading.validated(ProbeKind, path, {"kind": rest.pop("kind")})
+    if kind is None:
+        _of_no_kind(reading, path, rest, told=True)
+        return None
+    return _probe(reading, path, kind.kind, rest)
+
+
+def _probe(
+    reading: _CheckParser, path: Path, kind: str, raw: Mapping[str, Any]
+) -> ProbeConfig | None:
+    before = len(reading.faults)
+    known = KINDS[kind].model_fields
+    pace = reading.validated(ProbeTimingOptions, path, {k: v for k, v in raw.items() if k in _PACE})
+    options = reading.validated(KINDS[kind], path, {k: v for k, v in raw.items() if k in known})
+    for key in raw:
+        if key not in _PACE and key not in known:
+            reading.faults.append(_foreign_key(path, kind, key))
+    if kind == "process" and not any(key in raw for key in PROCESS_KEYS):
+        hint = f"add one of {', '.join(PROCESS_KEYS)}; all that are given must hold"
+        reading.fault(path, f"[{dotted(path)}] names no process", "", hint)
+    if pace is None or options is None or len(reading.faults) > before:
+        return None
+    return ProbeConfig(kind, pace, options, path)
+
+
+def _foreign_key(path: Path, kind: str, key: str) -> OptionProblem:
+    """Return the fault for a key that this kind of probe does not have."""
+    owners = _kinds_with(key)
+    known = [*KINDS[kind].model_fields, *_PACE]
+    if not owners or (key in _OWN and len(path) > 2):
+        return unknown((*path, key))
+    what = f"`{key}` does not belong to the {kind} probe of [{dotted(path)}]"
+    why = f"it belongs to {', '.join(owners)} probes"
+    hint = did_you_mean(key, known) or f"{kind} probes have: {', '.join(KINDS[kind].model_fields)}"
+    return OptionProblem((*path, key), what, why, hint)
+
+
+def _kinds_with(key: str) -> list[str]:
+    return [kind for kind, model in KINDS.items() if key in model.model_fields]
+
+
+def _refuse_mixture(reading: _CheckParser, path: Path, rest: Mapping[str, Any]) -> None:
+    """Report keys of a probe in [check.NAME] itself if there is a [[check.NAME.probe]] too."""
+    name = dotted(path)
+    for key in rest:
+        if key in _PACE or _kinds_with(key):
+            what = f"`{key}` stands in [{name}] itself, which has [[{name}.probe]] tables"
+            why = "a check has one probe inline, or several in tables of their own"
+            reading.fault((*path, key), what, why, f"move it into one of [[{name}.probe]]")
+        else:
+            reading.faults.append(unknown((*path, key)))

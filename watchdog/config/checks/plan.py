@@ -1,0 +1,156 @@
+"""The parts of the plan for lifecheck and the health port: with all defaults, and times in ms.
+
+Rule: lifecheck does not validate them again, so the options of a probe have every key of their
+kind.
+"""
+
+from typing import Any
+
+from pydantic import BaseModel
+
+from watchdog.config.checks.rules import default_clear
+from watchdog.config.checks.schema import (
+    CheckConfig,
+    CommandOptions,
+    DiskOptions,
+    FileOptions,
+    HttpProbeOptions,
+    LoadOptions,
+    LogGrowthOptions,
+    LogMatchOptions,
+    MemoryOptions,
+    PingOptions,
+    ProbeConfig,
+    ProcessOptions,
+    TcpOptions,
+)
+from watchdog.config.schema import Config
+
+
+def lifecheck_part(config: Config, node: str) -> dict[str, Any] | None:
+    """Return the part for the lifecheck process of `node`; None if it has no checks."""
+    table = config.lifecheck
+    checks = {} if config.nodes[node].role == "witness" else config.check
+    if not checks:
+        return None
+    return {
+        "on_loss": table.on_loss,
+        "deadtime_ms": table.deadtime,
+        "accelerators": list(table.accelerators),
+        "checks": [check_row(name, check) for name, check in checks.items()],
+    }
+
+
+def expectation(config: Config, node: str) -> dict[str, Any]:
+    """Return what the node process must know about its lifecheck."""
+    table = config.lifecheck
+    checks = () if config.nodes[node].role == "witness" else config.check.values()
+    follows = any(check.reaction()[0] == "elsewhere" for check in checks)
+    return {
+        **({"follows": True} if follows else {}),
+        "expected": lifecheck_part(config, node) is not None,
+        "method": table.method,
+        "on_loss": table.on_loss,
+        "deadtime_ms": table.deadtime,
+    }
+
+
+def http_part(config: Config) -> dict[str, Any] | None:
+    """Return the addresses of the health port and the agent check; None without `[http]`."""
+    if config.http is None:
+        return None
+    listen, agent = config.http.listen, config.http.agent_check
+    own = {} if agent is None else {"agent": {"address": agent.host, "port": agent.port}}
+    return {"address": listen.host, "port": listen.port, **own}
+
+
+def check_row(name: str, check: CheckConfig) -> dict[str, Any]:
+    """Return one check with its probes."""
+    return {
+        "name": name,
+        "when": check.options.when,
+        "on_fail": _on_fail(check),
+        "probes": [_probe_row(probe) for probe in check.probes],
+    }
+
+
+def shared_row(name: str, check: CheckConfig) -> dict[str, Any]:
+    """Return the part of a check that all nodes share; the path of a pidfile may differ."""
+    row = check_row(name, check)
+    for probe in row["probes"]:
+        if probe["options"].get("pidfile") is not None:
+            probe["options"]["pidfile"] = "local"
+    return row
+
+
+def _on_fail(check: CheckConfig) -> dict[str, Any]:
+    kind, by = check.reaction()
+    options = check.options
+    if kind == "priority":
+        return {"kind": kind, "by": by}
+    if kind == "restart":
+        assert options.restart is not None
+        return {
+            "kind": kind,
+            "argv": list(options.restart),
+            "restarts": options.restarts,
+            "within_ms": options.restart_within,
+            "timeout_ms": options.restart_timeout,
+        }
+    return {"kind": kind}
+
+
+def _probe_row(probe: ProbeConfig) -> dict[str, Any]:
+    rhythm = probe.rhythm()
+    return {
+        "kind": probe.kind,
+        "every_ms": rhythm.every,
+        "timeout_ms": rhythm.timeout,
+        "fails": rhythm.fails,
+        "rises": rhythm.rises,
+        "window_ms": probe.pace.window,
+        "start_delay_ms": probe.pace.start_delay,
+        "options": _options(probe.options),
+    }
+
+
+def _options(given: BaseModel) -> dict[str, Any]:
+    match given:
+        case ProcessOptions():
+            return _process(given)
+        case TcpOptions(tcp=(host, port)):
+            return {"host": host, "port": port, "send": given.send, "expect": given.expect}
+        case HttpProbeOptions():
+            return {"url": given.http, "status": list(given.status), "body": given.body}
+        case CommandOptions():
+            return {"argv": list(given.command), "style": given.style, "output": given.output}
+        case LogGrowthOptions():
+            return {"path": given.log_growth, "within_ms": given.within}
+        case LogMatchOptions():
+            return {"path": given.log_match, "pattern": given.pattern, "hold_ms": given.hold}
+        case FileOptions():
+            return {"path": given.file, "age_max_ms": given.age_max}
+        case PingOptions():
+            return {"addresses": list(given.ping)}
+        case LoadOptions():
+            return {"max": given.load, "clear": given.clear or default_clear(given.load)}
+        case MemoryOptions():
+            return _percents(given.memory, given.clear)
+        case DiskOptions():
+            return {"path": given.disk, **_percents(given.used_max, given.clear)}
+    raise AssertionError(f"a probe without a row: {given!r}")
+
+
+def _process(given: ProcessOptions) -> dict[str, Any]:
+    return {
+        "prefixes": list(given.process or ()),
+        "pidfile": given.pidfile,
+        "exe": given.exe,
+        "unit": given.unit,
+        "absent_for_ms": given.absent_for,
+        "min_count": given.min_count,
+    }
+
+
+def _percents(most: float, clear: float | None) -> dict[str, float]:
+    return {"max_percent": most, "clear_percent": clear or default_clear(most)}

@@ -1,0 +1,304 @@
+"""Rules between the options of checks, lifecheck and health port.
+
+Rule: as in `rules`: a fault prevents the start. A warning is about a check that is safe but will
+not do what the user expects.
+"""
+
+import ipaddress
+from collections.abc import Iterator, Mapping
+from typing import Final
+from urllib.parse import urlsplit
+
+from watchdog.config.checks.schema import (
+    CheckConfig,
+    CheckOptions,
+    HttpProbeOptions,
+    PingOptions,
+    ProbeConfig,
+    TcpOptions,
+)
+from watchdog.config.checks.values import AGENT_PORT, HTTP_PORT, HostPort, is_of_one_link
+from watchdog.config.errors import OptionProblem, Path, dotted
+from watchdog.config.schema import (
+    ClusterConfig,
+    HooksConfig,
+    HttpConfig,
+    LifecheckConfig,
+    NodeConfig,
+)
+from watchdog.timing.duration import format_ms
+
+RETIRED: Final = ("heartbeat_port", "interval")
+"""Options of [lifecheck] that earlier versions used for heartbeats; now without effect."""
+OF_CHECKS: Final = {"deadtime", "on_loss", "accelerators"}
+"""Options of [lifecheck] that have no effect without a check."""
+_FIRST_CHECK: Final = (
+    'add [check.postgres] with process = "/usr/lib/postgresql/15/bin/postgres -D", or whatever '
+    "`ps -eo args` shows of yours"
+)
+AGAIN_MS: Final = 1_000
+"""Time in ms after which an unconfirmed failure is checked again, if `every` is not shorter."""
+_RESTART_KEYS: Final = ("restart", "restarts", "restart_within", "restart_timeout")
+
+
+def check_faults(checks: Mapping[str, CheckConfig]) -> Iterator[OptionProblem]:
+    """Find contradictions within one check."""
+    for name, check in checks.items():
+        yield from _restart(("check", name), check.options)
+        yield from _elsewhere(("check", name), check)
+        for probe in check.probes:
+            yield from _pace(probe)
+            yield from _options(probe)
+
+
+def _restart(path: Path, options: CheckOptions) -> Iterator[OptionProblem]:
+    name, wanted = dotted(path), options.on_fail is not None and options.on_fail.kind == "restart"
+    if wanted and options.restart is None:
+        yield OptionProblem(
+            (*path, "on_fail"),
+            f'[{name}] has on_fail = "restart", but not what to run',
+            "nothing would be restarted",
+            'add restart = ["/usr/bin/systemctl", "restart", "postgresql"]',
+        )
+    given = [key for key in _RESTART_KEYS if key in options.model_fields_set]
+    if given and not wanted:
+        yield OptionProblem(
+            (*path, given[0]),
+            f'`{given[0]}` has no effect in [{name}] without on_fail = "restart"',
+            "its owner expects something to be restarted, and nothing would be",
+            "remove it"
+            if options.restart is None
+            else f'write on_fail = "restart", or remove `{given[0]}`',
+        )
+
+
+def _elsewhere(path: Path, check: CheckConfig) -> Iterator[OptionProblem]:
+    if check.options.when == "escalated" and check.reaction()[0] == "elsewhere":
+        yield OptionProblem(
+            (*path, "when"),
+            f'[{dotted(path)}] has on_fail = "elsewhere" and when = "escalated"',
+            "it says which node may lead, so it must be looked at before a node leads",
+            "remove `when`",
+        )
+
+
+def _pace(probe: ProbeConfig) -> Iterator[OptionProblem]:
+    name, rhythm = dotted(probe.path), probe.rhythm()
+    if rhythm.timeout > rhythm.every:
+        every, timeout = format_ms(rhythm.every), format_ms(rhythm.timeout)
+        yield OptionProblem(
+            (*probe.path, "timeout"),
+            f"`{name}.timeout` = {timeout} is longer than `every` = {every}",
+            "a probe would still run when its next one is due",
+            f'write timeout = "{every}" or less',
+        )
+    least = min(rhythm.every, AGAIN_MS) * (rhythm.fails - 1)
+    if 0 < probe.pace.window < least:
+        yield OptionProblem(
+            (*probe.path, "window"),
+            f"`{name}.window` = {format_ms(probe.pace.window)} is too short:"
+            f" {rhythm.fails} failures take {format_ms(least)} at least",
+            "the check could never become DOWN",
+            f'write window = "{format_ms(least)}" or more, or lower `fails`',
+        )
+
+
+def _options(probe: ProbeConfig) -> Iterator[OptionProblem]:
+    options, path = probe.options, probe.path
+    clear, most = getattr(options, "clear", None), threshold(probe)
+    if clear is not None and most is not None and clear >= most:
+        yield OptionProblem(
+            (*path, "clear"),
+            f"`{dotted(path)}.clear` = {clear:g} is not below the threshold of {most:g}",
+            "between the two nothing changes; without a gap the verdict could flap",
+            f"write a value below {most:g}, or leave it out: it is {default_clear(most):g} then",
+        )
+    within, every = getattr(options, "within", None), probe.rhythm().every
+    if within is not None and within < every:
+        yield OptionProblem(
+            (*path, "within"),
+            f"`{dotted(path)}.within` = {format_ms(within)} is shorter than"
+            f" `every` = {format_ms(every)}",
+            "between two looks the file has no time to grow",
+            f'write within = "{format_ms(every)}" or more, or look more often',
+        )
+
+
+def threshold(probe: ProbeConfig) -> float | None:
+    """Return the limit of a load, memory or disk probe; None for other probes."""
+    key = {"load": "load", "memory": "memory", "disk": "used_max"}.get(probe.kind)
+    return None if key is None else float(getattr(probe.options, key))
+
+
+def default_clear(most: float) -> float:
+    """Return 90 % of the limit."""
+    return round(most * 0.9, 2)
+
+
+def table_faults(cluster: ClusterConfig, http: HttpConfig | None) -> Iterator[OptionProblem]:
+    """Find a port that is used twice."""
+    if http is None:
+        return
+    taken = {cluster.port: "the nodes' own (`cluster.port`)"}
+    for key, listen, usual in _http_ports(http):
+        if listen.port in taken:
+            free = next(port for port in range(usual, usual + 3) if port not in taken)
+            yield OptionProblem(
+                ("http", key),
+                f"`http.{key}` has port {listen.port}, which is {taken[listen.port]}",
+                "only one of the two could listen there",
+                f'write {key} = "{_with_port(listen.host, free)}"',
+            )
+        taken[listen.port] = f"that of the health port (`http.{key}`)"
+
+
+def _http_ports(http: HttpConfig) -> Iterator[tuple[str, HostPort, int]]:
+    """Yield key, value and usual port of the options that open a port."""
+    yield "listen", http.listen, HTTP_PORT
+    if http.agent_check is not None:
+        yield "agent_check", http.agent_check, AGENT_PORT
+
+
+def _with_port(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def lifecheck_warnings(
+    lifecheck: LifecheckConfig, checks: Mapping[str, CheckConfig]
+) -> Iterator[OptionProblem]:
+    """Find options of [lifecheck] without effect."""
+    if checks or lifecheck.method == "heartbeat":
+        return
+    for key in sorted(OF_CHECKS & lifecheck.model_fields_set):
+        yield OptionProblem(
+            ("lifecheck", key),
+            f'`lifecheck.{key}` has no effect with method = "{lifecheck.method}"',
+            "and there is no [check.NAME]",
+            "remove it",
+        )
+
+
+def lifecheck_notices(
+    lifecheck: LifecheckConfig, checks: Mapping[str, CheckConfig], *, is_watched: bool
+) -> Iterator[OptionProblem]:
+    """Find options without effect that earlier versions had, and a missing check."""
+    idle = set(RETIRED)
+    if lifecheck.on_loss == "ignore":
+        idle.add("deadtime")
+    if not checks and lifecheck.method == "heartbeat":
+        idle |= OF_CHECKS
+    if keys := [
+        key for key in LifecheckConfig.model_fields if key in idle & lifecheck.model_fields_set
+    ]:
+        names = ", ".join(f"`{key}`" for key in keys)
+        yield OptionProblem(
+            ("lifecheck", keys[0]),
+            f"{names} in [lifecheck] {'has' if len(keys) == 1 else 'have'} no effect",
+            "the nodes hear each other by what the election sends, and only on_loss of a lifecheck "
+            "with checks waits for `deadtime`",
+            "nothing; leave them out when the files of all nodes are edited next",
+        )
+    if not is_watched and lifecheck.method != "external":
+        yield OptionProblem(
+            (),
+            "there is no [check.NAME], so nothing watches the service",
+            "the VIP moves when its node is lost, and not when only the service there ends",
+            _FIRST_CHECK,
+        )
+
+
+def http_warnings(http: HttpConfig | None) -> Iterator[OptionProblem]:
+    """Warn of a port on an address that only one node has: all nodes use the same file."""
+    for key, listen, _ in () if http is None else _http_ports(http):
+        host = ipaddress.ip_address(listen.host)
+        if host.is_unspecified or host.is_loopback:
+            continue
+        everywhere = "0.0.0.0" if host.version == 4 else "[::]"  # noqa: S104 only text in a message
+        yield OptionProblem(
+            ("http", key),
+            f"only one machine has {host}, and this file is the same on every node",
+            "on the others the health port could not be opened"
+            if key == "listen"
+            else "on the others the port of the agent check could not be opened",
+            f'write {key} = "{everywhere}:{listen.port}"',
+        )
+
+
+def check_warnings(
+    checks: Mapping[str, CheckConfig], hooks: HooksConfig, nodes: Mapping[str, NodeConfig]
+) -> Iterator[OptionProblem]:
+    """Find checks that will not do what the user expects, in a draft without faults."""
+    for name, check in checks.items():
+        yield from _escalated(("check", name), check, hooks)
+        yield from _handicap(("check", name), check, nodes)
+        for probe in check.probes:
+            yield from _host_name(probe)
+            yield from _link_without_interface(probe)
+
+
+def _escalated(path: Path, check: CheckConfig, hooks: HooksConfig) -> Iterator[OptionProblem]:
+    if check.options.when == "escalated" and hooks.escalation is None:
+        yield OptionProblem(
+            (*path, "when"),
+            f'[{dotted(path)}] has when = "escalated", but there is no escalation hook',
+            "it begins to count when the hook has succeeded, so it counts at once",
+            "remove it, or add `escalation` to [hooks]: it starts what is checked",
+        )
+    if check.options.when == "escalated" and check.reaction()[0] == "priority":
+        yield OptionProblem(
+            (*path, "on_fail"),
+            f"[{dotted(path)}] lowers the priority only while this node leads",
+            "afterwards the node has its priority back, and may take the place back",
+            'write on_fail = "release"',
+        )
+
+
+def _handicap(
+    path: Path, check: CheckConfig, nodes: Mapping[str, NodeConfig]
+) -> Iterator[OptionProblem]:
+    kind, by = check.reaction()
+    ranks = sorted((n.priority for n in nodes.values() if n.role == "member"), reverse=True)
+    if kind != "priority" or len(ranks) < 2 or max(0, ranks[0] - by) < ranks[1]:
+        return
+    need = ranks[0] - ranks[1] + 1
+    hint = f'write on_fail = "priority:-{need}" or more'
+    if need > ranks[0]:
+        hint = "give the nodes priorities above 0"
+    yield OptionProblem(
+        (*path, "on_fail"),
+        f"[{dotted(path)}]: priority:-{by} is too little to move the VIP from the best node",
+        f"the best has {ranks[0]}, the next one {ranks[1]}; equal is not better",
+        hint,
+    )
+
+
+def _host_name(probe: ProbeConfig) -> Iterator[OptionProblem]:
+    host = _host_of(probe)
+    if host is None or host == "localhost" or ":" in host or host.replace(".", "").isdigit():
+        return
+    yield OptionProblem(
+        (*probe.path, probe.kind),
+        f"`{dotted(probe.path)}.{probe.kind}` names the host {host}, which every run looks up",
+        "a name service that fails would count as a service that fails",
+        "write its address",
+    )
+
+
+def _link_without_interface(probe: ProbeConfig) -> Iterator[OptionProblem]:
+    """Warn of a link-local address without an interface; IPv6 gateways usually have one."""
+    for address in probe.options.ping if isinstance(probe.options, PingOptions) else ():
+        if "%" not in address and is_of_one_link(address):
+            yield OptionProblem(
+                (*probe.path, probe.kind),
+                f"`{dotted(probe.path)}.{probe.kind}` asks {address} without saying where",
+                "each interface may have a router of that address, and the kernel asks one of them",
+                f"write it with the interface, such as {address}%eth0",
+            )
+
+
+def _host_of(probe: ProbeConfig) -> str | None:
+    if isinstance(probe.options, TcpOptions):
+        return probe.options.tcp.host
+    if isinstance(probe.options, HttpProbeOptions):
+        return urlsplit(probe.options.http).hostname
+    return None

@@ -1,0 +1,240 @@
+"""The options of `[check.NAME]` and its probes: names, kinds, ranges and defaults.
+
+Rule: three models read the table of a probe: one for the options of the check, one for the pace
+(the same options for every kind, with different defaults), one for the options of the kind.
+"""
+
+from dataclasses import dataclass
+from typing import Annotated, Final, Literal
+
+from pydantic import BaseModel, Field
+
+from watchdog.config.checks.values import (
+    Bound,
+    Count,
+    Endpoints,
+    Every,
+    Load,
+    OnFail,
+    Percent,
+    Prefixes,
+    Regex,
+    Sent,
+    Statuses,
+    Targets,
+    Unit,
+    Url,
+)
+from watchdog.config.errors import Path
+from watchdog.config.values import STRICT, Command, Duration, FilePath, ValueKind
+
+CHECKS_MAX: Final = 64
+PROBES_MAX: Final = 16
+
+
+class CheckOptions(BaseModel):
+    """`[check.NAME]`: when the check counts, and what happens while it is DOWN."""
+
+    model_config = STRICT
+    when: Literal["always", "escalated"] = "always"
+    on_fail: OnFail | None = None
+    restart: Command | None = None
+    restarts: Count = 3
+    restart_within: Every = 600_000
+    restart_timeout: Every = 30_000
+
+
+class ProbeTimingOptions(BaseModel):
+    """How often a probe runs, and how many results it needs; None: the default of its kind."""
+
+    model_config = STRICT
+    every: Every | None = None
+    timeout: Bound | None = None
+    fails: Count | None = None
+    rises: Count | None = None
+    window: Duration = 0
+    start_delay: Duration = 0
+
+
+class ProcessOptions(BaseModel):
+    """Processes are running. They must match all options that are given."""
+
+    model_config = STRICT
+    process: Prefixes | None = None
+    pidfile: FilePath | None = None
+    exe: FilePath | None = None
+    unit: Unit | None = None
+    absent_for: Duration = 0
+    min_count: Annotated[int, ValueKind("integer 1-10000"), Field(ge=1, le=10_000)] = 1
+
+
+class TcpOptions(BaseModel):
+    """A port accepts connections and, if `expect` is given, sends that text."""
+
+    model_config = STRICT
+    tcp: Endpoints
+    send: Sent | None = None
+    expect: Regex | None = None
+
+
+class HttpProbeOptions(BaseModel):
+    """A page has the expected status and text."""
+
+    model_config = STRICT
+    http: Url
+    status: Statuses = (200,)
+    body: Regex | None = None
+
+
+class CommandOptions(BaseModel):
+    """A program ends with success."""
+
+    model_config = STRICT
+    command: Command
+    style: Literal["exit", "nagios", "lsb", "ocf", "heartbeat"] = "exit"
+    output: Regex | None = None
+
+
+class LogGrowthOptions(BaseModel):
+    """A file grows."""
+
+    model_config = STRICT
+    log_growth: FilePath
+    within: Every = 60_000
+
+
+class LogMatchOptions(BaseModel):
+    """A pattern does not appear in a log."""
+
+    model_config = STRICT
+    log_match: FilePath
+    pattern: Regex
+    hold: Every = 60_000
+
+
+class FileOptions(BaseModel):
+    """A file exists and, with `age_max`, was written to recently."""
+
+    model_config = STRICT
+    file: FilePath
+    age_max: Every | None = None
+
+
+class PingOptions(BaseModel):
+    """At least one of several addresses answers."""
+
+    model_config = STRICT
+    ping: Targets
+
+
+class LoadOptions(BaseModel):
+    """The load average of one minute is below a limit."""
+
+    model_config = STRICT
+    load: Load
+    clear: Load | None = None
+
+
+class MemoryOptions(BaseModel):
+    """The used memory is below a limit."""
+
+    model_config = STRICT
+    memory: Percent
+    clear: Percent | None = None
+
+
+class DiskOptions(BaseModel):
+    """The used space of a file system is below a limit."""
+
+    model_config = STRICT
+    disk: FilePath
+    used_max: Percent = 95.0
+    clear: Percent | None = None
+
+
+KINDS: Final[dict[str, type[BaseModel]]] = {
+    "process": ProcessOptions,
+    "tcp": TcpOptions,
+    "http": HttpProbeOptions,
+    "command": CommandOptions,
+    "log_growth": LogGrowthOptions,
+    "log_match": LogMatchOptions,
+    "file": FileOptions,
+    "ping": PingOptions,
+    "load": LoadOptions,
+    "memory": MemoryOptions,
+    "disk": DiskOptions,
+}
+PROCESS_KEYS: Final = ("process", "pidfile", "exe", "unit")
+KIND_KEYS: Final[dict[str, str]] = {
+    **{kind: kind for kind in KINDS},
+    **dict.fromkeys(PROCESS_KEYS, "process"),
+}
+"""Maps the key that starts an inline probe to the kind of the probe."""
+
+
+class ProbeKind(BaseModel):
+    """`[[check.NAME.probe]]`: the key that only this form of a probe has."""
+
+    model_config = STRICT
+    kind: Literal[
+        "process", "tcp", "http", "command", "log_growth", "log_match", "file", "ping", "load",
+        "memory", "disk",
+    ]  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class ProbeTiming:
+    """The resulting pace of a probe, in ms."""
+
+    every: int
+    timeout: int
+    fails: int
+    rises: int
+
+
+_RHYTHM: Final = ProbeTiming(every=5_000, timeout=2_000, fails=3, rises=2)
+RHYTHMS: Final[dict[str, ProbeTiming]] = {
+    **dict.fromkeys(KINDS, _RHYTHM),
+    "process": ProbeTiming(every=2_000, timeout=2_000, fails=1, rises=1),
+    "log_match": ProbeTiming(every=5_000, timeout=2_000, fails=1, rises=1),
+    "ping": ProbeTiming(every=1_000, timeout=1_000, fails=2, rises=2),
+    **dict.fromkeys(("load", "memory", "disk"), ProbeTiming(10_000, 2_000, 3, 2)),
+}
+"""The default pace of each kind; a default timeout is never longer than `every`."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProbeConfig:
+    """One valid probe, and its path in the file."""
+
+    kind: str
+    pace: ProbeTimingOptions
+    options: BaseModel
+    path: Path
+
+    def rhythm(self) -> ProbeTiming:
+        """Return the configured pace, completed with the defaults of the kind."""
+        default, given = RHYTHMS[self.kind], self.pace
+        every = default.every if given.every is None else given.every
+        return ProbeTiming(
+            every=every,
+            timeout=min(default.timeout, every) if given.timeout is None else given.timeout,
+            fails=default.fails if given.fails is None else given.fails,
+            rises=default.rises if given.rises is None else given.rises,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class CheckConfig:
+    """One valid check; it is DOWN as soon as one of its probes is."""
+
+    options: CheckOptions
+    probes: tuple[ProbeConfig, ...]
+
+    def reaction(self) -> tuple[str, int]:
+        """Return (kind, by); `by` is N of `priority:-N`. The default depends on the probes."""
+        if self.options.on_fail is not None:
+            return self.options.on_fail
+        only_pings = all(probe.kind == "ping" for probe in self.probes)
+        return ("veto" if only_pings else "release", 0)

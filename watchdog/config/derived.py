@@ -1,0 +1,83 @@
+"""Values that depend on several tables: final weights, timing, paths and digests.
+
+Rule: they depend only on the file, so they are the same on every node. A tie-breaker doubles all
+weights and adds 1 to its own node, so that quorums still overlap (docs/election.md, "Two nodes").
+"""
+
+import hashlib
+from collections.abc import Mapping
+from typing import Final
+
+from watchdog.config.schema import ClusterConfig, HooksConfig, NodeConfig, TimingConfig
+from watchdog.config.timing import timing_for
+from watchdog.core.members.membership import members_digest
+from watchdog.timing.intervals import Timing
+
+__all__ = [
+    "cluster_id",
+    "counts_gate",
+    "final_weights",
+    "members_digest",
+    "overrides_ms",
+    "socket_path",
+    "timing_of",
+    "watchdog_ms",
+]
+
+SOCKET_PATH_MAX: Final = 107
+"""Maximum length of the path of a Unix socket, in bytes (unix(7))."""
+
+
+def cluster_id(name: str) -> bytes:
+    """Return the identity of the cluster, which stays the same when the key changes."""
+    return hashlib.sha256(b"quorumdog\0" + name.encode()).digest()
+
+
+def final_weights(cluster: ClusterConfig, nodes: Mapping[str, NodeConfig]) -> dict[str, int]:
+    """Return the final weight of each node, including the tie-breaker."""
+    if cluster.tie_breaker is None:
+        return {name: node.weight for name, node in nodes.items()}
+    return {name: 2 * node.weight + (name == cluster.tie_breaker) for name, node in nodes.items()}
+
+
+def overrides_ms(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig) -> dict[str, int]:
+    """Return the numbers in the file that replace those of the profile, by name."""
+    given: dict[str, int] = {}
+    for name in table.model_fields_set - {"retry"}:
+        value = getattr(table, name)
+        if value is not None:
+            given[name] = value
+    if table.retry is not None:
+        given["retry_min"], given["retry_max"] = table.retry
+    if hooks.de_escalation_timeout is not None and hooks.de_escalation is not None:
+        given["deesc"] = hooks.de_escalation_timeout
+    given["failback_delay"] = cluster.failback_delay
+    given["escalation_timeout"] = hooks.escalation_timeout
+    return given
+
+
+def counts_gate(cluster: ClusterConfig) -> bool:
+    """True if the timing must allow for a kernel gate; with `auto`, some machine may have one."""
+    return cluster.gate != "none"
+
+
+def watchdog_ms(cluster: ClusterConfig) -> int:
+    """Return the timeout of the hardware watchdog in ms; 0 if there is none."""
+    return cluster.watchdog_timeout if cluster.watchdog_device else 0
+
+
+def timing_of(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig) -> Timing:
+    """Return all timing numbers of the election. They do not depend on the machine."""
+    return timing_for(
+        cluster.timing,
+        hook=hooks.de_escalation is not None,
+        scheduling=cluster.scheduling,
+        gate=counts_gate(cluster),
+        watchdog_ms=cluster.watchdog_timeout,
+        overrides_ms=overrides_ms(cluster, hooks, table),
+    )
+
+
+def socket_path(cluster: ClusterConfig) -> str:
+    """Return the path of the control socket."""
+    return f"{cluster.run_dir.rstrip('/')}/.s.PGPOOLWD_CMD.{cluster.port}"

@@ -1,0 +1,1 @@
+"""Locates and explains errors in the configuration file."""

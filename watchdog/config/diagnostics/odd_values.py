@@ -1,0 +1,61 @@
+"""Finds valid values with a character that was probably typed by mistake.
+
+Rule: these are only warnings, because a real name may contain such a character. But a process
+check with one in its command line finds no process, and stays DOWN.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from watchdog.config.diagnostics import characters
+from watchdog.config.errors import OptionProblem, Path, dotted
+from watchdog.config.options import PROSE, lookup
+
+SHELL_WORDS: Final = frozenset({"&&", "||", "|", ";", "&", ">", ">>", "<", "2>&1", "2>", "&>"})
+_is_variable: Final = re.compile(r"\$(\w+|\{\w+\})").fullmatch
+TRIMMED: Final = ("path", "device", "string", "command")
+"""Types of values in which a blank at either end is a mistake."""
+
+
+def odd_values(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
+    """Find values with an invisible or look-alike character, or with a blank at either end."""
+    yield from _shell_words(data)
+    for path, text, is_first in _texts(data, ()):
+        if {"params", "fence_params"}.intersection(path[1:-1]):
+            continue  # any text is right for an agent, and it may be a password
+        option = lookup(path)
+        kind = option.kind if option else ""
+        mended = characters.visible(text) if kind in PROSE else characters.plain(text)
+        if odd := characters.first_odd(text, mended):
+            why = "it cannot be seen or looks like another, and is taken as it is"
+            yield OptionProblem(path, f"`{dotted(path)}` has {odd.what}", why, odd.hint)
+        elif kind in TRIMMED and is_first and text != text.strip():
+            what = f"`{dotted(path)}` begins or ends with a blank"
+            yield OptionProblem(path, what, "the blank is a part of the name", "remove it")
+
+
+def _shell_words(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
+    """Find shell syntax such as `&&` or `$HOME` as an argument: the program gets it as text."""
+    for path, text, _ in _texts(data, ()):
+        option = lookup(path)
+        if option and option.kind == "command" and (text in SHELL_WORDS or _is_variable(text)):
+            what = f"`{dotted(path)}` has {text} as an argument"
+            why = "no shell reads it, so the program gets it as a word"
+            yield OptionProblem(path, what, why, f'write ["/bin/sh", "-c", "... {text} ..."]')
+
+
+def _texts(value: object, path: Path) -> Iterator[tuple[Path, str, bool]]:
+    """Yield each string with its path; True if it is the value itself or its first word."""
+    match value:
+        case str():
+            yield path, value, True
+        case dict():
+            for key, inner in value.items():
+                yield from _texts(inner, (*path, key))
+        case list():
+            for place, inner in enumerate(value):
+                if isinstance(inner, dict):
+                    yield from _texts(inner, (*path[:-1], f"{path[-1]}[{place + 1}]"))
+                elif isinstance(inner, str):
+                    yield path, inner, place == 0

@@ -1,0 +1,372 @@
+"""Explains why a text is not valid TOML, in words that help the person who typed it.
+
+Rule: a cause is reported only if the text parses further once it is corrected: each correction is
+tried first. No value is shown, because it may be a secret that was put in the wrong place.
+"""
+
+import re
+import tomllib
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from watchdog.config.diagnostics import characters
+from watchdog.config.diagnostics.positions import positions
+from watchdog.config.errors import dotted
+
+SIZE_MAX: Final = 64 << 10
+"""For larger texts only the line is reported, because each correction reads the whole text."""
+LINE_SIZE_MAX: Final = 1000
+FIXES_MAX: Final = 4
+INLINE_LINES_MAX: Final = 40
+GENERAL: Final = "a line is a [table], a key = value or a # comment, and texts stand in quotes"
+BY_MESSAGE: Final = {
+    "Unclosed array": "write ] after the last value",
+    "Unclosed inline table": "write } after the last value, on the same line",
+    "Illegal character": "remove the character: it cannot be seen",
+    "Duplicate inline table key": "remove one of the two",
+}
+
+OF_OTHERS: Final = (
+    (r"\s*\{(?!\{|%)", "the text begins like JSON", "write it as TOML: sample.conf shows how"),
+    (r"\s*<[!?a-zA-Z]", "the text begins like HTML or XML", "is this the right file?"),
+    (
+        r"(?ms)(?!.*^\s*\[\w)(.*\n)?\s*(vrrp_\w+|global_defs|virtual_ipaddress)\b[^=\n]*\{",
+        "the text is a configuration of keepalived",
+        "`quorumdog init` writes a new file; docs/migrate.md has the options one by one",
+    ),
+    (
+        r"(?ms)(?!.*^\s*\[\w)(.*\n)?\s*(use_watchdog|wd_\w+|delegate_ip|backend_\w+)\s*=",
+        "the text is a configuration of pgpool-II",
+        "`quorumdog init` writes a new file; docs/migrate.md has the options one by one",
+    ),
+)
+"""Typical content of files of other programs, and what to say about them."""
+
+_is_odd_header: Final = re.compile(r"\s*\[+[\w-]+[\s:/]+[^\s\]]").match
+"""Matches `[nodes:alpha]`; `tomllib` reads `[nodes]` there before it reports the colon."""
+
+
+class SyntaxDiagnosis(NamedTuple):
+    """The line of the mistake, what is wrong there, and what to do."""
+
+    line: int
+    what: str
+    hint: str
+
+
+class TextPosition(NamedTuple):
+    """The position at which `tomllib` stopped; both numbers start at 1."""
+
+    line: int
+    column: int
+
+
+class SyntaxFix(NamedTuple):
+    """One kind of mistake: a function that corrects it, its name, and what to do."""
+
+    change: Callable[[list[str], int], list[str]]
+    what: str
+    hint: str
+
+
+def explain(text: str, message: str) -> SyntaxDiagnosis:
+    """Return the cause of the error `message` that `tomllib` raised for the text."""
+    text = text.replace("\r\n", "\n")
+    position = _position(text, message)
+    is_odd_header = _is_odd_header(text.split("\n")[position.line - 1])
+    if ("twice" in message or "overwrite" in message) and not is_odd_header:
+        return _twice(text, position, message)
+    for pattern, what, hint in OF_OTHERS:
+        if re.match(pattern, text[:SIZE_MAX], re.IGNORECASE):
+            return SyntaxDiagnosis(1, what, hint)
+    found = _fixes(text, position) if len(text) <= SIZE_MAX else []
+    if found:
+        what = f"the line has {' and '.join(dict.fromkeys(fix.what for fix in found))}"
+        return SyntaxDiagnosis(
+            position.line, what, "; ".join(dict.fromkeys(fix.hint for fix in found))
+        )
+    hint = next((hint for start, hint in BY_MESSAGE.items() if message.startswith(start)), GENERAL)
+    return SyntaxDiagnosis(
+        position.line, f"{message.partition(' (at ')[0]} at column {position.column}", hint
+    )
+
+
+def _position(text: str, message: str) -> TextPosition:
+    match = re.search(r"\(at line (\d+), column (\d+)\)$", message)
+    if match:
+        return TextPosition(int(match[1]), int(match[2]))
+    lines = text.splitlines() or [""]
+    return TextPosition(len(lines), len(lines[-1]) + 1)
+
+
+def _twice(text: str, position: TextPosition, message: str) -> SyntaxDiagnosis:
+    """Report a key or table that exists twice, and the line of the first one."""
+    until = text.split("\n")[: position.line]
+    walked = positions("\n".join(until) + "\n")
+    for size in range(len(walked.last), 0, -1):
+        path = walked.last[:size]
+        first = walked.lines[path]
+        if first < position.line:
+            what = f"`{dotted(path)}` is there already, in line {first}"
+            return SyntaxDiagnosis(
+                position.line, what, "give one of the two another name, or remove it"
+            )
+    return SyntaxDiagnosis(position.line, message.partition(" (at ")[0], "remove one of the two")
+
+
+def _fixes(text: str, position: TextPosition) -> list[SyntaxFix]:
+    """Return the corrections after which the line parses; [] if there are none."""
+    found: list[SyntaxFix] = []
+    lines, now = text.split("\n"), position
+    if len(lines[position.line - 1]) > LINE_SIZE_MAX:
+        return found
+    while now.line == position.line and len(found) < FIXES_MAX:
+        for fix in (*_odd_characters(lines[position.line - 1]), *FIXES):
+            changed = fix.change(lines, position.line - 1)
+            after = _error(changed) if changed != lines else now
+            if after is None or after > now:
+                found.append(fix)
+                lines = changed
+                break
+        else:
+            return []
+        if after is None:
+            break
+        now = after
+    return found
+
+
+def _error(lines: list[str]) -> TextPosition | None:
+    """Return the position of the first error; None if the text is valid."""
+    text = "\n".join(lines)
+    try:
+        tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        return _position(text, str(error))
+    except (ValueError, RecursionError):
+        return TextPosition(1, 0)
+    return None
+
+
+def _odd_characters(line: str) -> list[SyntaxFix]:
+    typed = characters.plain(line)
+    odd = characters.first_odd(line, typed)
+    if odd is None:
+        return []
+    return [SyntaxFix(lambda lines, at: [*lines[:at], typed, *lines[at + 1 :]], odd.what, odd.hint)]
+
+
+def _line(pattern: str, instead: str) -> Callable[[list[str], int], list[str]]:
+    """Return a function that replaces `pattern` in one line."""
+    found = re.compile(pattern)
+
+    def change(lines: list[str], at: int) -> list[str]:
+        return [*lines[:at], found.sub(instead, lines[at], count=1), *lines[at + 1 :]]
+
+    return change
+
+
+def _joined(lines: list[str], at: int) -> list[str]:
+    """Join the lines of an inline table into one line, without their comments."""
+    first = _without_comment(lines[at])
+    for end in range(at + 1, min(at + INLINE_LINES_MAX, len(lines))):
+        last = _without_comment(lines[end])
+        if last.endswith("}"):
+            inside = [*map(_without_comment, lines[at + 1 : end]), _without_comment(last[:-1])]
+            between = "" if first.endswith("{") else ","
+            whole = f"{first}{between} {', '.join(filter(None, inside))} }}"
+            return [*lines[:at], whole, *[""] * (end - at), *lines[end + 1 :]]
+    return lines
+
+
+def _without_comment(line: str) -> str:
+    return line.partition("#")[0].strip().rstrip(",")
+
+
+_KEY: Final = r"""^(\s*(?:[\w.-]|"[^"]*"|'[^']*')+)"""
+_REST: Final = r"\s*(#.*)?$"
+FIXES: Final = (
+    SyntaxFix(_line(r"^\s*(```|~~~).*", ""), "a line of Markdown", "remove the line"),
+    SyntaxFix(
+        _line(r"^(<{7}|={7}|>{7}|\|{7}).*", ""),
+        "a mark of a merge that was not finished",
+        "keep one of the two versions, and remove the lines with <<<<<<<, ======= and >>>>>>>",
+    ),
+    SyntaxFix(
+        _line(r"^(\s*)(;|//|--|/\*|%|'|!)", r"\1#"),
+        "a comment with another sign than #",
+        "begin the comment with #",
+    ),
+    SyntaxFix(
+        _line(r"""^(\s*\[+[\w-]+)[\s:/.]+["']?([\w.-]+)["']?\s*(\]+)""", r"\1.\2\3"),
+        "a table's name with blanks or quotes in it",
+        "write it with a dot between the two parts, as in [vip.db]",
+    ),
+    SyntaxFix(
+        _line(r"^(\s*\[+)[\w.-]+( +[\w.-]+)+\s*(\]+)", r"\1x\3"),
+        "a table's name with a blank in it",
+        "write - instead of the blank",
+    ),
+    SyntaxFix(
+        _line(r"^(\s*\[+[^\]#]+\]+)\s*[^\s#\]].*", r"\1"),
+        "more than the table's name",
+        "write each option on a line of its own",
+    ),
+    SyntaxFix(
+        _line(r"^(\s*\[[^\]#]*?)" + _REST, r"\1]"),
+        "a table's name without the bracket at its end",
+        "write ] after the name",
+    ),
+    SyntaxFix(
+        _line(r"^\s*([\w.-]+)\s*(:|\{)" + _REST, r"[\1]"),
+        "a table's name without brackets",
+        "write the table's name in brackets, as in [cluster]",
+    ),
+    SyntaxFix(
+        _line(_KEY + r"\s*(:=|==|=>|:)\s*(?=\S)", r"\1 = "),
+        "another sign than = after the key",
+        "write = between a key and its value",
+    ),
+    SyntaxFix(
+        _line(r"^\s*([+>|*$@\u2022]|-(?=\s)|\d+[:\s])\s*(?=[\[\w#])", ""),
+        "a sign or a number before its text, as lists, mails, patches and listings have it",
+        "remove it",
+    ),
+    SyntaxFix(
+        _line(r"^\s*([\w-]+[ \t]+)+([\w-]+\s*=)", r"\2"),
+        "a key with a blank in it",
+        "write the key as one word, with _ or - instead of the blank",
+    ),
+    SyntaxFix(
+        _line(r"^\s*[\w.@~-]+" + _REST, ""),
+        "a word alone",
+        "write key = value, or remove the line",
+    ),
+    SyntaxFix(
+        _line(_KEY + r"\s*=\s*(\{[{%]|<%|\$\{).*", r"\1 = ''"),
+        "a placeholder of a template",
+        "write the value itself, or let the template be filled in first",
+    ),
+    SyntaxFix(
+        _line(_KEY + r"[ \t]+(?=[^\s=])", r"\1 = "),
+        "no = after the key",
+        "write = between a key and its value",
+    ),
+    SyntaxFix(
+        _line(_KEY + r"\s*=\s*(None|null|nil)?" + _REST, ""),
+        "no value",
+        "write a value, or remove the line",
+    ),
+    SyntaxFix(
+        _line(r"\s(//|;|--|\u2013)\s.*", ""),
+        "a comment with another sign than #",
+        "begin the comment with #",
+    ),
+    SyntaxFix(_line(r",(\s*\})", r"\1"), "a comma before }", "remove the comma before }"),
+    SyntaxFix(
+        _line(_KEY + r"\s*=\s*[\[(]\s*([\w-]+\s*=[^#]*?)\s*[\])]" + _REST, r"\1 = { \2 }"),
+        "other brackets than { } around options",
+        "write { } around them",
+    ),
+    SyntaxFix(
+        _line(_KEY + r"""\s*=\s*\{\s*("[^"]*"|'[^']*')\s*[,}].*""", r"\1 = {}"),
+        "a value without its key",
+        'write the key before each value, as in { address = "10.0.0.11" }',
+    ),
+    SyntaxFix(
+        _line(r"^\s*[(<]([\w.-]+)[)>]" + _REST, r"[\1]"),
+        "a table's name without [ ]",
+        "write the table's name in brackets, as in [cluster]",
+    ),
+    SyntaxFix(
+        _line(r"(=\s*\{[^#]*?)\s*;", r"\1,"),
+        "a semicolon between two options",
+        "write a comma between them",
+    ),
+    SyntaxFix(
+        _line(r"""(=\s*\{[^#]*?=\s*("[^"]*"|'[^']*'|[\w-]+))\s+(?=[\w-]+\s*=)""", r"\1, "),
+        "two options without a comma between them",
+        "write a comma between them",
+    ),
+    SyntaxFix(
+        _line(r"([{,]\s*[\w-]+\s*=\s*)0+(?=\d+\s*[,}])", r"\1"),
+        "a number that begins with 0",
+        "leave out the 0 at the beginning",
+    ),
+    SyntaxFix(
+        _line(r"""([{,]\s*(?:[\w-]+|"[^"]*"|'[^']*')\s*)(:|=>|==)\s*""", r"\1= "),
+        "another sign than = after the key",
+        "write = between a key and its value",
+    ),
+    SyntaxFix(
+        _line(
+            r"""([{,]\s*[\w-]+\s*=)\s*"""
+            r"""([^\s"'{}\[\],#=][^"'{}\[\],#=]*["']|["'][^"'{}\[\],#=]*)(?=[,}])""",
+            r"\1 ''",
+        ),
+        "a value with a quote at one end only",
+        "write the same quote at both ends of the value",
+    ),
+    SyntaxFix(
+        _line(r"""([{,]\s*[\w-]+\s*=)\s*[^\s"'{}\[\],#=][^"'{}\[\],#=]*(?=[,}])""", r"\1 ''"),
+        "a text without quotes",
+        'write the value in double quotes: "..."',
+    ),
+    SyntaxFix(
+        _line(r"\s*[;,]+" + _REST, r" \1"),
+        "a comma or semicolon at the end",
+        "remove the sign at the end of the line",
+    ),
+    SyntaxFix(_joined, "an inline table { } of several lines", "write all of it on one line"),
+    SyntaxFix(
+        _line(r"(=\s*)0+(\d+)" + _REST, r"\1\2 \3"),
+        "a number that begins with 0",
+        "leave out the 0 at the beginning",
+    ),
+    SyntaxFix(
+        _line(r'(=\s*"[^"\']*\\[^"\']*")' + _REST, "= ''"),
+        "a backslash in double quotes",
+        "write the value in single quotes: there a backslash is only a backslash",
+    ),
+    SyntaxFix(
+        _line(_KEY + r"""\s*=\s*("[^"]*"|'[^']*')(\s+("[^"]*"|'[^']*'))+""" + _REST, r"\1 = []"),
+        "several values",
+        'write them in brackets with commas between, as in ["/path", "argument"]',
+    ),
+    SyntaxFix(
+        _line(r"""(["'])\s+(["'])""", r"\1, \2"),
+        "two values without a comma between them",
+        "write a comma between the values",
+    ),
+    SyntaxFix(
+        _line(_KEY + r"""(\s*=\s*("[^"]*"|'[^']*'|[\w.-]+))\s+[\w.-]+\s*=.*""", r"\1\2"),
+        "two options",
+        "write each on a line of its own",
+    ),
+    SyntaxFix(
+        _line(_KEY + r"""\s*=\s*'.*'.*'""" + _REST, r"\1 = ''"),
+        "a single quote inside of single quotes",
+        'write the value in double quotes: "..."',
+    ),
+    SyntaxFix(
+        _line(_KEY + r"""\s*=\s*".*".*\"""" + _REST, r"\1 = ''"),
+        "a double quote inside of double quotes",
+        "write the value in single quotes: '...'",
+    ),
+    SyntaxFix(
+        _line(_KEY + r"""\s*=\s*("[^"]*|'[^']*)$""", r"\1 = ''"),
+        "a value without the quote at its end",
+        "write the same quote at both ends of the value",
+    ),
+    SyntaxFix(
+        _line(_KEY + r"""\s*=\s*[^"'\[{#\s][^#]*\\[^#]*?""" + _REST, r"\1 = ''"),
+        "a text without quotes",
+        "write the value in single quotes: '...'",
+    ),
+    SyntaxFix(
+        _line(_KEY + r"""\s*=\s*[^"'\[{#\s][^#]*?""" + _REST, r"\1 = ''"),
+        "a text without quotes",
+        'write the value in double quotes: "..."',
+    ),
+)
+"""Most likely first. An empty value stands for any value while the rest is tested."""

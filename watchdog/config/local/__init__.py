@@ -1,0 +1,1 @@
+"""Validates the configuration against the local machine."""

@@ -1,0 +1,148 @@
+"""Finds the addresses of this machine, and from them the name of the local node.
+
+Rule: addresses are read with rtnetlink (RTM_GETADDR, see rtnetlink(7)). A test with bind is not
+enough: with `ip_nonlocal_bind`, which services behind a VIP often need, every bind succeeds.
+"""
+
+import ipaddress
+import socket
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from watchdog.config.errors import OptionProblem
+from watchdog.config.options import did_you_mean
+from watchdog.config.schema import NodeConfig
+from watchdog.system import netlink
+from watchdog.system.netlink import (
+    ADDRESS,
+    IFA_ADDRESS,
+    IFA_LOCAL,
+    IP_SIZES,
+    NLM_F_DUMP,
+    RTM_GETADDR,
+    attributes,
+    messages,
+    request,
+)
+
+_IFA_F_PERMANENT: Final = 0x80
+_READS_MAX: Final = 1024
+_TIMEOUT_S: Final = 2.0
+
+
+class InterfaceAddress(NamedTuple):
+    """An address on an interface of this machine."""
+
+    interface: int
+    address: str
+    prefix: int
+    is_lasting: bool
+    """True if the address has no lifetime. VIPs that quorumdog adds always have one."""
+    peer: str
+    """The other end of a point-to-point link; otherwise equal to `address`."""
+
+    @property
+    def network(self) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
+        """The network that the interface treats as its own because of this address."""
+        return ipaddress.ip_interface(f"{self.peer}/{self.prefix}").network
+
+
+def machine_addresses() -> frozenset[str]:
+    """Return all addresses of this network namespace. OSError if the kernel refuses."""
+    return frozenset(text for held in interface_addresses() for text in (held.address, held.peer))
+
+
+def interface_addresses() -> list[InterfaceAddress]:
+    """Return all addresses with their interfaces and networks."""
+    found: list[InterfaceAddress] = []
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
+        kernel.settimeout(_TIMEOUT_S)
+        kernel.send(request(RTM_GETADDR, NLM_F_DUMP, 1, bytes(ADDRESS.size)))
+        for _ in range(_READS_MAX):
+            if _read_dump(kernel.recv(1 << 16), found):
+                return found
+    raise OSError("the kernel's list of addresses does not end")
+
+
+def _read_dump(datagram: bytes, found: list[InterfaceAddress]) -> bool:
+    """Add the addresses in one datagram to `found`. True if the list is complete."""
+    for message in messages(datagram):
+        match message.kind:
+            case netlink.NLMSG_DONE:
+                return True
+            case netlink.NLMSG_ERROR:
+                raise OSError("the kernel refused to list its addresses")
+            case netlink.RTM_NEWADDR:
+                found += _address(message.body)
+            case _:
+                pass
+    return False
+
+
+def _address(body: bytes) -> Iterator[InterfaceAddress]:
+    """Yield the address in one message, if it is IPv4 or IPv6."""
+    _, prefix, flags, _, interface = ADDRESS.unpack_from(body)
+    values = {
+        kind: ipaddress.ip_address(value).compressed
+        for kind, value in attributes(body[ADDRESS.size :])
+        if kind in {IFA_ADDRESS, IFA_LOCAL} and len(value) in IP_SIZES.values()
+    }
+    if values:
+        address = values.get(IFA_LOCAL) or values[IFA_ADDRESS]
+        peer = values.get(IFA_ADDRESS) or address
+        yield InterfaceAddress(interface, address, prefix, bool(flags & _IFA_F_PERMANENT), peer)
+
+
+def broadcasts(held: Iterable[InterfaceAddress]) -> dict[str, str]:
+    """Return the networks by their broadcast addresses. IPv6, /31 and /32 have none."""
+    networks = [at.network for at in held if at.network.version == 4]
+    return {str(one.broadcast_address): str(one) for one in networks if one.num_addresses > 2}
+
+
+def is_local(address: str, machine: Iterable[str]) -> bool:
+    """True if packets to `address` stay on this machine; all of 127.0.0.0/8 do."""
+    if ipaddress.ip_address(address).is_loopback:
+        return any(ipaddress.ip_address(own).is_loopback for own in machine)
+    return address in machine
+
+
+def find_node(
+    nodes: Mapping[str, NodeConfig], wanted: str | None, machine: frozenset[str]
+) -> tuple[str | None, OptionProblem | None]:
+    """Return the local node's name or a problem; with --node possibly both: then a warning."""
+    if wanted is not None:
+        return _named(nodes, wanted, machine)
+    here = [name for name, node in nodes.items() if is_local(node.address, machine)]
+    if len(here) == 1:
+        return here[0], None
+    listed = ", ".join(f"{name} {node.address}" for name, node in nodes.items())
+    if here:
+        return None, OptionProblem(
+            ("nodes",),
+            f"several nodes have addresses of this machine: {', '.join(here)}",
+            "the local node is found by its address",
+            f"say which one this is: --node {here[0]}",
+        )
+    have = ", ".join(sorted(a for a in machine if not ipaddress.ip_address(a).is_link_local))
+    return None, OptionProblem(
+        ("nodes",),
+        f"no node has an address of this machine ({listed}; this machine has {have})",
+        "the local node is found by its address",
+        "correct the address, bring the interface up, or say which node this is: --node NAME",
+    )
+
+
+def _named(
+    nodes: Mapping[str, NodeConfig], wanted: str, machine: frozenset[str]
+) -> tuple[str | None, OptionProblem | None]:
+    if wanted not in nodes:
+        hint = did_you_mean(wanted, nodes) or f"there are: {', '.join(nodes)}"
+        return None, OptionProblem(("nodes",), f"there is no node `{wanted}` (--node)", "", hint)
+    address = nodes[wanted].address
+    if is_local(address, machine):
+        return wanted, None
+    return wanted, OptionProblem(
+        ("nodes", wanted, "address"),
+        f"`{wanted}` has the address {address}, which this machine does not have now",
+        "the node stays in IN_NW_TROUBLE until the address is there",
+    )

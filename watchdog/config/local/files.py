@@ -1,0 +1,373 @@
+"""Checks the files that the configuration names, on this machine: keys, certificates and hooks.
+
+Rule: a key that others can read or guess is a fault. A program that cannot run is only a warning,
+because the guardian checks it again before it runs it. The bytes of a key are not kept.
+"""
+
+import os
+import shlex
+import stat
+from collections.abc import Iterator, Mapping
+from pathlib import Path as FilePath
+from typing import Final
+
+from ipc.key import clean
+from watchdog.config.checks.schema import (
+    CommandOptions,
+    DiskOptions,
+    LogGrowthOptions,
+    LogMatchOptions,
+    ProbeConfig,
+)
+from watchdog.config.errors import OptionProblem, Path, dotted
+from watchdog.config.schema import Config
+from watchdog.guardian.hooks import hook_files
+from watchdog.guardian.programs import users
+from watchdog.system import executables
+from watchdog.wire import authkey
+
+USER: Final = "quorumdog"
+"""The user of the node process and the checks, if it exists."""
+HOOKS: Final = ("escalation", "de_escalation", "state_change")
+CREDENTIAL: Final = "credential:"
+CREDENTIALS_ENV: Final = "CREDENTIALS_DIRECTORY"
+_MAKE_KEY: Final = "`quorumdog key gen FILE` makes one; copy it to every node"
+_GUESSES: Final = "a stranger who connects once can try keys offline, so it must be beyond guessing"
+
+
+def key_file(value: str, env: Mapping[str, str]) -> str:
+    """Return the path of `authkey_file`, which may be a credential of systemd."""
+    if not value.startswith(CREDENTIAL):
+        return value
+    return f"{env.get(CREDENTIALS_ENV, '')}/{value.removeprefix(CREDENTIAL)}"
+
+
+def key_problems(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
+    """Find what makes the authkey unusable."""
+    path: Path = ("cluster", "authkey_file")
+    value = config.cluster.authkey_file
+    if value.startswith(CREDENTIAL) and not env.get(CREDENTIALS_ENV):
+        yield OptionProblem(
+            path,
+            f"`cluster.authkey_file` is {value}, but systemd has handed over no credentials",
+            f"{CREDENTIALS_ENV} is not set",
+            "add LoadCredential= to the unit, or name a file",
+        )
+        return
+    file = key_file(value, env)
+    loose = 0o027 if value.startswith(CREDENTIAL) else 0o077
+    yield from _key_file_problems(path, file, loose)
+    yield from _socket_key_problems(config, env)
+
+
+def _key_file_problems(path: Path, file: str, loose: int) -> Iterator[OptionProblem]:
+    try:
+        found = os.stat(file)  # noqa: PTH116 the message needs the errno
+    except OSError as error:
+        what = f"the authkey {file} cannot be read: {error.strerror}"
+        yield OptionProblem(path, what, "nodes know each other by this key alone", _MAKE_KEY)
+        return
+    if not stat.S_ISREG(found.st_mode):
+        yield OptionProblem(path, f"the authkey {file} is no regular file", "", _MAKE_KEY)
+        return
+    mode = stat.S_IMODE(found.st_mode)
+    if mode & loose:
+        yield OptionProblem(
+            path,
+            f"the authkey {file} has mode {mode:04o}, which lets others read or replace it",
+            "whoever has the key is a node of the cluster",
+            f"chmod 600 {shlex.quote(file)}",
+        )
+    if found.st_uid not in {0, os.geteuid()}:
+        yield OptionProblem(
+            path,
+            f"the authkey {file} belongs to user id {found.st_uid}",
+            "its owner could exchange it",
+            f"chown root {shlex.quote(file)}",
+        )
+    yield from _key_content(path, file)
+
+
+def _key_content(path: Path, file: str) -> Iterator[OptionProblem]:
+    try:
+        content = _key_bytes(file)
+    except OSError as error:
+        what = f"the authkey {file} cannot be read: {error.strerror}"
+        yield OptionProblem(path, what, "", "run this as root, or as the user of the daemon")
+        return
+    if fault := authkey.read(content).fault:
+        name = shlex.quote(file)
+        hint = f"`mv {name} {name}.old`, then `quorumdog key gen {name}`; copy it to every node"
+        yield OptionProblem(path, f"the authkey {file} {fault}", _GUESSES, hint)
+
+
+def key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
+    """Find keys that work but have a weakness; call it after `key_problems`."""
+    yield from socket_key_warnings(config, env)
+    file = key_file(config.cluster.authkey_file, env)
+    notice = authkey.read(_key_bytes(file)).notice
+    if notice == authkey.GUESSABLE:
+        hint = "`quorumdog key rotate` replaces it with a random one"
+        yield OptionProblem(
+            ("cluster", "authkey_file"), f"the authkey {file} {notice}", _GUESSES, hint
+        )
+    elif notice:
+        why = "a node whose copy of the file lacks it has another key, and stays out"
+        hint = "copy the file to the nodes as it is, and compare the fingerprints of `check`"
+        yield OptionProblem(("cluster", "authkey_file"), f"the authkey {file} {notice}", why, hint)
+
+
+def key_fingerprint(config: Config, env: Mapping[str, str]) -> str:
+    """Return the fingerprint of the authkey; call it after `key_problems`."""
+    content = _key_bytes(key_file(config.cluster.authkey_file, env))
+    return authkey.fingerprint(authkey.of(content))
+
+
+def _socket_key_problems(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
+    """Report a missing key of the control socket: the daemon could not start."""
+    if config.ipc.authkey_file is None:
+        return
+    file = key_file(config.ipc.authkey_file, env)
+    try:
+        _key_bytes(file)
+    except OSError as error:
+        what = f"the key {file} of the control socket cannot be read: {error.strerror}"
+        hint = f"{_make_socket_key(file)}; or remove the option"
+        yield OptionProblem(("ipc", "authkey_file"), what, "every request must hold it", hint)
+
+
+def socket_key(config: Config, env: Mapping[str, str]) -> bytes | None:
+    """Return the key of the control socket, if it has one; call it after `key_problems`."""
+    file = config.ipc.authkey_file
+    return None if file is None else clean(_key_bytes(key_file(file, env)))
+
+
+def socket_key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
+    """Warn of a key of the control socket that clients cannot send."""
+    if config.ipc.authkey_file is None:
+        return
+    file = key_file(config.ipc.authkey_file, env)
+    account = users.find(USER) if os.geteuid() == 0 else None
+    if account and users.unreadable(account, [file]):
+        what = f"the key {file} of the control socket cannot be read by the user {USER}"
+        hint = f"chown {USER} {shlex.quote(file)}"
+        yield OptionProblem(("ipc", "authkey_file"), what, "the node would not start", hint)
+    try:
+        fault = "" if clean(_key_bytes(file)).decode() else "is empty"
+    except UnicodeDecodeError:
+        fault = "is no text"
+    if fault:
+        what = f"the key {file} of the control socket {fault}"
+        why = "a request holds the key as text, so `quorumdog status` and all others are refused"
+        yield OptionProblem(("ipc", "authkey_file"), what, why, _make_socket_key(file))
+
+
+def _make_socket_key(file: str) -> str:
+    return f"`openssl rand -hex 32 > {shlex.quote(file)}`, and let the daemon's user alone read it"
+
+
+def _key_bytes(file: str) -> bytes:
+    with FilePath(file).open("rb") as opened:
+        return opened.read(authkey.SIZE_MAX + 1)
+
+
+def pki_problems(config: Config) -> Iterator[OptionProblem]:
+    """Find missing certificate files, and a private key that others can read."""
+    pki = config.cluster.pki
+    if pki is None:
+        return
+    for name in ("ca", "cert", "key"):
+        file = getattr(pki, name)
+        path = ("cluster", "pki", name)
+        try:
+            mode = stat.S_IMODE(FilePath(file).stat().st_mode)
+        except OSError as error:
+            yield OptionProblem(
+                path, f"`cluster.pki.{name}` {file} cannot be read: {error.strerror}"
+            )
+            continue
+        if name == "key" and mode & 0o077:
+            what = f"the private key {file} has mode {mode:04o}, which lets others use it"
+            yield OptionProblem(
+                path, what, "whoever has it is this node", f"chmod 600 {shlex.quote(file)}"
+            )
+
+
+def pki_warnings(config: Config) -> Iterator[OptionProblem]:
+    """Find certificate files that the node process cannot read; call it after `pki_problems`."""
+    account = users.find(USER) if os.geteuid() == 0 else None
+    if config.cluster.pki is None or account is None:
+        return
+    for name, file in config.cluster.pki.model_dump().items():
+        if (place := users.unreadable(account, [file])) and not users.has_access_list(place):
+            what = f"`cluster.pki.{name}` {file} cannot be read by the user {USER}"
+            hint = f"chown {USER} {shlex.quote(file)}"
+            if FilePath(place).is_dir():
+                hint = f"that user may not enter {place}: move the file to /etc/quorumdog"
+            yield OptionProblem(("cluster", "pki", name), what, "the node would not start", hint)
+
+
+def hook_marks(config: Config) -> dict[str, str]:
+    """Return a digest of each hook's file, for the node process, which may not read all of them."""
+    hooks = {name: getattr(config.hooks, name) for name in HOOKS}
+    marks = {name: executables.mark(argv) for name, argv in hooks.items() if argv is not None}
+    return {name: mark.hex() for name, mark in marks.items() if mark}
+
+
+def hook_warnings(config: Config, node: str | None = None) -> Iterator[OptionProblem]:
+    """Find hooks that cannot run on this machine, or that other users could replace.
+
+    On a witness only the state_change hook is checked: the others never run there.
+    """
+    is_witness = node is not None and config.nodes[node].role == "witness"
+    for name in HOOKS:
+        argv = getattr(config.hooks, name)
+        if argv is not None and not (is_witness and name != "state_change"):
+            path = ("hooks", name)
+            yield from _run_by_guardian(path, f"the {name} hook {argv[0]}", argv, config.hooks.user)
+
+
+def check_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
+    """Find programs of checks that cannot run on this machine; a witness runs no checks."""
+    if node is not None and config.nodes[node].role == "witness":
+        return
+    account = users.find(USER) if os.geteuid() == 0 else None
+    for name, check in config.check.items():
+        yield from program_problems(config, name, account, only_fatal=False)
+        for probe in check.probes:
+            yield from _missing_files(probe)
+
+
+def program_problems(
+    config: Config, name: str, account: users.Account | None, *, only_fatal: bool
+) -> Iterator[OptionProblem]:
+    """Find faults in the programs of one check, whose probes run as `account`.
+
+    `only_fatal`: only the faults with which a program cannot start.
+    """
+    check = config.check[name]
+    if check.options.restart is not None:
+        argv, user = check.options.restart, config.hooks.user
+        path, what = ("check", name, "restart"), f"[check.{name}] restart {argv[0]}"
+        yield from _run_by_guardian(path, what, argv, user, only_fatal=only_fatal)
+    for probe in check.probes:
+        if isinstance(probe.options, CommandOptions):
+            argv = probe.options.command
+            what = f"[{dotted(probe.path)}] command {argv[0]}"
+            yield from _run_by_lifecheck(
+                (*probe.path, "command"), what, argv, account, only_fatal=only_fatal
+            )
+
+
+def _missing_files(probe: ProbeConfig) -> Iterator[OptionProblem]:
+    """Find files that must exist for a probe to succeed, except those of a `file` probe."""
+    match probe.options:
+        case DiskOptions(disk=place) | LogGrowthOptions(log_growth=place):
+            pass
+        case LogMatchOptions(log_match=place):
+            pass
+        case _:
+            return
+    path, what = (*probe.path, probe.kind), f"[{dotted(probe.path)}] {probe.kind} {place}"
+    try:
+        mode = FilePath(place).stat().st_mode
+    except OSError as error:
+        why = "the probe fails on this machine until it is there"
+        hint = "correct the path, or make it before the daemon starts"
+        yield OptionProblem(path, f"{what}: {error.strerror}", why, hint)
+        return
+    if probe.kind == "disk" and stat.S_ISBLK(mode):
+        why = "the file system in which it is would be looked at, which is that of /dev"
+        hint = f"write where it is mounted: `findmnt {shlex.quote(place)}`"
+        yield OptionProblem(path, f"{what} is a device", why, hint)
+
+
+def _run_by_guardian(
+    path: Path, what: str, argv: tuple[str, ...], user: str | None, *, only_fatal: bool = False
+) -> Iterator[OptionProblem]:
+    """Find reasons why the guardian would refuse the program or fail to start it."""
+    found = list(_program(path, what, argv[0], as_root=True))
+    yield from found
+    if found:
+        return
+    account = users.find(user) if user else None
+    if user and account is None:
+        hint = "correct `user` in [hooks], or add the user"
+        yield OptionProblem(path, f"{what}: there is no user {user}", "", hint)
+        return
+    owners = {0, os.geteuid()} | ({account.uid} if account else set())
+    if refusal := hook_files.refusal(argv, owners, account):
+        why = "the guardian refuses to run it, so this node could not lead"
+        yield OptionProblem(path, f"{what}: {refusal.what}", why, refusal.command or refusal.advice)
+        return
+    yield from _program_flaws(path, what, argv, through_shell=True, only_fatal=only_fatal)
+
+
+def _run_by_lifecheck(
+    path: Path, what: str, argv: tuple[str, ...], account: users.Account | None, *, only_fatal: bool
+) -> Iterator[OptionProblem]:
+    """Find reasons why a check's program fails. It runs as the daemon's user, without a shell."""
+    found = list(_program(path, what, argv[0], as_root=False))
+    yield from found
+    if found:
+        return
+    barrier = users.not_runnable(account, argv[0]) if account else ""
+    if barrier:
+        why = "checks run as that user, so this one would be DOWN"
+        hint = f"see `ls -ld {barrier}`, or move the program"
+        yield OptionProblem(path, f"{what}: the user {USER} may not use {barrier}", why, hint)
+    yield from _program_flaws(path, what, argv, through_shell=False, only_fatal=only_fatal)
+
+
+def _program_flaws(
+    path: Path, what: str, argv: tuple[str, ...], *, through_shell: bool, only_fatal: bool
+) -> Iterator[OptionProblem]:
+    """Find programs and scripts that cannot run, or run with another interpreter than expected."""
+    flaw = executables.flaw(argv[0], through_shell=through_shell, size=executables.WHOLE_SIZE)
+    if flaw and (flaw.is_fatal or not only_fatal):
+        yield OptionProblem(path, f"{what} {flaw.what}", "", flaw.hint)
+    script = executables.script_of(argv)
+    if not script:
+        return
+    if not FilePath(script).is_file():
+        yield OptionProblem(
+            path, f"{what}: its script {script} is not there", "", "correct the path"
+        )
+    elif not only_fatal and (
+        flaw := executables.flaw(script, through_shell=True, size=executables.WHOLE_SIZE)
+    ):
+        yield OptionProblem(path, f"{what}: its script {script} {flaw.what}", "", flaw.hint)
+
+
+def _program(path: Path, what: str, file: str, *, as_root: bool) -> Iterator[OptionProblem]:
+    try:
+        found = FilePath(file).stat()
+    except OSError as error:
+        program, *rest = file.split()
+        hint = "correct the path"
+        if rest and FilePath(program).is_file():
+            words = ", ".join(f'"{word}"' for word in (program, *rest))
+            hint = f"write each word by itself: [{words}, ...]"
+        yield OptionProblem(path, f"{what} cannot be run: {error.strerror}", "", hint)
+        return
+    if not stat.S_ISREG(found.st_mode):
+        yield OptionProblem(path, f"{what} is no regular file", "", "name an executable file")
+    elif not found.st_mode & 0o111:
+        yield OptionProblem(path, f"{what} is not executable", "", f"chmod 755 {shlex.quote(file)}")
+    writable = _writable(FilePath(file)) if as_root else None
+    if writable is not None:
+        yield OptionProblem(
+            path,
+            f"{what}: {writable} can be written by every user",
+            "the guardian runs it as root, so it refuses to",
+            f"chmod go-w {shlex.quote(str(writable))}",
+        )
+
+
+def _writable(file: FilePath) -> FilePath | None:
+    """Return the file or its directory if all users may write there; sticky ones are safe."""
+    for place in (file, file.parent):
+        mode = place.stat().st_mode
+        if mode & stat.S_IWOTH and not (place != file and mode & stat.S_ISVTX):
+            return place
+    return None

@@ -1,0 +1,159 @@
+"""Finds problems of VIPs with the interfaces of this machine, before an election needs them.
+
+Rule: interfaces are looked up in the same way as by the guardian, so alternative names work too.
+All results are warnings, because an interface can be corrected while the daemon runs.
+"""
+
+import contextlib
+import ipaddress
+import socket
+import sys
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+from watchdog.config.errors import OptionProblem
+from watchdog.config.local.addresses import InterfaceAddress
+from watchdog.config.schema import Config
+from watchdog.guardian.network import ipv6
+
+LINKS: Final = Path("/sys/class/net")
+ROUTES: Final = Path("/proc/thread-self/net")
+
+
+def interface_problems(
+    config: Config, node: str, held: Sequence[InterfaceAddress]
+) -> Iterator[OptionProblem]:
+    """Find VIPs that this machine, as `node` with the addresses `held`, could not serve."""
+    vips = {options.address.partition("/")[0] for options in config.vip.values()}
+    routers = gateways()
+    for vip, options in config.vip.items():
+        name = options.interface_on(node)
+        try:
+            number = socket.if_nametoindex(name)
+        except OSError:
+            yield _missing(vip, name, node)
+            continue
+        name = socket.if_indextoname(number)
+        wanted = ipaddress.ip_interface(options.address)
+        own = [at for at in held if at.interface == number and at.address not in vips]
+        if wanted.version == 6 and (fault := ipv6.why_off(name)):
+            yield _without_ipv6(vip, name, options.address, fault)
+        yield from _port(vip, name)
+        yield from _network(vip, name, wanted, own)
+        yield from _lasting(vip, wanted, held)
+        if wanted.ip.compressed in routers and not wanted.ip.is_link_local:
+            yield _router(vip, wanted.ip.compressed)
+
+
+def gateways() -> set[str]:
+    """Return the gateways in the routes of this machine; empty if the kernel does not show them."""
+    found: set[str] = set()
+    for file, column in (("route", 2), ("ipv6_route", 4)):
+        try:
+            lines = (ROUTES / file).read_text(encoding="ascii").splitlines()
+        except OSError:
+            continue
+        words = [line.split()[column] for line in lines if len(line.split()) > column]
+        for word in words:
+            with contextlib.suppress(ValueError):  # the heading of the table
+                packed = bytes.fromhex(word)
+                # /proc shows IPv4 addresses as numbers in the byte order of this machine.
+                is_turned = len(packed) == 4 and sys.byteorder == "little"
+                address = ipaddress.ip_address(packed[::-1] if is_turned else packed)
+                if not address.is_unspecified:
+                    found.add(address.compressed)
+    return found
+
+
+def _router(vip: str, address: str) -> OptionProblem:
+    return OptionProblem(
+        ("vip", vip, "address"),
+        f"{address} is the gateway of a route of this machine",
+        "if a router has that address, no node may take it; if not, the node that leads would "
+        "send to itself",
+        "choose an address that no machine has, or another gateway for the nodes",
+    )
+
+
+def _missing(vip: str, name: str, node: str) -> OptionProblem:
+    there = sorted(interface for _, interface in socket.if_nameindex())
+    return OptionProblem(
+        ("vip", vip, "interface"),
+        f"this machine has no interface {name}",
+        f"{node} could not hold the VIP when it is elected",
+        f"see `ip link`; there are: {', '.join(there)}. Where the nodes have different names: "
+        f'interface = {{ {node} = "{there[0]}", ... }}',
+    )
+
+
+def _without_ipv6(vip: str, name: str, address: str, fault: str) -> OptionProblem:
+    return OptionProblem(
+        ("vip", vip, "interface"),
+        f"{name} has no IPv6: {fault}",
+        f"{address} cannot be there; this node could hold the other VIPs only",
+        f"change that, also in the files that set it at boot, or remove [vip.{vip}]",
+    )
+
+
+def _port(vip: str, name: str) -> Iterator[OptionProblem]:
+    """Warn of a port of a bridge or bond: the bridge gets its traffic, so the VIP would not."""
+    for link in (LINKS / name).glob("upper_*"):
+        upper = link.name.removeprefix("upper_")
+        if any((LINKS / upper / kind).is_dir() for kind in ("bridge", "bonding")):
+            yield OptionProblem(
+                ("vip", vip, "interface"),
+                f"{name} is a port of {upper}",
+                f"what comes in at {name} goes to {upper}, so nobody would reach the VIP",
+                f'write interface = "{upper}"',
+            )
+
+
+def _network(
+    vip: str,
+    name: str,
+    wanted: ipaddress.IPv4Interface | ipaddress.IPv6Interface,
+    own: Sequence[InterfaceAddress],
+) -> Iterator[OptionProblem]:
+    """Compare the network of the VIP with the other networks of the interface."""
+    networks = {held.network for held in own if held.network.version == wanted.version}
+    networks = {network for network in networks if not network.is_link_local}
+    is_alone = wanted.network.num_addresses == 1 or wanted.ip.is_link_local
+    if is_alone or not networks or wanted.network in networks:
+        return
+    path, there = ("vip", vip, "address"), ", ".join(sorted(map(str, networks)))
+    around = [network for network in networks if wanted.ip in network]
+    if around:
+        yield OptionProblem(
+            path,
+            f"{wanted} has another prefix length than the network of {name}, {there}",
+            "while it is here, this machine would speak to a part of that network as the VIP",
+            f"write {wanted.ip}/{around[0].prefixlen}",
+        )
+        return
+    yield OptionProblem(
+        path,
+        f"{wanted} is in no network that {name} has here ({there})",
+        "machines there ask for it only if they have an address of its network, too",
+        f"if that is a slip, correct the address or the interface; if a router sends its traffic "
+        f"to this machine, write {wanted.ip}/{wanted.max_prefixlen}",
+    )
+
+
+def _lasting(
+    vip: str,
+    wanted: ipaddress.IPv4Interface | ipaddress.IPv6Interface,
+    held: Sequence[InterfaceAddress],
+) -> Iterator[OptionProblem]:
+    """Warn if the address is here already and was not added by quorumdog."""
+    if wanted.ip.is_link_local:
+        return  # the same link-local address may exist on other interfaces
+    for at in held:
+        if at.address == wanted.ip.compressed and at.is_lasting:
+            yield OptionProblem(
+                ("vip", vip, "address"),
+                f"{wanted.ip} is on this machine already, and not by quorumdog",
+                "the daemon removes it when it starts, and each time that it comes back",
+                "if it is the machine's own address, choose another VIP; otherwise remove it from "
+                "what puts it there (/etc/network/interfaces, netplan, keepalived)",
+            )

@@ -1,0 +1,298 @@
+"""Compares the members in the file with the list that this node has stored and uses.
+
+The stored list counts, not the file: nodes with different lists can have two separate quorums, for
+example {a,b} of 3 and {c,d,e} of 5 while a file is copied from node to node.
+Rule: if the file still has every stored member at its address, the node keeps the stored list and
+raises an alarm. Any other change needs `quorumdog accept` before the start, or
+`run --accept-membership`. After a `quorumdog node` command the record has the whole list with its
+addresses (`listed`). Then the node starts with that list, whichever members the file has.
+"""
+
+import contextlib
+import json
+import os
+import tempfile
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+from watchdog.config.derived import members_digest
+from watchdog.config.errors import ConfigDiagnostic, ConfigError
+from watchdog.core.members.membership import Membership
+from watchdog.core.settings import is_before_left_out
+from watchdog.plan.model import STORED_NOTICE
+
+Stored = Sequence[tuple[str, int]]
+"""(name, weight) of each member, as in the state record."""
+
+WAY_OUT: Final = (
+    "to change the membership while the cluster runs: `quorumdog node --help`; with a stop: "
+    "install the same file on every node, then on each of them "
+    "`quorumdog accept` and `systemctl restart quorumdog` (without systemd: start it once with "
+    "`quorumdog run --accept-membership`)"
+)
+MISSED: Final = (
+    "if this node was off during a `quorumdog node` command, start it once with the old file: it "
+    "learns the new members from the others"
+)
+CORRECT_IT: Final = (
+    "correct the file, then `quorumdog reload`; only `quorumdog node` changes the members"
+)
+ACCEPTED_FILE: Final = "accepted.json"
+_WHY: Final = "nodes that obey different lists can elect two coordinators"
+ADDRESSES_FILE: Final = "addresses.json"
+ADDRESSES_SIZE_MAX: Final = 65_536
+
+
+@dataclass(frozen=True, slots=True)
+class MembershipDiff:
+    """Differences between the file and the stored list."""
+
+    added: tuple[str, ...]
+    dropped: tuple[str, ...]
+    moved: tuple[tuple[str, str, str], ...]
+    """(name, stored address, address in the file)"""
+    reweighed: tuple[tuple[str, int, int], ...]
+    """(name, stored weight, weight in the file)"""
+    others: tuple[str, ...] = ()
+    """Sentences about roles and the port, which only a whole list has."""
+
+    def __bool__(self) -> bool:
+        """True if there is a difference."""
+        return bool(self.added or self.dropped or self.moved or self.reweighed or self.others)
+
+    def lines(self) -> list[str]:
+        """Return one line for each difference, for users."""
+        return [
+            *(f"{name} is stored, but not in the file" for name in self.dropped),
+            *(f"{name} is stored at {was}, the file has {now}" for name, was, now in self.moved),
+            *(
+                f"{name} is stored with weight {was}, the file gives {now}"
+                if was
+                else f"{name} has no vote, because it was left out when it was off"
+                for name, was, now in self.reweighed
+            ),
+            *(f"{name} is in the file, but not stored" for name in self.added),
+            *self.others,
+        ]
+
+
+def compare(
+    members: Sequence[Mapping[str, Any]], stored: Stored, addresses: Mapping[str, str]
+) -> MembershipDiff:
+    """Compare the members of the plan with the stored ones; `addresses` may be incomplete."""
+    file = {str(member["name"]): member for member in members}
+    known = dict(stored)
+    return MembershipDiff(
+        added=tuple(name for name in file if name not in known),
+        dropped=tuple(name for name in known if name not in file),
+        moved=tuple(
+            (name, addresses[name], member["address"])
+            for name, member in file.items()
+            if name in known and addresses.get(name, member["address"]) != member["address"]
+        ),
+        reweighed=tuple(
+            (name, weight, file[name]["weight"])
+            for name, weight in known.items()
+            if name in file and file[name]["weight"] != weight
+        ),
+    )
+
+
+def compare_list(members: Sequence[Mapping[str, Any]], listed: Membership) -> MembershipDiff:
+    """Compare the members of the plan with a whole stored list."""
+    seats = {seat.name: seat for seat in listed.seats}
+    weights = [(name, seat.weight) for name, seat in seats.items()]
+    found = compare(members, weights, {name: seat.address for name, seat in seats.items()})
+    others = [
+        f"{m['name']} is a witness only in the {'file' if m['witness'] else 'stored list'}"
+        for m in members
+        if m["name"] in seats and m["witness"] != seats[m["name"]].witness
+    ]
+    if (was := listed.seats[0].port) != (now := members[0]["port"]):
+        others.append(f"the members are stored with port {was}, the file has {now}")
+    return replace(found, others=tuple(others))
+
+
+def version_of(listed: Membership | None) -> list[int]:
+    """What tells a stored list from all later ones. An election alone does not change it."""
+    return [] if listed is None else [listed.era, listed.number]
+
+
+def reconcile(
+    plan: Mapping[str, Any],
+    stored: Stored | None,
+    addresses: Mapping[str, str],
+    listed: Membership | None = None,
+) -> tuple[dict[str, Any], str | None]:
+    """Return the plan to start with, and an alarm text if it differs from the file.
+
+    `stored` is None if this node has no valid record; a new node uses the list of the file.
+    Raises ConfigError (exit 2) if the file drops or moves a stored member without
+    --accept-membership.
+    """
+    made = dict(plan)
+    if stored is None:
+        return made, None
+    if listed is not None:
+        return made, _against_list(plan, stored, listed)
+    if plan["node_process"]["accept_membership"]:
+        _refuse_too_many_dropped(plan, stored)
+        return made, None
+    difference = compare(plan["node_process"]["members"], stored, addresses)
+    if not difference:
+        return made, None
+    if difference.dropped or difference.moved:
+        what = "the file's membership is not the stored one: " + "; ".join(difference.lines())
+        raise ConfigError(
+            [
+                ConfigDiagnostic(
+                    str(plan["config_file"]), what, _WHY, f"{MISSED}. Otherwise, {WAY_OUT}"
+                )
+            ]
+        )
+    made["node_process"] = _with_stored(plan, dict(stored))
+    text = STORED_NOTICE + "; ".join(difference.lines())
+    return made, f"{text}; {WAY_OUT}"
+
+
+def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -> str | None:
+    """Return the warning about a file that differs. The node process puts the list in force."""
+    part, file = plan["node_process"], str(plan["config_file"])
+    difference = compare_list(part["members"], listed)
+    if not difference:
+        return None
+    if part["accept_membership"]:
+        if listed.before:
+            what = "a `quorumdog node` command is not finished here, so no other change can begin"
+            way = (
+                "start without --accept-membership: the nodes finish the change; if its quorum is "
+                "lost for good, `quorumdog form --without` ends it"
+            )
+            raise ConfigError([ConfigDiagnostic(file, what, _WHY, way)])
+        _refuse_too_many_dropped(plan, stored)
+        return None
+    if plan["port"] != listed.seats[0].port:
+        way = "write the stored port, or on every node `quorumdog accept` and a restart"
+        raise ConfigError(
+            [ConfigDiagnostic(file, difference.others[-1], "no member could reach it", way)]
+        )
+    return f"{STORED_NOTICE}{'; '.join(difference.lines())}; {CORRECT_IT}"
+
+
+def _refuse_too_many_dropped(plan: Mapping[str, Any], stored: Stored) -> None:
+    """Raise ConfigError if the file drops so many members that the change could never complete.
+
+    The new list counts once the old members that have not accepted it are no quorum of the old
+    list. Dropped members never accept, so they must not be such a quorum.
+    """
+    weights = dict(stored)
+    kept = {member["name"] for member in plan["node_process"]["members"]}
+    dropped = sorted(name for name in weights if name not in kept)
+    if 2 * sum(weights[name] for name in dropped) > sum(weights.values()):
+        what = f"the file drops {', '.join(dropped)} at once, a quorum of the stored members"
+        why = "a new membership counts only when the rest of the old one is no quorum any more"
+        way = (
+            "when they run: change it in steps, so that each drops fewer. When they are off for "
+            "good: keep them in the file, start the daemon, and "
+            f"`quorumdog form --without {','.join(dropped)}`; after that this file is accepted"
+        )
+        raise ConfigError([ConfigDiagnostic(str(plan["config_file"]), what, why, way)])
+
+
+def _with_stored(plan: Mapping[str, Any], stored: Mapping[str, int]) -> dict[str, Any]:
+    part = dict(plan["node_process"])
+    part["members"] = [
+        {**member, "weight": stored[member["name"]]}
+        for member in part["members"]
+        if member["name"] in stored
+    ]
+    part["digest"] = _digest(plan, stored.items())
+    return part
+
+
+def _digest(plan: Mapping[str, Any], stored: Iterable[tuple[str, int]]) -> str:
+    return members_digest(bytes.fromhex(plan["cluster_id"]), stored).hex()
+
+
+def accept(
+    plan: Mapping[str, Any], stored: Stored, term: int, listed: Membership | None = None
+) -> None:
+    """Make the next start accept exactly this change. OSError if the file cannot be written."""
+    text = json.dumps({**_change(plan, stored, listed), "term": term})
+    _write_anew(Path(plan["data_dir"], ACCEPTED_FILE), text)
+
+
+def is_accepted(
+    plan: Mapping[str, Any], stored: Stored | None, term: int, listed: Membership | None = None
+) -> bool:
+    """True if an operator accepted exactly this change, and no node was left out since then."""
+    try:
+        text = Path(plan["data_dir"], ACCEPTED_FILE).read_text(encoding="utf-8")
+        said = json.loads(text)
+        said_term = int(said.pop("term"))
+    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+        return False
+    is_same = stored is not None and said == _change(plan, stored, listed)
+    return is_same and not is_before_left_out(said_term, term)
+
+
+def _change(plan: Mapping[str, Any], stored: Stored, listed: Membership | None) -> dict[str, Any]:
+    """Describe a change: the old list, the new list, and the addresses of its members."""
+    part = plan["node_process"]
+    return {
+        **({} if listed is None else {"list": version_of(listed)}),
+        "replaced": _digest(plan, stored),
+        "digest": part["digest"],
+        "addresses": {member["name"]: member["address"] for member in part["members"]},
+    }
+
+
+def read_addresses(data_dir: str, cluster_id: str) -> dict[str, str]:
+    """Return the addresses of the members at the last start; {} if there are none.
+
+    They are used only to notice a moved member, so a damaged file counts as empty.
+    """
+    try:
+        text = Path(data_dir, ADDRESSES_FILE).read_text(encoding="utf-8")
+        found = json.loads(text) if len(text) <= ADDRESSES_SIZE_MAX else {}
+    except (OSError, ValueError):
+        return {}
+    if not isinstance(found, dict) or found.get("cluster_id") != cluster_id:
+        return {}
+    members = found.get("members")
+    if not isinstance(members, dict):
+        return {}
+    return {name: at for name, at in members.items() if isinstance(at, str)}
+
+
+def write_addresses(plan: Mapping[str, Any]) -> None:
+    """Store the addresses of the members for the next start. OSError if that fails.
+
+    On a failure the old file is removed: its addresses would look like members that have moved.
+    """
+    members = {m["name"]: m["address"] for m in plan["node_process"]["members"]}
+    if read_addresses(plan["data_dir"], plan["cluster_id"]) == members:
+        return
+    text = json.dumps({"cluster_id": plan["cluster_id"], "members": members})
+    file = Path(plan["data_dir"], ADDRESSES_FILE)
+    try:
+        _write_anew(file, text)
+    except OSError:
+        with contextlib.suppress(OSError):
+            file.unlink()
+        raise
+
+
+def _write_anew(file: Path, text: str) -> None:
+    # The directory belongs to the node's user, and we may be root. With a predictable name, that
+    # user could place a link there and make us write to any file.
+    descriptor, name = tempfile.mkstemp(prefix=f".{ADDRESSES_FILE}.", dir=file.parent)
+    try:
+        with os.fdopen(descriptor, "w", encoding="utf-8") as opened:
+            opened.write(text)
+        Path(name).replace(file)
+    except OSError:
+        Path(name).unlink()
+        raise

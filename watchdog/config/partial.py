@@ -1,0 +1,256 @@
+"""Validates each table separately, so that a fault in one table does not hide those in others.
+
+Rule: valid tables, nodes and VIPs are collected in a `PartialConfig`.  The rules between tables
+then check as much of it as possible.
+"""
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from itertools import islice
+from typing import Any, Final, TypeVar
+
+from pydantic import BaseModel, ValidationError
+
+from watchdog.config.checks.parse import read_check
+from watchdog.config.checks.schema import CHECKS_MAX, CheckConfig
+from watchdog.config.diagnostics.characters import plain
+from watchdog.config.diagnostics.suggestions import guesses, with_suggestions, written
+from watchdog.config.diagnostics.translate import problems, unknown, wrong_type
+from watchdog.config.errors import OptionProblem, Path
+from watchdog.config.options import siblings
+from watchdog.config.schema import (
+    NAMED,
+    TABLES,
+    ClusterConfig,
+    Config,
+    HooksConfig,
+    HttpConfig,
+    IpcConfig,
+    LifecheckConfig,
+    NodeConfig,
+    PostgresqlConfig,
+    TimingConfig,
+    VipConfig,
+)
+from watchdog.config.services.schema import SERVICES_MAX, ServiceConfig
+from watchdog.config.values import check_name, is_name, read_node_address, read_vip
+
+NODES_MAX: Final = 31
+VIPS_MAX: Final = 16
+_EXAMPLES: Final = {"nodes": "alpha", "vip": "db", "check": "db", "service": "app"}
+
+Model = TypeVar("Model", bound=BaseModel)
+
+
+@dataclass
+class PartialConfig:
+    """The valid parts of the file; invalid ones are None or missing."""
+
+    cluster: ClusterConfig | None = None
+    nodes: dict[str, NodeConfig] = field(default_factory=dict)
+    nodes_are_valid: bool = False
+    vip: dict[str, VipConfig] = field(default_factory=dict)
+    hooks: HooksConfig | None = None
+    timing: TimingConfig | None = None
+    ipc: IpcConfig | None = None
+    lifecheck: LifecheckConfig | None = None
+    check: dict[str, CheckConfig] = field(default_factory=dict)
+    http: HttpConfig | None = None
+    postgresql: PostgresqlConfig | None = None
+    service: dict[str, ServiceConfig] = field(default_factory=dict)
+    service_names: tuple[str, ...] = ()
+    """Also those of invalid services."""
+    faults: list[OptionProblem] = field(default_factory=list)
+
+    def config(self) -> Config:
+        """Return the whole configuration; only for a draft without faults."""
+        assert not self.faults
+        return Config.model_construct(
+            cluster=self.cluster,
+            nodes=self.nodes,
+            vip=self.vip,
+            hooks=self.hooks,
+            timing=self.timing,
+            ipc=self.ipc,
+            lifecheck=self.lifecheck,
+            check=self.check,
+            http=self.http,
+            postgresql=self.postgresql,
+            service=self.service,
+        )
+
+
+def draft(data: Mapping[str, Any]) -> PartialConfig:
+    """Validate all tables of the raw data."""
+    made = PartialConfig()
+    made.faults += [] if data else [_empty_file()]
+    made.faults += [_unknown_table(t, data[t]) for t in data if t not in TABLES and t not in NAMED]
+    made.cluster = _table(made, ClusterConfig, "cluster", data)
+    made.hooks = _table(made, HooksConfig, "hooks", data)
+    made.timing = _table(made, TimingConfig, "timing", data)
+    made.ipc = _table(made, IpcConfig, "ipc", data)
+    made.lifecheck = _table(made, LifecheckConfig, "lifecheck", data)
+    made.http = _table(made, HttpConfig, "http", data) if "http" in data else None
+    if "postgresql" in data:
+        made.postgresql = _table(made, PostgresqlConfig, "postgresql", data)
+    made.check = _checks(made, data)
+    made.vip = _named(made, VipConfig, "vip", data, VIPS_MAX)
+    made.service = _named(made, ServiceConfig, "service", data, SERVICES_MAX)
+    if made.service:
+        made.service_names = tuple(data["service"])
+    before = len(made.faults)
+    if not data.get("nodes"):
+        made.faults.append(_no_nodes())
+    made.nodes = _named(made, NodeConfig, "nodes", data, NODES_MAX)
+    made.nodes_are_valid = len(made.faults) == before
+    return made
+
+
+def _empty_file() -> OptionProblem:
+    """Report an empty file, as an editor leaves behind when the disk is full."""
+    return OptionProblem(
+        (), "has no options in it", "", "`quorumdog init` writes a file to start from"
+    )
+
+
+def _unknown_table(name: str, value: object) -> OptionProblem:
+    """Report an unknown table, or a key before the first table."""
+    problem = unknown((name,))
+    if isinstance(value, dict | list):
+        return problem
+    return replace(problem, what=f"`{name}` stands before the first [table], where no option does")
+
+
+def _no_nodes() -> OptionProblem:
+    return OptionProblem(
+        ("nodes",),
+        "[nodes] is missing or empty",
+        "every member must be known, or nobody could tell what a majority is",
+        'add for example: alpha = { address = "10.0.0.11" }',
+    )
+
+
+def _table(
+    made: PartialConfig, model: type[Model], name: str, data: Mapping[str, Any]
+) -> Model | None:
+    value = data.get(name, {})
+    if not isinstance(value, dict):
+        made.faults.append(wrong_type((name,), "a table", value))
+        return None
+    return _validated(made, model, (name,), value)
+
+
+def _validated(made: PartialConfig, model: type[Model], path: Path, value: object) -> Model | None:
+    try:
+        return model.model_validate(value)
+    except ValidationError as error:
+        made.faults += with_suggestions(problems(error, path), model, path, value)
+        return None
+
+
+def _named(
+    made: PartialConfig, model: type[Model], table: str, data: Mapping[str, Any], most: int
+) -> dict[str, Model]:
+    found: dict[str, Model] = {}
+    for name, value in _entries(made, table, data, most):
+        if rest := _rest_of_name(model, value):
+            path, whole = (table, name, rest), f"{name}.{rest}"
+            hint = f'write the name in quotes: "{whole}" = {{ ... }} or [{table}."{whole}"]'
+            made.faults.append(
+                OptionProblem(path, unknown(path).what, "a dot begins a new table", hint)
+            )
+            continue
+        entry = _validated(made, model, (table, name), value)
+        if entry is not None:
+            found[name] = entry
+    return found
+
+
+def _rest_of_name(model: type[BaseModel], value: Mapping[str, Any]) -> str:
+    """Return `example.org` for a node `beta.example.org` without quotes around its name; or ""."""
+    rest: list[str] = []
+    while len(value) == 1:
+        ((key, value),) = value.items()
+        if key in model.model_fields or not isinstance(value, dict):
+            return ""
+        rest.append(key)
+    return ".".join(rest) if rest and value.keys() & model.model_fields.keys() else ""
+
+
+def _checks(made: PartialConfig, data: Mapping[str, Any]) -> dict[str, CheckConfig]:
+    found: dict[str, CheckConfig] = {}
+    for name, value in _entries(made, "check", data, CHECKS_MAX):
+        check, faults = read_check(name, value)
+        made.faults += faults
+        if check is not None:
+            found[name] = check
+    return found
+
+
+def _entries(
+    made: PartialConfig, table: str, data: Mapping[str, Any], most: int
+) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield each named table. Report entries that are no tables, wrong names, and too many entries.
+
+    If there are too many, only the first ones are checked, because nobody reads thousands of
+    faults.
+    """
+    entries = data.get(table, {})
+    if not isinstance(entries, dict):
+        hint = f"write a table for each, with its name: [{table}.{_EXAMPLES[table]}]"
+        made.faults.append(replace(wrong_type((table,), "a table", entries), hint=hint))
+        return
+    if len(entries) > most:
+        what = f"[{table}] has {len(entries)} entries; there may be at most {most}"
+        made.faults.append(
+            OptionProblem((table,), what, "messages and records have a bounded size")
+        )
+    for name, value in islice(entries.items(), most):
+        made.faults += _bad_name(table, name)
+        if isinstance(value, dict):
+            yield name, value
+        else:
+            made.faults.append(_no_table(table, name, value))
+
+
+def _no_table(table: str, name: str, value: object) -> OptionProblem:
+    problem = wrong_type((table, name), "a table", value)
+    example = f"{table}.{_EXAMPLES[table]}"
+    if table == "nodes":
+        hint = f"write `{name} = {{ address = {_address(NodeConfig, value)} }}`"
+    elif table == "vip" and name not in VipConfig.model_fields:
+        hint = f'write `{name} = {{ address = {_address(VipConfig, value)}, interface = "eth0" }}`'
+    elif table == "check" and name not in siblings((table, name, "")):
+        hint = f'write `{name} = {{ tcp = "127.0.0.1:5432" }}`, or another kind of probe'
+    elif table == "service" and name not in ServiceConfig.model_fields:
+        hint = f'write `{name} = {{ agent = "systemd:{name}.service" }}`, or another agent'
+    else:
+        what = {"vip": "a virtual address", "check": "a check", "service": "a service"}[table]
+        hint = f"{what} is a [{table}.NAME] table; put `{name}` into one such as [{example}]"
+    return replace(problem, hint=hint)
+
+
+def _address(model: type[BaseModel], value: object) -> str:
+    """Return the address in `value` as it should be written; if there is none, an example."""
+    kind, example = (
+        ("address", "10.0.0.11") if model is NodeConfig else ("address/prefix", "10.0.0.100/24")
+    )
+    read = read_node_address if model is NodeConfig else read_vip
+    for guess in (value, *guesses(kind, value)):
+        with suppress(ValueError):
+            return written(read(guess))
+    return written(example)
+
+
+def _bad_name(table: str, name: str) -> list[OptionProblem]:
+    try:
+        check_name(name)
+    except ValueError as error:
+        context = getattr(error, "context", None) or {}
+        path = (table, name)
+        what = f"the name of [{table}.{name}] {context.get('what', error)}"
+        likely = "-".join(plain(name).lower().split())
+        hint = f"write {likely}" if is_name(likely) else context.get("hint", "")
+        return [OptionProblem(path, what, context.get("why", ""), hint)]
+    return []

@@ -1,0 +1,1 @@
+"""The `[service.NAME]` tables and `fence`."""

@@ -1,0 +1,313 @@
+"""`[service.NAME]` and `fence` on this machine: their faults, and their part of the plan.
+
+Rule: an agent runs as root, so its file is judged like a hook's before it is asked for its
+meta-data.  A user's own program is never run here.  A witness needs no agents.
+"""
+
+import asyncio
+import dataclasses
+import difflib
+import functools
+import os
+import re
+from collections.abc import Collection, Iterator
+from pathlib import Path as FilePath
+from typing import Any, Final
+
+from watchdog.config.errors import OptionProblem, Path
+from watchdog.config.schema import Config
+from watchdog.config.services.rules import is_on_shared_storage, start_order
+from watchdog.config.services.schema import AgentName, ServiceConfig
+from watchdog.guardian.hooks import hook_files
+from watchdog.guardian.resources import service_groups
+from watchdog.plan.services import MonitorPlan, ServicePlan
+from watchdog.resources.agents import calls, metadata, pid_files, results, running
+from watchdog.resources.agents.agent import SYSTEMD, unit_of
+from watchdog.resources.agents.metadata import AgentMetadata
+from watchdog.system import executables
+
+ACTION_MS: Final = 60_000
+UNIT_ACTION_MS: Final = 100_000
+"""More than the 90 s after which systemd itself gives up."""
+MONITOR: Final = MonitorPlan(0, 10_000, 20_000)
+NO_META_DATA: Final = AgentMetadata({}, {}, {})
+FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
+LIBRARY_PARAMETERS: Final = ("trace_ra", "trace_file")
+"""The shell library of the OCF agents reads them; no agent lists them."""
+NEED_PACEMAKER: Final = frozenset(
+    {"db2", "galera", "mariadb", "mysql", "pgsql", "pgsqlms", "rabbitmq-server-ha"}
+)
+"""To choose the node with the newest data, these agents compare attributes of all nodes."""
+
+
+def services_part(config: Config, node: str) -> list[dict[str, Any]]:
+    """Return the services of `node` in the order of their start."""
+    names = [] if _is_witness(config, node) else start_order(config.service)
+    return [dataclasses.asdict(service_plan(name, config.service[name])) for name in names]
+
+
+def fence_part(config: Config) -> dict[str, Any] | None:
+    """Return how nodes are fenced, or None. A witness needs it to remember the last holder."""
+    cluster, tables = config.cluster, config.cluster.fence_params or {}
+    if cluster.fence is None:
+        return None
+    return {
+        "argv": list(cluster.fence),
+        "timeout_ms": cluster.fence_timeout,
+        "params": {name: tables.get("", {}) | tables.get(name, {}) for name in ("", *config.nodes)},
+    }
+
+
+def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
+    """Return the plan: values of the file, else those of the meta-data, else the defaults."""
+    agent = service.agent
+    found = _describe(name, agent)
+    meta = found if isinstance(found, AgentMetadata) else NO_META_DATA
+
+    def timeout(action: str) -> int:
+        usual = UNIT_ACTION_MS if agent.kind == "systemd" else ACTION_MS
+        return meta.timeouts_ms.get(action) or usual
+
+    return ServicePlan(
+        name=name,
+        agent=agent.text,
+        kind=agent.kind,
+        target=agent.target,
+        params=service.params,
+        secrets=tuple(filter(results.is_secret, service.params)),
+        where=service.where or ("promoted" if _can_promote(meta) else "coordinator"),
+        after=service.after,
+        before_vip=service.before_vip,
+        restarts=service.restarts,
+        restart_within_ms=service.restart_within,
+        failed_for_ms=service.failed_for,
+        start_timeout_ms=service.start_timeout or timeout("start"),
+        stop_timeout_ms=service.stop_timeout or timeout("stop"),
+        promote_timeout_ms=service.promote_timeout or timeout("promote"),
+        demote_timeout_ms=service.demote_timeout or timeout("demote"),
+        notify_timeout_ms=timeout("notify") if "notify" in meta.timeouts_ms else 0,
+        monitors=tuple(_monitors(service, meta)),
+        pid_file=service.pid_file or _pid_file(service, meta),
+        unit=service.unit or "",
+        shared_storage=is_on_shared_storage(service),
+        status=service.status,
+    )
+
+
+def service_problems(config: Config, node: str | None) -> Iterator[OptionProblem]:
+    """Find agents that cannot run here, and parameters that do not fit their agent."""
+    if not _is_witness(config, node):
+        for name, service in config.service.items():
+            yield from agent_problems(name, service)
+        yield from _fence_problems(config)
+
+
+def cgroup_problem(config: Config, node: str | None) -> OptionProblem | None:
+    """Return why this process could not kill the services of `node`."""
+    fault = service_groups.fault() if config.service and not _is_witness(config, node) else ""
+    what, _, hint = fault.partition("; ")
+    return OptionProblem(("service",), what, "", hint) if fault else None
+
+
+def agent_problems(name: str, service: ServiceConfig) -> Iterator[OptionProblem]:
+    """Find the faults of one service on this machine."""
+    agent, path = service.agent, ("service", name, "params")
+    meta = _describe(name, agent)
+    if isinstance(meta, OptionProblem):
+        yield meta
+        return
+    if agent.kind == "systemd":
+        yield from _unit_problems(name, agent.target)
+    if service.where == "promoted" and not _can_promote(meta):
+        what = f"{agent.text} has no actions `promote` and `demote`"
+        yield OptionProblem(("service", name, "where"), what, "", "remove `where`")
+    if agent.kind != "ocf":
+        return
+    given = [key for key in service.params if key not in LIBRARY_PARAMETERS]
+    yield from _unknown_parameters(path, agent.text, given, meta)
+    for key, parameter in meta.parameters.items():
+        if parameter.is_required and not parameter.default and not service.params.get(key):
+            what = f"[service.{name}] lacks the parameter `{key}`, which {agent.text} requires"
+            why = f"the agent describes it as: {parameter.summary}" if parameter.summary else ""
+            yield OptionProblem(path, what, why, f'add {key} = "..." to `params`; {_listed(meta)}')
+
+
+def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
+    """Find a fence without a target, enabled units, and agents that need fencing or Pacemaker."""
+    file, *arguments = config.cluster.fence or ("",)
+    names_target = any("{node}" in word or "{address}" in word for word in arguments)
+    if file.startswith(FENCE_AGENTS) and arguments and not names_target:
+        yield OptionProblem(
+            ("cluster", "fence"),
+            f"{file} gets the same arguments for every node",
+            "it may switch off the wrong machine, and report a success",
+            "write {node} in an argument, or use `fence_params` with a table for each node",
+        )
+    has_fencing = config.cluster.fence is not None or bool(config.cluster.watchdog_device)
+    for name, service in () if _is_witness(config, node) else config.service.items():
+        plan, path = service_plan(name, service), ("service", name, "agent")
+        unit = unit_of(plan) if plan.where != "everywhere" else ""
+        if unit and _unit_facts(unit).get("UnitFileState") == "enabled":
+            why = "systemd starts it at each boot, also while it runs on another node"
+            yield OptionProblem(path, f"{unit} is enabled", why, f"systemctl disable {unit}")
+        if plan.beyond_kill and plan.where != "everywhere" and not has_fencing:
+            yield OptionProblem(
+                path,
+                f"[service.{name}] can run on two nodes, because the cluster has no fencing",
+                f"{plan.agent} starts {plan.beyond_kill}, which quorumdog cannot kill; "
+                "if this node is cut off or hangs, the next one does not wait for the agent's stop",
+                "set `fence` or `watchdog_device` in [cluster]",
+            )
+        if plan.where == "promoted" and FilePath(plan.target).name in NEED_PACEMAKER:
+            yield OptionProblem(
+                path,
+                f"the replication of {plan.agent} needs Pacemaker",
+                "the agent compares attributes of all nodes, and here it sees only its own",
+                'set where = "coordinator" for one server on shared storage, or use [postgresql]',
+            )
+
+
+def _is_witness(config: Config, node: str | None) -> bool:
+    return node is not None and config.nodes[node].role == "witness"
+
+
+def _can_promote(meta: AgentMetadata) -> bool:
+    return {"promote", "demote"} <= meta.timeouts_ms.keys()
+
+
+def _monitors(service: ServiceConfig, meta: AgentMetadata) -> Iterator[MonitorPlan]:
+    """Yield a monitor for each level; `every` and `timeout` of the service are for the lowest."""
+    lowest = min(meta.monitors.values(), default=MONITOR)
+    levels = {lowest.level, *(n for n in meta.monitors if _is_usable(n, service, meta))}
+    for place, row in enumerate(service.levels or [MonitorPlan(n, 0, 0) for n in sorted(levels)]):
+        own = [MonitorPlan(0, service.every or 0, service.timeout or 0)] if place == 0 else []
+        sources = [row, *own, meta.monitors.get(row.level, lowest), lowest, MONITOR]
+        yield MonitorPlan(
+            row.level,
+            next(source.every_ms for source in sources if source.every_ms),
+            next(source.timeout_ms for source in sources if source.timeout_ms),
+        )
+
+
+def _is_usable(level: int, service: ServiceConfig, meta: AgentMetadata) -> bool:
+    """True if the level has an interval, and needs no preparation.
+
+    Level 10 of nginx has parameters such as `status10url`, and fails without a status page.
+    That of proftpd fails without a `test_user`.
+    """
+    own = {key for key in meta.parameters if re.search(rf"^test_|\D{level}(?!\d)", key)}
+    return meta.monitors[level].every_ms > 0 and (not own or not own.isdisjoint(service.params))
+
+
+def _pid_file(service: ServiceConfig, meta: AgentMetadata) -> str:
+    if service.agent.kind == "ocf":
+        defaults = {key: parameter.default for key, parameter in meta.parameters.items()}
+        return pid_files.of_ocf(service.agent.text, defaults | service.params)
+    return pid_files.of_init_script(service.agent.target) if service.agent.kind == "lsb" else ""
+
+
+def _describe(name: str, agent: AgentName) -> AgentMetadata | OptionProblem:
+    path = ("service", name, "agent")
+    if agent.kind == "systemd":
+        return NO_META_DATA
+    if not os.access(agent.target, os.F_OK):
+        what = f"unknown agent {agent.text}: there is no file {agent.target}"
+        return OptionProblem(path, what, "every node but a witness needs it", _where_to_get(agent))
+    if problem := _file_problem(path, "the agent", agent.target):
+        return problem
+    if agent.kind != "ocf":
+        return NO_META_DATA
+    ended = _ask(name, agent.target, FilePath(agent.target).stat().st_ctime_ns)
+    try:
+        return metadata.read(ended.output)
+    except ValueError as error:
+        what = f"the meta-data of {agent.text} cannot be read: {error}"
+        hint = f"see what `OCF_ROOT={calls.OCF_ROOT} {agent.target} meta-data` prints"
+        return OptionProblem(path, what, results.described(ended, ()), hint)
+
+
+@functools.lru_cache(maxsize=64)
+def _ask(name: str, file: str, _changed_ns: int) -> results.CallExit:
+    """Ask each version of an agent once, so that the plan has what was checked."""
+    return asyncio.run(running.run(calls.meta_data_call(name, file)))
+
+
+def _where_to_get(agent: AgentName) -> str:
+    if "/" in agent.text:
+        return "correct the path; the program gets no arguments but start, stop and status"
+    if agent.kind == "lsb":
+        known = [f"lsb:{file.name}" for file in FilePath("/etc/init.d").glob("[!.]*")]
+        return _similar(agent.text, known, 0.8) + "`ls /etc/init.d` lists the scripts"
+    folder = FilePath(calls.OCF_ROOT, "resource.d")
+    known = [f"ocf:{file.parent.name}:{file.name}" for file in folder.glob("*/[!.]*")]
+    if not known:
+        return "install the agents: apt install resource-agents"
+    return _similar(agent.text, known, 0.9) + f"`ls {folder}/*` lists the agents"
+
+
+def _similar(word: str, known: Collection[str], cutoff: float = 0.6) -> str:
+    """Like `did_you_mean`, for names with capitals."""
+    spelt = {name.lower(): name for name in known}
+    close = difflib.get_close_matches(word.lower(), spelt, n=1, cutoff=cutoff)
+    return f"did you mean `{spelt[close[0]]}`? " if close else ""
+
+
+def _file_problem(path: Path, what: str, file: str) -> OptionProblem | None:
+    if refusal := hook_files.refusal((file,), {0, os.geteuid()}):
+        hint = refusal.command or refusal.advice.replace("[hooks]", "the path")
+        return OptionProblem(path, f"{what} {file}: {refusal.what}", "", hint)
+    flaw = executables.flaw(file, through_shell=False)
+    return (
+        OptionProblem(path, f"{what} {file} {flaw.what}", "", flaw.hint)
+        if flaw and flaw.is_fatal
+        else None
+    )
+
+
+def _unknown_parameters(
+    path: Path, agent: str, given: Collection[str], meta: AgentMetadata
+) -> Iterator[OptionProblem]:
+    for key in given:
+        if key not in meta.parameters:
+            hint = _similar(key, meta.parameters) + _listed(meta)
+            why = "the agent would ignore it"
+            yield OptionProblem((*path, key), f"{agent} has no parameter `{key}`", why, hint)
+
+
+def _listed(meta: AgentMetadata) -> str:
+    return f"its parameters are: {', '.join(meta.parameters) or 'none'}"
+
+
+def _unit_facts(unit: str) -> dict[str, str]:
+    call = calls.systemctl("show", unit, calls.META_DATA_MS)
+    return results.unit_facts(asyncio.run(running.run(call)).output)
+
+
+def _unit_problems(name: str, unit: str) -> Iterator[OptionProblem]:
+    path = ("service", name, "agent")
+    if not SYSTEMD.is_dir():
+        what = f"{unit} cannot be started: systemd does not run on this machine"
+        yield OptionProblem(path, what, "", "use an OCF agent, an init script or a program")
+    elif (state := _unit_facts(unit).get("LoadState", "loaded")) != "loaded":
+        what = f"systemd cannot load the unit {unit}: {state}"
+        yield OptionProblem(path, what, "", f"correct the name, or see `systemctl status {unit}`")
+
+
+def _fence_problems(config: Config) -> Iterator[OptionProblem]:
+    path, tables = ("cluster", "fence"), config.cluster.fence_params or {}
+    if config.cluster.fence is None:
+        return
+    file, *arguments = config.cluster.fence
+    if problem := _file_problem(path, "the fence agent", file):
+        yield problem
+    elif file.startswith(FENCE_AGENTS) and arguments and tables:
+        what = f"{file} has arguments, so it would ignore `fence_params`"
+        yield OptionProblem(path, what, "", "move the arguments into `fence_params`")
+    elif file.startswith(FENCE_AGENTS) and tables:
+        call = calls.AgentCall((file, "-o", "metadata"), calls.ENVIRONMENT, calls.META_DATA_MS)
+        try:
+            meta = metadata.read(asyncio.run(running.run(call)).output)
+        except ValueError:
+            return  # it works without meta-data; only the names cannot be checked
+        given = sorted({key for table in tables.values() for key in table} - {"nodename"})
+        yield from _unknown_parameters(("cluster", "fence_params"), file, given, meta)

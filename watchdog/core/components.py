@@ -1,0 +1,192 @@
+"""The objects that make up one node, and the moves that involve several of them.
+
+A *move* is for example winning, resigning or ending a tenure. Different events can cause the same
+move. `node` (time), `from_peers`, `from_guardian` and `from_operators` decide when one is due.
+"""
+
+import random
+
+from watchdog.core.context import NodeContext
+from watchdog.core.effect_buffer import EffectBuffer
+from watchdog.core.effects import Exit, HardState
+from watchdog.core.election.bootstrap import Bootstrap
+from watchdog.core.election.candidacy import Candidacy
+from watchdog.core.election.guardian_state import GuardianState
+from watchdog.core.election.handover import Handover
+from watchdog.core.election.leadership import Leadership, LeadershipPhase
+from watchdog.core.election.preparation import HandoverPreparation
+from watchdog.core.election.stable_store import StableStore
+from watchdog.core.election.voter import Voter
+from watchdog.core.events import KEEPER, LIFECHECK
+from watchdog.core.health.eligibility import Eligibility
+from watchdog.core.health.sources import HealthSources
+from watchdog.core.health.verdicts import PeerHealthPolicy
+from watchdog.core.health.vip_conflicts import VipConflicts
+from watchdog.core.health.vip_probe import VipProbe
+from watchdog.core.members.roster import Roster
+from watchdog.core.messages import Release, Tenure
+from watchdog.core.services import ServiceSummary
+from watchdog.core.settings import Settings
+from watchdog.core.states import NodeState
+from watchdog.timing.instant import Instant
+from watchdog.timing.lag import LagAccumulator
+
+OFF_FAILED = "OFF_FAILED"
+PROMISE_REFUSED = "PROMISE_REFUSED"
+
+
+class NodeComponents:
+    """Everything that a node is made of."""
+
+    def __init__(
+        self, settings: Settings, loaded: HardState | None, rng: random.Random, inc: bytes
+    ) -> None:
+        self.state = NodeState()
+        self.lead: Leadership | None = None
+        self.has_exited = False
+        self.lateness = LagAccumulator()
+        self.hook_marks: tuple[tuple[str, bytes], ...] = ()
+        """Digests of the hook programs. HELLO carries them beside those of the configuration. They
+        may change while the node runs."""
+        self.note = ""
+        """The text of this node's keeper for other keepers. HELLO carries it."""
+        self.inherited = 0
+        """The last epoch whose coordinator prepared its resignation for this node; 0: none."""
+        self.last_end: tuple[str, str] | None = None
+        """(node, why) of the last tenure that is known to have ended."""
+        self._settings = settings
+        self._loaded = loaded
+        self._rng = rng
+        self._inc = inc
+
+    def assemble(self, *, amnesiac: bool, now: Instant, wall_ms: int) -> None:
+        """Create the parts. Each comes after those that it uses."""
+        settings, guard = self._settings, GuardianState()
+        ledger = StableStore(settings, self._loaded, now)
+        roster = Roster(settings)
+        voter = Voter(settings, ledger, roster, guard, now)
+        self.out = EffectBuffer()
+        self.ctx = NodeContext(
+            settings, self._inc, self._rng, ledger, roster, guard, voter, self.out
+        )
+        self.ledger, self.roster, self.guard, self.voter = ledger, roster, guard, voter
+        deciding = {LIFECHECK: settings.follows_service, KEEPER: settings.has_keeper}
+        self.sources = HealthSources(
+            self.ctx.me, [name for name, decides in deciding.items() if decides]
+        )
+        self.fitness = Eligibility(self.ctx)
+        self.planned = self.fitness.planned
+        self.fitness.elsewhere = self.sources.elsewhere
+        self.verdicts = PeerHealthPolicy(self.ctx, self.fitness)
+        self.formation = Bootstrap(self.ctx, amnesiac=amnesiac, now=now, wall_ms=wall_ms)
+        self.candidacy = Candidacy(self.ctx, self.fitness)
+        self.claimants = VipConflicts(self.ctx)
+        self.probe = VipProbe(self.ctx, self.claimants)
+        self.handover = Handover(self.ctx, self.fitness)
+        self.preparation = HandoverPreparation(self.ctx)
+        self.services = ServiceSummary(self.out, is_used=settings.has_services)
+
+    # --- moves
+
+    def stand(self, now: Instant, transfer: Tenure | None = None) -> None:
+        """Become a candidate."""
+        self.candidacy.stand(now, transfer)
+
+    def win(self, now: Instant) -> None:
+        """Lead, because the ballot is won, and send the first BEACON at once."""
+        ballot = self.candidacy.ballot
+        assert ballot is not None, "won without a ballot"
+        self.candidacy.ballot = None
+        self.lead = Leadership(self.ctx, self.fitness, self.probe, ballot, now)
+        self.out.note("elected", term=ballot.term, votes=",".join(sorted(ballot.votes)))
+        self.lead.beacon(now)
+
+    def leave(
+        self,
+        reason: str,
+        now: Instant,
+        successor: str | None = None,
+        *,
+        is_asked: bool = False,
+        must: bool = False,
+        is_pausable: bool = False,
+    ) -> None:
+        """Give up the lead as planned: at once, or when what runs here has ended in order.
+
+        Call it for every resignation that can wait. `is_asked`: by an operator. `must`: this node
+        resigns even if the preparation fails. `is_pausable`: a pause ends the preparation.
+        """
+        is_on = self.lead is not None and self.lead.phase is LeadershipPhase.ESCALATED
+        if not is_on or not self.preparation.prepare(
+            reason, successor, now, is_asked=is_asked, must=must, is_pausable=is_pausable
+        ):
+            self.resign(reason, now, successor)
+
+    def resign(
+        self,
+        reason: str,
+        now: Instant,
+        successor: str | None = None,
+        *,
+        releases: bool = True,
+        is_prepared: bool = False,
+    ) -> None:
+        """Go off. The tenure is released when OFF is confirmed, or never if not `releases`."""
+        lead = self.lead
+        self.preparation.drop()
+        if lead is None:
+            return
+        self.last_end = (self.ctx.me, reason)
+        if lead.phase is not LeadershipPhase.RESIGNING:
+            self.out.clear_alarm(PROMISE_REFUSED)
+            if reason == "not_escalated":
+                self.fitness.start_penalty(now)
+            self.handover.resign(lead, successor, reason, now, is_prepared=is_prepared)
+        if not releases:
+            self.end_without_release(now)
+        elif self.guard.is_off:
+            self.end_tenure(now)
+
+    def end_tenure(self, now: Instant) -> None:
+        """End the tenure and release it, because OFF is confirmed."""
+        lead = self.lead
+        assert lead is not None, "no tenure to end"
+        self.lead = None
+        self.handover.release(lead, now)
+        if lead.was_on:
+            self.probe.holder_released()
+        self.candidacy.redraw()
+
+    def end_without_release(self, now: Instant) -> None:
+        """End the tenure but keep the promises to it, because OFF is not confirmed."""
+        self.lead = None
+        self.handover.forget(now)
+
+    def promise_ended(self, holder: str, now: Instant) -> None:
+        """The promise of this voter has expired, because its holder fell silent."""
+        if holder != self.ctx.me:
+            self.last_end = (holder, "fell silent")
+        self.candidacy.redraw()
+        self.verdicts.promise_ended(holder, now)
+        self.probe.holder_fell_silent(now)
+
+    def was_released(self, release: Release, now: Instant) -> None:
+        """The holder has released the promise of this voter."""
+        holder = release.tenure.node
+        if release.was_on:
+            self.last_end = (holder, release.reason or "released")
+            self.probe.holder_released()
+        self.candidacy.redraw()
+        self.verdicts.promise_ended(holder, now)
+
+    def exit(self, code: int, why: str) -> None:
+        """End the node process. Only the first call has an effect."""
+        if not self.has_exited:
+            self.has_exited = True
+            self.out.put(Exit(code, why))
+
+    def coordinator(self) -> str | None:
+        """The name of the leader; None if it is unknown."""
+        if self.lead is not None and self.lead.phase is not LeadershipPhase.RESIGNING:
+            return self.ctx.me
+        return self.voter.follows()

@@ -1,0 +1,113 @@
+"""The effects of one step, and the alarms that stand.
+
+The parts of a node decide in any order, but effects leave in one fixed order of groups: going off,
+the disk, peers, the guardian, then log and operators (docs/election.md, "Order").
+"""
+
+from typing import Final
+
+from watchdog.child.packets import (
+    CheckReady,
+    Deescalate,
+    Escalate,
+    Extend,
+    OpenRound,
+    ProbeVip,
+    Reannounce,
+)
+from watchdog.core.alarms import Alarms
+from watchdog.core.effects import (
+    Alarm,
+    CloseLink,
+    CommandReply,
+    Effect,
+    Exit,
+    LogEvent,
+    Save,
+    SaveMaintenance,
+    SealExitRelease,
+    Send,
+    StateChanged,
+    UseMembers,
+)
+from watchdog.timing.instant import Instant
+
+GROUP: Final[dict[type, int]] = {
+    Deescalate: 0,
+    Save: 1,
+    SaveMaintenance: 1,
+    Send: 2,
+    OpenRound: 3,
+    Extend: 3,
+    Escalate: 3,
+    UseMembers: 3,
+    SealExitRelease: 3,
+    ProbeVip: 3,
+    CheckReady: 3,
+    Reannounce: 3,
+    StateChanged: 4,
+    LogEvent: 4,
+    Alarm: 4,
+    CommandReply: 4,
+    CloseLink: 5,
+    Exit: 6,
+}
+"""The place of each kind of effect in the output of a step."""
+
+
+def _word(value: object) -> str:
+    """The value as operators read it."""
+    if value is None:
+        return "none"
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+class EffectBuffer:
+    """The effects of the present step, and the alarms."""
+
+    def __init__(self) -> None:
+        self.effects: list[Effect] = []
+        self.all_alarms = Alarms()
+        self.alarms = self.all_alarms.standing
+        """Name and text of each alarm that stands."""
+
+    def tick(self, now: Instant) -> None:
+        """Start a step: end the alarms whose time is over."""
+        self.all_alarms.now_ns = now.boot_ns
+        for name in self.all_alarms.over():
+            self.clear_alarm(name)
+
+    def put(self, effect: Effect) -> None:
+        """Add one effect."""
+        self.effects.append(effect)
+
+    def note(self, name: str, **fields: object) -> None:
+        """Add one line for the log."""
+        self.put(LogEvent(name, tuple((k, _word(v)) for k, v in fields.items())))
+
+    def alarm(self, name: str, text: str) -> None:
+        """Raise an alarm. It is published if it is new or its text has changed."""
+        if self.alarms.get(name) == text:
+            return
+        self.all_alarms.raised(name, text)
+        self.put(Alarm(name, text))
+
+    def warned(self, name: str, text: str) -> None:
+        """Store an alarm that the guardian has already logged."""
+        self.all_alarms.warned(name, text)
+
+    def clear_alarm(self, name: str) -> None:
+        """End an alarm, because its cause is over."""
+        if name in self.alarms:
+            self.all_alarms.drop(name)
+            self.note("alarm_over", alarm=name)
+
+    def drain(self) -> tuple[Effect, ...]:
+        """Remove the effects of this step, in the order in which they must be performed."""
+        effects = self.effects
+        if not effects:
+            return ()
+        self.effects = []
+        if len(effects) > 1:
+            effects.sort(key=lambda effect: GROUP[type(effect)])
+        return tuple(effects)

@@ -1,0 +1,1 @@
+"""Voting, leases and handover: which node leads."""

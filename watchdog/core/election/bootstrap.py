@@ -1,0 +1,356 @@
+"""How a node with blank, lost or foreign state becomes one that may vote.
+
+An empty directory looks the same in a new cluster and after a disk was replaced, so no rule depends
+on the difference. An *amnesiac* node first sits out, then asks its peers. Only answers to requests
+sent after its sit-out count. A node with intact state asks too, before it leaves LOADING: it cannot
+see by itself whether its state file is an old copy (docs/election.md, "Formation and lost state").
+"""
+
+from enum import Enum
+from typing import Final
+
+from watchdog.core.context import NodeContext
+from watchdog.core.effects import BLOCKED
+from watchdog.core.members.membership import Seats, are_same
+from watchdog.core.messages import StateReply, StateRequest
+from watchdog.core.quorum import Weights
+from watchdog.timing.instant import MS, Instant, elapsed_lo
+
+WALL_SPREAD_MAX_MS: Final = 2000
+ROLLED_BACK: Final = "STATE_ROLLED_BACK"
+OTHER_LIST: Final = "MEMBERS_DIFFER"
+CLOCKS: Final = "WALL_CLOCKS_DIFFER"
+
+
+class RecoveryState(Enum):
+    """Whether this node may rely on its own state."""
+
+    INTACT = "intact"
+    AMNESIAC = "amnesiac"
+    ACCEPTING = "accepting a new membership"
+
+
+class Bootstrap:
+    """The way from LOADING to a state that can be relied on."""
+
+    def __init__(self, ctx: NodeContext, *, amnesiac: bool, now: Instant, wall_ms: int) -> None:
+        self._ctx = ctx
+        self._started = now
+        self._wall_ms = wall_ms
+        self.memory = RecoveryState.AMNESIAC if amnesiac else RecoveryState.INTACT
+        if not amnesiac and ctx.ledger.old_members:
+            self.memory = RecoveryState.ACCEPTING
+        self._old_weights = Weights(dict(ctx.ledger.old_members))
+        self._answers: dict[str, StateReply] = {}
+        self._with_other_list: set[str] = set()
+        self._answered_by: set[str] = set()
+        """The peers that have answered the newest question, whatever their list of members.
+
+        Each answer says how long the promises of that peer may last."""
+        self._rid = 0
+        self._is_asked = False
+        self._is_forced = False
+        self._first_asked_ns = now.boot_ns
+        self._has_waited_longest = False
+        """Whether the longest promise that this node may have forgotten is over."""
+        self._is_written = False
+        self._is_counted = False
+        self._asked_ns = now.boot_ns
+        self._loaded_seq = ctx.ledger.seq
+        self._began_intact = not amnesiac
+        self._least_term = ctx.ledger.term
+        ctx.voter.is_amnesiac = self.memory is not RecoveryState.INTACT
+        if amnesiac:
+            ctx.ledger.durable = None
+            ctx.ledger.is_held = True
+        elif self.memory is RecoveryState.ACCEPTING:
+            # As long as no other node relies on the change, the disk keeps the old list.
+            ctx.ledger.is_held = not self._is_list_stored
+            ctx.ledger.touch()
+
+    @property
+    def _is_list_stored(self) -> bool:
+        """True if the list that this node is accepting is on its disk."""
+        durable = self._ctx.ledger.durable
+        if durable is None or durable.membership != self._ctx.settings.membership:
+            return False
+        return durable.digest == self._ctx.roster.digest
+
+    @property
+    def _file_seats(self) -> Seats:
+        settings = self._ctx.settings
+        return settings.file_seats or tuple(member.seat for member in settings.members)
+
+    @property
+    def has_list_of_file(self) -> bool:
+        """True if the file has the members that count. It cannot say which ones are left out."""
+        seats = self._ctx.roster.membership.seats
+        left_out = {seat.name for seat in seats if not seat.weight}
+        file = tuple(s._replace(weight=0) if s.name in left_out else s for s in self._file_seats)
+        return are_same(file, seats)
+
+    def members_changed(self, now: Instant) -> None:
+        """The node has taken over another list: the answers about the former one do not count."""
+        if self.memory is RecoveryState.ACCEPTING:
+            self._become_intact(now)
+        elif self.memory is RecoveryState.AMNESIAC:
+            self._ask_anew()
+            self._is_asked = False
+
+    @property
+    def is_over(self) -> bool:
+        """True if the state is intact, and this very process has written it once."""
+        ledger = self._ctx.ledger
+        return (
+            self.memory is RecoveryState.INTACT
+            and ledger.has_written
+            and ledger.holds_term(self._least_term)
+        )
+
+    def unix_ms(self, now: Instant) -> int:
+        """The wall clock: read once at the start, and continued by BOOTTIME."""
+        return self._wall_ms + (now.boot_ns - self._started.boot_ns) // MS
+
+    def force(self) -> bool:
+        """`quorumdog form`: do not wait for every configured node. False if it is not needed."""
+        if self.memory is not RecoveryState.AMNESIAC:
+            return False
+        self._is_forced = True
+        return True
+
+    def may_form(self, now: Instant) -> bool:
+        """True if `form` would work at once: a quorum has answered, all with the same members."""
+        if self.memory is not RecoveryState.AMNESIAC or self._with_other_list:
+            return False
+        has_quorum = self._ctx.roster.weights.has_quorum([self._ctx.me, *self._answers])
+        return has_quorum and not self._ctx.voter.is_sitting_out(now)
+
+    def waiting_for(self) -> list[str]:
+        """The members whose answer is missing; [] if none is needed."""
+        if self.memory is RecoveryState.INTACT:
+            return []
+        return sorted(self._joined_peers() - set(self._answers))
+
+    def _joined_peers(self) -> set[str]:
+        """The peers that can have voted or led under this list."""
+        membership = self._ctx.roster.membership
+        joined = {s.name for s in (*membership.before, *membership.seats) if not s.joining}
+        return joined & set(self._ctx.roster.peers)
+
+    # --- asking
+
+    def tick(self, now: Instant) -> None:
+        """Ask all peers every beacon interval: after the sit-out if amnesiac, else during it."""
+        sitting_out = self._ctx.voter.is_sitting_out(now)
+        if self.memory is RecoveryState.INTACT:
+            if not sitting_out:
+                if not self._is_written:
+                    self._write_once()
+                return
+        elif sitting_out:
+            return
+        if self._is_asked and now.boot_ns - self._asked_ns < self._ctx.timing.beacon_ns:
+            return
+        if not self._is_asked:
+            self._ask_anew()
+            self._first_asked_ns = now.boot_ns
+        self._asked_ns = now.boot_ns
+        request = StateRequest(self._rid, self._ctx.ledger.durable_seq)
+        self._ctx.broadcast(request, now)
+        self._recover_if_possible(now)
+
+    def _write_once(self) -> None:
+        """Write the state once, so that a broken disk is noticed before others rely on it."""
+        self._is_written = True
+        self._ctx.ledger.touch()
+
+    def _ask_anew(self) -> None:
+        self._rid += 1
+        self._is_asked = True
+        self._answers.clear()
+        self._answered_by.clear()
+        self._with_other_list.clear()
+
+    def next_ns(self, now: Instant) -> int | None:
+        """BOOTTIME at which to ask (again); None if there is nothing to ask."""
+        sitting_out = self._ctx.voter.is_sitting_out(now)
+        if self.memory is RecoveryState.INTACT:
+            if not sitting_out:
+                return None
+        elif sitting_out:
+            return None
+        return self._asked_ns + (self._ctx.timing.beacon_ns if self._is_asked else 0)
+
+    # --- answering
+
+    def answer(self, peer: str, request: StateRequest, now: Instant) -> None:
+        """Send `peer` the state of this node, and the highest seq that it remembers of `peer`."""
+        ctx = self._ctx
+        if self.memory is RecoveryState.ACCEPTING and not ctx.ledger.has_written:
+            # The change to the new list must be durable before another node counts on it.
+            ctx.ledger.is_held = ctx.ledger.is_held and ctx.roster.peers[peer].hello is None
+            return
+        known = ctx.roster.peers[peer]
+        known.remembered_seq = max(known.remembered_seq, request.seq)
+        reply = StateReply(
+            rid=request.rid,
+            inc=ctx.inc,
+            seq=ctx.ledger.durable_seq,
+            term=ctx.ledger.term,
+            max_promise_ms=max(ctx.ledger.max_promise_ms, ctx.voter.needed_ms),
+            amnesiac=self.memory is not RecoveryState.INTACT,
+            digest=ctx.roster.digest,
+            wall_ms=max(0, self.unix_ms(now)),
+            remembered_seq=known.earlier_seq,
+        )
+        ctx.send(peer, reply, now)
+
+    # --- taking answers in
+
+    def answered(self, peer: str, reply: StateReply, now: Instant) -> None:
+        """Process one STATE, and recover if there are enough."""
+        ctx = self._ctx
+        if reply.rid != self._rid or not self._is_asked:
+            return
+        rolled_back = self._began_intact and reply.remembered_seq > self._loaded_seq
+        ctx.ledger.raise_seq(reply.remembered_seq)
+        if self.memory is RecoveryState.INTACT:
+            if ctx.voter.is_sitting_out(now):
+                ctx.voter.prolong_sitout(reply.max_promise_ms, now)
+            if rolled_back:
+                self._found_rolled_back(peer, now)
+            return
+        if ctx.voter.prolong_sitout(reply.max_promise_ms, now):
+            ctx.ledger.promise(reply.max_promise_ms, now)
+            self._is_asked = False
+            return
+        self._answered_by.add(peer)
+        if reply.digest != ctx.roster.digest:
+            self._note_other_list(peer, reply)
+            return
+        self._with_other_list.discard(peer)
+        self._answers[peer] = reply
+        self._compare_clocks(peer, reply, now)
+        self._recover_if_possible(now)
+
+    def _found_rolled_back(self, peer: str, now: Instant) -> None:
+        text = (
+            f"{peer} remembers a newer state of this node than its disk: an old copy was put back"
+        )
+        self._ctx.out.alarm(ROLLED_BACK, text)
+        if self._ctx.voter.is_sitting_out(now):
+            self.memory = RecoveryState.AMNESIAC
+            self._ctx.voter.is_amnesiac = True
+            self._ctx.ledger.is_held = True
+            self._is_asked = False
+
+    def _note_other_list(self, peer: str, reply: StateReply) -> None:
+        if reply.amnesiac and self.memory is RecoveryState.AMNESIAC:
+            return
+        self._answers.pop(peer, None)
+        if self._ctx.roster.membership.number:
+            return  # one of the two nodes takes the list of the other from its HELLO
+        self._with_other_list.add(peer)
+        others = ", ".join(sorted(self._with_other_list))
+        text = f"other members or weights in the state of {others}; this node waits for agreement"
+        self._ctx.out.alarm(OTHER_LIST, text)
+
+    def _compare_clocks(self, peer: str, reply: StateReply, now: Instant) -> None:
+        spread_ms = abs(reply.wall_ms - self.unix_ms(now))
+        if spread_ms > WALL_SPREAD_MAX_MS:
+            text = f"the wall clock of {peer} differs by {spread_ms / 1000:.1f} s"
+            self._ctx.out.alarm(CLOCKS, text)
+
+    def _recover_if_possible(self, now: Instant) -> None:
+        if self.memory is RecoveryState.ACCEPTING:
+            self._accept_if_moved(now)
+        elif self.memory is RecoveryState.AMNESIAC and not self._with_other_list:
+            self._remember_if_known(now)
+
+    def _accept_if_moved(self, now: Instant) -> None:
+        """Use the new list when the members that have not accepted it are no quorum of the old.
+
+        What earlier processes of the counted members promised under the old list must be over too.
+        So a whole sit-out passes between the count and the change.
+        """
+        voter, ledger = self._ctx.voter, self._ctx.ledger
+        moved = {self._ctx.me, *self._answers}
+        if voter.is_sitting_out(now) or not self._old_weights.meets_every_quorum(moved):
+            return
+        if not ledger.has_written:
+            ledger.is_held = False
+            return
+        if not self._is_counted:
+            self._is_counted = True
+            voter.restart_sitout(now)
+            return
+        ledger.membership_accepted()
+        # At least one member that has moved knows of each election under the old list.
+        highest = max([reply.term for reply in self._answers.values()], default=0)
+        if highest > ledger.term:
+            ledger.adopt(highest, BLOCKED)
+        self._become_intact(now)
+
+    def _remember_if_known(self, now: Instant) -> None:
+        """Rule 3 of formation: (i) enough peers with intact state, or (ii) a quorum of any."""
+        if self._ctx.voter.is_sitting_out(now) or not self._has_outlived_promises(now):
+            return
+        ctx, weights = self._ctx, self._ctx.roster.weights
+        remembering = [name for name, reply in self._answers.items() if not reply.amnesiac]
+        terms = [reply.term for reply in self._answers.values()]
+        if remembering and weights.meets_every_quorum(remembering):
+            self._recover(max(terms), now)
+            return
+        is_late = now.boot_ns - self._first_asked_ns >= ctx.timing.beacon_ns
+        remembered = remembering and is_late  # rule (i), which keeps the term, has had its time
+        is_enough = (remembered and self._is_list_known()) or self._have_all_answered()
+        if weights.has_quorum([ctx.me, *self._answers]) and (is_enough or self._is_forced):
+            # A new disk often comes with a new machine, whose clock may be years behind.
+            walls = [reply.wall_ms for reply in self._answers.values()]
+            self._recover(max([*terms, *walls, ctx.guard.last_epoch, self.unix_ms(now)]), now)
+
+    def _is_list_known(self) -> bool:
+        """False if only peers vouch for the list. This node may have lost a newer one."""
+        roster = self._ctx.roster
+        return not roster.is_changing and self.has_list_of_file
+
+    def _have_all_answered(self) -> bool:
+        """True if no voter is silent, and the file has no machine that could know a newer list."""
+        membership = self._ctx.roster.membership
+        asked = {s.machine for s in membership.present if s.name in (self._ctx.me, *self._answers)}
+        return not self.waiting_for() and all(seat.machine in asked for seat in self._file_seats)
+
+    def _has_outlived_promises(self, now: Instant) -> bool:
+        """True if every promise that this node may have forgotten is over.
+
+        Members that answer say what they need, and have prolonged the sit-out. A silent member that
+        may lead could have a slower timing, and hold the longest promise that there is.
+        """
+        peers = self._ctx.roster.peers
+        silent = [
+            n for n in self._joined_peers() - self._answered_by if not peers[n].member.witness
+        ]
+        if not silent or self._has_waited_longest:
+            return True
+        if elapsed_lo(now, self._started) >= self._ctx.voter.longest_ms * MS:
+            self._has_waited_longest, self._is_asked = True, False  # only answers from now on count
+        return False
+
+    def _recover(self, term: int, now: Instant) -> None:
+        ledger = self._ctx.ledger
+        ledger.adopt(max(term, ledger.term, self._ctx.guard.last_epoch), BLOCKED)
+        ledger.promise(self._ctx.timing.promise_ms, now)
+        self._least_term = ledger.term
+        self._become_intact(now)
+        self._ctx.out.note("recovered", term=ledger.term, answers=",".join(sorted(self._answers)))
+
+    def _become_intact(self, now: Instant) -> None:
+        self.memory = RecoveryState.INTACT
+        voter, ledger = self._ctx.voter, self._ctx.ledger
+        voter.is_amnesiac = False
+        voter.free_since = now
+        self._ctx.out.clear_alarm(OTHER_LIST)
+        if ledger.term < self._ctx.guard.last_epoch:
+            ledger.adopt(self._ctx.guard.last_epoch, BLOCKED)
+        ledger.is_held = False
+        ledger.touch()

@@ -1,0 +1,306 @@
+"""How this node stands for election. First pre-votes, then votes.
+
+Priority decides who starts first, never whether an election can succeed: rank r starts r slots
+after the last promise ended. Voters refuse a node in favour of a better candidate only within
+`window` (docs/election.md, "The candidate and the leader"; pre-vote: Ongaro 9.6). A candidacy
+without a quorum is abandoned with the RELEASE of its tenure, which was never on.
+"""
+
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final
+
+from watchdog.child.packets import OpenRound
+from watchdog.core.context import NodeContext
+from watchdog.core.election.lease import Lease
+from watchdog.core.health.eligibility import Eligibility
+from watchdog.core.messages import Grant, PreVote, PreVoteReply, Release, Tenure, Vote
+from watchdog.core.quorum import VoteResult
+from watchdog.timing.instant import MS, Instant, elapsed_hi
+
+RID_BITS: Final = 40
+
+
+class CandidacyPhase(Enum):
+    """What this node is asking its peers for."""
+
+    PRE_VOTE = "prevote"
+    VOTE = "candidate"
+
+
+@dataclass(slots=True)
+class PreBallot:
+    """A count of pre-votes. It changes no state on any node."""
+
+    rid: int
+    next_term: int
+    granted: set[str]
+    refused: set[str] = field(default_factory=set)
+
+
+@dataclass(slots=True)
+class Ballot:
+    """A candidacy: its term, tenure and lease, and the peers that voted for it."""
+
+    term: int
+    tenure: Tenure
+    lease: Lease
+    transfer: Tenure | None
+    since: Instant
+    votes: set[str] = field(default_factory=set)
+    round_ns: int | None = None
+    """BOOTTIME of the newest request for a round; None until the own vote is durable."""
+    until_ns: int | None = None
+    """BOOTTIME at which the candidacy is abandoned. It counts from the first round sent."""
+
+
+class Candidacy:
+    """The candidacy of this node, and when the next one may start."""
+
+    def __init__(self, ctx: NodeContext, fitness: Eligibility) -> None:
+        self._ctx = ctx
+        self._fitness = fitness
+        self.pre: PreBallot | None = None
+        self.ballot: Ballot | None = None
+        self._no = 0
+        self._hint = 0
+        self._retry_ns = 0
+        self._jitter_ns = 0
+        self.redraw()
+
+    @property
+    def poll(self) -> CandidacyPhase | None:
+        """What this node is asking its peers for; None if it asks for nothing."""
+        if self.ballot is not None:
+            return CandidacyPhase.VOTE
+        return CandidacyPhase.PRE_VOTE if self.pre is not None else None
+
+    def redraw(self) -> None:
+        """Draw a new random delay for the start, and drop the retry time."""
+        self._jitter_ns = self._ctx.rng.randrange(self._ctx.timing.jitter_ns + 1)
+        self._retry_ns = 0
+
+    def hint(self, term: int) -> None:
+        """A peer has refused with a higher term: the next candidacy must exceed it."""
+        self._hint = max(self._hint, term)
+
+    def next_term(self) -> int:
+        """The term of the next candidacy."""
+        return max(self._ctx.ledger.term, self._hint) + 1
+
+    # --- when
+
+    def start_ns(self, now: Instant) -> int:
+        """BOOTTIME from which this node may ask for pre-votes."""
+        ctx, timing = self._ctx, self._ctx.timing
+        free_ns = ctx.voter.free_since.boot_ns
+        rank = len(ctx.roster.better_than(self._fitness.order(now), now))
+        start = max(free_ns + rank * timing.slot_ns + self._jitter_ns, self._retry_ns)
+        if self._fitness.is_standing_down(now):
+            start = max(start, free_ns + timing.window_ns)
+        return start
+
+    def may_start(self, now: Instant) -> bool:
+        """True if only the time keeps this node from standing for election."""
+        ctx = self._ctx
+        return (
+            ctx.voter.promise is None
+            and ctx.roster.is_quorum_connected(now)
+            and self._fitness.is_eligible(now)
+        )
+
+    def is_reserved_for_another(self) -> bool:
+        """True if the votes are reserved for a successor that is another node."""
+        reserve = self._ctx.voter.reserve
+        return reserve is not None and reserve.node != self._ctx.me
+
+    def yield_to_preferred(self, now: Instant) -> None:
+        """Let a preferred node stand first after a formation, when all are ready at once.
+
+        A fresh cluster loses no time if the preferred node is fit, and a moment if it is not.
+        """
+        timing, me = self._ctx.timing, self._ctx.roster.me
+        members = (peer.member for peer in self._ctx.roster.peers.values())
+        better = sum(
+            not m.witness and (m.priority, -m.order) > (me.priority, -me.order) for m in members
+        )
+        if better:
+            delay_ns = timing.beacon_ns + timing.window_ns + (better - 1) * timing.slot_ns
+            self._retry_ns = now.boot_ns + delay_ns + self._jitter_ns
+
+    # --- pre-vote
+
+    def ask_pre_votes(self, now: Instant) -> bool:
+        """Ask all peers for pre-votes. True if this node is a quorum by itself."""
+        ctx, rng, timing = self._ctx, self._ctx.rng, self._ctx.timing
+        self.pre = PreBallot(rng.getrandbits(RID_BITS), self.next_term(), {ctx.me})
+        self._retry_ns = now.boot_ns + rng.randrange(timing.retry_min_ns, timing.retry_max_ns + 1)
+        if ctx.roster.weights.has_quorum([ctx.me]):
+            return True
+        ask = PreVote(
+            rid=self.pre.rid,
+            next_term=self.pre.next_term,
+            tenure=Tenure(ctx.me, ctx.inc, self._no + 1),
+            priority=self._fitness.priority,
+            hard_ms=timing.hard_ms,
+            digest=ctx.roster.digest,
+        )
+        ctx.broadcast(ask, now)
+        return False
+
+    def answer_pre_vote(self, peer: str, ask: PreVote, now: Instant) -> None:
+        """Answer whether `peer` would get the vote of this node. Changes nothing here."""
+        ctx = self._ctx
+        reason = self._refusal_of(peer, ask, now)
+        left_ms = -(-ctx.voter.promise_left_ns(now) // MS)
+        reply = PreVoteReply(ask.rid, not reason, ctx.ledger.term, reason, max(0, left_ms))
+        ctx.send(peer, reply, now)
+
+    def _refusal_of(self, peer: str, ask: PreVote, now: Instant) -> str:
+        voter = self._ctx.voter
+        if self.ballot is not None:
+            return "candidate"
+        if voter.promise is not None:
+            return "promised"
+        as_vote = Vote(ask.next_term, ask.tenure, 0, now, ask.hard_ms, ask.digest)
+        if not voter.may_vote(as_vote, now):
+            return "refused"
+        if voter.reserve is None and now.boot_ns < self._window_end_ns():
+            roster = self._ctx.roster
+            order = roster.order_of(peer)
+            others = [name for name in roster.better_than(order, now) if name != peer]
+            if others or (self._fitness.is_eligible(now) and self._fitness.order(now) > order):
+                return "better"
+        return ""
+
+    def _window_end_ns(self) -> int:
+        return self._ctx.voter.free_since.boot_ns + self._ctx.timing.window_ns
+
+    def count_pre_vote(self, peer: str, reply: PreVoteReply, now: Instant) -> bool:
+        """Count one answer; True if the pre-vote is won."""
+        if not reply.ok and reply.term > self._ctx.ledger.term:
+            self.hint(reply.term)
+        pre = self.pre
+        if pre is None or reply.rid != pre.rid:
+            return False
+        if not reply.ok:
+            pre.refused.add(peer)
+            if reply.retry_ms:
+                self._retry_ns = min(self._retry_ns, now.boot_ns + reply.retry_ms * MS + MS // 2)
+        else:
+            pre.granted.add(peer)
+        result = self._ctx.roster.weights.tally(pre.granted, pre.refused)
+        if result is VoteResult.LOST:
+            self.pre = None
+        return result is VoteResult.WON
+
+    # --- vote
+
+    def stand(self, now: Instant, transfer: Tenure | None = None) -> None:
+        """Become a candidate: vote for this node. Rounds follow when the vote is durable."""
+        ctx = self._ctx
+        self.pre = None
+        self._no += 1
+        tenure = Tenure(ctx.me, ctx.inc, self._no)
+        ctx.ledger.vote(self.next_term(), ctx.me)
+        self._hint = 0
+        ctx.voter.give(tenure, 0, now)
+        lease = Lease(ctx, tenure)
+        self.ballot = Ballot(ctx.ledger.term, tenure, lease, transfer, now)
+        ctx.out.note("stands", term=ctx.ledger.term, tenure=self._no)
+
+    def vote_is_durable(self, now: Instant) -> None:
+        """Ask for the first round if the own vote has just reached the disk."""
+        ballot = self.ballot
+        if ballot is None or ballot.round_ns is not None:
+            return
+        if self._ctx.ledger.holds_vote(ballot.term, self._ctx.me):
+            self._open(ballot, now)
+
+    def _open(self, ballot: Ballot, now: Instant) -> None:
+        ballot.round_ns = now.boot_ns
+        ask: OpenRound = ballot.lease.open_round(now)
+        self._ctx.out.put(ask)
+
+    def round_opened(self, no: int, round_no: int, now: Instant) -> bool:
+        """Send VOTEs to all who have not voted. True if the election is already won."""
+        ballot = self.ballot
+        if ballot is None or not ballot.lease.round_opened(no, round_no, now):
+            return False
+        ctx = self._ctx
+        if ballot.until_ns is None:
+            ballot.until_ns = now.boot_ns + ctx.timing.vote_wait_ns
+        vote = Vote(
+            term=ballot.term,
+            tenure=ballot.tenure,
+            round=round_no,
+            sent=now,
+            hard_ms=ctx.timing.hard_ms,
+            digest=ctx.roster.digest,
+            transfer=ballot.transfer,
+        )
+        for peer in ctx.roster.peers:
+            if peer not in ballot.votes:
+                ctx.send(peer, vote, now)
+        return self._is_won(ballot)
+
+    def count_vote(self, peer: str, grant: Grant, now: Instant) -> bool:
+        """Count one vote; True if the election is won."""
+        ballot = self.ballot
+        if ballot is None or not ballot.lease.credit(peer, grant, now):
+            return False
+        if grant.is_vote and grant.term == ballot.term:
+            ballot.votes.add(peer)
+        return self._is_won(ballot)
+
+    def _is_won(self, ballot: Ballot) -> bool:
+        return self._ctx.roster.weights.has_quorum(ballot.lease.with_own(ballot.votes))
+
+    # --- time and ends
+
+    def tick(self, now: Instant) -> None:
+        """Abandon a candidacy that found no quorum in time, or ask the silent peers again."""
+        ballot = self.ballot
+        if ballot is None:
+            return
+        if self._ctx.voter.promise is None or self._is_over(ballot, now):
+            self.abandon(now)
+        elif self._is_round_due(ballot, now):
+            self._open(ballot, now)
+
+    def _is_round_due(self, ballot: Ballot, now: Instant) -> bool:
+        if ballot.round_ns is None or ballot.lease.is_opening:
+            return False
+        return now.boot_ns - ballot.round_ns >= self._ctx.timing.beacon_ns
+
+    def _is_over(self, ballot: Ballot, now: Instant) -> bool:
+        if ballot.until_ns is not None:
+            return now.boot_ns >= ballot.until_ns
+        return elapsed_hi(now, ballot.since) >= self._ctx.timing.promise_ns
+
+    def abandon(self, now: Instant) -> None:
+        """End the pre-vote or the candidacy. The tenure of a candidacy is released."""
+        self.pre = None
+        ballot, self.ballot = self.ballot, None
+        if ballot is None:
+            return
+        timing, rng = self._ctx.timing, self._ctx.rng
+        release = Release(ballot.tenure, ballot.term, None, gone=False)
+        self._ctx.voter.release(release, now)
+        self._ctx.broadcast(release, now)
+        self.redraw()
+        self._retry_ns = now.boot_ns + rng.randrange(timing.retry_min_ns, timing.retry_max_ns + 1)
+
+    def next_ns(self, now: Instant) -> int | None:
+        """BOOTTIME at which this part needs the next step; None if it waits for other nodes."""
+        ballot = self.ballot
+        if ballot is None:
+            if not self.may_start(now) or self.is_reserved_for_another():
+                return None
+            return self.start_ns(now)
+        ends = [ballot.since.boot_ns + self._ctx.timing.promise_ns]
+        if ballot.until_ns is not None:
+            ends.append(ballot.until_ns)
+        if ballot.round_ns is not None and not ballot.lease.is_opening:
+            ends.append(ballot.round_ns + self._ctx.timing.beacon_ns)
+        return min(ends)

@@ -1,0 +1,309 @@
+"""Resignation, planned transfer and failback.
+
+A leader gives up the lead only by resigning: it goes off first, then ends the tenure, *then* sends
+the RELEASE to all members. A successor is named only after its READY. If OFF cannot be confirmed,
+there is no RELEASE, and the others wait for their promises to expire (docs/election.md, "Resign").
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+from watchdog.child.packets import CheckReady
+from watchdog.core.context import NodeContext
+from watchdog.core.effects import CommandReply
+from watchdog.core.election.leadership import Leadership, LeadershipPhase
+from watchdog.core.health.eligibility import Eligibility
+from watchdog.core.messages import Ready, Release, ResignReply, Tenure, Transfer
+from watchdog.core.settings import promise_covers
+from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
+
+RELEASE_COPIES: Final = 3
+REASON_MAX: Final = 128
+"""Characters of a reason that is sent to peers: by an operator, or why a tenure ended."""
+ANSWER_MAX: Final = 200
+"""Characters of an answer that is sent to peers, such as what is wrong with a hook."""
+RELEASE_GAP_NS: Final = 20 * MS
+FAILBACK: Final = "failback"
+FAILBACK_DELAY_MAX_NS: Final = 3600 * SECOND
+FAILBACK_HOLDS_NS: Final = 60 * SECOND
+"""A failback has worked if the other node kept the lead this long, plus the time for its hook."""
+
+
+@dataclass(slots=True)
+class TransferOffer:
+    """A question to a successor: is it ready?"""
+
+    target: str
+    reason: str
+    asker: str | None = None
+    """The node whose operator waits for an answer, this one included; None if no operator does."""
+    rid: int = 0
+    until_ns: int = 0
+    is_ordered: bool = False
+    """An operator has ordered it, but waits for no answer."""
+    is_named: bool = True
+    """It must be this node. False: it was the best one, and another one may follow as well."""
+    is_pausable: bool = False
+    """Checks or priorities are the reason, so a pause ends it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Resignation:
+    """A tenure that ends as soon as the guardian is off."""
+
+    successor: str | None
+    reason: str
+    is_prepared: bool = False
+    """`successor` has everything it needs from this node."""
+
+
+@dataclass(slots=True)
+class _Repeat:
+    release: Release
+    left: int
+    at_ns: int
+
+
+class Handover:
+    """Everything from the wish to hand over to the last RELEASE."""
+
+    def __init__(self, ctx: NodeContext, fitness: Eligibility) -> None:
+        self._ctx = ctx
+        self._fitness = fitness
+        self.offer: TransferOffer | None = None
+        self.resignation: Resignation | None = None
+        self._repeats: list[_Repeat] = []
+        self._checks: dict[int, tuple[str, Tenure]] = {}
+        self._check_rid = 0
+        self._offered: int | None = None
+        """The number of the tenure that was offered to the best node."""
+        self._fit_since_ns: dict[str, int] = {}
+        self._failback_delay_ns = ctx.timing.failback_delay_ns
+        self._failed_back: Instant | None = None
+        """When this node last gave the lead back; None once the result is known."""
+
+    # --- the leader's side of a transfer
+
+    def objection_to(self, target: str, lead: Leadership, now: Instant) -> str:
+        """Why `target` cannot take over; "" if it can."""
+        roster = self._ctx.roster
+        if target not in roster.peers:
+            known = ", ".join(sorted(roster.peers))
+            return f"no other member is called {target} (members: {known})"
+        lost = roster.lost_reason(target, now)
+        if lost is not None:
+            return f"{target} is not reachable: {lost.value}"
+        unfit = roster.objection_to(target)
+        if unfit:
+            return f"{target} {unfit}"
+        if not lead.lease.granted_within(target, 2 * self._ctx.timing.beacon_ns, now):
+            return f"{target} has not granted a beacon within two intervals"
+        return ""
+
+    def ask_ready(self, offer: TransferOffer, lead: Leadership, now: Instant) -> None:
+        """Ask the successor whether it is ready. It has two beacon intervals to answer."""
+        self._drop(f"gave way to {offer.reason}", now)
+        offer.until_ns = now.boot_ns + 2 * self._ctx.timing.beacon_ns
+        self.offer = offer
+        self._ctx.send(offer.target, Transfer(lead.tenure), now)
+
+    def ask_best(self, lead: Leadership, reason: str, now: Instant) -> bool:
+        """Offer the lead to the best node, once per tenure. False if there is no answer to expect.
+
+        If a handover is already in progress, its answer is waited for, whatever its reason.
+        """
+        has_offered, self._offered = self._offered == lead.tenure.no, lead.tenure.no
+        if self.offer is not None:
+            return True
+        best = self._ctx.roster.best(now)
+        if has_offered or best is None:
+            return False
+        if self.objection_to(best, lead, now):
+            return False
+        self.ask_ready(TransferOffer(best, reason, is_named=False, is_pausable=True), lead, now)
+        return True
+
+    def answer(self, asker: str | None, rid: int, text: str, now: Instant, *, ok: bool) -> None:
+        """Send the result of a handover to the operator who asked for it."""
+        if asker == self._ctx.me:
+            self._ctx.out.put(CommandReply(rid, ok, text))
+        elif asker is not None:
+            self._ctx.send(asker, ResignReply(rid, ok, text[:ANSWER_MAX]), now)
+
+    def ready_received(
+        self, peer: str, ready: Ready, lead: Leadership | None, now: Instant
+    ) -> TransferOffer | None:
+        """Process READY: the offer to act on, or None if the answer is stale or a refusal."""
+        offer = self.offer
+        if offer is None or lead is None or peer != offer.target:
+            return None
+        if ready.tenure != lead.tenure:
+            return None
+        if ready.ok:
+            self.offer = None
+            self.answer(offer.asker, offer.rid, f"handing over to {peer}", now, ok=True)
+            return offer
+        self._drop(f"{peer} is not ready: {ready.reason}", now)
+        self._ctx.out.note("transfer_refused", to=peer, reason=ready.reason)
+        return None
+
+    def expire(self, now: Instant) -> None:
+        """Stop waiting for a successor that does not answer."""
+        offer = self.offer
+        if offer is not None and now.boot_ns >= offer.until_ns:
+            self._drop(f"{offer.target} did not answer in time", now)
+
+    def obey_pause(self) -> None:
+        """Take back an offer that checks or priorities have caused."""
+        self._offered = None  # after the pause, the best node is asked again
+        if self.offer is not None and self.offer.is_pausable:
+            self.offer = None
+
+    def _drop(self, why: str, now: Instant) -> None:
+        """End an offer that led to no handover, and answer the operator who asked for it."""
+        offer, self.offer = self.offer, None
+        if offer is not None:
+            self.answer(offer.asker, offer.rid, why, now, ok=False)
+
+    def target_covering_me(self, lead: Leadership, now: Instant) -> str | None:
+        """For a leader whose hard bound is refused: a fit node that the refusing voters support.
+
+        Its bound must be smaller, and their promises must cover it.
+        """
+        roster, hard_ms = self._ctx.roster, self._ctx.timing.hard_ms
+        refusing = [name for name, why in lead.lease.refusals.items() if why == "promise"]
+        said = [roster.peers[name].hello for name in refusing]
+        promised_ms = [hello.promise_ms for hello in said if hello is not None]
+        for name in roster.better_than((False, -1, -(2**31)), now):
+            hello = roster.peers[name].hello
+            if hello is None or hello.hard_ms >= hard_ms:
+                continue
+            if all(promise_covers(ms, hello.hard_ms) for ms in promised_ms):
+                return name
+        return None
+
+    # --- the successor's side
+
+    def transfer_asked(self, peer: str, tenure: Tenure, now: Instant) -> None:
+        """Answer TRANSFER. The guardian checks this node before it says READY."""
+        if not (self._fitness.is_eligible(now) or self._fitness.is_heir(now)):
+            reason = self._fitness.unfit_reason(now) or "its guardian is not off"
+            self._ctx.send(peer, Ready(tenure, ok=False, reason=reason[:200]), now)
+            return
+        self._check_rid += 1
+        self._checks = {self._check_rid: (peer, tenure)}
+        self._ctx.out.put(CheckReady(self._check_rid))
+
+    def ready_checked(self, rid: int, reason: str, now: Instant) -> None:
+        """Send the result of the guardian to the leader that asked. `reason` is "" if ready."""
+        asked = self._checks.pop(rid, None)
+        if asked is not None:
+            peer, tenure = asked
+            self._ctx.send(peer, Ready(tenure, ok=not reason, reason=reason[:ANSWER_MAX]), now)
+
+    # --- the end of a tenure
+
+    def resign(
+        self,
+        lead: Leadership,
+        successor: str | None,
+        reason: str,
+        now: Instant,
+        *,
+        is_prepared: bool = False,
+    ) -> None:
+        """Stop leading. The command to go off comes before everything else."""
+        assert lead.phase is not LeadershipPhase.RESIGNING, "resigned twice"
+        lead.phase = LeadershipPhase.RESIGNING
+        self._drop(f"resigned meanwhile: {reason}", now)
+        if reason == FAILBACK:
+            self._failed_back = now
+        self.resignation = Resignation(successor, reason, is_prepared)
+        self._fitness.stand_down(now)
+        self._ctx.out.note("resigns", term=lead.term, reason=reason, successor=successor)
+        if not self._ctx.guard.is_off:
+            self._ctx.out.put(self._ctx.guard.deescalate(reason, now))
+
+    def release(self, lead: Leadership, now: Instant) -> None:
+        """The node is off and the tenure has ended: send its RELEASE, three times."""
+        assert self._ctx.guard.is_off, "release before off"
+        resignation, self.resignation = self.resignation, None
+        successor = resignation.successor if resignation else None
+        release = Release(
+            lead.tenure,
+            lead.term,
+            successor,
+            gone=False,
+            was_on=lead.was_on,
+            reason=resignation.reason[:REASON_MAX] if resignation else "",
+            prepared=lead.epoch if resignation and resignation.is_prepared else 0,
+        )
+        self._ctx.voter.release(release, now)
+        self._ctx.broadcast(release, now)
+        self._repeats.append(_Repeat(release, RELEASE_COPIES - 1, now.boot_ns + RELEASE_GAP_NS))
+
+    def forget(self, now: Instant) -> None:
+        """The tenure has ended without a RELEASE."""
+        self._drop("the tenure ended", now)
+        self.resignation = None
+
+    def repeat_releases(self, now: Instant) -> None:
+        """Send the releases of the last moments again."""
+        if not self._repeats:
+            return
+        for repeat in self._repeats:
+            if now.boot_ns >= repeat.at_ns:
+                self._ctx.broadcast(repeat.release, now)
+                repeat.left -= 1
+                repeat.at_ns = now.boot_ns + RELEASE_GAP_NS
+        self._repeats = [repeat for repeat in self._repeats if repeat.left > 0]
+
+    def next_ns(self) -> int | None:
+        """BOOTTIME at which this part needs the next step; None if it needs none."""
+        if not self._repeats:
+            return None if self.offer is None else self.offer.until_ns
+        ends = [repeat.at_ns for repeat in self._repeats]
+        if self.offer is not None:
+            ends.append(self.offer.until_ns)
+        return min(ends)
+
+    # --- failback
+
+    def choose_failback(self, lead: Leadership, now: Instant) -> str | None:
+        """A better node that has been fit for long enough; None if there is none.
+
+        Every choice doubles the delay before the next one, up to an hour.
+        """
+        if not self._ctx.settings.failback or self.offer is not None:
+            return None
+        if self._fitness.planned.is_paused:
+            self._fit_since_ns.clear()  # after the pause, the delay begins anew
+            return None
+        self._judge_last_failback(now)
+        better = self._ctx.roster.better_than(self._fitness.order(now), now)
+        fit = [name for name in better if not self.objection_to(name, lead, now)]
+        self._fit_since_ns = {n: self._fit_since_ns.get(n, now.boot_ns) for n in fit}
+        for name in fit:
+            if now.boot_ns - self._fit_since_ns[name] >= self._failback_delay_ns:
+                self._fit_since_ns[name] = now.boot_ns
+                doubled = 2 * self._failback_delay_ns
+                self._failback_delay_ns = min(doubled, FAILBACK_DELAY_MAX_NS)
+                return name
+        return None
+
+    def restart_failback(self) -> None:
+        """The options of failback have changed: the configured delay begins now."""
+        self._failback_delay_ns = self._ctx.timing.failback_delay_ns
+        self._fit_since_ns.clear()
+
+    def _judge_last_failback(self, now: Instant) -> None:
+        """This node leads again: reset the delay if the other node kept the lead for long.
+
+        If it did not, for whatever reason, the doubled delay stays.
+        """
+        if self._failed_back is None:
+            return
+        timing = self._ctx.timing
+        if elapsed_hi(now, self._failed_back) >= FAILBACK_HOLDS_NS + timing.escalation_timeout_ns:
+            self._failback_delay_ns = timing.failback_delay_ns
+        self._failed_back = None

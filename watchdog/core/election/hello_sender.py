@@ -1,0 +1,222 @@
+"""Sends HELLO every beacon interval, and at once when its contents change.
+
+A peer that got a BEACON or GRANT within the interval gets no HELLO, except every fifth time.
+Without that exception, a peer that has stopped ranking this node would never rank it again.
+"""
+
+from collections.abc import Collection
+from typing import Final, NamedTuple
+
+from watchdog.core.components import NodeComponents
+from watchdog.core.members.membership import Membership
+from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry
+from watchdog.core.services import SHORT_NOTE_SIZE, rest_of
+from watchdog.timing.instant import Instant
+
+ALWAYS_EVERY: Final = 5
+ALARMS_SENT_MAX: Final = 16
+VERDICTS_SENT_MAX: Final = 16
+UNFIT_SENT_MAX: Final = 200
+GRACE_DIVISOR: Final = 8
+"""A HELLO may leave beacon/8 early or late, together with a round. Wake-ups are costly, bytes are
+not."""
+
+
+class Announced(NamedTuple):
+    """The fields of HELLO whose change is sent at once."""
+
+    eligible: bool
+    standing_down: bool
+    quorum_connected: bool
+    state: str
+    leader: str | None
+    term: int
+    healthy: bool
+    verdicts: tuple[str, ...]
+    alarms: tuple[str, ...]
+    priority: int
+    vetoed: bool
+    vips_down: int
+    claimants: tuple[bytes, ...]
+    foreign: tuple[bytes, ...]
+    hook_runs: bool
+    note: str
+    work: tuple[MaintenanceEntry, ...]
+    heir: bool
+    membership: Membership | None
+
+
+Facts = tuple[
+    bool,
+    bool,
+    bool,
+    str,
+    str | None,
+    int,
+    bool,
+    tuple[str, ...],
+    tuple[str, ...],
+    int,
+    bool,
+    int,
+    tuple[bytes, ...],
+    tuple[bytes, ...],
+    bool,
+    str,
+    tuple[MaintenanceEntry, ...],
+    bool,
+    Membership | None,
+]
+"""The fields of `Announced`."""
+Marks = tuple[tuple[str, bytes], ...]
+
+
+class HelloSender:
+    """Decides when a HELLO is sent, and to which peers."""
+
+    def __init__(self, parts: NodeComponents) -> None:
+        self._parts = parts
+        self._count = 0
+        self._next_ns = 0
+        self._sent: Facts | None = None
+        self._hello: tuple[tuple[Facts, int, str, Marks], Hello] | None = None
+        self._grace_ns = parts.ctx.timing.beacon_ns // GRACE_DIVISOR
+
+    def _facts(self, now: Instant) -> Facts:
+        """The fields of `Announced`, as a plain tuple, because every step reads them."""
+        parts = self._parts
+        guard, fitness = parts.guard, parts.fitness
+        leader = parts.coordinator()
+        dead, alarms = parts.verdicts.dead, parts.out.alarms
+        return (
+            guard.is_connected
+            and (guard.is_off or parts.lead is not None)
+            and not fitness.unfit_reason(now),
+            fitness.is_standing_down(now),
+            parts.roster.is_quorum_connected(now),
+            parts.state.word,
+            leader,
+            parts.ledger.term,
+            fitness.is_healthy,
+            _verdicts(dead, leader) if dead else (),
+            tuple(sorted(alarms)[:ALARMS_SENT_MAX]) if alarms else (),
+            fitness.priority,
+            fitness.is_vetoed,
+            fitness.vip_links.down,
+            parts.claimants.others if guard.is_on else (),
+            parts.claimants.foreign,
+            parts.lead is not None and not parts.services.is_ready(parts.lead),
+            parts.note,
+            parts.planned.told,
+            fitness.is_waiting and fitness.is_heir(now),
+            None if parts.ledger.old_members else parts.roster.membership,
+        )
+
+    def hello(self, now: Instant) -> Hello:
+        """The present HELLO: the same object as long as it has the same contents."""
+        announced, seq = self._facts(now), self._parts.ctx.ledger.durable_seq
+        unfit = self._parts.fitness.unfit_reason(now)[:UNFIT_SENT_MAX]
+        facts = announced, seq, unfit, self._parts.hook_marks
+        if self._hello is None or self._hello[0] != facts:
+            self._hello = facts, self._make(Announced(*announced), seq, facts[2])
+        return self._hello[1]
+
+    def _make(self, announced: Announced, seq: int, unfit: str) -> Hello:
+        ctx, membership = self._parts.ctx, announced.membership
+        return Hello(
+            inc=ctx.inc,
+            cluster_id=ctx.settings.cluster_id,
+            proto=PROTOCOL,
+            digest=ctx.roster.digest,
+            seq=seq,
+            hard_ms=ctx.timing.hard_ms,
+            promise_ms=ctx.voter.longest_ms,
+            priority=announced.priority,
+            witness=ctx.roster.me.witness,
+            eligible=announced.eligible,
+            standing_down=announced.standing_down,
+            quorum_connected=announced.quorum_connected,
+            state=announced.state,
+            leader=announced.leader,
+            term=announced.term,
+            healthy=announced.healthy,
+            verdicts=announced.verdicts,
+            alarms=announced.alarms,
+            config_digests=(*ctx.settings.config_digests, *self._parts.hook_marks),
+            unfit=unfit,
+            vetoed=announced.vetoed,
+            # Without it, nodes of an earlier version would take missing heartbeats for a death.
+            unwatched=True,
+            vips_down=announced.vips_down,
+            claimants=announced.claimants,
+            foreign=announced.foreign,
+            hook_runs=announced.hook_runs,
+            left_out=ctx.roster.left_out,
+            history=True,
+            sets_checks=True,
+            tickles=True,
+            rotates=True,
+            note=announced.note[:SHORT_NOTE_SIZE],
+            note_rest=rest_of(announced.note),
+            work=announced.work,
+            heir=announced.heir,
+            address=ctx.roster.me.endpoint,
+            membership=membership if membership and membership.is_stored else None,
+        )
+
+    def renew(self) -> None:
+        """The settings have changed: all peers get a new HELLO in this step."""
+        self._sent = self._hello = None
+
+    def greet(self, peer: str, now: Instant) -> None:
+        """Send HELLO to a peer whose connection has come up."""
+        self._parts.ctx.send(peer, self.hello(now), now)
+
+    def tick(self, now: Instant) -> None:
+        """Send HELLO where it is due, or to every peer if something has changed."""
+        facts = self._facts(now)
+        if facts != self._sent:
+            self._sent = facts
+            self._send_to_all(now)
+        elif now.boot_ns >= self._next_ns - 2 * self._grace_ns:
+            self._count += 1
+            self._next_ns = self._next_due_ns(now)
+            if self._count % ALWAYS_EVERY == 0:
+                self._send_to_all(now)
+            else:
+                self._send_where_due(now)
+
+    def _send_to_all(self, now: Instant) -> None:
+        self._next_ns = self._next_due_ns(now)
+        hello = self.hello(now)
+        for name, peer in self._parts.roster.peers.items():
+            if peer.is_linked:
+                self._parts.ctx.send(name, hello, now)
+
+    def _send_where_due(self, now: Instant) -> None:
+        hello = None
+        # With a margin of a quarter: a BEACON leaves only when the guardian has opened its round.
+        since_ns = now.boot_ns - self._parts.ctx.timing.beacon_ns * 5 // 4
+        for name, peer in self._parts.roster.peers.items():
+            if peer.is_linked and peer.sent_ns <= since_ns:
+                hello = hello or self.hello(now)
+                self._parts.ctx.send(name, hello, now)
+
+    def _next_due_ns(self, now: Instant) -> int:
+        """BOOTTIME of the next HELLO at the latest: about when the next round arrives."""
+        beacon_ns, promise = self._parts.ctx.timing.beacon_ns, self._parts.voter.promise
+        if promise is None:
+            return now.boot_ns + beacon_ns
+        since_ns = promise.since.boot_ns - self._grace_ns
+        return now.boot_ns + beacon_ns - (now.boot_ns - since_ns) % beacon_ns + 2 * self._grace_ns
+
+    @property
+    def next_ns(self) -> int:
+        """BOOTTIME at which the next HELLO is due."""
+        return self._next_ns
+
+
+def _verdicts(dead: Collection[str], leader: str | None) -> tuple[str, ...]:
+    """The members called dead here. The coordinator comes first, since the list may be cut."""
+    ranked = sorted(dead, key=lambda name: (name != leader, name))
+    return tuple(ranked[:VERDICTS_SENT_MAX])

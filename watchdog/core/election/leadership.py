@@ -1,0 +1,294 @@
+"""One won tenure, with its beacons, its lease and its escalation.
+
+The leader opens a round every beacon interval, or after `repeat` while the last one has no quorum.
+Whenever the lease has moved, the leader asks the guardian for a later deadline. It goes on only
+when enough of the lease is left, a quorum has granted a BEACON of this tenure, the guardian is off,
+this node is fit, its keeper agrees, and no other machine answers for the VIP. Re-election in place:
+when a member is stuck in a higher term, this tenure gets a vote above that term, without an outage.
+"""
+
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final
+
+from watchdog.core.context import NodeContext
+from watchdog.core.election.candidacy import Ballot
+from watchdog.core.election.guardian_state import LeaseRound
+from watchdog.core.health.eligibility import Eligibility
+from watchdog.core.health.vip_probe import VipProbe
+from watchdog.core.messages import Beacon, Grant, Nack, Tenure, Vote
+from watchdog.timing.instant import SECOND, Instant, elapsed_hi
+
+LEASE_LOST: Final = "lease_lost"
+PROBE_GRACE_NS: Final = 2 * SECOND
+"""Extra time for an escalation while another machine answers for the VIP."""
+
+
+class LeadershipPhase(Enum):
+    """How far a tenure has come."""
+
+    ELECTED = "elected"
+    ESCALATING = "escalating"
+    ESCALATED = "escalated"
+    RESIGNING = "resigning"
+
+
+@dataclass(slots=True)
+class Reelection:
+    """A vote for the same tenure in a higher term. Until it is won, the old term stays valid."""
+
+    term: int
+    since: Instant
+    votes: set[str] = field(default_factory=set)
+    is_open: bool = False
+
+
+class Leadership:
+    """One won tenure, from the election to its end."""
+
+    def __init__(
+        self, ctx: NodeContext, fitness: Eligibility, probe: VipProbe, ballot: Ballot, now: Instant
+    ) -> None:
+        self._ctx = ctx
+        self._fitness = fitness
+        self._probe = probe
+        self.lease = ballot.lease
+        self.tenure: Tenure = ballot.tenure
+        self.term = ballot.term
+        self.epoch = ballot.term
+        self.phase = LeadershipPhase.ELECTED
+        self.was_on = False
+        self.is_armed = False
+        """The escalation hook has succeeded: services that run only where the VIP is should run
+        now."""
+        self.on_since_ns: int | None = None
+        """BOOTTIME at which the VIPs were up and the escalation hook started."""
+        self._escalation_from_ns = now.boot_ns
+        self._beacon_voters: set[str] = set()
+        self._beacon_ns = now.boot_ns
+        self._extended_to: LeaseRound | None = None
+        self._refused: LeaseRound | None = None
+        """The round of the last ESCALATE that the guardian has refused."""
+        self._reelection: Reelection | None = None
+        self._reelected: Instant | None = None
+        self.lease.recount()  # votes are promises: the lease starts with them
+
+    # --- beacons and their answers
+
+    def beacon(self, now: Instant) -> None:
+        """Start the next round."""
+        self._beacon_ns = now.boot_ns
+        self._ctx.out.put(self.lease.open_round(now))
+
+    def tick(self, now: Instant) -> None:
+        """Start a round if one is due and the guardian has opened the one before."""
+        if self.phase is LeadershipPhase.RESIGNING:
+            return
+        if self.phase is LeadershipPhase.ESCALATED:
+            self._probe.look_again(now)
+        if now.boot_ns >= self._round_due_ns() and not self.lease.is_opening:
+            self.beacon(now)
+        self.vote_is_durable(now)
+
+    def _round_due_ns(self) -> int:
+        """BOOTTIME of the next round. It is always a new one: a copy would not move the lease."""
+        timing = self._ctx.timing
+        gap_ns = timing.beacon_ns if self.lease.is_granted else timing.repeat_ns
+        return self._beacon_ns + gap_ns
+
+    def round_opened(self, no: int, round_no: int, now: Instant) -> None:
+        """Send the round. The lease will count from `now`."""
+        if self.phase is LeadershipPhase.RESIGNING or not self.lease.round_opened(
+            no, round_no, now
+        ):
+            return
+        ctx = self._ctx
+        beacon = Beacon(
+            term=self.term,
+            tenure=self.tenure,
+            round=round_no,
+            sent=now,
+            hard_ms=ctx.timing.hard_ms,
+            digest=ctx.roster.digest,
+            epoch=self.epoch,
+        )
+        if self._reelection is not None and self._reelection.is_open:
+            self._ask_votes(self._reelection, round_no, now)
+        ctx.broadcast(beacon, now)
+        self.act_on_lease(now)
+
+    def granted(self, peer: str, grant: Grant, now: Instant) -> None:
+        """Count the answer to a VOTE or BEACON of this tenure."""
+        if self.phase is LeadershipPhase.RESIGNING or not self.lease.credit(peer, grant, now):
+            return
+        if not grant.is_vote:
+            self._beacon_voters.add(peer)
+        elif self._reelection is not None and grant.term == self._reelection.term:
+            self._count_reelection(self._reelection, peer)
+        self.act_on_lease(now)
+
+    def has_beacon_quorum(self) -> bool:
+        """True if a quorum has granted a BEACON of this tenure."""
+        return self._ctx.roster.weights.has_quorum(self.lease.with_own(self._beacon_voters))
+
+    def forget(self, peer: str) -> None:
+        """Drop the answers of a machine that is no member any more."""
+        self.lease.forget(peer)
+        self._beacon_voters.discard(peer)
+        if self._reelection is not None:
+            self._reelection.votes.discard(peer)
+
+    # --- the lease and the guardian
+
+    def act_on_lease(self, now: Instant) -> None:
+        """The lease may have moved: extend the deadline, or escalate if it is time."""
+        if self.phase is LeadershipPhase.RESIGNING:
+            return
+        moved = self.lease.recount()
+        start = self.lease.start
+        if start is None or self.lease.left_ns(now) <= 0:
+            return
+        if self.phase is LeadershipPhase.ELECTED:
+            self._escalate_if_allowed(start, now)
+        elif self._is_extended and (moved or self._extended_to != start):
+            self._extend(start)
+
+    @property
+    def _is_extended(self) -> bool:
+        return self.phase is LeadershipPhase.ESCALATED or self._may_be_promoting
+
+    @property
+    def _may_be_promoting(self) -> bool:
+        """True if the guardian may be holding the VIPs back while a standby is promoted (G15)."""
+        return self.phase is LeadershipPhase.ESCALATING and self._ctx.settings.consent_wait_ns > 0
+
+    def _extend(self, start: LeaseRound) -> None:
+        self._extended_to = start
+        self._ctx.out.put(self._ctx.guard.extend(self.tenure.no, self.epoch, start))
+
+    def _escalate_if_allowed(self, start: LeaseRound, now: Instant) -> None:
+        ctx, timing = self._ctx, self._ctx.timing
+        if not ctx.guard.is_connected or not ctx.guard.is_off or start == self._refused:
+            return
+        if self.lease.left_ns(now) < timing.min_left_ns or not self.has_beacon_quorum():
+            return
+        if not self._fitness.is_fit(now) or not self._fitness.has_consent(self.epoch):
+            return
+        if not self._probe.allows_escalation(now):
+            return
+        self.phase = LeadershipPhase.ESCALATING
+        self._extended_to = start
+        ctx.out.put(ctx.guard.escalate(self.tenure.no, self.epoch, start, now))
+
+    def escalated(self, now: Instant) -> None:
+        """The guardian has the VIPs up: from here on the lease is extended."""
+        if self.phase is LeadershipPhase.ESCALATING:
+            self.phase = LeadershipPhase.ESCALATED
+            self.was_on = True
+            self.on_since_ns = now.boot_ns
+            self._ctx.out.note("escalated", epoch=self.epoch, term=self.term)
+            self._probe.follow_up(now)
+            self.act_on_lease(now)
+
+    def probe_ended(self, now: Instant) -> None:
+        """The probe for the VIP has ended: the time limit for the escalation starts again."""
+        self._escalation_from_ns = now.boot_ns
+        self.act_on_lease(now)
+
+    def consented(self, now: Instant) -> None:
+        """The keeper agrees: the time limit for the escalation starts again."""
+        self._escalation_from_ns = now.boot_ns
+        self.act_on_lease(now)
+
+    def refused(self, now: Instant) -> None:
+        """The guardian has refused this ESCALATE. A later round is tried, at once if it is granted.
+
+        The ticket of the same round may have expired. Another try with it could take until the
+        ticket of the next one has expired, too.
+        """
+        if self.phase is LeadershipPhase.ESCALATING:
+            self.phase, self._refused = LeadershipPhase.ELECTED, self._extended_to
+            self.act_on_lease(now)
+
+    def fault(self, now: Instant) -> str:
+        """Why this tenure must end now; "" if it may go on."""
+        timing = self._ctx.timing
+        if self.phase is LeadershipPhase.RESIGNING:
+            return ""
+        if self.lease.start is not None and self.lease.left_ns(now) <= 0:
+            return LEASE_LOST
+        if self._ctx.guard.unanswered_ns(now) >= timing.soft_ns:
+            return "guardian_silent"
+        if self.phase is not LeadershipPhase.ESCALATED and now.boot_ns >= self._escalation_end_ns():
+            return "not_escalated"
+        return ""
+
+    def _escalation_end_ns(self) -> int:
+        timing = self._ctx.timing
+        end_ns = self._escalation_from_ns + timing.vote_wait_ns
+        if self._may_be_promoting or not self._fitness.has_consent(self.epoch):
+            end_ns += self._ctx.settings.consent_wait_ns
+        return end_ns + (PROBE_GRACE_NS if self._probe.is_answered() else 0)
+
+    # --- re-election in place
+
+    def reelect(self, nack: Nack, now: Instant) -> None:
+        """A member is stuck in a higher term: ask for votes for this tenure above that term."""
+        timing = self._ctx.timing
+        if self._reelected is not None and elapsed_hi(now, self._reelected) < timing.soft_ns:
+            return
+        if self.lease.left_ns(now) <= 0:
+            return
+        ledger = self._ctx.ledger
+        ledger.vote(max(ledger.term, nack.term) + 1, self._ctx.me)
+        self._reelected = now
+        self._reelection = Reelection(ledger.term, now)
+
+    def pending_term(self) -> int | None:
+        """The term of a re-election in progress; None if there is none."""
+        return self._reelection.term if self._reelection else None
+
+    def vote_is_durable(self, now: Instant) -> None:
+        """Ask for the votes of a re-election once the own vote is on disk and no round opens."""
+        pending = self._reelection
+        if pending is None or pending.is_open:
+            return
+        is_durable = self._ctx.ledger.holds_vote(pending.term, self._ctx.me)
+        if is_durable and not self.lease.is_opening:
+            pending.is_open = True
+            self.beacon(now)
+
+    def _ask_votes(self, pending: Reelection, round_no: int, now: Instant) -> None:
+        ctx = self._ctx
+        vote = Vote(
+            term=pending.term,
+            tenure=self.tenure,
+            round=round_no,
+            sent=now,
+            hard_ms=ctx.timing.hard_ms,
+            digest=ctx.roster.digest,
+        )
+        for peer in ctx.roster.peers:
+            if peer not in pending.votes:
+                ctx.send(peer, vote, now)
+
+    def _count_reelection(self, pending: Reelection, peer: str) -> None:
+        pending.votes.add(peer)
+        if self._ctx.roster.weights.has_quorum(self.lease.with_own(pending.votes)):
+            self._ctx.out.note("reelected", term=pending.term, was=self.term, epoch=self.epoch)
+            self.term = pending.term
+            self._reelection = None
+
+    # --- time
+
+    def next_ns(self, now: Instant) -> int:
+        """BOOTTIME at which this part needs the next step."""
+        lease, soft_ns = self.lease, self._ctx.timing.soft_ns
+        first_ns = now.boot_ns + soft_ns - self._ctx.guard.unanswered_ns(now)
+        if not lease.is_opening:
+            first_ns = min(first_ns, self._round_due_ns())
+        if lease.start is not None:
+            first_ns = min(first_ns, now.boot_ns + lease.left_ns(now))
+        if self.phase is not LeadershipPhase.ESCALATED:
+            first_ns = min(first_ns, self._escalation_end_ns())
+        return first_ns

@@ -1,0 +1,168 @@
+"""How long the promises of a quorum certainly stand, for one tenure.
+
+It counts from the instant at which the granted round was *sent*, so delay, reordering and
+duplicates can only shorten it (Gray and Cheriton, SOSP 1989). A leader may be on only while
+`elapsed_hi(start) < soft`. The weight of this node counts with its newest open round, and only
+while its own promise is to this very tenure.
+"""
+
+from collections import OrderedDict
+from collections.abc import Collection
+from typing import Final
+
+from watchdog.child.packets import OpenRound
+from watchdog.core.context import NodeContext
+from watchdog.core.election.guardian_state import LeaseRound
+from watchdog.core.messages import Grant, Tenure
+from watchdog.timing.instant import MS, Instant, elapsed_hi
+
+ROUNDS_MAX: Final = 64
+"""How many of the newest rounds are remembered. An answer to an older one would be too late."""
+VOTERS_NAMED_MAX: Final = 8
+"""How many voters the reason of a lost lease names, so that its log line stays short."""
+
+
+class Lease:
+    """The rounds sent and the grants received for one tenure."""
+
+    def __init__(self, ctx: NodeContext, tenure: Tenure) -> None:
+        self._ctx = ctx
+        self.tenure = tenure
+        self.start: LeaseRound | None = None
+        self._last_round = 0
+        self._opening: int | None = None
+        self._sent: OrderedDict[int, Instant] = OrderedDict()
+        self._newest: LeaseRound | None = None
+        self._grants: dict[str, LeaseRound] = {}
+        self._stored: dict[str, bytes | None] = {}
+        """Voter -> the digest of the list on its disk, by its newest grant."""
+        self.refusals: dict[str, str] = {}
+        """Voter -> reason, for voters that have refused since their last grant."""
+
+    def open_round(self, now: Instant) -> OpenRound:
+        """Start a round. Nothing is sent before the guardian has opened it."""
+        self._ctx.guard.asked(now)
+        self._last_round += 1
+        self._opening = self._last_round
+        return OpenRound(self.tenure.no, self._last_round)
+
+    def round_opened(self, no: int, round_no: int, now: Instant) -> bool:
+        """The guardian has opened the round; it is sent at `now`. False for a stale answer."""
+        if no != self.tenure.no or round_no != self._opening:
+            return False
+        self._opening = None
+        self._sent[round_no] = now
+        if len(self._sent) > ROUNDS_MAX:
+            self._sent.popitem(last=False)
+        self._newest = LeaseRound(round_no, now)
+        self._ctx.voter.give(self.tenure, round_no, now)
+        return True
+
+    def credit(self, voter: str, grant: Grant, now: Instant) -> bool:
+        """Count a grant. False if it is for another tenure, too late, or from an old process."""
+        if grant.tenure != self.tenure or grant.voter_inc != self._ctx.roster.current_inc(voter):
+            return False
+        sent = self._sent.get(grant.round)
+        if sent is None or sent != grant.sent or elapsed_hi(now, sent) >= self._ctx.timing.soft_ns:
+            return False
+        known = self._grants.get(voter)
+        if known is None or grant.round > known.round:
+            self._grants[voter] = LeaseRound(grant.round, sent)
+            self._stored[voter] = grant.stored
+            self.refusals.pop(voter, None)
+        return True
+
+    def granted_within(self, voter: str, ns: int, now: Instant) -> bool:
+        """True if `voter` granted a round that was sent less than `ns` ago."""
+        known = self._grants.get(voter)
+        return known is not None and elapsed_hi(now, known.s) < ns
+
+    def with_own(self, voters: Collection[str]) -> set[str]:
+        """`voters`, and this node if its own promise is to this tenure."""
+        is_own = self._ctx.voter.is_promised_to(self.tenure)
+        return {*voters, self._ctx.me} if is_own else set(voters)
+
+    def followers(self, now: Instant) -> set[str]:
+        """The reachable members whose grants could carry the lease now."""
+        soft_ns, roster = self._ctx.timing.soft_ns, self._ctx.roster
+        fresh = [name for name in self._grants if self.granted_within(name, soft_ns, now)]
+        return self.with_own([name for name in fresh if roster.is_reachable(name, now)])
+
+    def stored_by(self, now: Instant) -> set[str]:
+        """The members that carry the present lease, and have the present list on their disks."""
+        ctx, first = self._ctx, self.start.round if self.start else 0
+        stored = {name: self._stored[name] for name, r in self._grants.items() if r.round >= first}
+        stored[ctx.me] = ctx.ledger.stored_list
+        return {name for name in self.followers(now) if stored.get(name) == ctx.roster.digest}
+
+    def forget(self, voter: str) -> None:
+        """The machine is no member any more. Its grants must not count for one of the same name."""
+        self._grants.pop(voter, None)
+        self.refusals.pop(voter, None)
+
+    def recount(self) -> bool:
+        """Move `start` to the newest round that a quorum has reached; True if it moved."""
+        rounds = list(self._grants.items())
+        if self._newest is not None:
+            rounds += [(me, self._newest) for me in self.with_own(())]
+        rounds.sort(key=lambda entry: entry[1].round, reverse=True)
+        voters = []
+        for voter, lease_round in rounds:
+            voters.append(voter)
+            if self._ctx.roster.weights.has_quorum(voters):
+                return self._move_to(lease_round)
+        return False
+
+    def _move_to(self, lease_round: LeaseRound) -> bool:
+        if self.start is not None and lease_round.round <= self.start.round:
+            return False
+        self.start = lease_round
+        return True
+
+    def left_ns(self, now: Instant) -> int:
+        """The rest of the lease; 0 or negative when it is over."""
+        if self.start is None:
+            return 0
+        return self._ctx.timing.soft_ns - elapsed_hi(now, self.start.s)
+
+    @property
+    def is_granted(self) -> bool:
+        """True if a quorum has granted the newest round that was sent."""
+        if self._newest is None or self.start is None:
+            return False
+        return self.start.round >= self._newest.round
+
+    @property
+    def is_opening(self) -> bool:
+        """True while the guardian has not answered the newest OPEN_ROUND."""
+        return self._opening is not None
+
+    # --- for the log
+
+    def why_lost(self, now: Instant) -> str:
+        """The age of the newest round, and of the last round that each voter granted.
+
+        Call it when the lease is lost: later it cannot be found out whether a voter, the network
+        or this machine was slow.
+        """
+        voters = [f"{name}: {self._grants_of(name, now)}" for name in self._ctx.roster.peers]
+        more = [f"{len(voters) - VOTERS_NAMED_MAX} more"] if len(voters) > VOTERS_NAMED_MAX else []
+        return "; ".join([self._last_sent(now), *voters[:VOTERS_NAMED_MAX], *more])
+
+    def _last_sent(self, now: Instant) -> str:
+        sent = "no round sent" if self._newest is None else f"last round {_ago(self._newest, now)}"
+        waits_ms = self._ctx.guard.unanswered_ns(now) // MS
+        return f"{sent}, the guardian silent for {waits_ms} ms" if waits_ms else sent
+
+    def _grants_of(self, voter: str, now: Instant) -> str:
+        granted = self._grants.get(voter)
+        said = "granted none" if granted is None else f"granted one of {_ago(granted, now)}"
+        refusal = self.refusals.get(voter)
+        if refusal is not None:
+            return f"{said}, refuses ({refusal})"
+        lost = self._ctx.roster.lost_reason(voter, now)
+        return said if lost is None else f"{said}, {lost.value}"
+
+
+def _ago(sent: LeaseRound, now: Instant) -> str:
+    return f"{elapsed_hi(now, sent.s) // MS} ms ago"

@@ -1,0 +1,286 @@
+"""The promise of this node. There is at most one, and it ends only by time or by RELEASE.
+
+A promise means: "until it ends by my clock, I support only this tenure". A vote gives it, and every
+granted beacon renews it. The proof that two nodes are never on together rests on `may_promise`
+alone (docs/election.md, "The voter's rule" and "Why two nodes are never on together"). A promise
+lasts as long as its holder may be on, whatever the timing of this node. It is not stored: after a
+restart, this node sits out instead.
+"""
+
+from collections import OrderedDict
+from dataclasses import dataclass
+from typing import TypeVar
+
+from watchdog.core.election.guardian_state import GuardianState
+from watchdog.core.election.stable_store import StableStore
+from watchdog.core.members.roster import INCARNATIONS_MAX, Roster
+from watchdog.core.messages import GONE_NO, Beacon, Release, Tenure, Vote
+from watchdog.core.settings import LENT_MAX_MS, Settings, covering_ms, promise_covers
+from watchdog.timing.instant import MS, Instant, elapsed_lo
+
+T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class Promise:
+    """No tenure but `tenure` is supported until `since` + `ms`, by the slower clock."""
+
+    tenure: Tenure
+    round: int
+    since: Instant
+    ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class VoteReservation:
+    """After a transfer: only `node` may get a vote until `until_ns`."""
+
+    node: str
+    until_ns: int
+
+
+class Voter:
+    """The promise of this node, and the rules for giving it."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        ledger: StableStore,
+        roster: Roster,
+        guard: GuardianState,
+        now: Instant,
+    ) -> None:
+        self._me = settings.name
+        self._timing = settings.timing
+        self._ledger = ledger
+        self._roster = roster
+        self._guard = guard
+        self.is_amnesiac = False
+        self.promise: Promise | None = None
+        self.reserve: VoteReservation | None = None
+        self.free_since = now
+        """When the last promise ended (t0). The starts of candidates and the windows count
+        from it."""
+        self._sitout_since = now
+        self._sitout_ns = max(self._timing.promise_ns, ledger.max_promise_ms * MS)
+        self._is_sitting_out = True
+        self._released: dict[str, OrderedDict[bytes, int]] = {}
+        self._granted: dict[str, OrderedDict[bytes, tuple[int, int]]] = {}
+
+    # --- the sit-out: an earlier process may have given a promise, so do not vote yet
+
+    def is_sitting_out(self, now: Instant) -> bool:
+        """True while a promise of an earlier process of this node may still stand."""
+        return self.sitout_left_ns(now) > 0
+
+    def sitout_left_ns(self, now: Instant) -> int:
+        """The rest of the sit-out, by the slower clock; 0 when it is over."""
+        if not self._is_sitting_out:
+            return 0
+        return max(0, self._sitout_ns - elapsed_lo(now, self._sitout_since))
+
+    def restart_sitout(self, now: Instant) -> None:
+        """Start the sit-out again, for example because a suspend makes elapsed time unreliable."""
+        self._sitout_ns = max(self._sitout_ns, self._ledger.max_promise_ms * MS)
+        self._sitout_since, self._is_sitting_out = now, True
+
+    def prolong_sitout(self, max_promise_ms: int, now: Instant) -> bool:
+        """Sit out for `max_promise_ms` in all, if that is longer than planned; True if it is."""
+        if max_promise_ms * MS <= self._sitout_ns:
+            return False
+        self._sitout_ns = max_promise_ms * MS
+        self._is_sitting_out = elapsed_lo(now, self._sitout_since) < self._sitout_ns
+        return True
+
+    # --- the promise
+
+    @property
+    def needed_ms(self) -> int:
+        """The length of the longest promise that this node, or a peer by its last HELLO, needs."""
+        said = [peer.hello or peer.old_hello for peer in self._roster.peers.values()]
+        hard_ms = max([hello.hard_ms for hello in said if hello is not None], default=0)
+        return min(self.length_ms(hard_ms), self.longest_ms)
+
+    @property
+    def longest_ms(self) -> int:
+        """The length of the longest promise that this voter gives."""
+        return max(self._timing.promise_ms, LENT_MAX_MS)
+
+    def length_ms(self, hard_ms: int) -> int:
+        """The length of a promise to a holder with this hard bound.
+
+        The files of the nodes differ while a new timing is rolled out. So each holder gets the
+        length that it needs.
+        """
+        return max(self._timing.promise_ms, covering_ms(hard_ms))
+
+    def promise_left_ns(self, now: Instant) -> int:
+        """The rest of the promise, by the slower clock; 0 without a promise."""
+        if self.promise is None:
+            return 0
+        return self.promise.ms * MS - elapsed_lo(now, self.promise.since)
+
+    def expire(self, now: Instant) -> str | None:
+        """End the sit-out, the reserve and the promise if their time is over.
+
+        Returns the holder of the promise that ended. That peer is not ranked again before its next
+        HELLO.
+        """
+        if self._is_sitting_out and not self.is_sitting_out(now):
+            self._is_sitting_out = False
+            self.free_since = now
+        if self.reserve is not None and now.boot_ns >= self.reserve.until_ns:
+            self.reserve = None
+        if self.promise is None or self.promise_left_ns(now) > 0:
+            return None
+        holder = self.promise.tenure.node
+        self.promise = None
+        self.free_since = now
+        if holder in self._roster.peers:
+            self._roster.peers[holder].is_ranked = False
+        return holder
+
+    def next_ns(self, now: Instant) -> int | None:
+        """BOOTTIME at which the promise, the sit-out or the reserve ends; None if there is none."""
+        end_ns = None
+        if self.promise is not None:
+            end_ns = now.boot_ns + self.promise_left_ns(now)
+        if self._is_sitting_out and (left_ns := self.sitout_left_ns(now)) > 0:
+            sitout_ns = now.boot_ns + left_ns
+            end_ns = sitout_ns if end_ns is None else min(end_ns, sitout_ns)
+        if self.reserve is not None:
+            end_ns = self.reserve.until_ns if end_ns is None else min(end_ns, self.reserve.until_ns)
+        return end_ns
+
+    def follows(self) -> str | None:
+        """The other member that has the promise of this voter; None if there is none."""
+        promise = self.promise
+        if promise is None or promise.tenure.node not in self._roster.peers:
+            return None
+        return promise.tenure.node
+
+    def is_promised_to(self, tenure: Tenure) -> bool:
+        """True if the promise is to exactly this tenure."""
+        return self.promise is not None and self.promise.tenure == tenure
+
+    def may_promise(self, tenure: Tenure, round_no: int, digest: bytes) -> bool:
+        """The rule on which safety rests: may `tenure` have the promise of this voter?"""
+        mine = tenure.node == self._me
+        if self.is_amnesiac or not self._agrees_on_members(tenure, digest):
+            return False
+        if not (mine or self._guard.is_off) or self.is_released(tenure):
+            return False
+        if not mine and tenure.inc != self._roster.current_inc(tenure.node):
+            return False
+        if (tenure.no, round_no) <= self._last_granted(tenure):
+            return False
+        return self.promise is None or self.promise.tenure.node == tenure.node
+
+    def _agrees_on_members(self, tenure: Tenure, digest: bytes) -> bool:
+        """A promise is renewed under any list, so that no lease waits for a change of members."""
+        return self._is_own_list(digest) or self.is_promised_to(tenure)
+
+    def _is_own_list(self, digest: bytes) -> bool:
+        return digest == self._roster.digest
+
+    def may_vote(self, vote: Vote, now: Instant) -> bool:
+        """True if this VOTE can be granted: `may_promise`, and only one vote per term."""
+        ledger, node = self._ledger, vote.tenure.node
+        if self.is_sitting_out(now) or ledger.is_bad(now) or not self._is_own_list(vote.digest):
+            return False
+        if self.reserve is not None and self.reserve.node != node:
+            return False
+        if not promise_covers(self.longest_ms, vote.hard_ms):
+            return False
+        if not self.may_promise(vote.tenure, vote.round, vote.digest):
+            return False
+        free = ledger.voted_for is None or ledger.voted_for == node
+        return vote.term > ledger.term or (vote.term == ledger.term and free)
+
+    def refusal_of(self, beacon: Beacon, now: Instant) -> str:
+        """Why this BEACON cannot be granted, as the word for the NACK; "" if it can."""
+        ledger = self._ledger
+        if not self._agrees_on_members(beacon.tenure, beacon.digest):
+            return "members"
+        if not promise_covers(self.longest_ms, beacon.hard_ms):
+            return "promise"
+        known = self.is_promised_to(beacon.tenure) and ledger.voted_for == beacon.tenure.node
+        if beacon.term < ledger.term and not known:
+            return "term"
+        if ledger.is_bad(now) and not ledger.holds_term(beacon.term):
+            return "storage"
+        if not self.may_promise(beacon.tenure, beacon.round, beacon.digest):
+            return "promised"
+        return ""
+
+    def is_copy(self, tenure: Tenure, round_no: int) -> bool:
+        """True if exactly this round was granted last, and the promise still stands."""
+        held = self.promise
+        return held is not None and held.tenure == tenure and held.round == round_no
+
+    @property
+    def owed_ms(self) -> int:
+        """How long the next process of this node must sit out, at least."""
+        own_ms = self._timing.promise_ms
+        return own_ms if self.promise is None else max(own_ms, self.promise.ms)
+
+    def give(self, tenure: Tenure, round_no: int, now: Instant, hard_ms: int = 0) -> None:
+        """Promise `tenure`, or renew the promise by a newer round. The caller checks the rules.
+
+        `hard_ms`: how long its holder may be on; 0 for this node itself.
+        """
+        length_ms = self.length_ms(hard_ms)
+        self.promise = Promise(tenure, round_no, now, length_ms)
+        self._ledger.promise(length_ms, now)
+        self._remember(self._granted, tenure, (tenure.no, round_no))
+
+    # --- releases
+
+    def is_released(self, tenure: Tenure) -> bool:
+        """True if this tenure has ended for ever."""
+        known = self._released.get(tenure.node)
+        return known is not None and known.get(tenure.inc, -1) >= tenure.no
+
+    def release(self, release: Release, now: Instant) -> bool:
+        """End the promise to a tenure whose holder is off. True if this voter had promised it."""
+        tenure = release.tenure
+        is_first = not self.is_released(tenure)
+        if is_first:
+            self._remember(self._released, tenure, tenure.no)
+        held = self.promise
+        hit = held is not None and held.tenure.inc == tenure.inc and held.tenure.no <= tenure.no
+        if hit:
+            self.promise = None
+            self.free_since = now
+        self._unrank(tenure)
+        successor = release.successor
+        if successor is not None and is_first and self.promise is None:
+            self.reserve = VoteReservation(successor, now.boot_ns + self._timing.reserve_ns)
+        return hit
+
+    def _unrank(self, tenure: Tenure) -> None:
+        peer = self._roster.peers.get(tenure.node)
+        if peer is None:
+            return
+        if peer.inc == tenure.inc:
+            peer.is_ranked = False
+        if tenure.no == GONE_NO:
+            peer.retire(tenure.inc)
+            self.end_reserve_of(tenure.node)
+
+    def end_reserve_of(self, node: str) -> None:
+        """Any node may get the vote again, because the successor `node` cannot take over."""
+        if self.reserve is not None and self.reserve.node == node:
+            self.reserve = None
+
+    def _last_granted(self, tenure: Tenure) -> tuple[int, int]:
+        known = self._granted.get(tenure.node)
+        return known.get(tenure.inc, (-1, -1)) if known is not None else (-1, -1)
+
+    @staticmethod
+    def _remember(table: dict[str, OrderedDict[bytes, T]], tenure: Tenure, value: T) -> None:
+        known = table.setdefault(tenure.node, OrderedDict())
+        known[tenure.inc] = value
+        known.move_to_end(tenure.inc)
+        while len(known) > INCARNATIONS_MAX:
+            known.popitem(last=False)

@@ -1,0 +1,1 @@
+"""Event handlers, by the sender of the event."""

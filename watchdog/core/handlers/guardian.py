@@ -1,0 +1,219 @@
+"""What a node does with each packet of its guardian, one method per kind.
+
+Every packet shows that the guardian runs. If it owes an answer for too long, it is stopped, and the
+tenure ends without RELEASE (docs/election.md, "The candidate and the leader").
+"""
+
+from typing import Final, assert_never
+
+from watchdog.child.packets import (
+    CheckReady,
+    Escalated,
+    ExtendRefused,
+    HookEnded,
+    Off,
+    OffFailed,
+    ProbeFinished,
+    ReadyChecked,
+    RoundOpened,
+    VipClaims,
+    Warned,
+    Welcome,
+)
+from watchdog.core.components import OFF_FAILED, NodeComponents
+from watchdog.core.effects import BLOCKED, SealExitRelease
+from watchdog.core.election.leadership import LeadershipPhase
+from watchdog.core.events import GuardianLost
+from watchdog.core.health.vip_probe import CLAIMED
+from watchdog.timing.instant import SECOND, Instant
+
+GUARDIAN_SILENT: Final = "GUARDIAN_SILENT"
+SILENT_TEXT: Final = "the guardian does not answer; is it stopped?"
+NOT_READY: Final = "NOT_READY"
+LEFT_OUT: Final = "VIP_LEFT_OUT"
+SELF_CHECK: Final = 0
+"""The `rid` of this node's own question. Questions for other nodes start at 1."""
+SELF_CHECK_GAP_NS: Final = 5 * SECOND
+
+Answer = (
+    Welcome
+    | GuardianLost
+    | Warned
+    | RoundOpened
+    | ExtendRefused
+    | Escalated
+    | Off
+    | OffFailed
+    | HookEnded
+    | ProbeFinished
+    | VipClaims
+    | ReadyChecked
+)
+
+
+class GuardianHandler:
+    """Processes the packets of the guardian."""
+
+    def __init__(self, parts: NodeComponents) -> None:
+        self._parts = parts
+        self._has_sealed_will = False
+        self._checked_ns = -SELF_CHECK_GAP_NS
+
+    def receive(self, answer: Answer, now: Instant) -> None:
+        """Process one packet."""
+        parts = self._parts
+        parts.guard.answered()
+        parts.out.clear_alarm(GUARDIAN_SILENT)
+        match answer:
+            case Welcome():
+                self._guardian_ready(answer)
+            case GuardianLost():
+                self._guardian_lost(now)
+            case Warned(name, text):
+                self._warned(name.upper(), text, now)
+            case RoundOpened():
+                self._round_opened(answer, now)
+            case ExtendRefused():
+                pass
+            case Escalated():
+                if parts.guard.escalated(answer.n) and parts.lead is not None:
+                    parts.lead.escalated(now)
+                    self._end_escalation_alarms()
+            case Off():
+                self._went_off(answer, now)
+            case OffFailed():
+                self._off_failed(answer, now)
+            case HookEnded():
+                self._hook_ended(answer, now)
+            case VipClaims(rid, claims):
+                parts.probe.answered_by(rid, claims)
+            case ProbeFinished():
+                self._probe_finished(answer, now)
+            case ReadyChecked(rid=rid) if rid == SELF_CHECK:
+                self._self_checked(answer)
+            case ReadyChecked():
+                parts.handover.ready_checked(answer.rid, "" if answer.ok else answer.reason, now)
+            case _:
+                assert_never(answer)
+
+    # --- standby: would an escalation succeed here?
+
+    def tick(self, now: Instant) -> None:
+        """If this node does not lead, ask its guardian every 5 s whether it could go on."""
+        parts = self._parts
+        is_due = now.boot_ns - self._checked_ns >= SELF_CHECK_GAP_NS
+        if not is_due or parts.lead is not None or parts.roster.me.witness:
+            return
+        if parts.guard.is_connected and parts.guard.is_off:
+            if parts.guard.unanswered_ns(now) >= SELF_CHECK_GAP_NS:
+                parts.out.alarm(GUARDIAN_SILENT, SILENT_TEXT)
+            self._checked_ns = now.boot_ns
+            parts.guard.asked(now)
+            parts.out.put(CheckReady(SELF_CHECK))
+
+    def _self_checked(self, event: ReadyChecked) -> None:
+        parts = self._parts
+        if not parts.guard.is_off or not (event.ok or event.reason):
+            return  # asked before this node went on
+        if event.reason:
+            parts.fitness.guardian_fault = event.reason
+            parts.out.alarm(NOT_READY, event.reason)
+        else:
+            if parts.fitness.guardian_fault:
+                parts.out.clear_alarm("HOOK_FAILED")  # the fault of the hook is repaired
+            self._end_escalation_alarms()
+
+    def _end_escalation_alarms(self) -> None:
+        """The node has gone on, or could: end the alarms that say otherwise."""
+        self._parts.fitness.guardian_fault = ""
+        for name in (NOT_READY, "LEDGER_FAILED", "VIP_FAILED"):
+            self._parts.out.clear_alarm(name)
+
+    def _warned(self, name: str, text: str, now: Instant) -> None:
+        parts = self._parts
+        if name == LEFT_OUT:
+            parts.fitness.guardian_fault = text  # prefer a node that can hold every VIP
+        if not text:
+            parts.out.clear_alarm(name)
+            return
+        parts.out.warned(name, text)
+        if name == CLAIMED:
+            parts.probe.claimed(now, leads=parts.lead is not None)
+
+    # --- one method per kind
+
+    def _round_opened(self, event: RoundOpened, now: Instant) -> None:
+        parts = self._parts
+        if parts.lead is not None:
+            parts.lead.round_opened(event.no, event.round, now)
+        elif parts.candidacy.round_opened(event.no, event.round, now):
+            parts.win(now)
+
+    def _went_off(self, event: Off, now: Instant) -> None:
+        parts, lead = self._parts, self._parts.lead
+        if not parts.guard.went_off(event.n):
+            return
+        parts.out.clear_alarm(OFF_FAILED)
+        parts.out.clear_alarm("HOOK_NOT_REPEATED")  # the next escalation runs the hook anew
+        if lead is None:
+            return
+        if lead.phase is LeadershipPhase.RESIGNING:
+            parts.end_tenure(now)
+        elif lead.phase is LeadershipPhase.ESCALATING:
+            lead.refused(now)
+        elif lead.phase is LeadershipPhase.ESCALATED:
+            why = f"guardian_went_off: {event.why}" if event.why else "guardian_went_off"
+            parts.resign(why, now)
+
+    def _off_failed(self, event: OffFailed, now: Instant) -> None:
+        parts = self._parts
+        if not parts.guard.failed_to_go_off(event.n, event.why):
+            return
+        parts.out.alarm(OFF_FAILED, f"this node cannot go off: {event.why}")
+        if parts.lead is not None:
+            parts.end_without_release(now)
+
+    def _hook_ended(self, event: HookEnded, now: Instant) -> None:
+        parts = self._parts
+        if event.detail or not event.ok:
+            parts.out.note("hook_ended", hook="escalation", ok=event.ok, detail=event.detail)
+        if parts.lead is None or not parts.guard.is_latest_escalation(event.n):
+            return
+        if event.ok:
+            parts.lead.is_armed = True
+            parts.out.clear_alarm("HOOK_FAILED")
+        elif parts.lead.phase is not LeadershipPhase.RESIGNING:
+            parts.out.alarm("HOOK_FAILED", f"the escalation hook failed: {event.detail}")
+            parts.fitness.start_penalty(now)
+            parts.resign("hook_failed", now)
+
+    def _probe_finished(self, event: ProbeFinished, now: Instant) -> None:
+        parts = self._parts
+        leads = parts.lead is not None
+        again = parts.probe.finished(
+            event.rid, answered=event.answered, detail=event.detail, leads=leads
+        )
+        if parts.lead is None or not again:
+            return
+        if parts.probe.is_lost() and parts.lead.phase is LeadershipPhase.ELECTED:
+            parts.fitness.start_penalty(now)
+            parts.resign("vip_conflict", now)
+        else:
+            parts.lead.probe_ended(now)
+
+    def _guardian_ready(self, event: Welcome) -> None:
+        parts = self._parts
+        parts.guard.welcomed(event)
+        if parts.ledger.term < event.last_epoch and not parts.voter.is_amnesiac:
+            parts.ledger.adopt(event.last_epoch, BLOCKED)
+        if not self._has_sealed_will:
+            self._has_sealed_will = True
+            parts.out.put(SealExitRelease())
+
+    def _guardian_lost(self, now: Instant) -> None:
+        parts = self._parts
+        parts.out.alarm("GUARDIAN_LOST", "the guardian is gone; this process ends")
+        parts.candidacy.abandon(now)
+        parts.resign("guardian_lost", now, releases=False)
+        parts.guard.lost()
+        parts.exit(1, "the guardian is gone")

@@ -1,0 +1,505 @@
+"""Switchover, planned work, form, leave out and stop.
+
+Every command gets exactly one Reply. If this node does not lead, it passes a switchover or an order
+about planned work on to the coordinator, and returns the answer. So of two orders that are typed at
+once on two nodes, the second is judged by what the first has changed. No wait is without a limit.
+"""
+
+from dataclasses import dataclass
+from typing import Final, assert_never
+
+from watchdog.core.components import NodeComponents
+from watchdog.core.effects import CommandReply, SaveMaintenance
+from watchdog.core.election.bootstrap import RecoveryState
+from watchdog.core.election.handover import FAILBACK, REASON_MAX, TransferOffer
+from watchdog.core.election.leadership import Leadership, LeadershipPhase
+from watchdog.core.events import Command, CommandReceived, MaintenanceLoaded
+from watchdog.core.maintenance import (
+    DRAIN,
+    NEVER_NS,
+    PAUSE,
+    SWITCHOVER,
+    WORK_MAX,
+    MaintenanceChange,
+    has_ended,
+    is_known,
+    lasting,
+    told_by,
+)
+from watchdog.core.members.changes import MemberChanges
+from watchdog.core.members.vote_removal import ACCEPTING, VoteRemoval
+from watchdog.core.messages import MaintenanceEntry, ResignReply, ResignRequest, WorkRequest
+from watchdog.timing.instant import SECOND, Instant
+
+NOTHING_TO_FORM: Final = (
+    "this node has its state; nothing to form. When so many nodes are off for good that the others "
+    "are no quorum: `quorumdog form --help` says how these go on"
+)
+ANSWER_WAIT_NS: Final = 2 * SECOND
+WAITING_MAX: Final = 32
+TRY_GAP_NS: Final = 1 * SECOND
+"""Time between two offers of the lead for planned work."""
+LATE_MAX_NS: Final = 60 * SECOND
+"""How long a planned switchover is tried after its time."""
+JUST_MOVED_NS: Final = 10 * SECOND
+"""A coordinator that is younger than this does not hand over to the best node for a planned
+switchover: it may have taken over because of it, and learn only now that its time has come."""
+SPREADS_NS: Final = 1 * SECOND
+"""How long an operator waits until all reachable nodes know the order."""
+UNPLANNED: Final = "SWITCHOVER_FAILED"
+NO_LEADER: Final = "no coordinator is known here; try again"
+
+
+@dataclass(frozen=True, slots=True)
+class _PendingReplication:
+    """An order that is valid, but that not all nodes know yet. The coordinator may die now."""
+
+    asker: str
+    rid: int
+    text: str
+    work: MaintenanceEntry
+    until_ns: int
+
+
+class OperatorHandler:
+    """Processes the commands of operators, on this node and on others."""
+
+    def __init__(
+        self, parts: NodeComponents, vote_removal: VoteRemoval, members: MemberChanges
+    ) -> None:
+        self._parts = parts
+        self._vote_removal = vote_removal
+        self._members = members
+        self._waiting: dict[int, int] = {}
+        """rid -> BOOTTIME until which this node waits for the coordinator's answer."""
+        self._spreading: list[_PendingReplication] = []
+        self._due: tuple[MaintenanceEntry, int] | None = None
+        """A planned switchover whose time has come, and BOOTTIME until which it is tried."""
+        self._objected = ""
+        """Why it has not happened yet."""
+        self._try_ns = 0
+        """BOOTTIME from which the lead may be offered again for planned work."""
+        self._asked: str | None = None
+        """The node that was asked last."""
+        self._tried: tuple[int, str] | None = None
+        """The order for which the lead was offered last."""
+        self._wake_ns: int | None = None
+        """BOOTTIME at which planned work needs the next step; None if it needs none."""
+        self._kept: tuple[MaintenanceEntry, ...] = ()
+
+    def receive(self, command: CommandReceived, now: Instant) -> None:
+        """Process a command that was given on this node."""
+        match command.command:
+            case Command.SWITCHOVER:
+                self._switchover(command, now)
+            case Command.FORM:
+                self._form(command, now)
+            case Command.LEAVE_OUT:
+                if objection := self._vote_removal.leave_out(command.rid, command.nodes, now):
+                    self._reply(command.rid, objection, ok=False)
+            case Command.STOP:
+                self._stop(command, now)
+            case Command.PLAN:
+                assert command.work is not None, "a plan without work"
+                self._plan(command.rid, command.work, now)
+            case Command.CHANGE_MEMBERS:
+                assert command.change is not None, "a change without members"
+                self._members.ordered(command.rid, command.change, command.reason, now)
+            case _:
+                assert_never(command.command)
+
+    def _reply(self, rid: int, text: str, *, ok: bool) -> None:
+        self._parts.out.put(CommandReply(rid, ok, text))
+
+    # --- switchover
+
+    def _switchover(self, command: CommandReceived, now: Instant) -> None:
+        parts = self._parts
+        reason = (command.reason or "switchover")[:REASON_MAX]
+        if parts.lead is not None:
+            self._hand_over(command.target, reason, parts.ctx.me, command.rid, now)
+            return
+        leader = parts.coordinator()
+        if leader is None:
+            self._reply(command.rid, NO_LEADER, ok=False)
+        elif command.target == leader:
+            self._reply(command.rid, f"{leader} is the coordinator already", ok=False)
+        elif len(self._waiting) >= WAITING_MAX:
+            self._reply(command.rid, "too many commands wait for the coordinator", ok=False)
+        else:
+            self._waiting[command.rid] = now.boot_ns + ANSWER_WAIT_NS
+            request = ResignRequest(command.rid, command.target, reason, by_verdict=False)
+            parts.ctx.send(leader, request, now)
+
+    def _hand_over(
+        self, target: str | None, reason: str, asker: str, rid: int, now: Instant
+    ) -> None:
+        parts, lead = self._parts, self._parts.lead
+        if lead is None:
+            parts.handover.answer(asker, rid, "this node does not lead", now, ok=False)
+            return
+        chosen = target or parts.roster.best(now)
+        objection = self._objection(chosen, now)
+        if chosen is None or objection:
+            parts.handover.answer(asker, rid, objection, now, ok=False)
+            return
+        is_named = target is not None
+        parts.handover.ask_ready(
+            TransferOffer(chosen, reason, asker, rid, is_named=is_named), lead, now
+        )
+
+    def _objection(self, target: str | None, now: Instant) -> str:
+        parts, lead = self._parts, self._parts.lead
+        if lead is None or lead.phase is LeadershipPhase.RESIGNING:
+            return "the coordinator is already handing over"
+        if target is None:
+            return "no other member is fit to lead (see `quorumdog status`)"
+        if target == parts.ctx.me:
+            return f"{target} is the coordinator already"
+        if parts.handover.offer is not None:
+            return f"a handover to {parts.handover.offer.target} is under way"
+        if parts.preparation.plan is not None:
+            return "the coordinator is already handing over"
+        return parts.handover.objection_to(target, lead, now)
+
+    def resign_requested(self, peer: str, request: ResignRequest, now: Instant) -> None:
+        """A peer passes on a switchover, or withholds its grant because of verdicts."""
+        parts, lead = self._parts, self._parts.lead
+        if not request.by_verdict:
+            self._hand_over(request.target, request.reason, peer, request.rid, now)
+            return
+        if lead is None or lead.phase is LeadershipPhase.RESIGNING or request.rid != lead.tenure.no:
+            return
+        if parts.verdicts.resign_requested(peer, lead.tenure, now):
+            parts.resign("called_dead", now)
+
+    def resign_answered(self, reply: ResignReply) -> None:
+        """Return the coordinator's answer to the operator."""
+        if self._waiting.pop(reply.rid, None) is not None:
+            self._reply(reply.rid, reply.reason, ok=reply.ok)
+
+    # --- planned work: an order is given out
+
+    def _plan(self, rid: int, work: MaintenanceEntry, now: Instant) -> None:
+        """An order that was typed here. The coordinator decides.
+
+        An end is obeyed without one, too, and if its version does not know planned work.
+        """
+        parts, leader = self._parts, self._parts.coordinator()
+        old = self._earlier_versions(now)
+        if leader == parts.ctx.me or (has_ended(work) and leader in (None, *old)):
+            self._give_out(work, parts.ctx.me, rid, now)
+        elif leader is None:
+            self._reply(rid, NO_LEADER, ok=False)
+        elif leader in old:
+            self._reply(rid, _too_old(old), ok=False)
+        elif len(self._waiting) >= WAITING_MAX:
+            self._reply(rid, "too many commands wait for the coordinator", ok=False)
+        else:
+            self._waiting[rid] = now.boot_ns + ANSWER_WAIT_NS
+            parts.ctx.send(leader, WorkRequest(rid, work), now)
+
+    def work_requested(self, peer: str, request: WorkRequest, now: Instant) -> None:
+        """A peer passes on an order about planned work."""
+        if self._parts.coordinator() == self._parts.ctx.me:
+            self._give_out(request.work._replace(author=peer), peer, request.rid, now)
+        else:
+            text = "this node does not lead"
+            self._parts.handover.answer(peer, request.rid, text, now, ok=False)
+
+    def _give_out(self, work: MaintenanceEntry, asker: str, rid: int, now: Instant) -> None:
+        """Make the order valid in the whole cluster, or say why not."""
+        handover, planned = self._parts.handover, self._parts.planned
+        before = planned.find(work.kind, work.node)
+        if not has_ended(work):
+            if objection := self._objection_to(work, now):
+                handover.answer(asker, rid, objection, now, ok=False)
+                return
+            text = self._accepted(work, now)
+            if before is not None:
+                text += f"; this replaces the order {told_by(before)}"
+        elif before is not None:
+            text = f"{_named(before)} is over now; it was ordered {told_by(before)}"
+        else:
+            handover.answer(asker, rid, f"nothing to end: {_nothing(work)}", now, ok=True)
+            return
+        work = work._replace(stamp=planned.next_stamp(work.stamp), age_ms=0)
+        planned.learn(work, now)
+        self._spreading.append(
+            _PendingReplication(asker, rid, text, work, now.boot_ns + SPREADS_NS)
+        )
+
+    def _answer_spread(self, now: Instant) -> None:
+        """Answer the operators whose order is known to all reachable nodes."""
+        waiting, self._spreading = self._spreading, []
+        for order in waiting:
+            missing = [name for name in self._newer_versions(now) if not self._knows(name, order)]
+            text = order.text
+            if missing and now.boot_ns < order.until_ns:
+                self._spreading.append(order)
+                continue
+            if missing:
+                text += f"; {', '.join(missing)} did not confirm it yet"
+            self._parts.handover.answer(order.asker, order.rid, text, now, ok=True)
+
+    def _knows(self, name: str, order: _PendingReplication) -> bool:
+        hello = self._parts.roster.peers[name].hello
+        return hello is not None and is_known(order.work, hello.work)
+
+    def _newer_versions(self, now: Instant) -> list[str]:
+        """The reachable peers that know planned work."""
+        roster = self._parts.roster
+        return [
+            name
+            for name, peer in roster.peers.items()
+            if peer.hello is not None
+            and peer.hello.work is not None
+            and roster.is_reachable(name, now)
+        ]
+
+    def _objection_to(self, work: MaintenanceEntry, now: Instant) -> str:
+        """Why the order cannot be given out; "" if it can."""
+        parts, lead = self._parts, self._parts.lead
+        members = {seat.name: seat for seat in parts.roster.membership.present}
+        if old := self._earlier_versions(now):
+            return _too_old(old)
+        if len(parts.planned.valid(now)) >= WORK_MAX:
+            return f"there are {WORK_MAX} orders already; end one first (see `quorumdog status`)"
+        if work.node is not None and work.node not in members:
+            return f"no node is called {work.node}; the nodes are: {', '.join(members)}"
+        if work.node is not None and members[work.node].witness:
+            return f"{work.node} is a witness, and never leads"
+        if work.kind != DRAIN or work.node != parts.ctx.me or lead is None:
+            return ""
+        best = parts.roster.best(now)
+        if best is None:
+            others = [f"{name} {self._unfit(name, now)}" for name in parts.roster.peers]
+            return f"no other node could lead now: {'; '.join(others) or 'there is none'}"
+        return parts.handover.objection_to(best, lead, now)
+
+    def _unfit(self, name: str, now: Instant) -> str:
+        lost = self._parts.roster.lost_reason(name, now)
+        why = f"is not reachable: {lost.value}" if lost else self._parts.roster.objection_to(name)
+        return why or "is not ready"
+
+    def _earlier_versions(self, now: Instant) -> list[str]:
+        """The reachable nodes whose version does not know planned work."""
+        roster = self._parts.roster
+        return [
+            name
+            for name, peer in roster.peers.items()
+            if peer.hello is not None and peer.hello.work is None and roster.is_reachable(name, now)
+        ]
+
+    def _accepted(self, work: MaintenanceEntry, now: Instant) -> str:
+        """What follows from a new order."""
+        parts = self._parts
+        if work.kind == PAUSE:
+            return f"paused {lasting(work)}"
+        if work.kind == SWITCHOVER:
+            return f"switchover to {work.node or 'the best other node'} planned"
+        assert work.node is not None, "a drain of no node"
+        text = f"{work.node} is drained {lasting(work)}"
+        names = [name for name in parts.roster.peers if name != work.node]
+        able = [name for name in names if parts.roster.is_candidate(name, now)]
+        leader = parts.ctx.me
+        if work.node == leader:
+            text += "; it hands over first"
+            leader = able.pop()
+        elif not parts.roster.is_reachable(work.node, now):
+            text += "; it is not reachable, and learns this when it is back"
+        return text if able else f"{text}; then no node is left that could take over from {leader}"
+
+    def work_loaded(self, event: MaintenanceLoaded, now: Instant) -> None:
+        """An earlier process has stored these orders. The log has them already."""
+        for work in event.work:
+            self._parts.planned.learn(work, now, is_from_disk=True)
+        self._parts.planned.take_changes()
+        self._kept = self._parts.planned.stored
+
+    # --- planned work: an order is obeyed
+
+    def _follow_plans(self, now: Instant) -> None:
+        parts = self._parts
+        for change in parts.planned.take_changes():
+            self._log_change(change)
+            if change.is_due and change.before is not None and change.before.kind == SWITCHOVER:
+                self._due, self._objected = (change.before, now.boot_ns + LATE_MAX_NS), ""
+        if parts.planned.stored is not self._kept:
+            self._kept = parts.planned.stored
+            parts.out.put(SaveMaintenance(self._kept))
+        lead = parts.lead
+        if parts.planned.drain is not None:
+            parts.candidacy.abandon(now)
+            if lead is not None and lead.phase is not LeadershipPhase.RESIGNING:
+                self._leave_for_drain(lead, parts.planned.drain, now)
+        if self._due is not None:
+            self._switch_as_planned(lead, *self._due, now)
+        is_leaving = parts.planned.drain is not None and lead is not None
+        self._wake_ns = max(self._try_ns, now.boot_ns + TRY_GAP_NS // 4)
+        if self._due is None and not is_leaving:
+            self._wake_ns = None
+
+    def _log_change(self, change: MaintenanceChange) -> None:
+        before, after = change
+        if not has_ended(after):
+            self._parts.out.note(
+                "planned_work",
+                kind=after.kind,
+                node=after.node,
+                by=after.by,
+                on=after.author,
+                lasts=lasting(after).removeprefix("for "),
+                reason=after.reason,
+            )
+            return
+        assert before is not None, "the end of nothing"
+        why = "its time is over" if change.is_due else f"ended by {after.by} on {after.author}"
+        self._parts.out.note("planned_work_over", kind=before.kind, node=before.node, why=why)
+
+    def _leave_for_drain(self, lead: Leadership, drain: MaintenanceEntry, now: Instant) -> None:
+        """Hand over in order. The VIPs stay here until another node is ready."""
+        reason = f"drained {told_by(drain)}"
+        if lead.phase is LeadershipPhase.ELECTED:
+            self._parts.resign(reason, now)  # nothing is on yet
+        else:
+            self._offer(lead, drain, None, reason, now)
+
+    def _switch_as_planned(
+        self, lead: Leadership | None, work: MaintenanceEntry, until_ns: int, now: Instant
+    ) -> None:
+        """The time of a planned switchover has come. Only the coordinator acts."""
+        parts = self._parts
+        if lead is None or lead.phase is LeadershipPhase.RESIGNING or work.node == parts.ctx.me:
+            self._due = None
+            return
+        on_ns = lead.on_since_ns
+        if work.node is None and (on_ns is None or now.boot_ns - on_ns < JUST_MOVED_NS):
+            self._due = None
+            return
+        if now.boot_ns >= until_ns and parts.preparation.plan is None:
+            self._due = None
+            parts.out.alarm(UNPLANNED, f"the planned switchover did not happen: {self._objected}")
+        else:
+            reason = f"planned switchover {told_by(work)}"
+            self._objected = self._offer(lead, work, work.node, reason, now) or self._objected
+
+    def _offer(
+        self,
+        lead: Leadership,
+        work: MaintenanceEntry,
+        target: str | None,
+        reason: str,
+        now: Instant,
+    ) -> str:
+        """Ask `target`, or the best node, to take over. Returns why that is not possible now.
+
+        A node that was asked last, and still does not lead, was not ready: others come first. Only
+        the first offer counts as that of an operator: a preparation that fails is not repeated at
+        once.
+        """
+        parts = self._parts
+        is_early = lead.phase is not LeadershipPhase.ESCALATED or now.boot_ns < self._try_ns
+        if is_early or parts.handover.offer is not None:
+            return ""
+        self._try_ns, is_named = now.boot_ns + TRY_GAP_NS, target is not None
+        if target is None:
+            able = [n for n in parts.roster.peers if parts.roster.is_candidate(n, now)]
+            able.sort(key=lambda name: (name != self._asked, parts.roster.order_of(name)))
+            target = able[-1] if able else None
+        objection = self._objection(target, now)
+        if target is None or objection:
+            return objection
+        self._asked = target
+        tried, self._tried = self._tried, (work.stamp, work.author)
+        is_first = tried != self._tried
+        offer = TransferOffer(target, reason[:REASON_MAX], is_ordered=is_first, is_named=is_named)
+        parts.handover.ask_ready(offer, lead, now)
+        return f"{target} was not ready"
+
+    # --- form and stop
+
+    def _form(self, command: CommandReceived, now: Instant) -> None:
+        formation = self._parts.formation
+        if formation.force():
+            text = "forms with a quorum, without the missing members"
+            if not formation.may_form(now):
+                text += "; but no quorum has answered yet"
+            self._reply(command.rid, text, ok=True)
+        else:
+            is_intact = formation.memory is RecoveryState.INTACT
+            self._reply(command.rid, NOTHING_TO_FORM if is_intact else ACCEPTING, ok=False)
+
+    def _stop(self, command: CommandReceived, now: Instant) -> None:
+        parts = self._parts
+        self._reply(command.rid, "stopping", ok=True)
+        if parts.fitness.is_stopping:
+            return
+        parts.fitness.is_stopping = True
+        parts.candidacy.abandon(now)
+        lead = parts.lead
+        if lead is None or lead.phase is LeadershipPhase.RESIGNING:
+            return
+        best = parts.roster.best(now)
+        if best is None or parts.handover.objection_to(best, lead, now):
+            parts.leave("stop", now, must=True)
+        else:
+            parts.handover.ask_ready(TransferOffer(best, "stop", is_named=False), lead, now)
+
+    # --- time
+
+    def tick(self, now: Instant) -> None:
+        """End what has waited for too long, and hand the lead back to a better node."""
+        parts = self._parts
+        if self._waiting:
+            self._end_waits(now)
+        parts.handover.expire(now)
+        if self._spreading:
+            self._answer_spread(now)
+        self._follow_plans(now)
+        lead = parts.lead
+        if lead is None or lead.phase is LeadershipPhase.RESIGNING:
+            return
+        if parts.fitness.is_stopping and parts.handover.offer is None:
+            parts.leave("stop", now, must=True)
+            return
+        if lead.phase is LeadershipPhase.ESCALATED and parts.preparation.plan is None:
+            target = parts.handover.choose_failback(lead, now)
+            if target is not None:
+                parts.handover.ask_ready(
+                    TransferOffer(target, FAILBACK, is_pausable=True), lead, now
+                )
+
+    def _end_waits(self, now: Instant) -> None:
+        for rid, until_ns in list(self._waiting.items()):
+            if now.boot_ns >= until_ns:
+                del self._waiting[rid]
+                self._reply(rid, "the coordinator did not answer", ok=False)
+
+    def next_ns(self) -> int | None:
+        """BOOTTIME at which this part needs the next step; None if it needs none."""
+        if not self._waiting and not self._spreading:
+            return self._wake_ns
+        ends = [*self._waiting.values(), *(order.until_ns for order in self._spreading)]
+        return min([*ends, self._wake_ns or NEVER_NS])
+
+
+def _too_old(names: list[str]) -> str:
+    """Why no planned work is possible while these nodes take part."""
+    verb = "runs" if len(names) == 1 else "run"
+    return (
+        f"{', '.join(names)} {verb} an earlier version, which would not obey: upgrade it first; "
+        f"nothing was done"
+    )
+
+
+def _named(work: MaintenanceEntry) -> str:
+    if work.kind == DRAIN:
+        return f"the drain of {work.node}"
+    return "the pause" if work.kind == PAUSE else "the planned switchover"
+
+
+def _nothing(work: MaintenanceEntry) -> str:
+    if work.kind == DRAIN:
+        return f"{work.node} is not drained"
+    return "the cluster is not paused" if work.kind == PAUSE else "no switchover is planned"

@@ -1,0 +1,366 @@
+"""What a node does with each message of a peer, one method per kind.
+
+`receive` checks the sender and its incarnation once, for all messages. The term of a refused
+message is never adopted, so a node that rejoins with a higher term does not disturb the others
+(docs/election.md, "The voter's rule").
+"""
+
+from typing import Final, assert_never
+
+from watchdog.core.components import PROMISE_REFUSED, NodeComponents
+from watchdog.core.effects import CloseLink
+from watchdog.core.election.handover import TransferOffer
+from watchdog.core.election.leadership import Leadership, LeadershipPhase
+from watchdog.core.handlers.operators import OperatorHandler
+from watchdog.core.health.local import LocalHealth
+from watchdog.core.members.changes import MemberChanges
+from watchdog.core.members.lists import MemberLists
+from watchdog.core.members.vote_removal import VoteRemoval
+from watchdog.core.messages import (
+    GONE_NO,
+    Beacon,
+    CheckReply,
+    CheckRequest,
+    Grant,
+    Hello,
+    HistoryReply,
+    HistoryRequest,
+    KeyOffer,
+    KeyState,
+    MembersRequest,
+    Message,
+    Nack,
+    PreVote,
+    PreVoteReply,
+    Ready,
+    Release,
+    ResignReply,
+    ResignRequest,
+    StateReply,
+    StateRequest,
+    TickleReply,
+    TickleRequest,
+    Transfer,
+    Vote,
+    WorkRequest,
+)
+from watchdog.core.states import State
+from watchdog.timing.instant import Instant
+
+SPLIT_BRAIN = "SPLIT_BRAIN"
+_WITH_TERM: Final = (Beacon, Vote, Nack, PreVoteReply)
+PLAUSIBLE_MAX: Final = 2**63
+"""A higher term or seq is a bug of the peer. Counting on from it would exceed 64 bits."""
+
+
+class PeerHandler:
+    """Processes the messages of peers."""
+
+    def __init__(
+        self,
+        parts: NodeComponents,
+        orders: OperatorHandler,
+        health: LocalHealth,
+        vote_removal: VoteRemoval,
+        lists: MemberLists,
+        members: MemberChanges,
+    ) -> None:
+        self._parts = parts
+        self._vote_removal = vote_removal
+        self._lists = lists
+        self._members = members
+        self._health = health
+        self._from_operators = orders
+        self._ctx = parts.ctx
+        self._waiting: dict[bool, tuple[str, Grant]] = {}
+        """The grant of a VOTE (True) and of a BEACON (False) that wait for the disk. A re-election
+        in place asks for both at once."""
+
+    def receive(self, peer: str, inc: bytes, message: Message, now: Instant) -> None:
+        """Process one message, unless the process that sent it is not the current one."""
+        roster = self._ctx.roster
+        if peer not in roster.peers:
+            return  # in the configuration file, but not (yet) in the stored list of members
+        if isinstance(message, Hello):
+            self._hello(peer, message, now)
+            return
+        is_will = isinstance(message, Release) and message.tenure.no == GONE_NO
+        if inc != roster.peers[peer].inc and not is_will:
+            return
+        if _highest_in(message) > PLAUSIBLE_MAX:
+            self._ctx.out.put(CloseLink(peer, "it speaks of a term or seq that cannot be"))
+            return
+        if not is_will:
+            roster.message_arrived(peer, now)
+        if self._parts.state.now is State.IN_NW_TROUBLE and not isinstance(message, Release):
+            return
+        self._dispatch(peer, message, now)
+
+    def _dispatch(self, peer: str, message: Message, now: Instant) -> None:
+        parts = self._parts
+        match message:
+            case Beacon():
+                self._beacon(peer, message, now)
+            case Grant():
+                self._grant(peer, message, now)
+            case PreVote():
+                if parts.lead is None and message.tenure.node == peer:
+                    parts.candidacy.answer_pre_vote(peer, message, now)
+            case PreVoteReply():
+                self._pre_vote_reply(peer, message, now)
+            case Vote():
+                self._vote(peer, message, now)
+            case Nack():
+                self._nack(peer, message, now)
+            case Release():
+                if message.tenure.node == peer:
+                    self._release(message, now)
+            case Transfer():
+                if message.tenure.node == peer:
+                    parts.handover.transfer_asked(peer, message.tenure, now)
+            case Ready():
+                self._ready(peer, message, now)
+            case ResignRequest():
+                self._from_operators.resign_requested(peer, message, now)
+            case ResignReply():
+                self._from_operators.resign_answered(message)
+                self._members.answered(message, now)
+            case MembersRequest():
+                self._members.requested(peer, message, now)
+            case StateRequest():
+                parts.formation.answer(peer, message, now)
+            case StateReply():
+                parts.formation.answered(peer, message, now)
+            case WorkRequest():
+                self._from_operators.work_requested(peer, message, now)
+            case Hello() | KeyState() | KeyOffer() | TickleRequest() | TickleReply():
+                pass  # handled in `receive`, or by the shell
+            case HistoryRequest() | HistoryReply() | CheckRequest() | CheckReply():  # for the shell
+                pass
+            case _:
+                assert_never(message)
+
+    def _hello(self, peer: str, hello: Hello, now: Instant) -> None:
+        roster = self._ctx.roster
+        self._lists.hello_received(peer, hello, now)
+        if peer not in roster.peers:
+            return  # it has reported its own removal
+        before, inc = roster.peers[peer].hello, roster.peers[peer].inc
+        if not roster.hello_received(peer, hello, now):
+            self._vote_removal.hello_received(peer, hello, now)
+            return
+        if hello.alarms and (before is None or before.alarms != hello.alarms):
+            self._ctx.out.note("peer_alarms", peer=peer, alarms=",".join(hello.alarms))
+        if hello is not before:
+            for work in hello.work or ():
+                self._parts.planned.learn(work, now)
+        self._parts.claimants.hello_received(peer, hello, now)
+        if not hello.eligible:
+            self._ctx.voter.end_reserve_of(peer)
+        if inc not in (None, hello.inc):
+            self._health.restarted(peer, now)
+
+    # --- the voter
+
+    def _vote(self, peer: str, vote: Vote, now: Instant) -> None:
+        parts, voter = self._parts, self._ctx.voter
+        if vote.tenure.node != peer:
+            return
+        self._vote_removal.look_for_rival(peer, vote, now)
+        if vote.transfer is not None and vote.transfer.node in self._ctx.roster.peers:
+            implied = Release(vote.transfer, vote.term, peer, gone=False, was_on=True)
+            self._release(implied, now)
+        if voter.is_copy(vote.tenure, vote.round) and self._ctx.ledger.voted_for == peer:
+            self._answer(peer, vote, now, is_vote=True)
+            return
+        if parts.lead is not None or not voter.may_vote(vote, now):
+            return
+        parts.candidacy.abandon(now)
+        self._ctx.ledger.vote(vote.term, peer)
+        voter.give(vote.tenure, vote.round, now, vote.hard_ms)
+        self._answer(peer, vote, now, is_vote=True)
+
+    def _beacon(self, peer: str, beacon: Beacon, now: Instant) -> None:
+        parts, voter, ledger = self._parts, self._ctx.voter, self._ctx.ledger
+        if beacon.tenure.node != peer:
+            return
+        self._vote_removal.look_for_rival(peer, beacon, now)
+        if parts.lead is not None:
+            self._rival_beaconed(peer, beacon, now)
+            return
+        if voter.is_copy(beacon.tenure, beacon.round):
+            self._answer(peer, beacon, now, is_vote=False)
+            return
+        reason = voter.refusal_of(beacon, now)
+        if reason:
+            self._ctx.send(peer, Nack(ledger.term, leading=False, reason=reason), now)
+            return
+        if parts.verdicts.decide_to_withhold(peer, now):
+            parts.verdicts.ask_to_resign(peer, beacon.tenure, now)
+            return
+        parts.candidacy.abandon(now)
+        if beacon.term > ledger.term:
+            ledger.adopt(beacon.term)
+        voter.give(beacon.tenure, beacon.round, now, beacon.hard_ms)
+        parts.services.followed = beacon
+        parts.probe.another_node_leads()
+        self._answer(peer, beacon, now, is_vote=False)
+
+    def _answer(self, peer: str, ask: Vote | Beacon, now: Instant, *, is_vote: bool) -> None:
+        """Send a GRANT: at once, or when everything that it relies on is on disk."""
+        inc, stored = self._ctx.inc, self._ctx.ledger.stored_list
+        grant = Grant(ask.term, ask.tenure, ask.round, ask.sent, inc, is_vote, stored)
+        self._waiting[is_vote] = peer, grant
+        self.grant_if_durable(now)
+
+    def grant_if_durable(self, now: Instant) -> None:
+        """Send the grants that wait for the disk, if they are durable and nothing has changed."""
+        for is_vote, (peer, grant) in tuple(self._waiting.items()):
+            if not self._still_waits(peer, grant, now):
+                del self._waiting[is_vote]
+
+    def _still_waits(self, peer: str, grant: Grant, now: Instant) -> bool:
+        """False if the grant was sent now, or is out of date."""
+        ledger, voter = self._ctx.ledger, self._ctx.voter
+        if not voter.is_copy(grant.tenure, grant.round):
+            return False
+        if grant.is_vote and (ledger.term, ledger.voted_for) != (grant.term, peer):
+            return False
+        is_durable = (
+            ledger.holds_vote(grant.term, peer) if grant.is_vote else ledger.holds_term(grant.term)
+        )
+        if not is_durable or not ledger.holds_promise(voter.owed_ms):
+            return True
+        self._ctx.send(peer, grant, now)
+        return False
+
+    # --- the candidate and the leader
+
+    def _pre_vote_reply(self, peer: str, reply: PreVoteReply, now: Instant) -> None:
+        parts = self._parts
+        is_won = parts.lead is None and parts.candidacy.count_pre_vote(peer, reply, now)
+        if is_won and parts.candidacy.may_start(now):
+            parts.stand(now)
+
+    def _grant(self, peer: str, grant: Grant, now: Instant) -> None:
+        parts = self._parts
+        if parts.lead is not None:
+            parts.lead.granted(peer, grant, now)
+            self._alarm_about_refusals(parts.lead, now)
+        elif parts.candidacy.count_vote(peer, grant, now):
+            parts.win(now)
+
+    def _nack(self, peer: str, nack: Nack, now: Instant) -> None:
+        parts, lead = self._parts, self._parts.lead
+        if lead is None:
+            parts.candidacy.hint(nack.term)
+            return
+        lead.lease.refusals[peer] = nack.reason
+        if lead.phase is LeadershipPhase.RESIGNING or nack.reason == "members":
+            return
+        if nack.reason == "promise":
+            self._alarm_about_refusals(lead, now)
+            self._hand_to_covered(now)
+        elif nack.leading and nack.term > self._own_term(lead, nack):
+            self._rival_nacked(peer, nack, now)
+        elif nack.term > lead.term and nack.term != lead.pending_term():
+            lead.reelect(nack, now)
+
+    def _alarm_about_refusals(self, lead: Leadership, now: Instant) -> None:
+        """Raise an alarm while voters refuse this leader: the next fault may cost the VIP."""
+        refusals, roster = lead.lease.refusals.items(), self._ctx.roster
+        refusing = sorted(n for n, w in refusals if w == "promise" and roster.is_reachable(n, now))
+        if not refusing:
+            self._ctx.out.clear_alarm(PROMISE_REFUSED)
+            return
+        names, hard_ms = ", ".join(refusing), self._ctx.timing.hard_ms
+        self._ctx.out.alarm(
+            PROMISE_REFUSED,
+            f"{names} supports no coordinator with a `hard` of {hard_ms} ms: install this node's "
+            f"timing there next, and restart it",
+        )
+
+    @staticmethod
+    def _own_term(lead: Leadership, nack: Nack) -> int:
+        # SPLIT_BRAIN answers a beacon of this tenure, which may have been re-elected since.
+        return lead.epoch if nack.reason == SPLIT_BRAIN else lead.term
+
+    def _rival_nacked(self, peer: str, nack: Nack, now: Instant) -> None:
+        """Another leader has answered while this lease is valid: send it one NACK, and resign."""
+        self._ctx.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {nack.term}: both give up")
+        if nack.reason != SPLIT_BRAIN:
+            answer = Nack(nack.term + 1, leading=True, reason=SPLIT_BRAIN)
+            self._ctx.send(peer, answer, now)
+        self._parts.resign("split_brain", now)
+
+    def _hand_to_covered(self, now: Instant) -> None:
+        parts, lead = self._parts, self._parts.lead
+        if lead is None or parts.handover.offer is not None:
+            return
+        target = parts.handover.target_covering_me(lead, now)
+        if target is not None:
+            parts.handover.ask_ready(TransferOffer(target, "promises_too_short"), lead, now)
+
+    def _rival_beaconed(self, peer: str, beacon: Beacon, now: Instant) -> None:
+        """Another leader has sent a BEACON. Safety does not depend on this check.
+
+        A lower term may be an old beacon that was delayed: answer NACK. An equal or higher term
+        during a valid lease must be impossible: raise an alarm, and both give up.
+        """
+        parts, lead, ledger = self._parts, self._parts.lead, self._ctx.ledger
+        assert lead is not None
+        if beacon.digest != self._ctx.roster.digest:
+            self._ctx.send(peer, Nack(lead.term, leading=True, reason="members"), now)
+        elif beacon.term < lead.term:
+            self._ctx.send(peer, Nack(lead.term, leading=True, reason="term"), now)
+        elif lead.phase is not LeadershipPhase.RESIGNING:
+            text = f"{peer} leads term {beacon.term} while this node leads {lead.term}"
+            self._ctx.out.alarm(SPLIT_BRAIN, f"{text}: both give up")
+            nack = Nack(beacon.term + 1, leading=True, reason=SPLIT_BRAIN)
+            self._ctx.send(peer, nack, now)
+            ledger.adopt(max(ledger.term, beacon.term + 1))
+            parts.resign("split_brain", now)
+
+    # --- releases and transfers
+
+    def _release(self, release: Release, now: Instant) -> None:
+        parts = self._parts
+        if release.successor == self._ctx.me:
+            parts.inherited = max(parts.inherited, release.prepared)
+        parts.services.release_received(release.tenure)
+        was_held = self._ctx.voter.release(release, now)
+        if was_held:
+            parts.was_released(release, now)
+        reserve = self._ctx.voter.reserve
+        if release.successor != self._ctx.me or reserve is None or reserve.node != self._ctx.me:
+            return
+        is_idle = parts.lead is None and parts.candidacy.ballot is None
+        if is_idle and parts.state.now is State.STANDBY and parts.candidacy.may_start(now):
+            parts.stand(now, release.tenure)
+
+    def _ready(self, peer: str, ready: Ready, now: Instant) -> None:
+        parts, lead = self._parts, self._parts.lead
+        offer = parts.handover.ready_received(peer, ready, lead, now)
+        if offer is not None and lead is not None and lead.phase is not LeadershipPhase.RESIGNING:
+            is_asked = offer.asker is not None or offer.is_ordered
+            must = parts.fitness.is_stopping
+            chosen = peer if offer.is_named or not parts.preparation.is_needed else None
+            parts.leave(
+                offer.reason,
+                now,
+                chosen,
+                is_asked=is_asked,
+                must=must,
+                is_pausable=offer.is_pausable,
+            )
+
+
+def _highest_in(message: Message) -> int:
+    """The highest number in `message` that this node would count on from."""
+    if isinstance(message, _WITH_TERM):
+        return message.term
+    if isinstance(message, PreVote):
+        return message.next_term
+    if isinstance(message, StateReply):
+        return max(message.term, message.remembered_seq, message.wall_ms)
+    return 0

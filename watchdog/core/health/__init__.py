@@ -1,0 +1,1 @@
+"""Health and eligibility: whether a node may lead."""

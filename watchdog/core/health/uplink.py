@@ -1,0 +1,48 @@
+"""Whether the interface and address of the cluster network count as usable.
+
+A loss shorter than `reach` is ignored: grants count as long as they arrive, and the lease decides.
+After a loss the uplink must stay up for max(promise, 0.5 s) before it counts, so that a flapping
+link does not make the state flap.
+"""
+
+from typing import Final
+
+from watchdog.timing.instant import MS, Instant
+from watchdog.timing.intervals import Timing
+
+BACK_MIN_NS: Final = 500 * MS
+
+
+class Uplink:
+    """The interface and address by which peers reach this node."""
+
+    def __init__(self, timing: Timing) -> None:
+        self._lost_ns = timing.reach_ns
+        self._back_ns = max(timing.promise_ns, BACK_MIN_NS)
+        self._is_reported_up = True
+        self._since_ns: int | None = None
+        self.is_up = True
+        self.why = ""
+
+    def changed(self, *, up: bool, why: str, now: Instant) -> None:
+        """The kernel reports that the carrier or the address has come or gone."""
+        self.why = why
+        if up != self._is_reported_up:
+            self._is_reported_up, self._since_ns = up, now.boot_ns
+
+    def _due_ns(self) -> int | None:
+        if self._since_ns is None or self._is_reported_up == self.is_up:
+            return None
+        return self._since_ns + (self._back_ns if self._is_reported_up else self._lost_ns)
+
+    def tick(self, now: Instant) -> None:
+        """Accept a change that has lasted long enough."""
+        if self._is_reported_up == self.is_up:
+            return
+        due_ns = self._due_ns()
+        if due_ns is not None and now.boot_ns >= due_ns:
+            self.is_up = self._is_reported_up
+
+    def next_ns(self) -> int | None:
+        """BOOTTIME at which a change will be accepted; None if there is none."""
+        return self._due_ns()

@@ -1,0 +1,108 @@
+"""What follows when the lifechecks of members call another member dead.
+
+A verdict never ends a promise. A voter may only *withhold* a grant, which is always safe. It does
+so while voters of quorum weight call the leader dead and a fit node is not called dead, for at most
+two promises per verdict. A second verdict within a minute of one that ended a lead only raises an
+alarm: a filtered lifecheck port must not move the lead around.
+"""
+
+from typing import Final
+
+from watchdog.core.context import NodeContext
+from watchdog.core.health.eligibility import Eligibility
+from watchdog.core.messages import ResignRequest, Tenure
+from watchdog.timing.instant import SECOND, Instant
+
+QUIET_NS: Final = 60 * SECOND
+REQUEST_VALID_NS: Final = 2 * SECOND
+WANDERING: Final = "VERDICTS_WANDER"
+
+
+class PeerHealthPolicy:
+    """The members that this node calls dead, and what it does about a leader among them."""
+
+    def __init__(self, ctx: NodeContext, fitness: Eligibility) -> None:
+        self._ctx = ctx
+        self._fitness = fitness
+        self.dead: set[str] = set()
+        self._withholding: tuple[str, int] | None = None
+        self._deposed_ns: int | None = None
+        self._requests: dict[str, tuple[Tenure, int]] = {}
+        self._asked_ns = -QUIET_NS
+        self._asked: str | None = None
+
+    def _callers(self, subject: str, now: Instant) -> list[str]:
+        """The reachable voters that call `subject` dead."""
+        roster = self._ctx.roster
+        callers = [self._ctx.me] if subject in self.dead else []
+        for name, peer in roster.peers.items():
+            hello = peer.hello
+            if hello and subject in hello.verdicts and roster.is_reachable(name, now):
+                callers.append(name)
+        return callers
+
+    def is_called_dead(self, subject: str, now: Instant) -> bool:
+        """True if voters of quorum weight call `subject` dead."""
+        return self._ctx.roster.weights.has_quorum(self._callers(subject, now))
+
+    def _has_alternative(self, leader: str, now: Instant) -> bool:
+        ctx = self._ctx
+        if self._fitness.is_eligible(now) and not self.is_called_dead(ctx.me, now):
+            return True
+        others = (name for name in ctx.roster.peers if name != leader)
+        return any(
+            ctx.roster.is_candidate(name, now) and not self.is_called_dead(name, now)
+            for name in others
+        )
+
+    def decide_to_withhold(self, leader: str, now: Instant) -> bool:
+        """True if the beacon of `leader` gets no grant. Remembers since when."""
+        if self._fitness.planned.is_paused or not self.is_called_dead(leader, now):
+            self._ctx.out.clear_alarm(WANDERING)
+            self._withholding = None
+            return False
+        if not self._has_alternative(leader, now):
+            self._withholding = None
+            return False
+        if self._withholding is None or self._withholding[0] != leader:
+            quiet_since = self._deposed_ns
+            if quiet_since is not None and now.boot_ns - quiet_since < QUIET_NS:
+                text = f"{leader} is called dead by a quorum, soon after another leader: ignored"
+                self._ctx.out.alarm(WANDERING, text)
+                return False
+            self._withholding = (leader, now.boot_ns)
+        began_ns = self._withholding[1]
+        return now.boot_ns - began_ns <= 2 * self._ctx.timing.promise_ns
+
+    def ask_to_resign(self, leader: str, tenure: Tenure, now: Instant) -> None:
+        """Ask a leader without a grant to resign, at most once per beacon interval."""
+        if now.boot_ns - self._asked_ns < self._ctx.timing.beacon_ns:
+            return
+        self._asked_ns, self._asked = now.boot_ns, leader
+        request = ResignRequest(tenure.no, None, "called dead by a quorum", by_verdict=True)
+        self._ctx.send(leader, request, now)
+
+    def resign_requested(self, peer: str, tenure: Tenure, now: Instant) -> bool:
+        """A voter withholds its grant from this leader; True once a quorum does."""
+        if self._fitness.planned.is_paused:
+            return False  # the voter does not know of the pause yet
+        self._requests[peer] = (tenure, now.boot_ns)
+        fresh = {
+            name
+            for name, (asked, at_ns) in self._requests.items()
+            if asked == tenure and now.boot_ns - at_ns < REQUEST_VALID_NS
+        }
+        return self._ctx.roster.weights.has_quorum(fresh | (self.dead & {self._ctx.me}))
+
+    def promise_ended(self, holder: str, now: Instant) -> None:
+        """The promise to `holder` has ended. Remember whether withheld grants were the cause."""
+        self._ctx.out.clear_alarm(WANDERING)
+        is_withheld = self._withholding is not None and self._withholding[0] == holder
+        if is_withheld or self._was_asked(holder, now):
+            self._withholding = self._asked = None
+            self._deposed_ns = now.boot_ns
+
+    def _was_asked(self, holder: str, now: Instant) -> bool:
+        """True if `holder` was asked to resign a moment ago, even if the verdict is withdrawn."""
+        valid_ns = REQUEST_VALID_NS + self._ctx.timing.promise_ns
+        return self._asked == holder and now.boot_ns - self._asked_ns < valid_ns

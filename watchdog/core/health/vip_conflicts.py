@@ -1,0 +1,97 @@
+"""Machines outside of the cluster that answer for a VIP, and when it is taken anyway.
+
+A coordinator looks now and then which other machines answer for its VIPs, and lists them in HELLO.
+The other nodes say which of those hardware addresses are not their own. So after a silent death the
+next coordinator can tell such a machine from the old holder, which the probe must find
+(docs/election.md, "A machine outside of the cluster that has the VIP").
+"""
+
+from collections.abc import Collection
+from typing import Final
+
+from watchdog.core.context import NodeContext
+from watchdog.core.messages import Hello
+from watchdog.timing.instant import SECOND, Instant
+
+MAC_SIZE: Final = 6
+"""A claim is the hardware address of the machine that answers, then the VIP."""
+CLAIMS_MAX: Final = 16
+KEPT_NS: Final = 600 * SECOND
+"""How long the list of a coordinator stays valid after its last HELLO."""
+
+
+class VipConflicts:
+    """The machines that answer for a VIP, as the last coordinator and the other members report."""
+
+    def __init__(self, ctx: NodeContext) -> None:
+        self._ctx = ctx
+        self._own: frozenset[bytes] | None = None
+        """The hardware addresses of this machine; None while they are unknown."""
+        self._holder = ""
+        self._listed: frozenset[bytes] = frozenset()
+        """The claims that `_holder` received while it held the VIPs itself."""
+        self._listed_ns = 0
+        self._foreign_to: dict[str, tuple[bytes, ...]] = {}
+        self.others: tuple[bytes, ...] = ()
+        """Claims of other machines while this node holds the VIPs. HELLO carries them then."""
+        self.foreign: tuple[bytes, ...] = ()
+        """Those claims of a coordinator whose hardware address this machine does not have."""
+
+    def own_addresses_changed(self, macs: Collection[bytes]) -> None:
+        """Store the hardware addresses of this machine."""
+        self._own = frozenset(macs)
+        self._update_foreign()
+
+    def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
+        """Store the claims in a peer's HELLO, and those that are not the peer's own."""
+        if self._foreign_to.get(peer) != hello.foreign:
+            self._foreign_to[peer] = hello.foreign
+        # A coordinator that went off reports no claims: its last list stays valid.
+        if hello.claimants or (peer == self._holder and hello.leader == peer):
+            self._store_list(peer, frozenset(hello.claimants), now.boot_ns)
+
+    def record(self, claims: Collection[bytes], now_ns: int) -> bool:
+        """Store the claims received while this node is on; True if one is of another machine.
+
+        A second interface of this machine in the same network answers for the VIP as well.
+        """
+        others = [claim for claim in claims if claim[:MAC_SIZE] not in (self._own or ())]
+        # While the own addresses are unknown, a claim could be of this machine.
+        self.others = tuple(sorted(others)[:CLAIMS_MAX]) if self._own is not None else ()
+        if self.others or self._holder == self._ctx.me:
+            self._store_list(self._ctx.me, frozenset(self.others), now_ns)
+        return bool(others)
+
+    def may_defy(self, claims: Collection[bytes], now_ns: int) -> bool:
+        """True if the last coordinator held the VIPs although all these machines answered."""
+        return bool(claims) and not self.suspects(claims, now_ns)
+
+    def suspects(self, claims: Collection[bytes], now_ns: int) -> list[str]:
+        """The hardware addresses that may be of the old holder, or of another member.
+
+        The others are of no member: the last coordinator listed them while it held the VIPs, and
+        every other member says that the hardware address is not its own.
+        """
+        is_told = self._own is not None and now_ns - self._listed_ns <= KEPT_NS
+        others = [name for name in self._ctx.roster.peers if name != self._holder]
+        return [
+            claim[:MAC_SIZE].hex(":")
+            for claim in claims
+            if not is_told
+            or claim not in self._listed
+            or claim[:MAC_SIZE] in (self._own or ())
+            or any(claim not in self._foreign_to.get(name, ()) for name in others)
+        ]
+
+    def _store_list(self, holder: str, named: frozenset[bytes], now_ns: int) -> None:
+        is_new = named != self._listed
+        self._holder, self._listed, self._listed_ns = holder, named, now_ns
+        if is_new:
+            self._update_foreign()
+
+    def _update_foreign(self) -> None:
+        own = self._own
+        if own is None:
+            return
+        foreign = sorted(claim for claim in self._listed if claim[:MAC_SIZE] not in own)
+        self.foreign = tuple(foreign[:CLAIMS_MAX])

@@ -1,0 +1,70 @@
+"""Whether the interfaces of the VIPs are usable on this machine.
+
+A loss counts at once, but only makes this node rank behind the others. An interface that comes back
+must stay up for a second before it counts, so that a flapping link attracts no VIP.
+"""
+
+from typing import Final
+
+from watchdog.core.events import VipLinksChanged
+from watchdog.timing.instant import SECOND, Instant
+
+BACK_NS: Final = 1 * SECOND
+USABLE: Final = VipLinksChanged(0, is_missing=False, why="")
+
+
+class VipLinks:
+    """The state of the interfaces: as the kernel reports it, and as it counts."""
+
+    def __init__(self) -> None:
+        self._reported = USABLE
+        self._changed_ns = 0
+        self._accepted = USABLE
+        self._since: Instant | None = None
+
+    @property
+    def down(self) -> int:
+        """The number of VIPs whose interface is missing, down or without carrier."""
+        return self._accepted.down
+
+    @property
+    def is_missing(self) -> bool:
+        """True if one of the interfaces does not exist: the guardian cannot add its VIP."""
+        return self._accepted.is_missing
+
+    @property
+    def why(self) -> str:
+        """The fault as text; "" if there is none."""
+        return self._accepted.why
+
+    @property
+    def is_down_now(self) -> bool:
+        """True if the kernel reports a fault at this moment."""
+        return self._reported.down > 0
+
+    def lasted_ns(self, now: Instant) -> int:
+        """How long some VIP has been down without a break; 0 if none is."""
+        return 0 if self._since is None else now.boot_ns - self._since.boot_ns
+
+    def changed(self, event: VipLinksChanged, now: Instant) -> None:
+        """Store the state of all interfaces, as the kernel reports it."""
+        self._reported, self._changed_ns = event, now.boot_ns
+        if _severity(event) >= _severity(self._accepted):
+            self._accept(now)
+
+    def tick(self, now: Instant) -> None:
+        """Accept an interface that has come back and stayed up."""
+        if self._reported is not self._accepted and now.boot_ns >= self._changed_ns + BACK_NS:
+            self._accept(now)
+
+    def _accept(self, now: Instant) -> None:
+        self._accepted = self._reported
+        self._since = (self._since or now) if self._accepted.down else None
+
+    def next_ns(self) -> int | None:
+        """BOOTTIME at which an interface that came back will count; None if there is none."""
+        return None if self._reported is self._accepted else self._changed_ns + BACK_NS
+
+
+def _severity(links: VipLinksChanged) -> tuple[bool, int]:
+    return links.is_missing, links.down

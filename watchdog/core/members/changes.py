@@ -1,0 +1,250 @@
+"""How the coordinator changes the members while it leads.
+
+It makes one list after the other, and the next one only when a quorum of the present one has stored
+it and promises this tenure. Between two lists with different voters stands a joint list, which
+needs a quorum of both. So the quorums of two lists that can be in use together always share a
+voter. A new machine is first listed without a vote (docs/election.md, "Changes without a stop").
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+from watchdog.core.components import NodeComponents
+from watchdog.core.effects import CommandReply
+from watchdog.core.election.leadership import Leadership, LeadershipPhase
+from watchdog.core.members.lists import MemberLists, listed
+from watchdog.core.members.membership import (
+    MemberChange,
+    Membership,
+    Seats,
+    are_same,
+    objection_to,
+    votes_of,
+)
+from watchdog.core.messages import MembersRequest, ResignReply
+from watchdog.core.quorum import Weights
+from watchdog.timing.instant import SECOND, Instant
+
+WAIT_NS: Final = 4 * SECOND
+"""How long a change waits for the disks of the voters, in addition to four leases."""
+BY_MAX: Final = 128
+LINE_WORDS: Final = 5
+"""The first words of a keeper's note say which database server has written last."""
+HOLDERS: Final = "holders"
+"""The note of a service runner with a fence begins with this word, a digest and an epoch."""
+NO_LEADER: Final = (
+    "no coordinator is known here, and only a quorum can change the members: see `quorumdog status`"
+)
+NOT_STORED: Final = "no quorum has stored the list in time"
+BUSY: Final = "another change of the members is under way; try again in a moment"
+OUTDATED: Final = "the members have changed in the meantime; look at them, and try again"
+UNCONFIRMED: Final = "it may still take effect: `quorumdog status` shows the members"
+
+
+@dataclass(slots=True)
+class _PendingChange:
+    """The change that an operator waits for."""
+
+    asker: str
+    request: MembersRequest
+    until_ns: int
+    is_begun: bool = False
+    delay: str = NOT_STORED
+    """The answer if its time ends."""
+
+
+class MemberChanges:
+    """Processes `quorumdog node`, and finishes the changes that any coordinator has begun."""
+
+    def __init__(self, parts: NodeComponents, lists: MemberLists) -> None:
+        self._parts = parts
+        self._lists = lists
+        self._wait_ns = WAIT_NS + 4 * parts.ctx.timing.soft_ns
+        self._order: _PendingChange | None = None
+        self._passed_on: _PendingChange | None = None
+        """An order of this node that the coordinator has not answered yet."""
+
+    # --- orders
+
+    def ordered(self, rid: int, change: MemberChange, by: str, now: Instant) -> None:
+        """An operator has ordered a change on this node. The coordinator decides."""
+        parts, leader = self._parts, self._parts.coordinator()
+        request = MembersRequest(rid, change.base, change.seats, by[:BY_MAX])
+        objection = objection_to(change.seats) or objection_to(change.base)
+        objection = objection or self._objection_of_peers(now) or (BUSY if self._passed_on else "")
+        if objection or leader is None:
+            parts.out.put(CommandReply(rid, ok=False, text=objection or NO_LEADER))
+        elif leader == parts.ctx.me:
+            self.requested(leader, request, now)
+        else:
+            self._passed_on = _PendingChange(
+                parts.ctx.me, request, now.boot_ns + self._wait_ns + SECOND
+            )
+            parts.ctx.send(leader, request, now)
+
+    def requested(self, asker: str, request: MembersRequest, now: Instant) -> None:
+        """Take an order that was given on `asker`, or refuse it."""
+        lead, order = self._lead, _PendingChange(asker, request, now.boot_ns + self._wait_ns)
+        if lead is None:
+            self._answer(order, "the coordinator has changed; try again", now, ok=False)
+        elif objection := BUSY if self._order else self._objection_to(request, lead, now):
+            self._answer(order, objection, now, ok=False)
+        else:
+            self._order = order
+
+    def answered(self, reply: ResignReply, now: Instant) -> None:
+        """Return the coordinator's answer to the operator."""
+        if self._passed_on is not None and self._passed_on.request.rid == reply.rid:
+            self._answer(self._passed_on, reply.reason, now, ok=reply.ok)
+
+    def _answer(self, order: _PendingChange, text: str, now: Instant, *, ok: bool) -> None:
+        if order is self._order:
+            self._order = None
+        if order is self._passed_on:
+            self._passed_on = None
+        self._parts.handover.answer(order.asker, order.request.rid, text, now, ok=ok)
+
+    def _objection_to(self, request: MembersRequest, lead: Leadership, now: Instant) -> str:
+        roster, me = self._parts.roster, self._parts.ctx.me
+        if not are_same(request.base, roster.membership.seats):
+            return OUTDATED
+        seats = self._with_joining(request.seats)
+        if objection := objection_to(seats) or self._objection_of_peers(now):
+            return objection
+        if not any(s.name == me and not (s.joining or s.witness) for s in seats):
+            return f"{me} is the coordinator: it must hand over first (`quorumdog switchover`)"
+        following = lead.lease.followers(now)
+        if not Weights(dict(votes_of(seats))).has_quorum(following):
+            away = ", ".join(name for name, _ in votes_of(seats) if name not in following)
+            return f"the members that stay would have no quorum, because {away} cannot vote now"
+        return ""
+
+    def _objection_of_peers(self, now: Instant) -> str:
+        roster = self._parts.roster
+        if old := roster.earlier_versions(now):
+            return f"an earlier version runs on {', '.join(old)}: upgrade it first"
+        for name, peer in roster.peers.items():
+            if peer.hello is not None and peer.hello.address not in ("", peer.member.endpoint):
+                return f"the files have different addresses for {name}: correct that first"
+        return ""
+
+    def _with_joining(self, seats: Seats) -> Seats:
+        """Mark the machines that get a vote, and have none now."""
+        voters = _voters(self._parts.roster.membership.seats)
+        return tuple(s._replace(joining=s.weight > 0 and s.machine not in voters) for s in seats)
+
+    # --- the steps of a change
+
+    @property
+    def _lead(self) -> Leadership | None:
+        lead = self._parts.lead
+        return None if lead is None or lead.phase is LeadershipPhase.RESIGNING else lead
+
+    def tick(self, now: Instant) -> None:
+        """Make the next list if one is due. The steps for HELLO are often enough for the limits."""
+        if not (self._order or self._passed_on or self._parts.roster.is_changing):
+            self._cancel_unfinished(now)
+            return
+        lead, order = self._lead, self._order
+        if self._passed_on is not None and now.boot_ns >= self._passed_on.until_ns:
+            text = f"the coordinator did not answer; {UNCONFIRMED}"
+            self._answer(self._passed_on, text, now, ok=False)
+        if order is not None and (lead is None or now.boot_ns >= order.until_ns):
+            why = order.delay if lead else "the coordinator has changed"
+            result = UNCONFIRMED if order.is_begun else "the members were not changed"
+            self._answer(order, f"{why}; {result}", now, ok=False)
+        elif lead is not None:
+            self._advance(lead, now)
+
+    def _cancel_unfinished(self, now: Instant) -> None:
+        """Confirm a stored list once the VIPs are up, so that no failover waits for the write.
+
+        Otherwise the unfinished change of a dead coordinator could take effect when it returns.
+        """
+        lead, membership = self._parts.lead, self._parts.roster.membership
+        if lead is None or lead.phase is not LeadershipPhase.ESCALATED or not membership.number:
+            return
+        if not self._is_confirmed(membership, lead):
+            self._lists.confirm(lead, now)
+
+    def _advance(self, lead: Leadership, now: Instant) -> None:
+        membership = self._parts.roster.membership
+        if not self._is_confirmed(membership, lead):
+            self._lists.confirm(lead, now)
+            return
+        stored_by = lead.lease.stored_by(now)
+        if not self._is_committed(stored_by):
+            return
+        if self._order is not None and self._order.is_begun:
+            self._answer(self._order, "a quorum has stored the change", now, ok=True)
+        if membership.before:
+            self._make(membership.seats, lead, now)
+        elif self._order is not None:
+            self._begin(self._order, lead, now)
+        else:
+            self._give_votes(stored_by & self._knowing_the_line(lead), lead, now)
+
+    @staticmethod
+    def _is_confirmed(membership: Membership, lead: Leadership) -> bool:
+        return membership.number > 0 and membership.term >= lead.epoch
+
+    def _is_committed(self, stored_by: set[str]) -> bool:
+        """True if no earlier list can have a quorum any more."""
+        return self._parts.roster.weights.has_quorum(stored_by)
+
+    def _begin(self, order: _PendingChange, lead: Leadership, now: Instant) -> None:
+        request = order.request
+        if objection := self._objection_to(request, lead, now):
+            self._answer(order, objection, now, ok=False)
+            return
+        votes = dict(votes_of(self._with_joining(request.seats)))
+        if not Weights(votes).has_quorum(knowing := self._knowing_the_line(lead)):
+            names = ", ".join(name for name in votes if name not in knowing)
+            order.delay = f"the keeper of {names} has not stored which server is the primary"
+            if self._parts.ctx.settings.has_services:
+                order.delay = f"the service runner of {names} has not stored where services may run"
+            return
+        order.is_begun, order.delay = True, NOT_STORED
+        members = listed(request.seats)
+        self._parts.out.note("members_ordered", members=members, by=request.by, on=order.asker)
+        self._make(self._with_joining(request.seats), lead, now)
+
+    def _knowing_the_line(self, lead: Leadership) -> set[str]:
+        """The members whose keepers remember the primary of this node; all, without a keeper.
+
+        They must be a quorum of the next voters. Otherwise those could agree to an old primary.
+        With services and a fence, the line is the holders that the runner has stored.
+        """
+        parts, line = self._parts, _line_in(self._parts.note)
+        if not parts.fitness.has_consent(lead.epoch):
+            return set()
+        if line[:1] == [HOLDERS] and parts.note.split()[2:3] != [str(lead.epoch)]:
+            return set()  # this node may not know all earlier holders yet
+        notes = {n: peer.hello.note if peer.hello else "" for n, peer in parts.roster.peers.items()}
+        return {parts.ctx.me, *(n for n, note in notes.items() if line in ([], _line_in(note)))}
+
+    def _give_votes(self, stored_by: set[str], lead: Leadership, now: Instant) -> None:
+        """Give their votes to the new machines that have stored the list and follow this node."""
+        seats = self._parts.roster.membership.seats
+        joined = tuple(s._replace(joining=s.joining and s.name not in stored_by) for s in seats)
+        if joined != seats:
+            self._make(joined, lead, now)
+
+    def _make(self, seats: Seats, lead: Leadership, now: Instant) -> None:
+        """Make the next list: a joint one if `seats` has other voters."""
+        was = self._parts.roster.membership
+        before = () if _voters(seats) == _voters(was.seats) else was.seats
+        self._lists.use(Membership(was.era, lead.term, was.number + 1, seats, before), now)
+
+
+def _line_in(note: str) -> list[str]:
+    if note.startswith("{"):
+        return []  # a service runner without a fence
+    words = note.split()[:LINE_WORDS]
+    if words[:1] == [HOLDERS]:
+        return words[:2]
+    return words if len(words) == LINE_WORDS else []
+
+
+def _voters(seats: Seats) -> dict[tuple[str, str, int], int]:
+    return {seat.machine: seat.weight for seat in seats if seat.weight and not seat.joining}

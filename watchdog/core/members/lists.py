@@ -1,0 +1,133 @@
+"""How a node takes over a newer list of members, from a peer or as its author.
+
+The list counts at once, and is stored with the next record. The promise of this node stays as it
+is, also if its holder is no member any more (docs/election.md, "Changes without a stop").
+"""
+
+from typing import Final
+
+from watchdog.core.components import NodeComponents
+from watchdog.core.effects import Send, UseMembers
+from watchdog.core.election.bootstrap import RecoveryState
+from watchdog.core.election.hello_sender import HelloSender
+from watchdog.core.election.leadership import Leadership, LeadershipPhase
+from watchdog.core.health.local import LocalHealth
+from watchdog.core.members.membership import FILE_OUTDATED, MemberRole, Membership, Seats, are_same
+from watchdog.core.members.vote_removal import VoteRemoval
+from watchdog.core.messages import Hello
+from watchdog.core.settings import is_before_left_out
+from watchdog.timing.instant import Instant
+
+NOT_A_MEMBER: Final = "NOT_A_MEMBER"
+REMOVED_TEXT: Final = (
+    "this machine is no member of the cluster: stop and disable its service, or add it with "
+    "`quorumdog node add` on a member"
+)
+OUTDATED_TEXT: Final = (
+    "the file of this node has other members than the cluster: correct it, then `quorumdog reload`"
+)
+
+
+class MemberLists:
+    """Brings all parts of the node to another list."""
+
+    def __init__(
+        self,
+        parts: NodeComponents,
+        health: LocalHealth,
+        hello_sender: HelloSender,
+        vote_removal: VoteRemoval,
+    ) -> None:
+        self._parts = parts
+        self._health = health
+        self._hello_sender = hello_sender
+        self._vote_removal = vote_removal
+        self.update_alarms()
+
+    def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
+        """Take over the list of a peer if it is newer than the own one."""
+        parts, theirs, ours = self._parts, hello.membership, self._parts.roster.membership
+        if theirs is None or not parts.roster.is_believed(peer, hello):
+            return
+        if parts.formation.memory is RecoveryState.ACCEPTING:
+            if self._was_missed(theirs) and self._vote_removal.allows(theirs, now):
+                self.use(theirs, now)
+        elif theirs > ours and self._vote_removal.allows(theirs, now):
+            self._follow(theirs, now)
+
+    def _was_missed(self, theirs: Membership) -> bool:
+        """True if this node has missed a change by command, and is accepting its result."""
+        stored, accepted = self._parts.ledger.durable, self._parts.roster.membership.seats
+        if stored is not None and stored.membership is not None and theirs <= stored.membership:
+            return False
+        return theirs.number > 0 and not theirs.before and are_same(theirs.seats, accepted)
+
+    def _follow(self, theirs: Membership, now: Instant) -> None:
+        parts, lead, ours = self._parts, self._parts.lead, self._parts.roster.membership
+        has_same_votes = theirs.digest(parts.ctx.settings.cluster_id) == parts.roster.digest
+        if has_same_votes and (lead is None or theirs.term <= lead.term):
+            self.use(theirs, now)
+        elif self._has_left_out_since(theirs):
+            self.use(theirs.replaced_by(ours.seats, lead.term if lead else parts.ledger.term), now)
+        elif lead is not None and self._was_abandoned(theirs, lead):
+            self.confirm(lead, now)
+        else:
+            parts.resign("members_changed", now)
+            self.use(theirs, now)
+
+    def _has_left_out_since(self, theirs: Membership) -> bool:
+        """True if this node missed that list, and went on later with `form --without`."""
+        roster = self._parts.roster
+        if roster.membership.is_stored or not roster.left_out or not theirs.number:
+            return False
+        if not any(seat.weight and seat.name in roster.left_out for seat in theirs.present):
+            return False
+        return bool(roster.me.weight) and is_before_left_out(theirs.term, self._parts.ledger.term)
+
+    def _was_abandoned(self, theirs: Membership, lead: Leadership) -> bool:
+        """True for the last list of an earlier coordinator: the voters of this one never had it."""
+        ours = self._parts.roster.membership
+        is_next = theirs.era == ours.era and theirs.number <= ours.number + 1
+        return is_next and theirs.term < lead.epoch and lead.phase is not LeadershipPhase.RESIGNING
+
+    def confirm(self, lead: Leadership, now: Instant) -> None:
+        """Make the present list newer than all that earlier coordinators have begun."""
+        ours = self._parts.roster.membership
+        self.use(ours._replace(term=lead.term, number=max(1, ours.number)), now)
+
+    def use(self, membership: Membership, now: Instant) -> None:
+        """Count by this list from now on, and store it."""
+        parts, was = self._parts, self._parts.roster.membership
+        parts.candidacy.abandon(now)
+        gone = parts.roster.use(membership)
+        parts.ledger.use(membership)
+        parts.formation.members_changed(now)
+        parts.planned.members_changed([parts.ctx.me, *parts.roster.peers], now)
+        for name in gone:
+            self._health.removed(name, now)
+            if parts.lead is not None:
+                parts.lead.forget(name)
+            parts.out.put(Send(name, self._hello_sender.hello(now)))  # it learns of its removal
+        parts.out.put(UseMembers(membership))
+        if membership.present != was.present:
+            parts.out.note("members_changed", members=listed(membership.present))
+        self.update_alarms()
+
+    def update_alarms(self) -> None:
+        """Raise or end the alarms about this node's place in the list, and about its file."""
+        parts, roster = self._parts, self._parts.roster
+        is_out = roster.standing in (MemberRole.LEAVING, MemberRole.REMOVED)
+        if roster.standing is MemberRole.REMOVED:
+            parts.out.alarm(NOT_A_MEMBER, REMOVED_TEXT)
+        else:
+            parts.out.clear_alarm(NOT_A_MEMBER)
+        if roster.membership.is_stored and not (is_out or parts.formation.has_list_of_file):
+            parts.out.alarm(FILE_OUTDATED, OUTDATED_TEXT)
+        else:
+            parts.out.clear_alarm(FILE_OUTDATED)
+        self._vote_removal.update_alarm()
+
+
+def listed(seats: Seats) -> str:
+    """The members, as text for the log."""
+    return ", ".join(f"{s.name}={s.address}{' (joining)' if s.joining else ''}" for s in seats)

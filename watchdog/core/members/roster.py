@@ -1,0 +1,351 @@
+"""The members, whether they are reachable, and whether they could lead.
+
+It stores the last HELLO of each member, and when its last message arrived. Incarnations have no
+order: the current one of a node is that of its latest HELLO over TLS. One that was replaced or said
+farewell never becomes current again (docs/election.md, "Terms"). Only `current_inc` matters for
+safety: a grant or promise of a dead process never counts.
+"""
+
+from collections import OrderedDict
+from dataclasses import replace
+from enum import Enum
+from typing import Final
+
+from watchdog.core.members.membership import MemberRole, Membership, votes_of
+from watchdog.core.messages import PROTOCOL, Hello
+from watchdog.core.quorum import Weights
+from watchdog.core.settings import Member, Settings, promise_covers
+from watchdog.timing.instant import Instant
+
+INCARNATIONS_MAX: Final = 16
+"""How many dead incarnations of each node are remembered."""
+
+
+class LostReason(Enum):
+    """Why a member does not count. Every lost member has a reason."""
+
+    NEVER_SEEN = "never seen"
+    SILENT = "silent"
+    CLOSED = "connection closed"
+    OTHER_MEMBERS = "its file has other members or weights"
+    OTHER_CLUSTER = "it belongs to another cluster"
+    OTHER_PROTOCOL = "it speaks another version of the protocol"
+    GONE = "stopped"
+
+
+class PeerState:
+    """What is known of one other member."""
+
+    __slots__ = (
+        "earlier_seq",
+        "gone",
+        "heard_ns",
+        "hello",
+        "inc",
+        "is_linked",
+        "is_ranked",
+        "member",
+        "old_hello",
+        "reach_ns",
+        "refused",
+        "remembered_seq",
+        "sent_ns",
+    )
+
+    def __init__(self, member: Member) -> None:
+        self.member = member
+        self.inc: bytes | None = None
+        self.hello: Hello | None = None
+        self.old_hello: Hello | None = None
+        """The HELLO from before the connection ended: the same process may still send datagrams."""
+        self.heard_ns: int | None = None
+        """BOOTTIME of its last authenticated message."""
+        self.reach_ns = 0
+        """How long it may be silent before it counts as lost. Set by its HELLO."""
+        self.sent_ns = 0
+        """BOOTTIME at which the last BEACON or GRANT was sent to it."""
+        self.is_linked = False
+        self.is_ranked = False
+        """False from the end of its tenure to its next HELLO: no node waits for it as a
+        candidate."""
+        self.remembered_seq = 0
+        """The highest `seq` of a durable record that its current incarnation has reported."""
+        self.earlier_seq = 0
+        """The same for all its earlier incarnations. An old copy of its state has a lower `seq`."""
+        self.gone: OrderedDict[bytes, None] = OrderedDict()
+        self.refused: LostReason | None = None
+
+    def retire(self, inc: bytes) -> None:
+        """Prevent this incarnation from becoming current (again)."""
+        self.old_hello = None
+        self.gone[inc] = None
+        while len(self.gone) > INCARNATIONS_MAX:
+            self.gone.popitem(last=False)
+
+
+Order = tuple[int, int, int]
+"""(standing, priority, minus the place in the table): the greater one is preferred.
+
+Standing is True for a node that neither stands down nor is vetoed, and False for one that does. If
+VIPs have a dead interface there, it is minus their number."""
+
+
+class Roster:
+    """All members as this node sees them."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._reach_ns = settings.timing.reach_ns
+        self._hard_ms = settings.timing.hard_ms
+        self._weighed_until_ns = 0
+        self._reachable = 0
+        self._is_connected = self._is_covered = False
+        self.counts_heirs = False
+        """This node leads and would prepare its resignation, so heirs are candidates too."""
+        self.priorities = {member.name: member.priority for member in settings.members}
+        """From the file. A member that is not in it says its priority in HELLO."""
+        self.me = next(m for m in settings.members if m.name == settings.name)
+        self.peers: dict[str, PeerState] = {}
+        self.membership, self.digest = settings.first_list()
+        self._take_seats()
+
+    def use(self, membership: Membership) -> list[str]:
+        """Count by another list. Returns the peers whose machines are not in it."""
+        self.membership, self.digest = membership, membership.digest(self._settings.cluster_id)
+        machines = {seat.machine for seat in membership.present}
+        gone = [n for n, peer in self.peers.items() if peer.member.seat.machine not in machines]
+        for name in gone:
+            del self.peers[name]
+        self._take_seats()
+        return gone
+
+    def _take_seats(self) -> None:
+        membership, known, own = self.membership, self.peers, self.me.seat
+        self.me, self.peers = replace(self.me, weight=0), {}
+        for order, seat in enumerate(membership.present):
+            weight, priority = 0 if seat.joining else seat.weight, self.priorities.get(seat.name, 1)
+            member = Member(
+                seat.name, weight, priority, seat.witness, order, seat.address, seat.port
+            )
+            if seat.machine == own.machine:
+                # A daemon that was started as a witness has no VIPs, whatever the list says.
+                self.me = replace(member, witness=seat.witness or own.witness)
+            elif seat.name != own.name:
+                self.peers[seat.name] = known.get(seat.name) or PeerState(member)
+                self.peers[seat.name].member = member
+        self.weights = self._weights_of(membership)
+        self.standing: MemberRole = membership.standing_of(own)
+        self.left_out = tuple(sorted(seat.name for seat in membership.present if not seat.weight))
+        """The members that have lost their vote."""
+        self.is_changing = bool(membership.before) or any(s.joining for s in membership.seats)
+        self._weighed_until_ns = 0
+
+    @staticmethod
+    def _weights_of(membership: Membership) -> Weights:
+        weights = Weights(dict(votes_of(membership.seats)))
+        return Weights(dict(votes_of(membership.before)), weights) if membership.before else weights
+
+    def is_believed(self, name: str, hello: Hello) -> bool:
+        """True if the HELLO is of a living process of this cluster, so that its list may count."""
+        is_ours = hello.cluster_id == self._settings.cluster_id and hello.proto == PROTOCOL
+        return is_ours and hello.inc not in self.peers[name].gone
+
+    def earlier_versions(self, now: Instant) -> list[str]:
+        """The reachable peers whose version cannot change the members while it runs."""
+        return [
+            name
+            for name, peer in self.peers.items()
+            if peer.hello is not None and not peer.hello.address and self.is_reachable(name, now)
+        ]
+
+    def current_inc(self, name: str) -> bytes | None:
+        """The incarnation whose promises and tenures count for `name`; None without a HELLO."""
+        peer = self.peers.get(name)
+        return peer.inc if peer else None
+
+    def link_opened(self, name: str) -> None:
+        """An authenticated connection is up. Nothing is known of the node before its HELLO."""
+        self.peers[name].is_linked = True
+
+    def link_closed(self, name: str, inc: bytes) -> bool:
+        """The connection of the current incarnation has ended. False if it was an older one's."""
+        peer = self.peers[name]
+        if peer.inc not in (None, inc):
+            return False
+        self._weighed_until_ns = 0
+        peer.is_linked = peer.is_ranked = False
+        peer.old_hello = peer.hello or peer.old_hello
+        peer.hello = peer.heard_ns = None
+        return True
+
+    def hello_received(self, name: str, hello: Hello, now: Instant) -> bool:
+        """Store a HELLO. False if its process is dead, or its cluster or list is not ours."""
+        peer = self.peers[name]
+        if hello.inc in peer.gone:
+            return False
+        if hello is peer.hello and hello.inc == peer.inc:
+            return self._same_hello(peer, now)
+        if self.membership.number and hello.address not in ("", peer.member.endpoint):
+            return False  # a late message of the machine that this member has replaced
+        self._weighed_until_ns = 0
+        peer.old_hello = None
+        if hello.cluster_id != self._settings.cluster_id:
+            peer.refused = LostReason.OTHER_CLUSTER
+            return False
+        if hello.proto != PROTOCOL:
+            peer.refused = LostReason.OTHER_PROTOCOL
+            return False
+        if peer.inc != hello.inc:
+            if peer.inc is not None:
+                peer.retire(peer.inc)
+            peer.inc = hello.inc
+            peer.earlier_seq = max(peer.earlier_seq, peer.remembered_seq)
+            peer.remembered_seq = 0
+        peer.remembered_seq = max(peer.remembered_seq, hello.seq)
+        peer.is_linked = True
+        if hello.digest != self.digest and not self._will_follow(hello):
+            peer.refused = LostReason.OTHER_MEMBERS
+            peer.hello = peer.heard_ns = None
+            peer.is_ranked = False
+            return False
+        peer.refused = None
+        peer.hello = hello
+        # A node with a slower timing sends less often, in about the same proportion.
+        peer.reach_ns = self._reach_ns * max(hello.hard_ms, self._hard_ms) // self._hard_ms
+        peer.is_ranked = True
+        peer.heard_ns = now.boot_ns
+        return True
+
+    def _will_follow(self, hello: Hello) -> bool:
+        """True if the peer has an older list, and takes this node's from the next HELLO."""
+        is_older = hello.membership is None or hello.membership < self.membership
+        return bool(self.membership.number and hello.address) and is_older
+
+    def _same_hello(self, peer: PeerState, now: Instant) -> bool:
+        """The same HELLO as last time: the peer is alive, and ranked again."""
+        peer.is_linked = peer.is_ranked = True
+        peer.refused = None
+        self._note_alive(peer, now.boot_ns)
+        return True
+
+    def message_arrived(self, name: str, now: Instant) -> None:
+        """An authenticated message of the current incarnation has arrived: the peer is alive."""
+        peer = self.peers[name]
+        if peer.hello is None and peer.old_hello is not None:
+            peer.hello, peer.old_hello = peer.old_hello, None  # unranked until its next HELLO
+        if peer.hello is not None:
+            self._note_alive(peer, now.boot_ns)
+
+    def _note_alive(self, peer: PeerState, boot_ns: int) -> None:
+        """Store the time of the message. The weights change only if the peer had been lost."""
+        if peer.heard_ns is None or boot_ns - peer.heard_ns >= peer.reach_ns:
+            self._weighed_until_ns = 0
+        peer.heard_ns = boot_ns
+
+    def forget_hellos(self) -> None:
+        """After network trouble: forget all HELLOs, but not which incarnations are dead."""
+        self._weighed_until_ns = 0
+        for peer in self.peers.values():
+            peer.hello = peer.heard_ns = peer.old_hello = None
+            peer.is_ranked = False
+
+    def is_reachable(self, name: str, now: Instant) -> bool:
+        """True if a message of `name` has arrived within its `reach`."""
+        peer = self.peers[name]
+        return peer.heard_ns is not None and now.boot_ns - peer.heard_ns < peer.reach_ns
+
+    def reachable_weight(self, now: Instant) -> int:
+        """The weight of all reachable voters, including this node."""
+        if now.boot_ns >= self._weighed_until_ns:
+            self._weigh(now.boot_ns)
+        return self._reachable
+
+    def _weigh(self, boot_ns: int) -> None:
+        """Add up the weights of the reachable voters.
+
+        Several rules of every step use the result, so it is kept until the first of these voters
+        has been silent for `reach`. Any earlier change sets `_weighed_until_ns` to 0.
+        """
+        reachable, covering = [self.me.name], [self.me.name]
+        until_ns = boot_ns + self._reach_ns
+        for peer in self.peers.values():
+            if peer.heard_ns is None or boot_ns - peer.heard_ns >= peer.reach_ns:
+                continue
+            until_ns = min(until_ns, peer.heard_ns + peer.reach_ns)
+            reachable.append(peer.member.name)
+            if peer.hello is not None and promise_covers(peer.hello.promise_ms, self._hard_ms):
+                covering.append(peer.member.name)
+        self._weighed_until_ns, self._reachable = until_ns, self.weights.sum(reachable)
+        self._is_connected = self.weights.has_quorum(reachable)
+        self._is_covered = self.weights.has_quorum(covering)
+
+    def is_quorum_connected(self, now: Instant) -> bool:
+        """True if voters of quorum weight are reachable."""
+        if now.boot_ns >= self._weighed_until_ns:
+            self._weigh(now.boot_ns)
+        return self._is_connected
+
+    def is_candidate(self, name: str, now: Instant) -> bool:
+        """True if `name` is reachable, eligible and connected to a quorum: worth waiting for."""
+        peer = self.peers[name]
+        hello = peer.hello
+        return (
+            hello is not None
+            and peer.is_ranked
+            and self._may_lead(hello)
+            and hello.quorum_connected
+            and self.is_reachable(name, now)
+        )
+
+    def _may_lead(self, hello: Hello) -> bool:
+        return hello.eligible or (hello.heir and self.counts_heirs)
+
+    def objection_to(self, name: str) -> str:
+        """Why a reachable peer is no candidate, as text; "" if it is one."""
+        peer = self.peers[name]
+        if peer.hello is None or not peer.is_ranked:
+            return "has not said HELLO since it gave up its last tenure; try again in a moment"
+        if not self._may_lead(peer.hello):
+            why = peer.hello.unfit
+            if why:
+                return f"may not lead now: {why}"
+            return "may not lead now; `quorumdog status` on that node says why"
+        return "" if peer.hello.quorum_connected else "does not hear a quorum"
+
+    def order_of(self, name: str) -> Order:
+        """The preference of a peer, by its latest HELLO."""
+        peer = self.peers[name]
+        hello = peer.hello
+        if hello is None:
+            return (False, peer.member.priority, -peer.member.order)
+        standing = not (hello.standing_down or hello.vetoed)
+        return (-hello.vips_down or standing, hello.priority, -peer.member.order)
+
+    def better_than(self, order: Order, now: Instant) -> list[str]:
+        """The candidates that are preferred to `order`, the best first."""
+        names = [n for n in self.peers if self.is_candidate(n, now) and self.order_of(n) > order]
+        return sorted(names, key=self.order_of, reverse=True)
+
+    def best(self, now: Instant) -> str | None:
+        """The preferred candidate among the peers; None if there is none."""
+        names = [n for n in self.peers if self.is_candidate(n, now)]
+        return max(names, key=self.order_of, default=None)
+
+    def is_covered(self, now: Instant) -> bool:
+        """True if voters of quorum weight promise long enough for this node's hard bound."""
+        if now.boot_ns >= self._weighed_until_ns:
+            self._weigh(now.boot_ns)
+        return self._is_covered
+
+    def lost_reason(self, name: str, now: Instant) -> LostReason | None:
+        """Why `name` does not count; None if it does."""
+        peer = self.peers[name]
+        if self.is_reachable(name, now):
+            return None
+        if peer.refused is not None:
+            return peer.refused
+        if peer.inc is None:
+            return LostReason.NEVER_SEEN
+        if peer.inc in peer.gone:
+            return LostReason.GONE
+        return LostReason.SILENT if peer.is_linked else LostReason.CLOSED

@@ -1,0 +1,201 @@
+"""Takes the votes of nodes that are off for good, so that the others can go on.
+
+An operator orders this on one survivor, and is responsible for it: no node can tell a dead machine
+from one that is cut off. The survivor stores the list with weight 0 for those nodes, and its next
+process obeys it. HELLO names them. So a node that still has the earlier list (a second survivor, or
+a lost node that comes back) takes the new list over before it votes (docs/election.md, 9).
+"""
+
+from collections.abc import Collection
+from typing import Final
+
+from watchdog.core.components import NodeComponents
+from watchdog.core.effects import CommandReply
+from watchdog.core.election.bootstrap import RecoveryState
+from watchdog.core.members.membership import Membership, members_digest
+from watchdog.core.messages import Beacon, Hello, Vote
+from watchdog.core.settings import LEFT_OUT_STEP
+from watchdog.timing.instant import MS, Instant
+
+LEFT_OUT: Final = "LEFT_OUT"
+SPLIT_BRAIN: Final = "SPLIT_BRAIN"
+BACK: Final = "when they run again, `quorumdog node replace NAME=ADDRESS` gives it back"
+NO_VOTE: Final = (
+    "this node has no vote itself: say it on one that has; when none is left, see "
+    'docs/operations.md, "A quorum is lost for good"'
+)
+ACCEPTING: Final = (
+    "this node waits for the others to accept the new members too; to undo that, put the old file "
+    "back and restart it"
+)
+ANSWER_NS: Final = 200 * MS
+"""How long the process goes on after the list is on disk, so that the operator gets the answer."""
+
+
+class VoteRemoval:
+    """The change to a list in which lost nodes have no vote."""
+
+    def __init__(self, parts: NodeComponents) -> None:
+        self._parts = parts
+        self._settings = parts.ctx.settings
+        self._digest: bytes | None = None
+        """The digest of the list that is being stored for the next process."""
+        self._agreed: set[str] = set()
+        """Peers whose own HELLO says that they have no vote."""
+        self._rid: int | None = None
+        self._exit_ns: int | None = None
+
+    def update_alarm(self) -> None:
+        """Raise an alarm as long as members have no vote."""
+        out = self._parts.out
+        if names := _listed(self._parts.roster.left_out):
+            out.alarm(LEFT_OUT, f"{names}: no vote, since `quorumdog form --without`; {BACK}")
+        else:
+            out.clear_alarm(LEFT_OUT)
+
+    # --- the order of an operator
+
+    def leave_out(self, rid: int, names: Collection[str], now: Instant) -> str:
+        """Take the votes of `names`, and answer `rid` when it is done; or return an objection."""
+        objection = self._objection_to(names, now)
+        if not objection:
+            parts = self._parts
+            known = max(parts.ledger.term, parts.guard.last_epoch)
+            self._rid = rid
+            self._store(names, max(known + LEFT_OUT_STEP, parts.formation.unix_ms(now) + 1), now)
+        return objection
+
+    def _objection_to(self, names: Collection[str], now: Instant) -> str:
+        parts = self._parts
+        voters = [s for s in parts.roster.membership.present if s.weight and not s.joining]
+        others = {m.name for m in voters} - {parts.ctx.me}
+        if not parts.fitness.has_uplink:
+            return "this node has no network itself, so the others may be running"
+        if not parts.roster.me.weight:
+            return NO_VOTE
+        if parts.formation.memory is RecoveryState.ACCEPTING:
+            return ACCEPTING  # nodes with the old list could not follow this one
+        if strange := set(names) - others:
+            known = _listed(others) or "none"
+            return f"no other node with a vote is called {_listed(strange)} (there are: {known})"
+        if leader := parts.coordinator():
+            return f"{leader} leads: the cluster needs no help"
+        if parts.roster.is_quorum_connected(now):
+            return "a quorum is here: the cluster needs no help, or `quorumdog form` alone"
+        alive = {name for name in others if self._is_alive(name, now)}
+        if running := set(names) & alive:
+            return f"{_listed(running)} can be reached, and so is not off"
+        if silent := others - set(names) - alive:
+            return f"{_listed(silent)} cannot be reached either: name it too, when it is off"
+        if all(voter.witness for voter in voters if voter.name not in names):
+            return "only witnesses would have a vote, and a witness never leads"
+        return ""
+
+    def _is_alive(self, name: str, now: Instant) -> bool:
+        roster = self._parts.roster
+        peer = roster.peers.get(name)
+        return peer is not None and (peer.is_linked or roster.is_reachable(name, now))
+
+    # --- the list of another node
+
+    def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
+        """A member has another list: take it over if it is this node's list without lost nodes.
+
+        The list with the higher term is the newer one. A survivor takes it over only if it receives
+        nothing from the lost nodes itself, or if those that it does reach have agreed.
+        """
+        self._agreed.discard(peer)
+        if peer in hello.left_out:
+            self._agreed.add(peer)
+            return
+        if hello.membership is not None:
+            return  # `member_lists` takes it over
+        if not hello.left_out or hello.term <= self._parts.ledger.term or self._digest is not None:
+            return
+        if self._digest_without(hello.left_out) != hello.digest or self._is_old_list(hello.digest):
+            return
+        is_blank = self._parts.formation.memory is RecoveryState.AMNESIAC
+        if is_blank and self._parts.voter.is_sitting_out(now):
+            return  # its earlier promises are unknown: no vote before the sit-out is over
+        is_survivor = self._parts.ctx.me not in hello.left_out
+        if is_survivor and any(self._disagrees(name, now) for name in hello.left_out):
+            return
+        self._parts.out.note("left_out", nodes=_listed(hello.left_out), by=peer)
+        self._store(hello.left_out, hello.term, now)
+
+    def allows(self, theirs: Membership, now: Instant) -> bool:
+        """True if this node may take over a stored list now, by the same rule."""
+        lost = {s.name for s in theirs.seats if not s.weight} - set(self._parts.roster.left_out)
+        is_disputed = any(self._disagrees(name, now) for name in lost)
+        return self._digest is None and (self._parts.ctx.me in lost or not is_disputed)
+
+    def _is_old_list(self, digest: bytes) -> bool:
+        """True if this is the old list of a membership change that an operator has ordered."""
+        old = self._parts.ledger.old_members
+        return digest == members_digest(self._settings.cluster_id, old)
+
+    def _disagrees(self, name: str, now: Instant) -> bool:
+        if not self._is_alive(name, now):
+            return False
+        return name not in self._agreed or self._parts.roster.peers[name].hello is not None
+
+    def look_for_rival(self, peer: str, asked: Vote | Beacon, now: Instant) -> None:
+        """A node without a vote leads by the earlier list, or is about to: two may be on.
+
+        This node gives way for as long as a promise to that node would last.
+        """
+        parts = self._parts
+        if peer not in parts.roster.left_out or asked.digest == parts.roster.digest:
+            return
+        parts.fitness.give_way(peer, now.boot_ns + parts.voter.length_ms(asked.hard_ms) * MS)
+        if parts.lead is not None:
+            text = f"{peer} leads, though it was left out: this node gives up"
+            parts.out.alarm(SPLIT_BRAIN, text)
+            parts.resign("split_brain", now)
+
+    # --- storing the list, and the process that obeys it
+
+    def _without(self, names: Collection[str], term: int = 0) -> Membership:
+        """The present list without the votes of `names`. An unfinished change is dropped."""
+        was = self._parts.roster.membership
+        seats = tuple(s._replace(weight=0) if s.name in names else s for s in was.present)
+        return was.replaced_by(seats, term) if was.is_stored else was._replace(seats=seats)
+
+    def _digest_without(self, names: Collection[str]) -> bytes:
+        return self._without(names).digest(self._settings.cluster_id)
+
+    def _store(self, names: Collection[str], term: int, now: Instant) -> None:
+        parts = self._parts
+        parts.candidacy.abandon(now)
+        parts.resign("left_out", now)
+        if parts.formation.memory is RecoveryState.AMNESIAC:
+            # The promises of this node are forgotten: its next process sits out for the longest.
+            parts.ledger.promise(parts.voter.longest_ms, now)
+        self._digest = self._digest_without(names)
+        parts.ledger.replace_members(self._without(names, term), term)
+
+    def tick(self, now: Instant) -> None:
+        """End this process when the list is on disk: the next one obeys it."""
+        parts, durable = self._parts, self._parts.ledger.durable
+        if self._digest is None:
+            return
+        is_stored = durable is not None and durable.digest == self._digest
+        if self._rid is not None and (is_stored or parts.ledger.failed_at is not None):
+            text = "done: the election begins anew" if is_stored else "the list cannot be written"
+            parts.out.put(CommandReply(self._rid, is_stored, text))
+            self._rid = None
+        if is_stored and self._exit_ns is None:
+            self._exit_ns = now.boot_ns + ANSWER_NS
+        if self._exit_ns is not None and now.boot_ns >= self._exit_ns and parts.lead is None:
+            parts.exit(1, "the members have changed: the next process obeys the new list")
+
+    def next_ns(self) -> int | None:
+        """BOOTTIME at which this part needs the next step; None if it needs none.
+
+        The end of a tenure comes with an event.
+        """
+        return None if self._parts.lead is not None else self._exit_ns
+
+
+def _listed(names: Collection[str]) -> str:
+    return ", ".join(sorted(names))

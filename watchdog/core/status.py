@@ -1,0 +1,310 @@
+"""`Node.status()`: what a node knows, as plain data for `quorumdog status`. Changes nothing."""
+
+from typing import Any, NamedTuple
+
+from watchdog.core.components import NodeComponents
+from watchdog.core.election.leadership import LeadershipPhase
+from watchdog.core.health.sources import NOT_HERE
+from watchdog.core.maintenance import DRAIN, FOREVER_MS
+from watchdog.core.members.membership import FILE_OUTDATED, votes_of
+from watchdog.core.messages import MaintenanceEntry
+from watchdog.core.services import whole_note
+from watchdog.core.states import State
+from watchdog.timing.instant import MS, Instant
+
+Report = dict[str, Any]
+
+
+class StatusSummary(NamedTuple):
+    """The facts whose change is sent to subscribers. Cheap enough to read after every step."""
+
+    state: str
+    is_candidate: bool
+    coordinator: str | None
+    has_quorum: bool
+    is_on: bool
+    armed_epoch: int
+    """The epoch of the escalation whose hook has succeeded; 0 if there is none."""
+    states: tuple[str | None, ...]
+    """The last known state of each peer, in the order of the table; None if it is unreachable."""
+    is_ready: bool = False
+    """The coordinator, whichever node it is, has its VIPs up, and its hook has succeeded."""
+
+
+def glance(parts: NodeComponents, now: Instant) -> StatusSummary:
+    """The few facts of `report` that subscribers get."""
+    roster, candidacy = parts.roster, parts.candidacy
+    return StatusSummary(
+        state=parts.state.now.value,
+        is_candidate=candidacy.ballot is not None,
+        coordinator=parts.coordinator(),
+        has_quorum=roster.is_quorum_connected(now),
+        is_on=parts.guard.is_on,
+        armed_epoch=_armed_epoch(parts),
+        is_ready=_is_ready(parts),
+        states=tuple(
+            peer.hello.state if peer.hello and roster.lost_reason(name, now) is None else None
+            for name, peer in roster.peers.items()
+        ),
+    )
+
+
+class PeerSnapshot(NamedTuple):
+    """What the keeper of this node gets to know about a voter, by the voter's latest HELLO."""
+
+    node: str
+    weight: int
+    note: str
+
+
+class ClusterSnapshot(NamedTuple):
+    """What a keeper needs for its decisions. Compared after every step, so it is small."""
+
+    epoch: int
+    """The epoch in which this node leads or was elected; 0 if it does neither."""
+    coordinator: str | None
+    need: int
+    """The weight of a quorum."""
+    others: tuple[PeerSnapshot, ...]
+    """The other members that are reachable now."""
+    weight: int
+    """The weight of this node."""
+    preparation: int = 0
+    """Number of the preparation in progress: end the work here in order. 0: there is none."""
+    successor: str = ""
+    """For which node; "": for any one."""
+    must: bool = False
+    """This node resigns even if no other node can take over."""
+    escalated: bool = False
+    """The guardian has accepted the lease of `epoch`."""
+    armed: bool = False
+    """The VIPs are up, and the escalation hook has succeeded."""
+    released: int = 0
+    """The last epoch of another node whose RELEASE has arrived; 0: none."""
+    fit: tuple[str, ...] = ()
+    """Only with services: the other members that could lead."""
+    witnesses: tuple[str, ...] = ()
+    """Only with services: the other members that never lead."""
+    inherited: int = 0
+    """The last epoch whose coordinator prepared its resignation for this node; 0: none."""
+    paused: bool = False
+    """An operator has paused the cluster."""
+    coming: tuple[tuple[str, int], ...] = ()
+    """While the voters change: name and weight of the next ones. Their quorum is needed too."""
+    eligible: bool = True
+    """Nothing but its keeper prevents this node from leading."""
+
+
+def council(parts: NodeComponents, now: Instant) -> ClusterSnapshot:
+    """The facts for the keeper of this node."""
+    roster, lead, plan = parts.roster, parts.lead, parts.preparation.plan
+    is_leading = lead is not None and lead.phase is not LeadershipPhase.RESIGNING
+    peers = roster.peers if parts.ctx.settings.has_services else {}
+    return ClusterSnapshot(
+        epoch=lead.epoch if lead is not None and is_leading else 0,
+        coordinator=parts.coordinator(),
+        need=roster.weights.need,
+        others=tuple(
+            PeerSnapshot(name, peer.member.weight, whole_note(peer.hello))
+            for name, peer in roster.peers.items()
+            if peer.hello is not None and roster.is_reachable(name, now)
+        ),
+        weight=roster.me.weight,
+        preparation=0 if plan is None else plan.no,
+        successor=(plan and plan.successor) or "",
+        must=plan is not None and plan.must,
+        escalated=lead is not None and lead.phase is LeadershipPhase.ESCALATED,
+        armed=lead is not None and lead.is_armed,
+        released=parts.services.released,
+        fit=tuple(name for name in peers if roster.is_candidate(name, now)),
+        witnesses=tuple(name for name, peer in peers.items() if peer.member.witness),
+        inherited=parts.inherited,
+        paused=parts.planned.is_paused,
+        coming=votes_of(roster.membership.seats) if roster.membership.before else (),
+        eligible=parts.ctx.voter.is_sitting_out(now)
+        or not parts.fitness.unfit_reason(now, is_prepared=True),
+    )
+
+
+def _armed_epoch(parts: NodeComponents) -> int:
+    return _ready_epoch(parts) if parts.services.is_steady else 0
+
+
+def _ready_epoch(parts: NodeComponents) -> int:
+    lead = parts.lead
+    return lead.epoch if lead and parts.services.is_ready(lead) and parts.guard.is_on else 0
+
+
+def _is_ready(parts: NodeComponents) -> bool:
+    """A HELLO that does not say COORDINATOR yet is from before the election, and does not count."""
+    leader = parts.coordinator()
+    if leader is None or leader == parts.ctx.me:
+        return _ready_epoch(parts) != 0
+    hello = parts.roster.peers[leader].hello
+    return hello is not None and hello.state == State.COORDINATOR.value and not hello.hook_runs
+
+
+def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
+    """How long the escalation hook of this node has been running; None if it is not."""
+    lead = parts.lead
+    if lead is None or lead.phase is not LeadershipPhase.ESCALATED or parts.services.is_ready(lead):
+        return None
+    return 0 if lead.on_since_ns is None else (now.boot_ns - lead.on_since_ns) // MS
+
+
+def report(parts: NodeComponents, uplink_why: str, now: Instant) -> Report:
+    """The cluster as this node sees it at `now`."""
+    lead, roster = parts.lead, parts.roster
+    have = roster.reachable_weight(now)
+    lease_left_ns = max(0, lead.lease.left_ns(now)) if lead else 0
+    return {
+        "state": parts.state.now.value,
+        "phase": _phase(parts),
+        "term": parts.ledger.term,
+        "epoch": lead.epoch if lead else 0,
+        "coordinator": parts.coordinator(),
+        "quorum": {
+            "have": have,
+            "need": roster.weights.need,
+            "ok": roster.is_quorum_connected(now),
+        },
+        "lease_left_ms": lease_left_ns // MS,
+        "sitout_left_ms": max(0, parts.voter.sitout_left_ns(now)) // MS,
+        "memory": parts.formation.memory.value,
+        "waiting_for": parts.formation.waiting_for(),
+        "may_form": parts.formation.may_form(now),
+        "escalated": parts.guard.is_on,
+        "gate": "nft" if parts.guard.has_gate else "none",
+        "watchdog": _watchdog(parts),
+        "armed_epoch": _armed_epoch(parts),
+        "coordinator_ready": _is_ready(parts),
+        "hook_runs_ms": _hook_runs_ms(parts, now),
+        "last_end": parts.last_end and {"node": parts.last_end[0], "why": parts.last_end[1]},
+        "called_dead": parts.sources.called_dead(),
+        "unfit": parts.fitness.unfit_reason(now),
+        "uplink": "" if parts.fitness.has_uplink else uplink_why,
+        "membership": _membership(parts, now),
+        "planned_work": [_work(work) for work in parts.planned.valid(now)],
+        "alarms": [[name, text] for name, text in sorted(parts.out.alarms.items())],
+        "past_alarms": [
+            {
+                "name": name,
+                "text": past.text,
+                "ago_ms": (now.boot_ns - past.last_ns) // MS,
+                "times": past.times,
+            }
+            for name, past in parts.out.all_alarms.past()
+        ],
+        "nodes": [_own(parts, now), *(_peer(parts, name, now) for name in roster.peers)],
+    }
+
+
+def _membership(parts: NodeComponents, now: Instant) -> Report:
+    roster, membership = parts.roster, parts.roster.membership
+    alarms = {name: peer.hello.alarms for name, peer in roster.peers.items() if peer.hello}
+    alarms[parts.ctx.me] = tuple(parts.out.alarms)
+    return {
+        "stored": membership.is_stored,
+        "number": membership.number,
+        "changing": bool(membership.before),
+        "standing": roster.standing.value,
+        "seats": [seat._asdict() for seat in membership.seats],
+        "earlier_version": roster.earlier_versions(now),
+        "file_differs": sorted(name for name, names in alarms.items() if FILE_OUTDATED in names),
+    }
+
+
+def _work(work: MaintenanceEntry) -> Report:
+    """An order of an operator. `left_ms` is None if it has no end."""
+    is_open = work.for_ms >= FOREVER_MS
+    return {
+        "kind": work.kind,
+        "node": work.node,
+        "by": work.by,
+        "on": work.author,
+        "reason": work.reason,
+        "age_ms": work.age_ms,
+        "left_ms": None if is_open else max(0, work.for_ms - work.age_ms),
+    }
+
+
+def _watchdog(parts: NodeComponents) -> str:
+    """The hardware watchdog is opened when a node goes on, and closed when it is off."""
+    if not parts.guard.has_watchdog:
+        return "off"
+    return "armed" if parts.guard.is_on else "ready"
+
+
+def _phase(parts: NodeComponents) -> str:
+    if parts.lead is not None:
+        return parts.lead.phase.value
+    if parts.candidacy.poll is not None:
+        return parts.candidacy.poll.value
+    return "following" if parts.voter.follows() else "leaderless"
+
+
+def _own(parts: NodeComponents, now: Instant) -> Report:
+    me = parts.roster.me
+    return {
+        "name": me.name,
+        "state": parts.state.now.value,
+        "role": _role(parts, me.name, witness=me.witness),
+        "priority": parts.fitness.priority,
+        "weight": me.weight,
+        "eligible": parts.fitness.is_fit(now),
+        "heir": parts.fitness.is_waiting and parts.fitness.is_heir(now),
+        "healthy": parts.fitness.is_healthy,
+        "elsewhere": bool(parts.fitness.elsewhere),
+        "drained": parts.planned.drain is not None,
+        "reachable": True,
+        "last_heard_ms": 0,
+        "term": parts.ledger.term,
+        "reason": parts.fitness.unfit_reason(now),
+        "verdicts": sorted(parts.verdicts.dead),
+        "vetoed": parts.fitness.is_vetoed,
+        "alarms": sorted(parts.out.alarms),
+    }
+
+
+def _peer(parts: NodeComponents, name: str, now: Instant) -> Report:
+    peer = parts.roster.peers[name]
+    hello = peer.hello
+    lost = parts.roster.lost_reason(name, now)
+    heard_ms = None if peer.heard_ns is None else (now.boot_ns - peer.heard_ns) // MS
+    return {
+        "name": name,
+        "state": hello.state if hello and lost is None else None,
+        "role": _role(parts, name, witness=peer.member.witness),
+        "priority": hello.priority if hello else peer.member.priority,
+        "weight": peer.member.weight,
+        "eligible": bool(hello and hello.eligible and lost is None),
+        "heir": bool(hello and hello.heir),
+        "healthy": hello.healthy if hello else None,
+        "elsewhere": bool(hello and hello.unfit.startswith(NOT_HERE)),
+        "drained": parts.planned.find(DRAIN, name) is not None,
+        "reachable": lost is None,
+        "last_heard_ms": heard_ms,
+        "term": hello.term if hello else None,
+        "reason": lost.value if lost else hello.unfit if hello else "",
+        "verdicts": list(hello.verdicts) if hello else [],
+        "vetoed": bool(hello and hello.vetoed),
+        "alarms": list(hello.alarms) if hello else [],
+        "config_differs": _differing(parts, name),
+    }
+
+
+def _differing(parts: NodeComponents, name: str) -> list[str]:
+    hello = parts.roster.peers[name].hello
+    if hello is None:
+        return []
+    theirs = dict(hello.config_digests)
+    ours = dict((*parts.ctx.settings.config_digests, *parts.hook_marks))
+    return sorted(k for k in ours.keys() & theirs.keys() if ours[k] != theirs[k])
+
+
+def _role(parts: NodeComponents, name: str, *, witness: bool) -> str:
+    if parts.coordinator() == name and (
+        name != parts.ctx.me or parts.state.now is State.COORDINATOR
+    ):
+        return "coordinator"
+    return "witness" if witness else "member"

@@ -1,0 +1,48 @@
+"""Work that may wait for a disk, the user database or the kernel, in a thread of its own.
+
+The loop goes on meanwhile, and gets the outcome. The thread has the guardian's scheduling class,
+for the same reason as that of `ledger.Saver`.
+"""
+
+import _thread
+import os
+from collections.abc import Callable
+
+from watchdog.guardian import scheduling
+from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.storage.ledger import STACK_SIZE
+
+
+class BackgroundJobs:
+    """One errand runs at a time."""
+
+    def __init__(self, loop: EventLoop, scheduling_class: str) -> None:
+        self._class = scheduling_class
+        self._done: Callable[[str], None] | None = None
+        self._why = ""
+        self._ended = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+        loop.watch(self._ended, self._on_ended)
+
+    def run(self, work: Callable[[], str], done: Callable[[str], None]) -> None:
+        """Begin `work`, which returns an error text or "". The loop calls `done` with that."""
+        assert self._done is None, "two errands"
+        self._done, self._why = done, "a thread of the guardian has failed; see the log"
+        try:
+            _thread.stack_size(STACK_SIZE)
+            _thread.start_new_thread(self._serve, (work,))
+        except RuntimeError:
+            self._why = "the guardian cannot start a thread; see TasksMax of the service"
+            os.eventfd_write(self._ended, 1)
+
+    def _serve(self, work: Callable[[], str]) -> None:
+        try:
+            scheduling.apply_to_self(self._class)
+            self._why = work()
+        finally:
+            os.eventfd_write(self._ended, 1)
+
+    def _on_ended(self) -> None:
+        os.eventfd_read(self._ended)
+        done, self._done = self._done, None
+        assert done, "an errand that was not begun"
+        done(self._why)

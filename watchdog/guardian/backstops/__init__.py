@@ -1,0 +1,1 @@
+"""What removes the VIPs if the guardian fails: sentinel, hardware watchdog, self-fence."""

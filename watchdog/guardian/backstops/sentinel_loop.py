@@ -1,0 +1,283 @@
+"""The code of the sentinel process: it removes everything if the guardian fails to do so.
+
+It acts in two cases (docs/election.md, G10): the guardian is dead, or VIPs, hooks or a primary
+database server are still on at `hard` - slack. Until everything is confirmed gone, it makes no call
+that another program could block. After that, and only for a dead guardian, it sends the will,
+deletes the gate's tables and exits, so that the next guardian can start. A guardian that was only
+stopped sees by its own deadline that its time is over.
+"""
+
+import contextlib
+import os
+import select
+import socket
+import sys
+from typing import Final, NamedTuple, Never
+
+from watchdog.child.packets import ArmExitRelease, PacketError, unpack_to_guardian
+from watchdog.guardian import scheduling
+from watchdog.guardian.backstops.shared_page import (
+    NEVER,
+    NOBODY,
+    NodeRecord,
+    SharedPage,
+    WatchedClaim,
+)
+from watchdog.guardian.exit_release import ExitReleaseSender
+from watchdog.guardian.forks import separate
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import Timer
+from watchdog.guardian.network import gate
+from watchdog.guardian.network.vip import VipSet
+from watchdog.guardian.programs import processes
+from watchdog.guardian.programs.orphans import OrphanKiller
+from watchdog.guardian.resources.database import ProcessKiller
+from watchdog.guardian.resources.service_groups import ServiceGroups
+from watchdog.guardian.rules.due import Due, wake_ns
+from watchdog.guardian.rules.policy import policy_of
+from watchdog.guardian.storage import stored_vips
+from watchdog.guardian.storage.directories import tag_of
+from watchdog.history.sink import HistorySink
+from watchdog.plan.model import Plan
+from watchdog.timing import clock
+from watchdog.timing.instant import MS, SECOND, Instant
+
+NAME: Final = "qd-sentinel"
+READY: Final = b"ready"
+PRIORITY: Final = 11
+"""Above the guardian's, because it must run when the guardian does not."""
+EAGER_LOOKS: Final = 50
+EAGER_NS: Final = MS
+"""Pause between the first tries: a killed process takes a moment to end, and the service manager
+may kill the sentinel soon."""
+RETRY_NS: Final = 50 * MS
+TELL_GAP_NS: Final = SECOND
+WILL_COPIES: Final = 3
+WILL_GAP_S: Final = 0.02
+COUNT_SIZE: Final = 8
+EXIT_DONE: Final = 0
+EXIT_FAULT: Final = 1
+
+
+class SentinelContext(NamedTuple):
+    """What it inherits from the guardian by the fork."""
+
+    plan: Plan
+    tag: str
+    page: SharedPage
+    wake: int
+    node_lock: int
+    guardian_lock: int
+    guardian: int
+    mark: int
+    ready: int
+    entries: socket.socket | None
+    """Where it writes its entries for the history."""
+
+
+def be_sentinel(given: SentinelContext) -> Never:
+    """Run the sentinel. It never returns: no code of the guardian may run in this process."""
+    try:
+        os.close(given.guardian_lock)
+        fault = _separate(given)
+        node = given.plan.node
+        also = HistorySink(given.entries, "guardian").put if given.entries else None
+        log = GuardianLog(sys.stderr.fileno(), is_json=node.log_json, node=node.name, also=also)
+        try:
+            os._exit(_live(given, log, fault))
+        except BaseException as error:
+            why = f"{type(error).__name__}: {error}"
+            log.alarm("sentinel_failed", why=why)
+            os.write(given.ready, why.encode())
+            raise
+    finally:
+        os._exit(EXIT_FAULT)
+
+
+def _separate(given: SentinelContext) -> str:
+    """Separate this process from the guardian. Returns why it cannot run in time, or ""."""
+    entries = {given.entries.fileno()} if given.entries else set()
+    separate(NAME, {given.wake, given.node_lock, given.ready} | entries)
+    scheduling.lock_memory()  # the guardian has logged it if this is not permitted
+    scheduling.lift_session(given.plan.node.scheduling)
+    if given.plan.node.scheduling != "rt":
+        return ""  # niceness was inherited
+    try:
+        os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(PRIORITY))
+    except PermissionError:
+        return f"the sentinel may not have real-time priority {PRIORITY}: {scheduling.WAYS_OUT}"
+    return ""
+
+
+def _live(given: SentinelContext, log: GuardianLog, fault: str) -> int:
+    if fault:
+        os.write(given.ready, fault.encode())
+        return EXIT_FAULT
+    guardian = os.pidfd_open(given.guardian)
+    if os.getppid() != given.guardian:
+        return EXIT_FAULT  # it died at once, before anything was on
+    life = SentinelLoop(given, guardian, log)
+    os.write(given.ready, READY)
+    life.run()
+    return EXIT_DONE
+
+
+def may_send_will(watched: WatchedClaim, now: Instant, *, has_de_escalation: bool) -> bool:
+    """True if voters may be informed that the tenure is over. Everything must be off.
+
+    The sentinel cannot run the de-escalation hook, and what the hook ends may run elsewhere. So
+    with such a hook no will is sent before `hard`.
+    """
+    if not has_de_escalation or not watched.hard_ns:
+        return True
+    return Due(watched.s, watched.hard_ns).is_past(now)
+
+
+class SentinelLoop:
+    """The loop of the sentinel. `guardian` is the guardian's pidfd."""
+
+    def __init__(self, given: SentinelContext, guardian: int, log: GuardianLog) -> None:
+        self._plan = given.plan
+        self._tag = tag_of(given.plan.node.data_dir)
+        self._page = given.page
+        self._wake = given.wake
+        self._log = log
+        self._vips = VipSet.unwatched(given.plan.held_vips)
+        self._had_vips = bool(given.plan.held_vips)
+        self._leftovers = OrphanKiller(given.plan, given.tag, given.mark, given.guardian)
+        self._timer = Timer()
+        self._guardian = guardian
+        self._watched = NEVER
+        self._node = NOBODY
+        self._server = ""
+        self._ender: ProcessKiller | ServiceGroups | None = None
+        self._is_off = False
+        """What the page says is on was confirmed gone."""
+        self._next_log_line: Due | None = None
+        self._poll = select.poll()
+        for fd in (guardian, given.wake, self._timer.fd):
+            self._poll.register(fd, select.POLLIN)
+
+    def run(self) -> None:
+        """Watch the guardian until it is dead and everything of it is gone."""
+        while self._guardian not in self._wait():
+            self._check()
+        self._clean_up_after_death()
+
+    # --- while the guardian lives
+
+    def _wait(self) -> set[int]:
+        now = clock.now()
+        self._timer.arm(self._wake_at(now))
+        ready = {fd for fd, _ in self._poll.poll()}
+        if self._timer.fd in ready:
+            self._timer.clear()
+        if self._wake in ready:
+            with contextlib.suppress(BlockingIOError):
+                os.read(self._wake, COUNT_SIZE)  # unlike eventfd_read, it continues after a SIGSTOP
+        return ready
+
+    def _wake_at(self, now: Instant) -> int | None:
+        if not self._watched.is_on:
+            return None
+        if self._due.is_past(now):
+            return now.boot_ns + RETRY_NS
+        return wake_ns(now, [self._due])
+
+    @property
+    def _due(self) -> Due:
+        watched = self._watched
+        return Due(watched.s, watched.hard_ns - self._plan.group.timing.slack_ns)
+
+    def _check(self) -> None:
+        """Act if the time for what is on has passed."""
+        self._read()
+        if not self._watched.is_on or not self._due.is_past(clock.now()):
+            self._is_off = False
+            return
+        # A stopped guardian that runs for a moment may finish the action in which it was stopped,
+        # for example add a VIP. So this goes on until the page says something else.
+        why = self._take_off(self._node.pid, is_again=self._is_off)
+        if why:
+            self._is_off = False
+            self._log_resisting(why)
+        elif not self._is_off:
+            self._is_off = True
+            self._log.alarm("sentinel_acted", why="the guardian did not go off in time")
+
+    def _read(self) -> None:
+        """Read the page. If that fails now, the last state counts: its deadline is earlier."""
+        self._watched = self._page.read_watched() or self._watched
+        self._node = self._page.read_node() or self._node
+        duties = self._page.read_duties()
+        if duties:
+            self._vips.follow(duties.vips)
+            self._had_vips = duties.had_vips
+            self._log.use_json(is_json=duties.log_json)
+            if duties.has_hooks:
+                self._leftovers.expect_hooks()
+        server = self._page.read_server()
+        if server is not None and server != self._server:
+            if isinstance(self._ender, ProcessKiller):
+                self._ender.close()
+            self._server, self._ender = server, ServiceGroups.of(server) or ProcessKiller.of(server)
+
+    def _take_off(self, node: int, *, is_again: bool) -> str:
+        """Remove the VIPs, kill hooks and server, and check all. Returns what is left."""
+        vip = self._vips.remove()
+        # While this node is off, a primary may run: it is taken over as it is.
+        server = self._ender.end() if self._ender and self._watched.is_on else ""
+        rest = self._leftovers.kill(node, is_again=is_again)
+        return "; ".join(fault for fault in (vip, server, rest) if fault)
+
+    def _log_resisting(self, why: str) -> None:
+        now = clock.now()
+        if self._next_log_line and not self._next_log_line.is_past(now):
+            return
+        self._next_log_line = Due(now, TELL_GAP_NS)
+        self._log.alarm("sentinel_resisted", why=why)
+
+    # --- when the guardian is dead
+
+    def _clean_up_after_death(self) -> None:
+        self._read()
+        looks = 0
+        while why := self._end_everything():
+            looks += 1
+            if looks > EAGER_LOOKS:
+                self._log_resisting(why)
+            clock.pause((EAGER_NS if looks <= EAGER_LOOKS else RETRY_NS) / SECOND)
+        self._log.alarm("sentinel_acted", why="the guardian is dead")
+        self._send_will(self._node)
+        if not self._had_vips:
+            return
+        # These come last, because the rules of other programs, or the disk, may delay them.
+        fault = "" if self._plan.node.gate == "none" else gate.clear(self._tag)
+        if fault:
+            self._log.warning("gate_left", why=fault)
+        else:
+            stored_vips.forget(self._plan.node.data_dir)
+
+    def _end_everything(self) -> str:
+        left = self._take_off(0, is_again=False)
+        node = self._node
+        if node.pid and not processes.end(node.pid, node.start):
+            return left or f"the node process, pid {node.pid}, does not end"
+        return left
+
+    def _send_will(self, node: NodeRecord) -> None:
+        if isinstance(self._ender, ServiceGroups) and self._ender.owed():
+            return  # shared storage is still in use, so the others must fence this node
+        policy = policy_of(self._plan)
+        if not node.will or not may_send_will(
+            self._watched, clock.now(), has_de_escalation=policy.has_de_escalation
+        ):
+            return
+        with contextlib.suppress(PacketError):  # the guardian has checked it
+            will = unpack_to_guardian(node.will)
+            if isinstance(will, ArmExitRelease):
+                sender = ExitReleaseSender()
+                for copy in range(WILL_COPIES):
+                    if copy:
+                        clock.pause(WILL_GAP_S)
+                    sender.send(will)

@@ -1,0 +1,1 @@
+"""Runs hooks and the restart actions of checks."""

@@ -1,0 +1,187 @@
+"""Starts a hook with the configured command, its own environment, and JSON on stdin.
+
+The command never contains words from a packet. The file is checked before each start. The hook
+leads a session of its own, and is in its group before any code of it runs. docs/hooks.md describes
+what hooks can rely on.
+"""
+
+import json
+import os
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from watchdog.guardian import scheduling
+from watchdog.guardian.hooks import hook_files
+from watchdog.guardian.hooks.hook_group import HookGroup
+from watchdog.guardian.hooks.hook_output import HookOutput
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.programs import spawning, users
+from watchdog.plan.model import Plan
+
+PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+JOIN: Final = (
+    'echo 0 > "$1" || exit 126; echo "$2" 2>/dev/null > /proc/self/oom_score_adj; '
+    '[ "$3" = 0 ] || ulimit -p "$3" 2>/dev/null || ulimit -u "$3" 2>/dev/null; '
+    'shift 3; exec "$@"'
+)
+"""Constant shell code: joins the group, sets the OOM score and the process limit, then becomes the
+hook."""
+PROCESSES_MAX: Final = {"state_change": 4096}
+"""Processes and threads that the user of such a hook may have. For root there is no limit.
+
+Only for hooks that start no services, because a service would inherit the limit."""
+OUTPUTS_MAX: Final = 64
+"""Pipes that processes left by earlier hooks may hold."""
+NOT_KEPT: Final = (
+    f"(its output is not kept: what earlier hooks left running still holds {OUTPUTS_MAX} pipes; "
+    "let it log elsewhere)"
+)
+
+
+class StartedHook(NamedTuple):
+    """The first process of a hook. `output` is None if its output is not kept."""
+
+    pid: int
+    output: HookOutput | None
+
+
+class HookData(NamedTuple):
+    """The data for a hook: the same in its environment and as JSON on stdin."""
+
+    event: str
+    epoch: int = 0
+    deadline_ms: int = 0
+    reason: str = ""
+    old_state: str = ""
+    new_state: str = ""
+    old_coordinator: str = ""
+    new_coordinator: str = ""
+    check: str = ""
+    when: str = ""
+
+
+def in_group(group: HookGroup, oom_score: int, argv: list[str]) -> list[str]:
+    """Command that joins the group and then becomes `argv`. The shell parses no word of `argv`."""
+    return ["/bin/sh", "-c", JOIN, "sh", group.join_file, str(oom_score), "0", *argv]
+
+
+def user_of(plan: Plan) -> users.Account | None:
+    """The user who runs the hooks, if not the guardian's own. It may take long."""
+    return users.find(plan.group.hooks.user) if plan.group.hooks.user else None
+
+
+def fault(plan: Plan, argv: tuple[str, ...], account: users.Account | None) -> str:
+    """Why a hook would not be started, with what to do; empty when it would."""
+    if plan.group.hooks.user and not account:
+        return f"hooks.user: there is no user {plan.group.hooks.user}"
+    owners = {0, os.geteuid()} | ({account.uid} if account else set())
+    return hook_files.fault(argv, owners, account)
+
+
+def command(
+    argv: tuple[str, ...],
+    event: str,
+    account: users.Account | None,
+    join_file: str = "/dev/null",
+    oom_score: int = 0,
+) -> list[str]:
+    """The command that starts a hook: in its group, with its limits, as its user."""
+    whose = users.prefix(account, keeps_nothing=False) if account else []
+    numbers = [str(oom_score), str(PROCESSES_MAX.get(event, 0))]
+    return ["/bin/sh", "-c", JOIN, "sh", join_file, *numbers, *whose, *argv]
+
+
+def told(plan: Plan, facts: HookData) -> dict[str, str | int]:
+    """The JSON for a hook's stdin, as a dict."""
+    return {
+        "schema": 1,
+        **facts._asdict(),
+        "cluster": plan.node.cluster,
+        "node": plan.node.name,
+        "vips": " ".join(f"{vip.address}/{vip.prefix}" for vip in plan.held_vips),
+        "interfaces": " ".join(vip.interface for vip in plan.held_vips),
+    }
+
+
+def environment(said: Mapping[str, str | int]) -> dict[str, str]:
+    """The whole environment of a hook, with the same data as on stdin."""
+    values = {f"QUORUMDOG_{name.upper()}": str(value) for name, value in said.items()}
+    del values["QUORUMDOG_SCHEMA"]
+    return {"PATH": PATH, "LC_ALL": "C.UTF-8", **values}
+
+
+class HookStarter:
+    """Knows the user of the hooks, and keeps their output."""
+
+    def __init__(self, plan: Plan, loop: EventLoop, log: GuardianLog) -> None:
+        self._plan = plan
+        self._loop = loop
+        self._log = log
+        self._account = user_of(plan)
+        self._outputs: set[HookOutput] = set()
+
+    def follow(self, plan: Plan, account: users.Account | None) -> None:
+        """Use another plan from now on. `account`: its `user_of`."""
+        self._plan, self._account = plan, account
+
+    def fault(self, argv: tuple[str, ...]) -> str:
+        """Why the hook would not be started, and what to do; empty if it would."""
+        return fault(self._plan, argv, self._account)
+
+    @property
+    def is_crowded(self) -> bool:
+        """True if too many processes that earlier hooks have left still hold their output."""
+        return sum(output.is_open for output in self._outputs) >= OUTPUTS_MAX
+
+    def start(
+        self, argv: tuple[str, ...], facts: HookData, group: HookGroup, oom_score: int = 0
+    ) -> int:
+        """Start a hook and return its pid. Its output is read while it is open. Raises OSError."""
+        return self.begin(argv, facts, group, oom_score).pid
+
+    def begin(
+        self, argv: tuple[str, ...], facts: HookData, group: HookGroup, oom_score: int = 0
+    ) -> StartedHook:
+        """As `start`, for a caller that ends the output itself because nothing lasting is left."""
+        why = self.fault(argv)
+        if why:
+            raise OSError(why)
+        words = command(argv, facts.event, self._account, group.join_file, oom_score)
+        output, stdout = self._pipe(facts.event)
+        try:
+            pid = self._spawn(words, facts, stdout)
+        except OSError:
+            if output is not None:
+                os.close(output)
+            raise
+        finally:
+            os.close(stdout)
+        scheduling.apply_to_hook(pid, self._plan.node.scheduling)
+        return StartedHook(pid, None if output is None else self._capture(output, facts.event))
+
+    def _pipe(self, event: str) -> tuple[int | None, int]:
+        """Our end of the output, and the hook's. Each open pipe needs a place in the loop."""
+        if self.is_crowded:
+            self._log.info("hook_output", hook=event, text=NOT_KEPT)
+            return None, os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
+        return os.pipe2(os.O_CLOEXEC)
+
+    def _spawn(self, words: list[str], facts: HookData, stdout: int) -> int:
+        stdin, feed = os.pipe2(os.O_CLOEXEC)
+        said = told(self._plan, facts)
+        try:
+            os.write(feed, json.dumps(said).encode() + b"\n")
+            moves = [(stdin, 0), (stdout, 1), (stdout, 2)]
+            return spawning.spawn(words, environment(said), moves)
+        finally:
+            os.close(stdin)
+            os.close(feed)
+
+    def _capture(self, fd: int, event: str) -> HookOutput:
+        def line(text: str) -> None:
+            self._log.info("hook_output", hook=event, text=text)
+
+        output = HookOutput(fd, self._loop, line)
+        self._outputs = {output, *(other for other in self._outputs if other.is_open)}
+        return output

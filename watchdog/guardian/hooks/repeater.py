@@ -1,0 +1,73 @@
+"""Runs the escalation hook again after a VIP was added again, to restore its routes.
+
+The VIPs stay, whatever the outcome. What the first run has left running goes on, and a failure is
+only an alarm. The run is a guest of the hooks' group, so it ends before the de-escalation hook
+begins. One runs at a time; requests in the meantime cause one more run (docs/hooks.md).
+"""
+
+from collections.abc import Callable
+
+from watchdog.guardian.hooks.hook_start import HookData
+from watchdog.guardian.hooks.runner import HookRunner, explain, kill_session
+from watchdog.guardian.loop import EventLoop, WakeupTimer
+from watchdog.guardian.rules.actions import HookKind, HookRepeated, Input, RepeatHook
+from watchdog.guardian.rules.due import Due
+from watchdog.timing import clock
+from watchdog.timing.instant import MS
+
+
+class HookRepeater:
+    """`is_settled()`: whether programs that must end with the tenure may start now."""
+
+    def __init__(
+        self,
+        argv: tuple[str, ...],
+        loop: EventLoop,
+        hooks: HookRunner,
+        feed: Callable[[Input], None],
+    ) -> None:
+        self.is_settled: Callable[[], bool] = bool
+        self._argv = argv
+        self._hooks = hooks
+        self._feed = feed
+        self._pid = 0
+        self._kill_at: Due | None = None
+        self._next: RepeatHook | None = None
+        self._wakes = WakeupTimer(
+            loop, lambda: [self._kill_at] if self._kill_at else [], self._look
+        )
+
+    def follow(self, argv: tuple[str, ...]) -> None:
+        """Run another escalation hook from now on; empty: none."""
+        self._argv = argv
+        if not argv:
+            self._next = None
+
+    def run(self, order: RepeatHook) -> None:
+        """Run the hook, or once more after the present run. HookRepeated follows."""
+        if self._pid:
+            self._next = order
+            return
+        bound_ns = order.bound_ns
+        facts = HookData(HookKind.ESCALATION.value, order.epoch, bound_ns // MS, order.reason)
+        try:
+            self._pid = self._hooks.run_guest(self._argv, facts, self._on_exited)
+        except OSError as error:
+            self._feed(HookRepeated(ok=False, detail=str(error)))
+            return
+        self._kill_at = Due(clock.now(), bound_ns)
+        self._wakes.arm()
+
+    def _look(self) -> None:
+        if self._pid and self._kill_at and self._kill_at.is_past(clock.now()):
+            self._kill_at = None
+            kill_session(self._pid)
+
+    def _on_exited(self, code: int) -> None:
+        is_late = self._kill_at is None
+        self._pid, self._kill_at = 0, None
+        detail = "not done within its bound; killed" if is_late else explain(code)
+        self._feed(HookRepeated(ok=code == 0, detail=detail))
+        order, self._next = self._next, None
+        if order and self.is_settled():
+            self.run(order)

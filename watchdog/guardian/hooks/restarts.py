@@ -1,0 +1,190 @@
+"""Runs the restart action of a check when lifecheck asks for it.
+
+Lifecheck only names the check; command, timeout and count come from the guardian's own plan. An
+action of an `always` check may start a service that outlives the tenure, so it has a group of its
+own. An action of an `escalated` check runs in the hooks' group, and only while this node is on and
+its escalation hook has succeeded (docs/hooks.md).
+"""
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from watchdog.child.packets import RestartEnded, RestartWanted
+from watchdog.guardian.hooks.hook_group import HookGroup
+from watchdog.guardian.hooks.hook_start import HookData, HookStarter
+from watchdog.guardian.hooks.runner import HookRunner, explain, kill_session
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop, WakeupTimer
+from watchdog.guardian.programs import processes
+from watchdog.guardian.programs.reaper import Reaper
+from watchdog.guardian.rules.due import Due
+from watchdog.guardian.rules.restart_limit import RestartLimit
+from watchdog.plan.model import CheckPlan, Plan
+from watchdog.timing import clock
+from watchdog.timing.instant import MS
+
+EVENT: Final = "restart"
+
+
+class _Running(NamedTuple):
+    """One action that is running."""
+
+    check: CheckPlan
+    ticket: int
+    pid: int
+    kill_at: Due
+
+
+class RestartRunner:
+    """`is_settled()`: whether programs that must end with the tenure may start now."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        loop: EventLoop,
+        reaper: Reaper,
+        log: GuardianLog,
+        hooks: HookRunner,
+        starter: HookStarter,
+        tag: str,
+    ) -> None:
+        self.is_settled: Callable[[], bool] = bool
+        self.epoch: Callable[[], int] = int
+        self._reaper = reaper
+        self._log = log
+        self._hooks = hooks
+        self._starter = starter
+        self._checks: dict[str, CheckPlan] = {}
+        self._limits: dict[str, RestartLimit] = {}
+        """Also of checks that a reload has removed: their actions may still run or be asked for."""
+        self._running: dict[str, _Running] = {}
+        self._timed_out: set[str] = set()
+        self._logged_refusals: dict[str, str] = {}
+        """The refusal that was logged last for each check. The same one is not logged again."""
+        self._answer: Callable[[RestartEnded], None] | None = None
+        self._is_stopping = False
+        self._group_name = f"quorumdog-restart-{tag}"
+        self._group = HookGroup(self._group_name, lambda _: True, is_used=False)
+        self._wakes = WakeupTimer(loop, self._dues, self._look)
+        self.take_plan(plan)
+
+    def take_plan(self, plan: Plan) -> None:
+        """Use the actions of `plan` from now on. Earlier restarts still count."""
+        checks = plan.node.lifecheck.checks
+        self._checks = {check.name: check for check in checks if check.on_fail.kind == "restart"}
+        for name, check in self._checks.items():
+            limits = check.on_fail.restarts, check.on_fail.within_ms * MS
+            self._limits.setdefault(name, RestartLimit(*limits)).change(*limits)
+        if not self._group.path and any(c.when == "always" for c in self._checks.values()):
+            self._group = HookGroup(self._group_name, lambda _: True, is_used=True)
+
+    def keeps(self, pid: int) -> bool:
+        """True if our child `pid` belongs to an action that outlives the tenure."""
+        if any(pid == r.pid and r.check.when == "always" for r in self._running.values()):
+            return True
+        return processes.oom_score_of(pid) == processes.KEPT_OOM_SCORE
+
+    def knows(self, check: str) -> bool:
+        """True if that check has a restart action, or had one before a reload."""
+        return check in self._limits
+
+    def run(self, wanted: RestartWanted, answer: Callable[[RestartEnded], None]) -> None:
+        """Run the action of a known check. `answer` is called once, maybe at once."""
+        if wanted.check not in self._checks:
+            answer(RestartEnded(wanted.ticket, ok=False, detail="a reload has removed the action"))
+            return
+        check, self._answer = self._checks[wanted.check], answer
+        fault = self._fault(check)
+        if not fault:
+            fault = self._start(check, wanted.ticket)
+        if fault:
+            if fault != self._logged_refusals.get(check.name):
+                self._log.warning("restart_refused", check=check.name, why=fault)
+            self._logged_refusals[check.name] = fault
+            answer(RestartEnded(wanted.ticket, ok=False, detail=fault))
+
+    def forget_asker(self) -> None:
+        """Lifecheck has ended: running actions go on, and are not answered."""
+        self._answer = None
+        self._running = {name: r._replace(ticket=0) for name, r in self._running.items()}
+
+    def warn(self) -> None:
+        """Log at the start which actions could not be run."""
+        for check in self._checks.values():
+            fault = self._starter.fault(check.on_fail.argv)
+            if fault:
+                self._log.warning("hook_unusable", check=check.name, why=fault)
+
+    def stop(self) -> None:
+        """Start no more of them: the daemon stops."""
+        self._is_stopping = True
+
+    def close(self) -> None:
+        """Kill the running actions. Services that they have started stay."""
+        for running in self._running.values():
+            kill_session(running.pid)
+        self._group.remove()
+
+    # --- inside
+
+    def _fault(self, check: CheckPlan) -> str:
+        if self._is_stopping:
+            return "the daemon is being stopped"
+        if check.when == "escalated" and not self.is_settled():
+            return "this node is not escalated, or its escalation hook has not succeeded"
+        if self._starter.is_crowded:
+            return "what earlier hooks left running still holds their output: let it log elsewhere"
+        return self._limits[check.name].fault(clock.now())
+
+    def _start(self, check: CheckPlan, ticket: int) -> str:
+        now = clock.now()
+        self._limits[check.name].begin(now)
+        facts = HookData(
+            EVENT,
+            epoch=self.epoch(),
+            deadline_ms=check.on_fail.timeout_ms,
+            reason="check_down",
+            check=check.name,
+            when=check.when,
+        )
+        try:
+            pid = self._spawn(check, facts)
+        except OSError as error:
+            self._limits[check.name].end()
+            return str(error)
+        self._logged_refusals.pop(check.name, None)
+        self._log.info("restart_started", check=check.name, pid=pid)
+        self._running[check.name] = _Running(
+            check, ticket, pid, Due(now, check.on_fail.timeout_ms * MS)
+        )
+        self._wakes.arm()
+        return ""
+
+    def _spawn(self, check: CheckPlan, facts: HookData) -> int:
+        def ended(code: int) -> None:
+            self._on_exited(check.name, code)
+
+        if check.when == "escalated":
+            return self._hooks.run_guest(check.on_fail.argv, facts, ended)
+        pid = self._starter.start(check.on_fail.argv, facts, self._group, processes.KEPT_OOM_SCORE)
+        self._reaper.expect(pid, ended)
+        return pid
+
+    def _on_exited(self, check: str, code: int) -> None:
+        running = self._running.pop(check)
+        self._limits[check].end()
+        detail = "not done within its bound; killed" if check in self._timed_out else explain(code)
+        self._timed_out.discard(check)
+        self._log.info("restart_ended", check=check, detail=detail)
+        if self._answer and running.ticket:
+            self._answer(RestartEnded(running.ticket, ok=code == 0, detail=detail))
+
+    def _dues(self) -> list[Due]:
+        return [r.kill_at for name, r in self._running.items() if name not in self._timed_out]
+
+    def _look(self) -> None:
+        now = clock.now()
+        for check, running in self._running.items():
+            if running.kill_at.is_past(now) and check not in self._timed_out:
+                self._timed_out.add(check)
+                kill_session(running.pid)

@@ -1,0 +1,60 @@
+"""Checks of VIPs that a reload adds: the address must be free, on this machine and on the network.
+
+They use sockets of their own and wait, so they do not run in the guardian's loop.
+"""
+
+import contextlib
+from collections.abc import Callable
+from typing import Final
+
+from watchdog.guardian.network.vip import VipSet, missing_capabilities
+from watchdog.plan.model import VipPlan
+from watchdog.timing import clock
+from watchdog.timing.instant import MS, SECOND
+
+PROBES: Final = 3
+PROBE_MIN_NS: Final = 50 * MS
+"""No client waits for this probe, so it gives a slow machine more time than that of an election."""
+
+
+def fault(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> str:
+    """Why `added` cannot be VIPs here; empty if they can. `fresh`: those with a new address."""
+    missing = missing_capabilities() if added else []
+    if missing:
+        return f"a VIP needs {' and '.join(missing)}: grant that, and restart the daemon"
+    for vip in added:
+        with contextlib.closing(VipSet.unwatched((vip,))) as one:
+            why, present = one.fault(), one.present() if vip in fresh else 0
+        if why:
+            return why
+        if present < 0:
+            return "the addresses of this machine cannot be listed; try again"
+        if present:
+            return (
+                f"{vip.address} ([vip.{vip.name}]) is already an address of this machine: remove "
+                f"it (`ip addr del`), or choose another one"
+            )
+    return ""
+
+
+def conflict(vips: tuple[VipPlan, ...], probe_ns: int) -> str:
+    """Ask the network for these VIPs. Returns why they must not be taken; empty if they may."""
+    readers: dict[int, Callable[[], None]] = {}
+    claims: list[str] = []
+    asker = VipSet(
+        vips, readers.__setitem__, readers.__delitem__, lambda how, _: claims.append(how)
+    )
+    with contextlib.closing(asker):
+        for _ in range(PROBES):
+            why = asker.probe()
+            if why:
+                return f"cannot ask whether another machine has an added VIP: {why}"
+            clock.pause(max(probe_ns, PROBE_MIN_NS) / SECOND)
+            for read in list(readers.values()):
+                read()
+            if claims:
+                return (
+                    f"another machine answers for an added VIP: {claims[0]}; remove the address "
+                    f'there, or set cluster.on_conflict = "takeover"'
+                )
+    return ""

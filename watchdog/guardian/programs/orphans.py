@@ -1,0 +1,134 @@
+"""Finds and kills processes of a guardian's hooks from another process.
+
+The sentinel and the next guardian use it; they are no ancestors of these processes. The hooks'
+cgroup is emptied, if there is one. Processes outside of it (just started, or there is no cgroup)
+are found by the mark that they have inherited. They count as gone only when the kernel says so.
+"""
+
+import os
+import signal
+from typing import Final
+
+from watchdog.guardian import scheduling
+from watchdog.guardian.hooks.hook_group import HookGroup
+from watchdog.guardian.programs import marks, processes
+from watchdog.guardian.resources import service_groups
+from watchdog.guardian.rules.due import Due
+from watchdog.guardian.rules.policy import policy_of
+from watchdog.plan.model import Plan
+from watchdog.timing import clock
+from watchdog.timing.instant import SECOND
+
+RESCAN_NS: Final = SECOND
+"""Processes that were gone are searched by their mark again at most this often."""
+HELPERS_MAX: Final = 8
+
+
+class OrphanKiller:
+    """`mark` and `guardian` (a pid) are those of the guardian that has started the hooks."""
+
+    def __init__(self, plan: Plan, tag: str, mark: int, guardian: int) -> None:
+        self._has_hooks = policy_of(plan).has_hooks
+        self._tag = tag
+        self._mark = mark
+        self._guardian = guardian
+        name = f"quorumdog-hooks-{tag}"
+        self._group = HookGroup(name, lambda _: True, is_used=self._has_hooks)
+        self._rescan: Due | None = None
+
+    def expect_hooks(self) -> None:
+        """A reload has brought hooks."""
+        if not self._has_hooks:
+            self._has_hooks = True
+            self._group.use()
+
+    def kill(self, node: int, *, is_again: bool) -> str:
+        """SIGKILL all processes of hooks, but not the `node` process. Returns what is left."""
+        if not self._has_hooks:
+            return ""
+        left = self._is_group_left()
+        if not is_again or not self._rescan or self._rescan.is_past(clock.now()):
+            self._rescan = Due(clock.now(), RESCAN_NS)
+            strays = [pid for pid in self._marked_processes(node) if not _end_now(pid)]
+            left = left or bool(strays)
+        return "hooks: processes that do not end" if left else ""
+
+    def _is_group_left(self) -> bool:
+        if not self._group.path:
+            return False
+        try:
+            if self._group.is_empty:
+                return False
+            self._group.kill()
+            return not self._group.is_empty
+        except OSError:
+            return False  # the cgroup was removed, so it was empty
+
+    def _marked_processes(self, node: int) -> list[int]:
+        spared = (os.getpid(), self._guardian, node)
+        return [
+            pid
+            for pid in marks.marked(self._mark)
+            if pid not in spared and not self._is_elsewhere(pid)
+        ]
+
+    def _is_elsewhere(self, pid: int) -> bool:
+        """True if it belongs to a helper or to a restart action that outlives the tenure."""
+        helpers = range(processes.HELPER_OOM_SCORE, processes.HELPER_OOM_SCORE + HELPERS_MAX)
+        score = processes.oom_score_of(pid)
+        if score == processes.KEPT_OOM_SCORE or score in helpers:
+            return True
+        groups = _cgroups_of(pid)
+        return f"-{self._tag}" in groups and f"quorumdog-hooks-{self._tag}" not in groups
+
+
+def end_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
+    """SIGKILL what a dead guardian and its sentinel have left, and return the pids.
+
+    Restart actions that outlive a tenure are spared, and so are services, which end by their
+    cgroups. Nothing is killed if this process was itself started by one of these processes: then
+    `inherited` is the same mark.
+    """
+    if mark in {0, inherited, marks.own()}:
+        return []
+    return [
+        pid
+        for pid in marks.marked(mark)
+        if pid != spared and not _is_kept(pid) and _kill_marked(pid, mark)
+    ]
+
+
+def _kill_marked(pid: int, mark: int) -> bool:
+    """SIGKILL it. False if it has ended, even if it is still a zombie."""
+    try:
+        fd = os.pidfd_open(pid)
+    except OSError:
+        return False
+    try:
+        if processes.has_ended(fd) or not marks.is_marked(pid, mark):
+            return False
+        signal.pidfd_send_signal(fd, signal.SIGKILL)
+    except OSError:
+        return False
+    finally:
+        os.close(fd)
+    return True
+
+
+def _is_kept(pid: int) -> bool:
+    is_kept = processes.oom_score_of(pid) == processes.KEPT_OOM_SCORE
+    groups = _cgroups_of(pid)
+    return is_kept or "/quorumdog-restart-" in groups or f"/{service_groups.PREFIX}" in groups
+
+
+def _cgroups_of(pid: int) -> str:
+    try:
+        with scheduling.behind_all(), open(f"/proc/{pid}/cgroup", errors="replace") as file:
+            return file.read()
+    except OSError:
+        return ""
+
+
+def _end_now(pid: int) -> bool:
+    found = processes.stat_of(pid)
+    return not found or processes.end(pid, found.start)

@@ -1,0 +1,327 @@
+"""Gets the next plan from a reader, and brings it to all processes of this node.
+
+The guardian never reads the file: a reader does (`watchdog.cli.daemon.reload_reader`), and nothing
+here waits for it. Until the machine has taken the plan, any fault leaves everything as it was.
+After that each child gets the plan on its feed, and a helper that does not confirm it is started
+anew. One reload runs at a time. Requests that come meanwhile share the next one, because the file
+may have changed since it was read.
+"""
+
+import json
+import os
+import signal
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, Protocol
+
+from watchdog.guardian import scheduling
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop, WakeupTimer
+from watchdog.guardian.programs import children, processes
+from watchdog.guardian.programs.feeds import NODE, PlanFeeds
+from watchdog.guardian.programs.helpers import LIFECHECK, RUNNER, helpers_of
+from watchdog.guardian.programs.reaper import Reaper
+from watchdog.guardian.rules.due import Due
+from watchdog.guardian.storage.sealed_plan import SealedPlan, seal
+from watchdog.plan import feed as plan_feed
+from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
+from watchdog.timing import clock
+from watchdog.timing.instant import SECOND
+
+READER: Final = (sys.executable, "-I", "-m", "watchdog.cli.daemon.reload_reader")
+COURIER: Final = (sys.executable, "-I", "-m", "watchdog.guardian.reload.worker")
+PLAN_FD, NEXT_FD, REPORT_FD = 3, 4, 5
+READ_S: Final = 18
+DELIVER_S: Final = 10
+"""Together they are shorter than the time for an answer of the control socket."""
+REFUSED: Final = 1
+LOGGED_MAX: Final = 1000
+"""Characters of a list in the log."""
+
+
+class ReloadTarget(Protocol):
+    """The machine, as far as a reload changes it."""
+
+    @property
+    def has_gate(self) -> bool:
+        """True if there is a kernel gate."""
+
+    def take_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
+        """Take the VIPs and hooks of `plan`. `done` gets "", or why nothing has changed."""
+
+    def hand_on(self, plan: Plan, sealed: SealedPlan) -> None:
+        """Run the helpers of `plan`, and give `sealed` to each child that starts from now on."""
+
+    def replace_helper(self, name: str, why: str) -> None:
+        """Kill a helper, so that it starts anew."""
+
+
+@dataclass(slots=True)
+class _Run:
+    """One reload."""
+
+    by: str
+    is_dry: bool
+    began_ns: int
+    limit: Due | None = None
+    pid: int = 0
+    """The reader or the courier, while it runs."""
+    is_taken: bool = False
+    report: dict[str, Any] = field(default_factory=dict)
+
+
+class ReloadCoordinator:
+    """The reloads of this daemon."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        loop: EventLoop,
+        reaper: Reaper,
+        log: GuardianLog,
+        feeds: PlanFeeds,
+        target: ReloadTarget,
+    ) -> None:
+        self._plan = plan
+        self._sealed = SealedPlan(-1, -1)
+        self._reaper = reaper
+        self._log = log
+        self._feeds = feeds
+        self._target = target
+        self._wanted: dict[bool, str] = {}
+        """Who waits for the next dry run (True) and for the next reload (False)."""
+        self._run: _Run | None = None
+        self._pids: set[int] = set()
+        self._last: dict[str, Any] = {}
+        self._is_stopping = False
+        self._wakes = WakeupTimer(loop, self._dues, self._look)
+        feeds.on_taken = self._on_taken
+        feeds.on_request = self._on_request
+
+    def begin(self, sealed: SealedPlan) -> None:
+        """`sealed`: the plan of the start. It is closed when another one replaces it."""
+        self._sealed = sealed
+
+    def request(self, by: str, *, is_dry: bool = False) -> None:
+        """Reload now, or after the reload that is running."""
+        if self._plan.node.file:
+            self._wanted.setdefault(is_dry, by)
+            self._start_next()
+
+    def owns(self, pid: int) -> bool:
+        """True if our child `pid` is a reader or a courier."""
+        return pid in self._pids
+
+    def greet(self) -> None:
+        """Tell a new node process how the last reload has ended."""
+        if self._last:
+            self._tell(self._last)
+
+    def stop(self) -> None:
+        """Take no more plans: the daemon stops."""
+        self._is_stopping = True
+        for pid in self._pids:
+            os.kill(pid, signal.SIGKILL)
+
+    def _on_request(self, kind: int, uid: int) -> None:
+        self.request(f"uid {uid}", is_dry=kind == plan_feed.DRY_RUN)
+
+    # --- reading
+
+    def _start_next(self) -> None:
+        if self._run or not self._wanted:
+            return
+        is_dry = next(iter(self._wanted))
+        run = self._run = _Run(self._wanted.pop(is_dry), is_dry, clock.now().boot_ns)
+        if self._is_stopping:
+            self._refuse(run, "the daemon is being stopped")
+            return
+        results: dict[int, int] = {}
+        try:
+            for number in (NEXT_FD, REPORT_FD):
+                results[number] = os.memfd_create("reload")
+            given = {PLAN_FD: self._sealed.whole, **results}
+            self._spawn(run, [*READER], given, lambda code: self._on_read(run, code, results))
+        except OSError as error:
+            _take_all(results)
+            self._refuse(run, f"its reader cannot be started: {error.strerror}")
+            return
+        self._limit(run, READ_S)
+
+    def _on_read(self, run: _Run, code: int, results: Mapping[int, int]) -> None:
+        document, report = _take_all(results)
+        run.limit = None
+        if run is not self._run:
+            return  # it was killed at its time limit
+        if self._is_stopping:
+            self._refuse(run, "the daemon is being stopped")
+            return
+        if code:
+            self._refuse(run, f"its reader ended with code {code}; see the log of the daemon")
+            return
+        try:
+            run.report = json.loads(report)
+            plan = None if run.report["code"] else parse_plan(document)
+            sealed = seal(document) if plan else None
+        except (OSError, ValueError, LookupError, TypeError) as error:
+            self._refuse(run, f"the new plan cannot be used ({error!r}); restart the daemon")
+            return
+        if plan is None or sealed is None:
+            self._end(run)
+            return
+        self._target.take_plan(
+            plan, is_dry=run.is_dry, done=lambda why: self._on_tried(run, plan, sealed, why)
+        )
+
+    def _on_tried(self, run: _Run, plan: Plan, sealed: SealedPlan, fault: str) -> None:
+        key = run.report.pop("ipc_key")
+        if fault or run.is_dry:
+            sealed.close()
+        if fault:
+            self._refuse(run, fault)
+        elif run.is_dry:
+            self._end(run)
+        else:
+            self._deliver(run, plan, sealed, key)
+
+    # --- delivering
+
+    def _deliver(self, run: _Run, plan: Plan, sealed: SealedPlan, key: str | None) -> None:
+        is_regrouped = plan.node.ipc.group != self._plan.node.ipc.group
+        self._sealed.close()
+        self._plan, self._sealed, run.is_taken = plan, sealed, True
+        self._log.use_json(is_json=plan.node.log_json)
+        ends = {name: end for name, end in self._feeds.ends.items() if name in self._behind()}
+        lifecheck = ends.pop(LIFECHECK, None)
+        for name, end in ends.items():
+            plan_feed.send(
+                end, {"ipc_key": key}, [sealed.whole if name == RUNNER else sealed.public]
+            )
+        if lifecheck or is_regrouped:
+            words = [*COURIER, *["--group"] * is_regrouped]
+            feed = lifecheck.fileno() if lifecheck else None
+            try:
+                given = {PLAN_FD: sealed.public}  # it passes that on to lifecheck
+                self._spawn(run, words, given, lambda code: self._on_delivered(run, code), feed)
+            except OSError as error:
+                self._warn(run, f"a process could not be started: {error.strerror}")
+        self._target.hand_on(plan, sealed)
+        self._limit(run, DELIVER_S)
+
+    def _behind(self) -> list[str]:
+        """The children that have not confirmed the present plan."""
+        names = (NODE, *helpers_of(self._plan))
+        return [name for name in names if self._feeds.taken.get(name) != self._plan.node.number]
+
+    def _on_delivered(self, run: _Run, code: int) -> None:
+        if code and run is self._run:
+            self._warn(run, "a part of the reload has failed; see the log of the daemon")
+        self._on_taken()
+
+    def _on_taken(self) -> None:
+        run = self._run
+        if run and run.is_taken and not run.pid and not self._behind():
+            self._end(run)
+
+    # --- processes and time limits
+
+    def _spawn(
+        self,
+        run: _Run,
+        argv: list[str],
+        given: Mapping[int, int],
+        ended: Callable[[int], None],
+        feed: int | None = None,
+    ) -> None:
+        pid = children.spawn(argv, given, os.environ, feed=feed)
+        scheduling.apply_to_hook(pid, self._plan.node.scheduling)
+        processes.set_oom_score(pid, 0)
+
+        def on_exited(code: int) -> None:
+            self._pids.remove(pid)
+            run.pid = 0
+            ended(code)
+
+        run.pid = pid
+        self._pids.add(pid)
+        self._reaper.expect(pid, on_exited)
+
+    def _limit(self, run: _Run, seconds: int) -> None:
+        run.limit = Due(clock.now(), seconds * SECOND)
+        self._wakes.arm()
+
+    def _dues(self) -> list[Due]:
+        return [self._run.limit] if self._run and self._run.limit else []
+
+    def _look(self) -> None:
+        run = self._run
+        if not run or not run.limit or not run.limit.is_past(clock.now()):
+            return
+        if run.pid:
+            os.kill(run.pid, signal.SIGKILL)
+        if not run.is_taken:
+            self._refuse(run, f"it was not read within {READ_S} s; look at its disk and the load")
+            return
+        for name in self._behind():
+            why = f"the {name} process has not confirmed the new plan within {DELIVER_S} s"
+            self._warn(run, why if name == NODE else f"{why}; it starts anew")
+            self._target.replace_helper(name, why)
+        self._end(run)
+
+    # --- the outcome
+
+    def _warn(self, run: _Run, why: str) -> None:
+        self._log.warning("reload_incomplete", why=why)
+        run.report["warnings"].append(why)
+
+    def _refuse(self, run: _Run, why: str) -> None:
+        run.report = {"code": REFUSED, "faults": [f"{self._plan.node.file}: {why}"]}
+        self._end(run)
+
+    def _end(self, run: _Run) -> None:
+        outcome = {
+            "at": clock.timestamp(),
+            "by": run.by,
+            "dry_run": run.is_dry,
+            "began_ns": run.began_ns,
+            "ok": not run.report["code"],
+            "has_gate": self._target.has_gate,
+            "faults": [],
+            "public_faults": run.report.get("faults", []),
+            "changes": [],
+            "warnings": [],
+            "restart": self._last.get("restart", []),
+            **run.report,
+        }
+        if not run.is_dry:
+            self._last = outcome
+            self._write_log(outcome)
+        self._tell(outcome)
+        self._run = None
+        self._start_next()
+
+    def _write_log(self, outcome: Mapping[str, Any]) -> None:
+        by, file = outcome["by"], self._plan.node.file
+        if not outcome["ok"]:
+            self._log.warning("reload_failed", by=by, why=_joined(outcome["public_faults"]))
+            return
+        self._log.info("reloaded", by=by, file=file, changes=_joined(outcome["changes"]) or "none")
+        if outcome["restart"]:
+            self._log.warning("reload_needs_restart", options=_joined(outcome["restart"]))
+
+    def _tell(self, outcome: Mapping[str, Any]) -> None:
+        if NODE in self._feeds.ends:
+            plan_feed.send(self._feeds.ends[NODE], {"outcome": outcome})
+
+
+def _take_all(results: Mapping[int, int]) -> list[bytes]:
+    """Read and close memory files."""
+    found = [os.pread(fd, PLAN_SIZE_MAX, 0) for fd in results.values()]
+    for fd in results.values():
+        os.close(fd)
+    return found
+
+
+def _joined(lines: list[str]) -> str:
+    return " ".join("; ".join(lines).split())[:LOGGED_MAX]

@@ -1,0 +1,130 @@
+"""Performs the actions with which a running guardian takes other VIPs and hooks.
+
+It makes no decisions: `rules.changing` has their order.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple, assert_never
+
+from watchdog.guardian.background_jobs import BackgroundJobs
+from watchdog.guardian.hooks import hook_start
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.network import added_vips
+from watchdog.guardian.network.vip import VipSet, difference
+from watchdog.guardian.programs.users import Account
+from watchdog.guardian.reload.protected_vips import Done, ProtectedVips
+from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.policy import policy_of
+from watchdog.guardian.storage import locks
+from watchdog.plan.model import Plan, VipPlan
+
+
+class PlanChangeContext(NamedTuple):
+    """The parts of the machine that a change uses."""
+
+    vips: VipSet
+    cover: ProtectedVips
+    errands: BackgroundJobs
+    log: GuardianLog
+    feed: Callable[[act.Input], None]
+    take: Callable[[Plan, Account | None], None]
+    """Gives the new plan, and the user of its hooks, to all other parts."""
+
+
+class PlanChange:
+    """One change from `old` to `new`. `done` gets why it was refused, or ""."""
+
+    def __init__(self, old: Plan, new: Plan, means: PlanChangeContext, done: Done) -> None:
+        self.is_over = False
+        self._valid = old
+        self._new = new
+        self._means = means
+        self._done = done
+        self._account: Account | None = None
+        self._difference = difference(old.held_vips, new.held_vips)
+
+    def begin(self) -> None:
+        """Ask the deadline for the change."""
+        added, removed = _in_words(self._difference.added), _in_words(self._difference.removed)
+        new = self._new
+        self._means.feed(
+            act.PlanChangeRequested(policy_of(new), added, removed, new.group.takeover)
+        )
+
+    def try_out(self) -> None:
+        """Only look for what this machine has against the change. The network is not asked."""
+
+        def on_examined(why: str) -> None:
+            self.is_over = True
+            self._done(why)
+
+        self._means.errands.run(self._examine, on_examined)
+
+    def perform(self, action: act.ChangeAction) -> None:
+        """Perform one action. Its outcome is fed as an input."""
+        means = self._means
+        match action:
+            case act.ProtectVips():
+                means.errands.run(self._examine, self._on_examined)
+            case act.ProbeAddedVips():
+                means.errands.run(self._probe, lambda why: means.feed(act.AddedVipsProbed(why)))
+            case act.SwitchVips(lifetime_s):
+                means.feed(means.vips.switch(self._new.held_vips, lifetime_s))
+            case act.ApplyPlan():
+                self._valid = self._new
+                means.take(self._new, self._account)
+            case act.UnprotectVips():
+                means.errands.run(means.vips.close_retired, self._uncover)
+            case act.ReplyToPlanChange(why):
+                self._done(why)
+            case _:
+                assert_never(action)
+
+    def _examine(self) -> str:
+        self._account = hook_start.user_of(self._new)
+        user = self._new.group.hooks.user
+        if user != self._valid.group.hooks.user and user and not self._account:
+            return f"hooks.user: there is no user {user}; create it, or name another one"
+        if why := self._hook_fault():
+            return why
+        for vip in self._difference.fresh:
+            if locks.is_reserved(vip):
+                return str(locks.vip_taken(vip))
+        return added_vips.fault(self._difference.added, self._difference.fresh)
+
+    def _hook_fault(self) -> str:
+        """Why a changed hook cannot run. The node could not take or give up the lead with it."""
+        if self._new.node.is_witness:
+            return ""
+        old, new = self._valid.group.hooks, self._new.group.hooks
+        for was, argv in ((old.escalation, new.escalation), (old.de_escalation, new.de_escalation)):
+            is_changed = (was, old.user) != (argv, new.user)
+            if argv and is_changed and (why := hook_start.fault(self._new, argv, self._account)):
+                return why
+        return ""
+
+    def _on_examined(self, why: str) -> None:
+        if why or not self._difference.added:
+            self._on_covered(why)
+            return
+        self._means.cover.change(self._valid.held_vips + self._difference.added, self._on_covered)
+
+    def _on_covered(self, why: str) -> None:
+        self._means.feed(act.VipsProtected(why, has_gate=self._means.cover.gate is not None))
+
+    def _probe(self) -> str:
+        return added_vips.conflict(self._difference.added, self._new.group.timing.probe_ns)
+
+    def _uncover(self, _: str) -> None:
+        self._means.cover.change(self._valid.held_vips, self._on_uncovered)
+
+    def _on_uncovered(self, why: str) -> None:
+        if why:
+            log = self._means.log
+            log.warning("vips_not_released", why=why)
+        self.is_over = True
+        self._means.feed(act.VipsUnprotected())
+
+
+def _in_words(vips: tuple[VipPlan, ...]) -> str:
+    return ", ".join(f"{vip.address}/{vip.prefix} on {vip.interface}" for vip in vips)

@@ -1,0 +1,1 @@
+"""Stops PostgreSQL and services when the lease expires, and serves their managers."""

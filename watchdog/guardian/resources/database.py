@@ -1,0 +1,353 @@
+"""Ends a PostgreSQL server at once: its first process, all others, and the programs they started.
+
+The server is identified beforehand, so that nothing here waits for a disk, and the pid of another
+process is never used. If the server has a cgroup of its own, the kernel kills all of that in one
+step. Otherwise they are found as children of the postmaster, which is stopped first, and by their
+working directory.
+
+Every process of a server is attached to a segment of shared memory that its postmaster has made.
+While one is, no other server starts in this data directory. So the segment shows whether a process
+is left, also after the postmaster has died, and a server that was started later is never killed.
+"""
+
+import contextlib
+import os
+import signal
+from collections.abc import Iterator
+from typing import Final, NamedTuple, Self
+
+from watchdog.guardian import scheduling
+from watchdog.guardian.hooks.hook_group import find_mount, own_path
+from watchdog.guardian.programs import processes
+from watchdog.system import libc
+from watchdog.timing import clock
+from watchdog.timing.instant import MS, SECOND
+
+TICKS: Final = os.sysconf("SC_CLK_TCK")
+TEXT_SIZE_MAX: Final = 1024
+GROUP_LOOKS_MAX: Final = 1000
+"""Processes of a cgroup whose owner is checked. The first ones come first."""
+SEARCH_GAP_NS: Final = 50 * MS
+"""All processes of the machine are looked at no more often than this."""
+SEPARATOR: Final = "\t"
+
+
+class ServerIdentity(NamedTuple):
+    """A running server."""
+
+    boot: str
+    """Which start of this machine it belongs to."""
+    pid: int
+    """Its first process, the postmaster."""
+    start: int
+    """When that was started, in clock ticks after boot."""
+    uid: int
+    gid: int
+    group_id: int
+    """Inode of its cgroup. The kernel does not use it again."""
+    group: str
+    """Path of its own cgroup; empty: it has none."""
+    folder: str
+    """Its working directory, which is the data directory; empty: not known."""
+
+    @property
+    def text(self) -> str:
+        """This server as text, which `read` accepts; empty if a path cannot be written so."""
+        text = SEPARATOR.join(map(str, self))
+        is_clean = text.replace(SEPARATOR, " ").isprintable()
+        is_whole = text.count(SEPARATOR) == len(self) - 1
+        return text if is_clean and is_whole and len(text.encode()) <= TEXT_SIZE_MAX else ""
+
+
+def read(text: str) -> ServerIdentity | None:
+    """The server in a text; None if it is none, or not of this start of the machine."""
+    words = text.split(SEPARATOR)
+    if len(words) != len(ServerIdentity._fields) or words[0] != _boot():
+        return None
+    boot, *numbers, group, folder = words
+    if not all(word.isascii() and word.isdigit() for word in numbers):
+        return None
+    pid, start, uid, gid, group_id = map(int, numbers)
+    return ServerIdentity(boot, pid, start, uid, gid, group_id, group, folder)
+
+
+def identify(pid: int, owner: int, *, is_alone: bool) -> ServerIdentity:
+    """Everything that is needed to end the server with this postmaster. Raises OSError.
+
+    `owner`: the user to whom it must belong; 0: any. `is_alone`: its cgroup may be killed.
+    """
+    found = processes.stat_of(pid)
+    if found is None:
+        raise ProcessLookupError(0, f"there is no process {pid}")
+    status = os.stat(f"/proc/{pid}")
+    if owner not in (0, status.st_uid):
+        raise PermissionError(0, f"process {pid} belongs to uid {status.st_uid}, not to {owner}")
+    group, group_id = _own_group(pid, status.st_uid) if is_alone else ("", 0)
+    folder = _link(pid)
+    if not folder and not group:  # without CAP_SYS_PTRACE only its own user sees that
+        with libc.as_user(status.st_uid, status.st_gid):
+            folder = _link(pid)
+    again = processes.stat_of(pid)
+    if again is None or again.start != found.start:
+        raise ProcessLookupError(0, f"process {pid} has ended")
+    ids = status.st_uid, status.st_gid, group_id
+    return ServerIdentity(_boot(), pid, found.start, *ids, group, folder)
+
+
+class ProcessKiller:
+    """Ends one server. Create it while the server runs: it holds a descriptor of the postmaster."""
+
+    def __init__(self, server: ServerIdentity) -> None:
+        self._server = server
+        self._pidfd = _open(server.pid, server.start)
+        self._killed_at = 0
+        """Clock ticks after boot at the last kill; 0: there was none."""
+        self._searched_ns = 0
+
+    @classmethod
+    def of(cls, text: str) -> Self | None:
+        """For the server in a text; None if there is none."""
+        server = read(text)
+        return None if server is None else cls(server)
+
+    @property
+    def has_killed(self) -> bool:
+        """True if a process was found and killed."""
+        return self._killed_at > 0
+
+    def close(self) -> None:
+        """Close the descriptor."""
+        if self._pidfd >= 0:
+            os.close(self._pidfd)
+            self._pidfd = -1
+
+    def end(self) -> str:
+        """SIGKILL what is left of it. Returns what that was; empty: no process is left."""
+        is_alive = self._pidfd >= 0 and not processes.has_ended(self._pidfd)
+        if is_alive or self._is_attached:
+            self._killed_at = _ticks()
+            self._kill(is_alive=is_alive)
+            return f"processes of the database server with pid {self._server.pid}"
+        if not self._killed_at:
+            return ""  # it was ended in order, or died as a whole
+        left = list(self._programs())
+        for pid, start in left:
+            processes.kill(pid, start)
+        return "programs that the database server has started" if left else ""
+
+    # --- inside
+
+    @property
+    def _is_attached(self) -> bool:
+        """True if one of its processes uses the shared memory that the postmaster has made."""
+        server = self._server
+        if not any(one.creator == server.pid and one.attached for one in _segments()):
+            return False
+        found = processes.stat_of(server.pid)
+        return found is None or found.start == server.start  # otherwise the pid is used again
+
+    def _kill(self, *, is_alive: bool) -> None:
+        folder = self._open_group()
+        if folder < 0:
+            self._kill_tree(is_alive=is_alive)
+            return
+        try:
+            # The postmaster first: this needs no lock of the kernel for which others may wait.
+            if is_alive:
+                signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+            _kill_group(folder)
+        except OSError:
+            self._kill_tree(is_alive=is_alive)
+        finally:
+            os.close(folder)
+
+    def _open_group(self) -> int:
+        """Descriptor of its cgroup; -1 if it has none, or another one has this path now."""
+        if not self._server.group:
+            return -1
+        try:
+            fd = os.open(self._server.group, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        except OSError:
+            return -1
+        if os.fstat(fd).st_ino == self._server.group_id:
+            return fd
+        os.close(fd)
+        return -1
+
+    def _kill_tree(self, *, is_alive: bool) -> None:
+        """Without a cgroup: children lead process groups, which have the programs they started."""
+        if is_alive:
+            with contextlib.suppress(ProcessLookupError):  # it may end by itself at any moment
+                signal.pidfd_send_signal(self._pidfd, signal.SIGSTOP)
+                # A stopped parent waits for no child, so these numbers stay valid.
+                for child in _children_of(self._server.pid):
+                    for kill in (os.killpg, os.kill):
+                        with contextlib.suppress(ProcessLookupError):
+                            kill(child, signal.SIGKILL)
+                signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+            return
+        for pid, start in self._search():
+            processes.kill(pid, start)
+
+    def _programs(self) -> Iterator[tuple[int, int]]:
+        """What the server had started before it was killed, as (pid, start time)."""
+        folder = self._open_group()
+        if folder < 0:
+            yield from self._search()
+            return
+        try:
+            found = [(pid, processes.stat_of(pid)) for pid in _members(folder)]
+        finally:
+            os.close(folder)
+        for pid, known in found:
+            if known and known.start <= self._killed_at:
+                yield pid, known.start
+
+    def _search(self) -> Iterator[tuple[int, int]]:
+        """Processes in its directory that are older than the last kill, without a terminal."""
+        now_ns = clock.now().boot_ns
+        server = self._server
+        if not server.folder or now_ns - self._searched_ns < SEARCH_GAP_NS:
+            return
+        self._searched_ns = now_ns
+        with scheduling.behind_all():
+            pids = list(_pids_of(server.uid))
+            with libc.as_user(server.uid, server.gid):
+                here = [pid for pid in pids if _link(pid) == server.folder]
+        for pid in here:
+            known = processes.stat_of(pid)
+            if known and known.start <= self._killed_at and not _has_terminal(pid):
+                yield pid, known.start
+
+
+# --- the shared memory
+
+
+class _Segment(NamedTuple):
+    creator: int
+    attached: int
+
+
+def _segments() -> Iterator[_Segment]:
+    """All System V shared memory. /proc shows it to every user."""
+    try:
+        with open("/proc/sysvipc/shm") as file:
+            lines = file.read().splitlines()[1:]
+    except OSError:
+        return
+    for line in lines:
+        words = line.split()
+        yield _Segment(int(words[4]), int(words[6]))
+
+
+# --- the cgroup
+
+
+def _own_group(pid: int, uid: int) -> tuple[str, int]:
+    """Path and inode of its cgroup; ("", 0) if not all processes there belong to this user."""
+    mount = find_mount(_read("/proc/self/mountinfo"))
+    path, ours = own_path(_read(f"/proc/{pid}/cgroup")), own_path(_read("/proc/self/cgroup"))
+    if not mount or not path or ".." in path.split("/") or f"{ours}/".startswith(f"{path}/"):
+        return "", 0
+    place = os.path.join(mount, path)
+    try:
+        with os.scandir(place) as entries:
+            if any(entry.is_dir(follow_symlinks=False) for entry in entries):
+                return "", 0  # the kernel would kill those below it, too
+        fd = os.open(place, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    except OSError:
+        return "", 0
+    try:
+        members = _members(fd)
+        owners = {_owner_of(member) for member in members[:GROUP_LOOKS_MAX]}
+        is_own = pid in members and owners <= {uid, None}
+        return (place, os.fstat(fd).st_ino) if is_own else ("", 0)
+    finally:
+        os.close(fd)
+
+
+def _members(folder: int) -> list[int]:
+    try:
+        fd = os.open("cgroup.procs", os.O_RDONLY | os.O_CLOEXEC, dir_fd=folder)
+    except OSError:
+        return []
+    with open(fd) as file:
+        return [int(line) for line in file.read().split()]
+
+
+def _kill_group(folder: int) -> None:
+    """SIGKILL all in it, also what is being started. Raises OSError before Linux 5.14."""
+    fd = os.open("cgroup.kill", os.O_WRONLY | os.O_CLOEXEC, dir_fd=folder)
+    try:
+        os.write(fd, b"1")
+    finally:
+        os.close(fd)
+
+
+# --- processes
+
+
+def _open(pid: int, start: int) -> int:
+    """Descriptor of this process; -1 if it has ended."""
+    try:
+        fd = os.pidfd_open(pid)
+    except OSError:
+        return -1
+    found = processes.stat_of(pid)
+    if found and found.start == start:
+        return fd
+    os.close(fd)
+    return -1
+
+
+def _children_of(pid: int) -> list[int]:
+    text = _read(f"/proc/{pid}/task/{pid}/children")
+    if text:
+        return [int(word) for word in text.split()]
+    # A kernel without this file.
+    return [one for one in _pids() if (found := processes.stat_of(one)) and found.parent == pid]
+
+
+def _pids() -> Iterator[int]:
+    return (int(name) for name in os.listdir("/proc") if name.isdigit())
+
+
+def _pids_of(uid: int) -> Iterator[int]:
+    return (pid for pid in _pids() if _owner_of(pid) == uid)
+
+
+def _owner_of(pid: int) -> int | None:
+    try:
+        return os.stat(f"/proc/{pid}").st_uid
+    except OSError:
+        return None
+
+
+def _link(pid: int) -> str:
+    """Its working directory; the kernel knows the path without asking the disk."""
+    try:
+        return os.readlink(f"/proc/{pid}/cwd")
+    except OSError:
+        return ""
+
+
+def _has_terminal(pid: int) -> bool:
+    """True for the shell of an operator in that directory, and what runs in it."""
+    words = _read(f"/proc/{pid}/stat").rpartition(")")[2].split()
+    return len(words) > 4 and words[4] != "0"
+
+
+def _ticks() -> int:
+    return clock.now().boot_ns * TICKS // SECOND
+
+
+def _boot() -> str:
+    return _read("/proc/sys/kernel/random/boot_id").strip()
+
+
+def _read(path: str) -> str:
+    try:
+        with open(path, errors="replace") as file:
+            return file.read()
+    except OSError:
+        return ""

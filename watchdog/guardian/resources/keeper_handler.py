@@ -1,0 +1,52 @@
+"""Takes the requests of the keeper, which has the rights of the data's owner only.
+
+Each request has a ticket, and is answered once. Nothing here may wait.
+"""
+
+from collections.abc import Callable
+from typing import assert_never
+
+from watchdog.child.packets import (
+    PromotionWanted,
+    RequestEnded,
+    ServerFound,
+    ServerWanted,
+    VipsWanted,
+    unpack_from_keeper,
+)
+from watchdog.guardian.resources.admin_launcher import AdminLauncher
+
+Answer = Callable[[RequestEnded], None]
+
+
+class KeeperHandler:
+    """`name_server` stores which server must end with the tenure, and returns an error text."""
+
+    def __init__(self, name_server: Callable[[ServerFound], str], work: AdminLauncher) -> None:
+        self._name_server = name_server
+        self._work = work
+        self.allow_vips: Callable[[int], None] = lambda _: None
+        self.hold_vips: Callable[[int], None] = lambda _: None
+        self.is_server_bound: Callable[[int], bool] = lambda _: False
+
+    def take(self, data: bytes, answer: Answer) -> None:
+        """Carry out a request. Raises PacketError."""
+        request = unpack_from_keeper(data)
+        match request:
+            case ServerFound():
+                why = self._name_server(request)
+                answer(RequestEnded(request.ticket, not why, why))
+            case ServerWanted():
+                self._work.run(request, answer)
+            case VipsWanted():
+                self.allow_vips(request.epoch)
+                answer(RequestEnded(request.ticket, ok=True, detail=""))
+            case PromotionWanted(ticket, epoch):
+                self.hold_vips(epoch)
+                answer(RequestEnded(ticket, ok=self.is_server_bound(epoch), detail=""))
+            case _:
+                assert_never(request)
+
+    def forget_asker(self) -> None:
+        """The keeper has ended. The next one begins with the same tickets."""
+        self._work.forget_asker()

@@ -1,0 +1,168 @@
+"""Start, end and restart of the node process, its will, and the stop of the daemon.
+
+The will is a RELEASE of a whole incarnation. It is sent only when that process has certainly ended
+and everything is confirmed off (docs/election.md, G7). The next process starts at that moment, or
+at `hard` if off cannot be confirmed; until it is confirmed, that process stays in LOADING. Pure.
+"""
+
+from collections import deque
+from typing import Final
+
+from watchdog.child.packets import ArmExitRelease
+from watchdog.guardian.rules.actions import (
+    Action,
+    ExitGuardian,
+    KillNode,
+    SendExitRelease,
+    StartNode,
+    WriteLog,
+)
+from watchdog.guardian.rules.due import Due
+from watchdog.guardian.rules.policy import Policy
+from watchdog.timing.instant import MS, SECOND, Instant
+
+WILL_COPIES: Final = 3
+WILL_GAP_NS: Final = 20 * MS
+WILLS_MAX: Final = 4
+RESTART_MIN_NS: Final = 50 * MS
+RESTART_MAX_NS: Final = 5 * SECOND
+STEADY_NS: Final = 10 * SECOND
+STOPPED: Final = ExitGuardian(0, "stopped as asked")
+EXIT_REFUSED: Final = 2
+"""Exit code of a node process that refuses its configuration. It is not started again."""
+
+
+class NodeSupervisor:
+    """The state of the node process. At most one is alive; wills of earlier ones may wait."""
+
+    def __init__(self, policy: Policy, now: Instant) -> None:
+        self.is_alive = False
+        self.is_up = False
+        """Its first packet, NodeUp, has come."""
+        self.is_deaf = False
+        """Its packets are ignored."""
+        self._is_killed = False
+        self._policy = policy
+        self._is_starting = False
+        self._started_at = now
+        self._failures = 0
+        self._start_at: Due | None = None
+        self._will: ArmExitRelease | None = None
+        self._wills_to_send: deque[ArmExitRelease] = deque(maxlen=WILLS_MAX)
+        self._wills_due: deque[tuple[Due, ArmExitRelease]] = deque(maxlen=WILLS_MAX * WILL_COPIES)
+        self._stop_by: Due | None = None
+        self._exit_by: Due | None = None
+        self._exit: ExitGuardian | None = None
+
+    @property
+    def is_stopping(self) -> bool:
+        """True if no other node process will be started."""
+        return self._exit is not None
+
+    @property
+    def dues(self) -> list[Due]:
+        """When `look` has something to do."""
+        dues = [due for due, _ in self._wills_due] if self._wills_due else []
+        if self._start_at:
+            dues.append(self._start_at)
+        if self._exit_by:
+            dues.append(self._exit_by)
+        if self._stop_by and self.is_alive:
+            dues.append(self._stop_by)
+        return dues
+
+    def begin(self, now: Instant) -> None:
+        """Start the first process as soon as everything is off."""
+        self._start_at = Due(now, 0)
+
+    def on_started(self, now: Instant) -> None:
+        """The process exists, and has not sent a packet yet."""
+        assert self._is_starting, "a node process that was not started"
+        self._is_starting, self.is_alive, self.is_up = False, True, False
+        self.is_deaf = self._is_killed = False
+        self._started_at = now
+
+    def arm(self, will: ArmExitRelease) -> None:
+        """Store the will of the living incarnation."""
+        self._will = will
+
+    def condemn(self, why: str) -> list[Action]:
+        """Kill the node process, and ignore its packets from now on."""
+        self.close()
+        if not self.is_alive or self._is_killed:
+            return []
+        self._is_killed = True
+        return [KillNode(why)]
+
+    def close(self) -> None:
+        """Ignore its packets, and send it none."""
+        self.is_deaf, self.is_up = True, False
+
+    def on_exited(self, now: Instant, code: int) -> None:
+        """The process has ended. Its will waits for off, the next process for a delay."""
+        was_steady = self.is_alive and Due(self._started_at, STEADY_NS).is_past(now)
+        self.is_alive = self.is_up = self._is_starting = False
+        if self._will:
+            self._wills_to_send.append(self._will)
+        self._will = None
+        self._stop_by = None
+        self._failures = 0 if was_steady else self._failures
+        delay = min(RESTART_MIN_NS << min(self._failures, 16), RESTART_MAX_NS)
+        self._failures += 1
+        if code == EXIT_REFUSED and not self._exit:
+            self._exit = ExitGuardian(EXIT_REFUSED, "the node process refuses its configuration")
+            self._exit_by = Due(now, self._policy.stop_timeout_ns)
+        self._start_at = None if self._exit else Due(now, delay)
+
+    def stop(self, now: Instant, end: ExitGuardian = STOPPED) -> None:
+        """Begin to stop the daemon, within a time limit. `end`: its exit code and reason.
+
+        A stop that has begun already keeps its own.
+        """
+        if self._exit:
+            return
+        self._exit = end
+        self._start_at = None
+        self._stop_by = Due(now, self._policy.stop_timeout_ns)
+        self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
+
+    def on_off(self, now: Instant, *, is_will_allowed: bool) -> list[Action]:
+        """Everything is confirmed off: the wills of dead processes may leave.
+
+        Not after a failed de-escalation (`is_will_allowed`).
+        """
+        if self._wills_to_send and not is_will_allowed:
+            self._wills_to_send.clear()
+            return [
+                WriteLog("will_withheld", "the de-escalation failed; voters wait out their promise")
+            ]
+        for will in self._wills_to_send:
+            self._wills_due.extend((Due(now, i * WILL_GAP_NS), will) for i in range(WILL_COPIES))
+        self._wills_to_send.clear()
+        return []
+
+    def look(
+        self, now: Instant, *, is_off: bool, hard: Due | None, is_saving: bool
+    ) -> list[Action]:
+        """What is due. `hard`: when the next process may start although something is still on."""
+        actions: list[Action] = []
+        while self._wills_due and self._wills_due[0][0].is_past(now):
+            actions.append(SendExitRelease(self._wills_due.popleft()[1]))
+        may_start = is_off or (hard is not None and hard.is_past(now))
+        if self._start_at and self._start_at.is_past(now) and may_start:
+            self._start_at = None
+            self._is_starting = True
+            actions.append(StartNode())
+        if self._stop_by and self._stop_by.is_past(now) and self.is_alive:
+            self._stop_by = None
+            actions += self.condemn("did not stop in time")
+        return actions + self._look_at_exit(now, is_off=is_off and not is_saving)
+
+    def _look_at_exit(self, now: Instant, *, is_off: bool) -> list[Action]:
+        if not self._exit or self.is_alive or self._is_starting:
+            return []
+        if is_off and not self._wills_due:
+            return [self._exit]
+        if self._exit_by and self._exit_by.is_past(now):
+            return [ExitGuardian(1, "could not confirm that everything is off")]
+        return []

@@ -1,0 +1,219 @@
+"""Removes everything when a tenure ends: in which order, with a time limit for each part.
+
+First the VIPs (or first the hook, if configured so), then the de-escalation hook within its
+timeout, then SIGKILL for all that is left. A primary database server is killed at once, because the
+kernel needs time to free its memory. What fails is tried again every RETRY_NS. It is done only when
+the VIPs were checked to be gone and no process of a hook or of the server is alive
+(docs/election.md, G3-G6). Pure.
+"""
+
+from enum import Enum
+from typing import Final
+
+from watchdog.guardian.rules.actions import (
+    Action,
+    CloseGate,
+    HookKind,
+    KillHooks,
+    KillServer,
+    RemoveVips,
+    StartHook,
+)
+from watchdog.guardian.rules.due import Due
+from watchdog.guardian.rules.policy import Policy
+from watchdog.timing.instant import MS, Instant
+
+RETRY_NS: Final = 50 * MS
+AT_START: Final = "start"
+"""The `why` of the clean-up at the start, which removes what a previous guardian has left."""
+
+
+class TeardownStep(Enum):
+    """What is being done about the hooks."""
+
+    KILL_ESCALATION = "kill the escalation hook"
+    DE_ESCALATION = "de-escalation hook"
+    KILL_REST = "kill what is left"
+    DONE = "done"
+
+
+class Teardown:
+    """One going off, of the tenure whose lease began at `s`. `epoch` and `why` are for the hook."""
+
+    def __init__(
+        self,
+        policy: Policy,
+        now: Instant,
+        *,
+        s: Instant,
+        hard_ns: int,
+        epoch: int,
+        why: str,
+        is_hook_owed: bool,
+        is_escalation_running: bool,
+        ticket: int,
+    ) -> None:
+        self.why = why
+        self.why_for_node = ""
+        """Reason for the node process; empty if the node process has asked for this."""
+        self.hook_fault = ""
+        self.epoch = epoch
+        self.is_hook_owed = is_hook_owed
+        self.ticket = ticket
+        self.vip_fault = "not removed yet"
+        self.server = ""
+        """The database server that must be ended; empty when it is."""
+        self.off_by = Due(s, hard_ns - policy.slack_ns)
+        self.hard = Due(s, hard_ns)
+        self._report_from = Due(now, 2 * RETRY_NS)
+        self.has_told_failure = False
+        self._policy = policy
+        must_kill_first = is_escalation_running and is_hook_owed
+        self._step = TeardownStep.KILL_ESCALATION if must_kill_first else TeardownStep.DE_ESCALATION
+        self._now = now
+        self._hook_by = self._earlier(
+            Due(now, policy.deesc_ns), Due(s, hard_ns - policy.slack_ns - policy.drop_ns)
+        )
+        self._retry = Due(now, RETRY_NS)
+        self._is_hook_running = False
+        self._is_removing = False
+
+    def _earlier(self, one: Due, other: Due) -> Due:
+        return one if one.left_ns(self._now) <= other.left_ns(self._now) else other
+
+    @property
+    def is_leftover(self) -> bool:
+        """True for the clean-up at the start."""
+        return self.why == AT_START
+
+    def has_failed(self, now: Instant) -> bool:
+        """True when the failure must be reported: at `hard` - slack, but not in the first 100 ms.
+
+        A guardian that was stopped until then begins to go off when it is already late.
+        """
+        is_late = self.off_by.is_past(now) and self._report_from.is_past(now)
+        return is_late and not self.has_told_failure
+
+    @property
+    def is_done(self) -> bool:
+        """True when everything is confirmed off."""
+        return self._step is TeardownStep.DONE and not self.vip_fault and not self.server
+
+    @property
+    def resisting(self) -> str:
+        """What is not off yet, for the log."""
+        parts = [self.vip_fault and f"vip: {self.vip_fault}"]
+        if self.server and self._policy.has_services:
+            parts.append("services: not all have stopped")
+        elif self.server:
+            parts.append("database server: it does not end")
+        parts.append("" if self._step is TeardownStep.DONE else f"hooks: {self._step.value}")
+        return "; ".join(part for part in parts if part)
+
+    @property
+    def dues(self) -> list[Due]:
+        """When `look` has something to do."""
+        dues = [self._retry]
+        if not self.has_told_failure:
+            dues += [self.off_by, self._report_from]
+        if self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.DE_ESCALATION):
+            dues.append(self._hook_by)
+        return dues
+
+    def begin(self, server: str) -> list[Action]:
+        """The first actions. `server`: the database server that must be ended; empty: none."""
+        self.server = server
+        if not self._policy.has_vips:
+            self.vip_fault = ""
+        actions: list[Action] = []
+        if not self._policy.is_hook_first:
+            actions += self._remove_vips()
+        actions += self._end_server()
+        if self._step is TeardownStep.KILL_ESCALATION:
+            actions.append(KillHooks(self.ticket))
+            return actions
+        return actions + self._start_hook(self._now)
+
+    def on_vips_removed(self, *, ok: bool, why: str) -> None:
+        """The outcome of RemoveVips."""
+        self.vip_fault = "" if ok else why or "still there"
+
+    def on_server_named(self, server: str) -> list[Action]:
+        """A primary was started meanwhile, for example by the service manager: end it, too."""
+        self.server = server
+        return self._end_server()
+
+    def on_server_ended(self, server: str) -> None:
+        """No process of this server is alive."""
+        if server == self.server:
+            self.server = ""
+
+    def on_hooks_killed(self, ticket: int, now: Instant) -> list[Action]:
+        """No process of the hooks is alive. Ignored unless `ticket` is the latest one."""
+        if ticket != self.ticket:
+            return []
+        if self._step is TeardownStep.KILL_ESCALATION:
+            return self._start_hook(now)
+        if self._step is TeardownStep.KILL_REST:
+            self._step = TeardownStep.DONE
+        return []
+
+    def on_hook_exited(self, *, ok: bool, detail: str) -> list[Action]:
+        """The de-escalation hook has ended by itself."""
+        if not self._is_hook_running:
+            return []
+        if not ok:
+            self.hook_fault = detail
+        return self._kill_rest()
+
+    def look(self, now: Instant) -> list[Action]:
+        """What is due: the end of the hook's time, and the next try of what has failed."""
+        self._now = now
+        actions: list[Action] = []
+        is_early = self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.DE_ESCALATION)
+        if is_early and self._hook_by.is_past(now):
+            if self.is_hook_owed:
+                self.hook_fault = "not done at its bound"
+            actions += self._kill_rest()
+        if not self._retry.is_past(now):
+            return actions
+        self._retry = Due(now, RETRY_NS)
+        if self.vip_fault and self._is_removing:
+            actions.append(RemoveVips())
+        actions += self._end_server()
+        if self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.KILL_REST):
+            actions.append(KillHooks(self.ticket))
+        return actions
+
+    def _end_server(self) -> list[Action]:
+        return [KillServer(self.server)] if self.server else []
+
+    def _remove_vips(self) -> list[Action]:
+        if not self._policy.has_vips or self._is_removing:
+            return []
+        self._is_removing = True
+        return [RemoveVips(), CloseGate()] if self._policy.has_gate else [RemoveVips()]
+
+    def _start_hook(self, now: Instant) -> list[Action]:
+        self._now = now
+        self._step = TeardownStep.DE_ESCALATION
+        if not self.is_hook_owed:
+            return self._kill_rest()
+        left = self._hook_by.left_ns(now)
+        if left <= 0:
+            self.hook_fault = "no time was left to run it"
+            return self._kill_rest()
+        self._is_hook_running = True
+        return [StartHook(HookKind.DE_ESCALATION, self.epoch, left, self.why)]
+
+    def _kill_rest(self) -> list[Action]:
+        self._is_hook_running = False
+        actions = self._remove_vips()
+        if not self._policy.has_hooks:
+            self._step = TeardownStep.DONE
+            return actions
+        self._step = TeardownStep.KILL_REST
+        self._retry = Due(self._now, RETRY_NS)
+        self.ticket += 1
+        actions.append(KillHooks(self.ticket))
+        return actions

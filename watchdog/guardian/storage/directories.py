@@ -1,0 +1,145 @@
+"""The data and run directories: created here, because the node process has no right to.
+
+The data directory is for the service alone (0700). The run directory can be searched by the IPC
+group (0750). Both belong to the user of the node process. With the set-group-ID bit the control
+socket gets the group of its directory; the node process is not in that group, so it could not
+change the socket's group itself.
+"""
+
+import grp
+import hashlib
+import os
+import stat
+from typing import Final
+
+from watchdog.guardian.programs.users import Account
+from watchdog.plan.model import NodePlan
+from watchdog.system import file_errors
+
+DATA_MODE: Final = 0o700
+RUN_MODE: Final = 0o750
+SHARED_MODE: Final = 0o2750
+STATE: Final = "state"
+"""The node process cannot start without this file."""
+KEYS: Final = "keys"
+"""Without this file the node process would go back to an old authkey."""
+
+
+class DirectoryError(Exception):
+    """A directory cannot be used. The text says which, why, and what to do."""
+
+
+def tag_of(data_dir: str) -> str:
+    """Names this guardian's nf_tables tables: unique in this network namespace."""
+    return _digest(os.path.realpath(data_dir))
+
+
+def group_tag_of(data_dir: str) -> str:
+    """Names this guardian's cgroups: unique on this machine. The directory must exist.
+
+    Containers may share a cgroup and have different data directories with the same path. So the tag
+    is made from the directory itself (device and inode), not from its path.
+    """
+    status = os.stat(data_dir)
+    return _digest(f"{status.st_dev}:{status.st_ino}")
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:12]
+
+
+def make(path: str, mode: int) -> None:
+    """Create the directory if it does not exist, for its lock. Raises FolderError."""
+    try:
+        os.makedirs(path, mode, exist_ok=True)
+    except OSError as error:
+        raise _unusable(path, error, os.geteuid()) from None
+
+
+def prepare(path: str, mode: int, uid: int, gid: int) -> None:
+    """Create the directory, or take over an existing one. Raises FolderError."""
+    make(path, mode)
+    try:
+        status = os.stat(path)
+        if (status.st_uid, status.st_gid) != (uid, gid):
+            _hand_over(path, uid, gid)
+        if stat.S_IMODE(status.st_mode) != mode:
+            os.chmod(path, mode)
+        for name in (STATE, KEYS):
+            _hand_over_state(os.path.join(path, name), uid, gid)
+    except OSError as error:
+        raise _unusable(path, error, uid) from None
+
+
+def _unusable(path: str, error: OSError, uid: int) -> DirectoryError:
+    way = f"make it for uid {uid}, or set another one (cluster.data_dir, cluster.run_dir)"
+    why = f"{error.strerror}; {file_errors.remedy(error, way)}"
+    return DirectoryError(f"cannot use the directory {path}: {why}")
+
+
+def prepare_run(path: str, uid: int, gid: int, group: str) -> None:
+    """Prepare the run directory, open to the named group if there is one. Raises FolderError."""
+    if not group:
+        # A reload may name a group later, and the unit does not permit to set the bit again.
+        make(path, RUN_MODE)
+        return prepare(path, RUN_MODE | os.stat(path).st_mode & stat.S_ISGID, uid, gid)
+    try:
+        shared = grp.getgrnam(group).gr_gid
+    except KeyError:
+        raise DirectoryError(
+            f"no group is called {group} on this machine ([ipc] group); "
+            f"make it (`groupadd --system {group}`), or name another one"
+        ) from None
+    return prepare(path, SHARED_MODE, uid, shared)
+
+
+def take_over(node: NodePlan, account: Account | None) -> None:
+    """Prepare both directories for the user of the node process. Raises FolderError."""
+    uid, gid = (account.uid, account.gid) if account else (os.geteuid(), os.getegid())
+    prepare(node.data_dir, DATA_MODE, uid, gid)
+    prepare_run(node.run_dir, uid, gid, node.ipc.group or "")
+
+
+def take_back(node: NodePlan, account: Account | None) -> None:
+    """The same for a running node, with its control socket. Raises FolderError, OSError."""
+    take_over(node, account)
+    folder, found = os.stat(node.run_dir), os.lstat(node.ipc.path)
+    if stat.S_ISSOCK(found.st_mode) and found.st_nlink == 1:
+        os.chown(node.ipc.path, folder.st_uid, folder.st_gid, follow_symlinks=False)
+
+
+def share(run_dir: str) -> None:
+    """Let new files in the run directory get its group. Raises OSError."""
+    if stat.S_IMODE(os.stat(run_dir).st_mode) != SHARED_MODE:
+        os.chmod(run_dir, SHARED_MODE)
+
+
+def _hand_over(path: str, uid: int, gid: int) -> None:
+    """Give the directory and the node's files in it to another user. The guardian keeps its own."""
+    os.chown(path, uid, gid)
+    with os.scandir(path) as entries:
+        for entry in entries:
+            status = entry.stat(follow_symlinks=False)
+            is_ours = entry.name.startswith("guardian.")
+            # A hard link could lead to any file of another user.
+            if stat.S_ISREG(status.st_mode) and status.st_nlink == 1 and not is_ours:
+                os.chown(entry.path, uid, gid, follow_symlinks=False)
+
+
+def _hand_over_state(path: str, uid: int, gid: int) -> None:
+    """Give the state file to the node's user, even if the directory is right.
+
+    An earlier run may have kept root's privileges and written the file as root.
+    """
+    try:
+        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+    except OSError:
+        return
+    try:
+        status = os.fstat(fd)
+        # A file of another user is refused later, with advice.
+        was_ours = status.st_uid == os.geteuid() != uid
+        if was_ours and stat.S_ISREG(status.st_mode) and status.st_nlink == 1:
+            os.fchown(fd, uid, gid)
+    finally:
+        os.close(fd)

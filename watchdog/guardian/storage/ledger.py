@@ -1,0 +1,240 @@
+"""The guardian's own file: the last epoch, and whether a de-escalation hook still has to run.
+
+It has two slots (watchdog.system.slot_format). After a failed write or sync, the kernel may have
+dropped the data without a further error. So the next save opens the file again and writes both
+slots.
+
+Which database server must be ended is in a file of its own. It counts only until the machine starts
+again, so it need not survive a power cut.
+"""
+
+import _thread
+import contextlib
+import errno
+import os
+import stat
+import struct
+from collections.abc import Callable
+from typing import Final
+
+from watchdog.guardian import scheduling
+from watchdog.guardian.rules.actions import LedgerRecord, LedgerSaved
+from watchdog.system import file_errors, slot_format
+
+FILE: Final = "guardian.ledger"
+SERVER: Final = "guardian.primary"
+SERVER_SIZE: Final = 1024
+STACK_SIZE: Final = 256 * 1024
+ANSWER_SIZE: Final = 512
+_RECORD: Final = struct.Struct(">QB")
+
+
+class LedgerError(Exception):
+    """The file cannot be used. The text says why and what to do."""
+
+
+class LedgerFile:
+    """Call `load` first, then `save` from one thread at a time."""
+
+    def __init__(self, data_dir: str, cluster_id: bytes, node: str) -> None:
+        self.path = os.path.join(data_dir, FILE)
+        self._server_path = os.path.join(data_dir, SERVER)
+        self._server: str | None = None
+        """What that file has; None: not known."""
+        self._cluster_id = cluster_id
+        self._node = node
+        self._seq = 0
+        self._slot = 0
+        self._is_sound = False
+        self._fd = -1
+
+    def load(self) -> tuple[LedgerRecord, str]:
+        """The record, and a note for the operator if the file was damaged. Raises LedgerError."""
+        ledger, note = self._load()
+        self._server = read_server(self._server_path)
+        return ledger._replace(server=self._server), note
+
+    def _load(self) -> tuple[LedgerRecord, str]:
+        try:
+            self._open()
+            # Read before _allocate(): a file that was cut off must be seen as damaged.
+            raw = os.pread(self._fd, slot_format.FILE_SIZE, 0)
+            self._allocate()
+        except OSError as error:
+            self._close()
+            raise LedgerError(f"cannot use {self.path}: {_explain(error)}") from None
+        loaded = slot_format.choose(raw, self._cluster_id, self._node)
+        if loaded.fault is slot_format.SlotDamage.FOREIGN:
+            raise LedgerError(
+                f"{self.path}: {loaded.detail}; this node is {self._node}: give it its own "
+                f"cluster.data_dir, or remove the file if that node is gone for good"
+            )
+        if loaded.payload is not None and len(loaded.payload) != _RECORD.size:
+            raise LedgerError(
+                f"{self.path}: a record of {len(loaded.payload)} bytes, not {_RECORD.size}: "
+                "another version of quorumdog wrote it; run that one, or remove the file if "
+                "its VIPs are off and no hook is owed"
+            )
+        self._seq, self._slot = loaded.seq, loaded.next_slot
+        self._is_sound = loaded.fault is None
+        if loaded.fault is slot_format.SlotDamage.DAMAGED:
+            # The newest record may be the lost one. So the epoch found is only a lower limit, and
+            # a de-escalation hook may still have to run.
+            epoch = _unpack(loaded.payload).last_epoch if loaded.payload else 0
+            note = f"{self.path} is damaged ({loaded.detail}); it is written anew"
+            return LedgerRecord(epoch, dirty=True), note
+        return (_unpack(loaded.payload) if loaded.payload else LedgerRecord(0, dirty=False)), ""
+
+    def save(self, ledger: LedgerRecord) -> None:
+        """Make the record durable. Raises OSError."""
+        if ledger.server != self._server:
+            self._server = None
+            write_server(self._server_path, ledger.server)
+            self._server = ledger.server
+        try:
+            self._open()
+            copies = 1 if self._is_sound else slot_format.SLOTS
+            self._is_sound = False
+            for _ in range(copies):
+                self._write(_RECORD.pack(ledger.last_epoch, ledger.dirty))
+            self._is_sound = True
+        except OSError:
+            self._close()
+            raise
+
+    def _write(self, payload: bytes) -> None:
+        self._seq += 1
+        data = slot_format.encode(self._seq, payload, self._cluster_id, self._node)
+        written = os.pwrite(self._fd, data, slot_format.offset(self._slot))
+        if written != len(data):
+            raise OSError(0, "short write")
+        os.fdatasync(self._fd)
+        self._slot = 1 - self._slot
+
+    def _open(self) -> None:
+        if self._fd < 0:
+            self._fd = open_own(self.path)
+
+    def _allocate(self) -> None:
+        """Reserve all blocks now, so that a later save does not find the disk full."""
+        with contextlib.suppress(OSError):
+            os.posix_fallocate(self._fd, 0, slot_format.FILE_SIZE)
+
+    def _close(self) -> None:
+        if self._fd >= 0:
+            with contextlib.suppress(OSError):
+                os.close(self._fd)
+        self._fd = -1
+
+
+class LedgerWriter:
+    """Saves the ledger in a thread, because a disk may take seconds and the loop cannot wait.
+
+    `fd` is readable when there is an answer. One record is in progress at a time. The thread has
+    the guardian's scheduling class. Without it, the thread could hold the interpreter's lock while
+    another process has the processor.
+    """
+
+    def __init__(self, file: LedgerFile, scheduling_class: str) -> None:
+        self._file = file
+        self._class = scheduling_class
+        self._work, self._ask = os.pipe2(os.O_CLOEXEC)
+        self.fd, self._answer = os.pipe2(os.O_CLOEXEC)
+        _thread.stack_size(STACK_SIZE)
+        _thread.start_new_thread(self._serve, ())
+
+    def save(self, ledger: LedgerRecord) -> None:
+        """Begin to save. The answer comes through `fd`."""
+        record = _RECORD.pack(ledger.last_epoch, ledger.dirty)
+        os.write(self._ask, record + ledger.server.encode())
+
+    def take_answer(self, feed: Callable[[LedgerSaved], None]) -> None:
+        """Read the answer that made `fd` readable."""
+        why = os.read(self.fd, ANSWER_SIZE).decode(errors="replace").rstrip("\0")
+        feed(LedgerSaved(not why, why))
+
+    def _serve(self) -> None:
+        scheduling.apply_to_self(self._class)
+        while True:
+            data = os.read(self._work, _RECORD.size + SERVER_SIZE)  # one save is in progress
+            last_epoch, dirty = _RECORD.unpack_from(data)
+            why = ""
+            try:
+                self._file.save(
+                    LedgerRecord(last_epoch, bool(dirty), data[_RECORD.size :].decode())
+                )
+            except OSError as error:
+                why = f"{self._file.path}: {error.strerror}"
+            os.write(self._answer, (why.encode() or b"\0")[:ANSWER_SIZE])
+
+
+def read_server(path: str) -> str:
+    """The database server that must be ended; empty: none."""
+    return read_own(path, SERVER_SIZE)
+
+
+def read_own(path: str, size_max: int) -> str:
+    """The text of a file that only the guardian may write; empty if there is no such file."""
+    try:
+        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK)
+    except OSError:
+        return ""
+    try:
+        if _fault_of(os.fstat(fd)):
+            return ""
+        return os.pread(fd, size_max, 0).decode("utf-8", "replace").rstrip("\0")
+    finally:
+        os.close(fd)
+
+
+def write_server(path: str, server: str) -> None:
+    """Store it. Raises OSError."""
+    fd = open_own(path)
+    try:
+        os.pwrite(fd, server.encode().ljust(SERVER_SIZE, b"\0"), 0)
+    finally:
+        os.close(fd)
+
+
+def open_own(path: str) -> int:
+    """Open or create a file that only the guardian may write. Raises OSError."""
+    flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
+    fd = os.open(path, flags, 0o600)
+    fault = _fault_of(os.fstat(fd))
+    if fault:
+        os.close(fd)
+        raise OSError(errno.EPERM, fault)
+    return fd
+
+
+def _fault_of(status: os.stat_result) -> str:
+    """Why the file cannot be trusted: the directory belongs to the node's user."""
+    if not stat.S_ISREG(status.st_mode):
+        return "it is no regular file; move it away"
+    if status.st_uid != os.geteuid():
+        owner, mine = status.st_uid, os.geteuid()
+        return f"it belongs to uid {owner}, not to {mine}; chown it back if you know why"
+    if status.st_mode & 0o022:
+        mode = stat.S_IMODE(status.st_mode)
+        return f"its mode {mode:04o} lets others change it; chmod 600 it, if it is what you expect"
+    if status.st_nlink != 1:
+        return f"it has {status.st_nlink} names, so it may be some other file too; remove this one"
+    return ""
+
+
+def _explain(error: OSError) -> str:
+    match error.errno:
+        case errno.ELOOP:
+            return "it is a symbolic link; put the file itself there, or remove the link"
+        case errno.EISDIR:
+            return "it is a directory; move it away"
+        case errno.EPERM if error.strerror:
+            return error.strerror
+        case _:
+            way = "it must be a file that only this service can write"
+            return f"{error.strerror}; {file_errors.remedy(error, way)}"
+
+
+def _unpack(payload: bytes) -> LedgerRecord:
+    last_epoch, dirty = _RECORD.unpack(payload)
+    return LedgerRecord(last_epoch, bool(dirty))

@@ -1,0 +1,190 @@
+"""A recording of one node: everything that went into its core, and everything that came out.
+
+The core decides by its inputs alone (settings, stored record, seed, clock readings, events), so the
+same version of quorumdog gives the same effects again on any machine. One JSON object a line: the
+arguments of the `Node`, then one line for each step.
+"""
+
+import json
+import random
+from collections.abc import Iterator
+from dataclasses import dataclass, fields, is_dataclass
+from enum import Enum
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from watchdog import __version__
+from watchdog.child import packets
+from watchdog.core import effects, events, messages, settings
+from watchdog.core.effects import Effect, HardState
+from watchdog.core.events import Event
+from watchdog.core.members import membership
+from watchdog.core.node import Node
+from watchdog.core.settings import Settings
+from watchdog.timing import intervals
+from watchdog.timing.instant import Instant
+
+SCHEMA: Final = 1
+_TYPE: Final = "_"
+_RECORDED_AS: Final = {
+    "ArmExitRelease": "ArmWill",
+    "CommandReply": "Reply",
+    "LogEvent": "Note",
+    "MaintenanceEntry": "Work",
+    "MaintenanceLoaded": "WorkLoaded",
+    "MemberEntry": "Seat",
+    "MemberRole": "Standing",
+    "RecordedStart": "Start",
+    "RecordedStep": "Step",
+    "SaveMaintenance": "KeepWork",
+    "SealExitRelease": "SealWill",
+}
+"""The format keeps the name under which a type was first released."""
+
+
+class RecordingError(ValueError):
+    """The file is no recording that this version can replay; the text says why."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedStart:
+    """The constructor arguments of a Node; `seed` is what its random.Random began with."""
+
+    settings: Settings
+    hard_state: HardState | None
+    amnesiac: bool
+    seed: int
+    now: Instant
+    wall_ms: int
+    inc: bytes
+
+    def node(self) -> Node:
+        """A new node with these arguments."""
+        rng = random.Random(self.seed)
+        arguments = (self.settings, self.hard_state, self.amnesiac, rng)
+        return Node(*arguments, self.now, self.wall_ms, self.inc)
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedStep:
+    """One call of Node.step and what it returned."""
+
+    now: Instant
+    event: Event
+    effects: tuple[Effect, ...]
+
+
+class ReplayedStep(NamedTuple):
+    """One step of a replay."""
+
+    now: Instant
+    event: Event
+    effects: tuple[Effect, ...]
+    recorded: tuple[Effect, ...]
+    """Equal to `effects`, unless the recording was made by another version."""
+
+
+class Recording:
+    """The recording in a file. Raises OSError, or RecordingError if it is none."""
+
+    def __init__(self, path: Path) -> None:
+        self._lines = _read(path)
+        header: Any = next(self._lines, None)
+        if not isinstance(header, dict) or header.get("schema") != SCHEMA:
+            raise RecordingError(f"{path} is not a recording of `quorumdog run --record`")
+        self.version: str = header.get("version", "0.1.0")
+        """The version of quorumdog that made it."""
+        self.start: RecordedStart = _decoded(header["start"])
+        self.is_complete = True
+        """False after the last step if the disk was too slow for the whole recording."""
+
+    def replay(self) -> Iterator[ReplayedStep]:
+        """Run the steps through a new node. Raises RecordingError for a step that is unknown."""
+        node = self.start.node()
+        for line in self._lines:
+            if "step" not in line:
+                self.is_complete = False
+                return
+            step: RecordedStep = _decoded(line["step"])
+            yield ReplayedStep(step.now, step.event, node.step(step.now, step.event), step.effects)
+
+
+def first_line(start: RecordedStart) -> str:
+    """The line that begins a recording."""
+    return line({"schema": SCHEMA, "version": __version__, "start": start})
+
+
+def line(value: dict[str, object]) -> str:
+    """One line of a recording."""
+    plain = {key: encode(item) for key, item in value.items()}
+    return json.dumps(plain, separators=(",", ":")) + "\n"
+
+
+def recorded_name(kind: type) -> str:
+    """Return the name of a type in recordings."""
+    return _RECORDED_AS.get(kind.__name__, kind.__name__)
+
+
+def encode(value: object) -> Any:  # noqa: ANN401 - any JSON value
+    """`value`, built of our dataclasses, tuples, enums and scalars, as JSON values."""
+    if is_dataclass(value) and not isinstance(value, type):
+        members = {field.name: encode(getattr(value, field.name)) for field in fields(value)}
+        return {_TYPE: recorded_name(type(value)), **members}
+    if isinstance(value, Enum):
+        return {_TYPE: recorded_name(type(value)), "value": value.value}
+    if isinstance(value, bytes):
+        return {_TYPE: "bytes", "value": value.hex()}
+    if isinstance(value, tuple):
+        names = getattr(value, "_fields", None)
+        if names is None:
+            return [encode(item) for item in value]
+        return {_TYPE: recorded_name(type(value)), **{n: encode(getattr(value, n)) for n in names}}
+    assert value is None or isinstance(value, str | int | float), f"cannot record {value!r}"
+    return value
+
+
+def decode(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
+    """What `encode` was given. Raises KeyError for a type that is not of the core."""
+    if isinstance(value, list):
+        return tuple(decode(item) for item in value)
+    if not isinstance(value, dict):
+        return value
+    name = value[_TYPE]
+    if name == "bytes":
+        return bytes.fromhex(value["value"])
+    members = {key: decode(item) for key, item in value.items() if key != _TYPE}
+    return _TYPES[name](**members)
+
+
+def _core_types() -> dict[str, Any]:
+    found: dict[str, Any] = {"Instant": Instant, "Start": RecordedStart, "Step": RecordedStep}
+    for module in (intervals, membership, settings, messages, events, effects, packets):
+        for name, value in vars(module).items():
+            if isinstance(value, type) and value.__module__ == module.__name__:
+                assert name not in found, f"two types of the core are called {name}"
+                found[recorded_name(value)] = value
+    return found
+
+
+_TYPES: Final = _core_types()
+
+
+def _decoded(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
+    try:
+        return decode(value)
+    except (KeyError, TypeError) as error:
+        raise RecordingError(
+            f"it has something that this version does not know: {error}; "
+            f"replay it with the version of quorumdog that made it"
+        ) from None
+
+
+def _read(path: Path) -> Iterator[dict[str, Any]]:
+    with path.open("rb") as file:
+        for number, text in enumerate(file, 1):
+            if not text.endswith(b"\n"):
+                return  # the process died while it wrote this line
+            try:
+                yield json.loads(text)
+            except ValueError:
+                raise RecordingError(f"{path}: line {number} is no line of a recording") from None

@@ -1,0 +1,64 @@
+"""Sends the log lines of a process to the history of its node. It never waits.
+
+All processes of a node write to one socket, which the guardian keeps open. So entries wait there
+while the node process, which reads them, is dead or its disk hangs. When the socket is full,
+entries are lost; they are counted, and the next entry that fits is preceded by their number.
+"""
+
+import contextlib
+import socket
+from collections.abc import Mapping
+from typing import Final
+
+from watchdog.history.entry import Value, pack
+from watchdog.log.rate_limit import EventRateLimiter
+from watchdog.timing import clock
+
+ROOM: Final = 1 << 20
+"""Bytes that are asked of the kernel for waiting entries. It gives less: some hundred entries."""
+LOST: Final = "history_lost"
+LEFT_OUT: Final = frozenset(
+    ("peer_refused", "log_dropped", "log_lines_dropped", "command_refused", "recording")
+)
+"""Events that explain no move, and that strangers or a slow reader of the log can cause often."""
+PER_S: Final = 1 / 60
+"""Entries of one event per second, in the long run: a check that flaps for days must not push out
+everything else."""
+FLAGS: Final = int(socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL)
+
+
+def open_pair() -> tuple[socket.socket, socket.socket]:
+    """The end that the node process reads, and the end that all processes write to."""
+    readable, writable = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    writable.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, ROOM)
+    readable.setblocking(False)
+    return readable, writable
+
+
+class HistorySink:
+    """The entries of one process. `part`: its name in the log."""
+
+    def __init__(self, writable: socket.socket, part: str) -> None:
+        self._socket = writable
+        self._part = part
+        self._floods = EventRateLimiter(PER_S)
+        self.lost = 0
+        """Entries that did not fit and are not reported yet."""
+
+    def put(self, level: str, event: str, fields: Mapping[str, Value]) -> None:
+        """Send one entry, or count it as lost."""
+        if event in LEFT_OUT or (held_back := self._floods.admit(event, clock.boot_s())) is None:
+            return
+        if held_back:
+            fields = {**fields, "held_back": held_back}
+        if self.lost and self._send("warning", LOST, {"count": self.lost}):
+            self.lost = 0
+        if self.lost or not self._send(level, event, fields):
+            self.lost += 1
+
+    def _send(self, level: str, event: str, fields: Mapping[str, Value]) -> bool:
+        packed = pack(self._part, level, event, fields, clock.wall_ms(), clock.now_ms())
+        with contextlib.suppress(OSError):
+            self._socket.send(packed, FLAGS)
+            return True
+        return False

@@ -1,0 +1,5 @@
+"""A guardian of release 0.2.0 that is still running after an upgrade starts this module."""
+
+import runpy
+
+runpy.run_module("watchdog.resources.postgresql.admin", run_name="__main__")

@@ -1,0 +1,1 @@
+"""Resource managers: the processes that run PostgreSQL and services on a node."""

@@ -1,0 +1,148 @@
+"""The agent of one service on this node: the same actions for all kinds of agents.
+
+Rule: no action raises; whatever goes wrong is a result.  The caller runs one action at a time.
+"""
+
+import contextlib
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from watchdog.plan.services import MonitorPlan, ServicePlan
+from watchdog.resources.agents import pid_files, running
+from watchdog.resources.agents.calls import Action, AgentContext, call_for, systemctl
+from watchdog.resources.agents.results import AgentResult, result_of, unit_cgroup, unit_facts
+from watchdog.resources.agents.status_text import StatusText
+
+STAND_IN: Final = Path(__file__).with_name("pacemaker_tools.sh")
+TOOLS: Final = (
+    "attrd_updater",
+    "cibadmin",
+    "crm_attribute",
+    "crm_master",
+    "crm_mon",
+    "crm_node",
+    "crm_resource",
+    "pacemakerd",
+)
+ABSENT_CODES: Final = (2, 5)
+"""Invalid or not installed here: its files may be on a disk that only the coordinator mounts.
+Like Pacemaker, a probe concludes that the service does not run."""
+OCF_STATE: Final = Path("/run/resource-agents")
+"""OCF agents keep their files here, and expect the cluster manager to create it."""
+SYSTEMD: Final = Path("/run/systemd/system")
+"""It exists if systemd is the service manager (sd_booted(3))."""
+
+
+class ServiceProcesses(NamedTuple):
+    """Where the processes of a service are."""
+
+    pid: int
+    """The main process; 0: not known."""
+    cgroup: str
+    """Of its unit, from the root of the hierarchy, such as /system.slice/app.service; or ""."""
+
+
+class Agent:
+    """Runs the actions of `service` with `run`."""
+
+    def __init__(
+        self, service: ServicePlan, site: AgentContext, run: running.Run = running.run
+    ) -> None:
+        self.service = service
+        self.site = site
+        self._run = run
+        self._text: StatusText | None = None
+        self.unit = unit_of(service)
+        if service.kind in {"lsb", "program"}:
+            self._text = StatusText(service.status, pid_files.text_of(service.target))
+
+    async def start(self) -> AgentResult:
+        """Start the service; one that can be promoted is not promoted afterwards."""
+        if self.unit:  # `restarts` is the limit, not the start limit of systemd
+            await self._run(systemctl("reset-failed", self.unit, self.service.start_timeout_ms))
+        return await self._act("start")
+
+    async def stop(self) -> AgentResult:
+        """Stop the service. It is demoted first if its agent insists on that."""
+        result = await self._act("stop")
+        may_be_promoted = not result.ok and self.service.where == "promoted"
+        if may_be_promoted and (await self.monitor()).state == "promoted":
+            await self.demote()
+            return await self._act("stop")
+        return result
+
+    async def promote(self) -> AgentResult:
+        """Promote the running service."""
+        return await self._act("promote")
+
+    async def demote(self) -> AgentResult:
+        """Demote the service; it goes on running."""
+        return await self._act("demote")
+
+    async def follow(self, node: str) -> AgentResult:
+        """Tell the agent that the service is promoted on another node. It may wait for that one."""
+        if not self.service.notify_timeout_ms:
+            return AgentResult(True, "running", "the agent has no notify action")
+        return await self._act("notify", promoted_on=node)
+
+    async def monitor(self, monitor: MonitorPlan | None = None) -> AgentResult:
+        """Ask if the service runs; without `monitor`, also where it is not expected to."""
+        return await self._act("monitor", monitor)
+
+    async def processes(self) -> ServiceProcesses:
+        """Return the main process, and the cgroup of a unit, which is known before its start."""
+        facts: dict[str, str] = {}
+        if self.unit:
+            call = systemctl("show", self.unit, self.service.monitors[0].timeout_ms)
+            facts = unit_facts((await self._run(call)).output)
+        pid = int(facts.get("MainPID", 0)) or pid_files.pid_in(self.service.pid_file)
+        return ServiceProcesses(pid, unit_cgroup(facts))
+
+    async def _act(
+        self, action: Action, monitor: MonitorPlan | None = None, promoted_on: str = ""
+    ) -> AgentResult:
+        if self.service.kind == "ocf":
+            try:
+                _provide_tools(Path(self.site.folder))
+            except OSError as error:
+                return AgentResult(
+                    False, "failed", f"cannot create {error.filename}: {error.strerror}"
+                )
+        ended = await self._run(call_for(self.service, self.site, action, monitor, promoted_on))
+        result = result_of(self.service, action, ended)
+        if action != "monitor":
+            return result
+        if self._text is not None:
+            return self._text.read(ended, result)
+        if monitor is None and result.is_hard and ended.code in ABSENT_CODES:
+            return result._replace(state="stopped")
+        return result
+
+
+def unit_of(service: ServicePlan) -> str:
+    """Return the unit that runs the service; "" if none does.
+
+    Under systemd, an init script that uses Debian's functions passes its work on to a unit.
+    """
+    if service.kind == "systemd":
+        return service.target
+    if service.unit:
+        return service.unit
+    if service.kind == "ocf" or not service.target.startswith("/etc/init.d/"):
+        return ""
+    script = pid_files.text_of(service.target)
+    is_passed_on = SYSTEMD.is_dir() and ("init-functions" in script or "init-d-script" in script)
+    return Path(service.target).name.removesuffix(".sh") + ".service" if is_passed_on else ""
+
+
+def _provide_tools(folder: Path) -> None:
+    """Link the names of Pacemaker's tools to the stand-in. Copies in /run could not be run."""
+    with contextlib.suppress(OSError):  # only root can, and only some agents need it
+        OCF_STATE.mkdir()
+        OCF_STATE.chmod(0o1755)
+    for name in ("tools", "attributes"):
+        (folder / name).mkdir(parents=True, exist_ok=True)
+    for link in (folder / "tools" / name for name in TOOLS):
+        if not link.exists():
+            link.unlink(missing_ok=True)
+            link.symlink_to(STAND_IN)

@@ -1,0 +1,142 @@
+"""What to run for an action of a service, and with which environment; without I/O.
+
+Rule: parameters go into the environment as they are.  No shell reads them, and they are never
+arguments, which every user could see.  OCF agents also get the variables that Pacemaker sets.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final, Literal, NamedTuple
+
+from watchdog.plan.services import MonitorPlan, ServicePlan
+
+Action = Literal["start", "stop", "monitor", "promote", "demote", "notify"]
+PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+ENVIRONMENT: Final = {"PATH": PATH, "LC_ALL": "C.UTF-8", "HOME": "/root"}
+OCF_ROOT: Final = "/usr/lib/ocf"
+FEATURE_SET: Final = "3.16.2"
+"""Agents choose their tools and options by this number. It is that of Pacemaker 2.1."""
+META_DATA_MS: Final = 20_000
+UNIT_FACTS: Final = "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState"
+
+
+class AgentContext(NamedTuple):
+    """The node on which agents run."""
+
+    node: str
+    addresses: Mapping[str, str]
+    """Of all nodes that can run services, by name."""
+    folder: str
+    """A directory of root for the stand-ins of Pacemaker's tools and what they store."""
+
+
+@dataclass(frozen=True, slots=True)
+class AgentCall:
+    """One run of a program."""
+
+    argv: tuple[str, ...]
+    env: Mapping[str, str] = field(repr=False)
+    timeout_ms: int
+    stdin: bytes = field(default=b"", repr=False)
+    leaves_daemons: bool = False
+    """Processes that it starts may go on writing to its output."""
+
+
+def call_for(
+    service: ServicePlan,
+    site: AgentContext,
+    action: Action,
+    monitor: MonitorPlan | None = None,
+    promoted_on: str = "",
+) -> AgentCall:
+    """Return the call for an action.
+
+    A `monitor` action without `monitor` is a single question, which OCF calls a probe.
+    `promoted_on` is the node that a `notify` tells of.
+    """
+    timeout_ms = {
+        "start": service.start_timeout_ms,
+        "stop": service.stop_timeout_ms,
+        "monitor": (monitor or service.monitors[0]).timeout_ms,
+        "promote": service.promote_timeout_ms,
+        "demote": service.demote_timeout_ms,
+        "notify": service.notify_timeout_ms,
+    }[action]
+    if service.kind == "systemd":
+        return systemctl("show" if action == "monitor" else action, service.target, timeout_ms)
+    env = {**ENVIRONMENT, "QUORUMDOG_NODE": site.node, "QUORUMDOG_SERVICE": service.name}
+    word = "status" if action == "monitor" and service.kind != "ocf" else action
+    if service.kind == "ocf":
+        meta: dict[str, object] = {"name": action, "timeout": timeout_ms, "on_node": site.node}
+        meta |= {"interval": monitor.every_ms if monitor else 0, **_roles(service, site)}
+        if action == "notify":
+            meta |= _promotion(site, promoted_on)
+            env["QUORUMDOG_PROMOTED_NODE"] = promoted_on
+            env["QUORUMDOG_PROMOTED_ADDRESS"] = site.addresses.get(promoted_on, promoted_on)
+        if action == "monitor":
+            env["OCF_CHECK_LEVEL"] = str(monitor.level if monitor else 0)
+        env |= _ocf(service.name, service.target) | _tools(site)
+        env |= {f"OCF_RESKEY_CRM_meta_{key}": str(value) for key, value in meta.items()}
+        env |= {f"OCF_RESKEY_{key}": value for key, value in service.params.items()}
+    else:
+        env |= service.params
+    return AgentCall((service.target, word), env, timeout_ms, leaves_daemons=action != "monitor")
+
+
+def meta_data_call(name: str, file: str) -> AgentCall:
+    """Return the call that makes an OCF agent describe itself, for the service `name`."""
+    return AgentCall((file, "meta-data"), ENVIRONMENT | _ocf(name, file), META_DATA_MS)
+
+
+def systemctl(verb: str, unit: str, timeout_ms: int) -> AgentCall:
+    """Return a call of systemctl; `show` asks for `UNIT_FACTS`."""
+    option = f"--property={UNIT_FACTS}" if verb == "show" else "--no-ask-password"
+    return AgentCall(("systemctl", verb, option, "--", unit), ENVIRONMENT, timeout_ms)
+
+
+def _ocf(name: str, file: str) -> dict[str, str]:
+    *_, provider, kind = file.split("/")
+    return {
+        "OCF_ROOT": OCF_ROOT,
+        "OCF_RA_VERSION_MAJOR": "1",
+        "OCF_RA_VERSION_MINOR": "1",
+        "OCF_RESOURCE_INSTANCE": name,
+        "OCF_RESOURCE_PROVIDER": provider,
+        "OCF_RESOURCE_TYPE": kind,
+        "OCF_RESKEY_crm_feature_set": FEATURE_SET,
+        "SHELL": "/bin/bash",  # the library of the agents gives it syntax of bash
+    }
+
+
+def _tools(site: AgentContext) -> dict[str, str]:
+    """Return the variables that lead an agent to the stand-ins, also if Pacemaker is installed."""
+    return {
+        "HA_SBIN_DIR": f"{site.folder}/tools",
+        "PATH": f"{site.folder}/tools:{PATH}",
+        "QUORUMDOG_ATTRIBUTES": f"{site.folder}/attributes",
+    }
+
+
+def _roles(service: ServicePlan, site: AgentContext) -> dict[str, object]:
+    """Return what tells an agent that it runs on several nodes, in old and new spelling."""
+    if service.where != "promoted":
+        return {}
+    ones = "clone_node_max", "master_max", "master_node_max", "promoted_max", "promoted_node_max"
+    return {
+        **dict.fromkeys(ones, 1),
+        "clone": sum(name < site.node for name in site.addresses),
+        "clone_max": len(site.addresses),
+        "globally_unique": "false",
+        "promotable": "true",
+        "notify": "true" if service.notify_timeout_ms else "false",
+    }
+
+
+def _promotion(site: AgentContext, node: str) -> dict[str, object]:
+    others = " ".join(name for name in site.addresses if name != node)
+    return {
+        "notify_type": "post",
+        "notify_operation": "promote",
+        **{f"notify_{role}_uname": node for role in ("promote", "promoted", "master")},
+        **{f"notify_{role}_uname": others for role in ("unpromoted", "slave")},
+    }

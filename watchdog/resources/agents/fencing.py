@@ -1,0 +1,52 @@
+"""Runs the program that cuts another node off from the shared storage.
+
+Rule: only exit code 0 means that the node is fenced.  The program gets its parameters as lines on
+its standard input, as the agents of `fence-agents` expect them.
+"""
+
+import re
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import Final
+
+from watchdog.plan.services import FencePlan
+from watchdog.resources.agents import running
+from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, AgentContext
+from watchdog.resources.agents.results import AgentResult, described, is_secret
+
+_is_plain: Final = re.compile(r"[a-z0-9:][a-z0-9_.:-]*").fullmatch
+"""Other nodes report the target. It must add no line to the input, and no option."""
+
+
+async def fence(
+    plan: FencePlan, target: str, site: AgentContext, run: running.Run = running.run
+) -> AgentResult:
+    """Fence the node `target`."""
+    address = site.addresses.get(target, "")
+    if not _is_plain(target) or (address and not _is_plain(address)):
+        return AgentResult(False, "failed", "its name or its address is invalid")
+    argv = tuple(word.replace("{node}", target).replace("{address}", address) for word in plan.argv)
+    params = {
+        "action": "off",
+        "nodename": target,
+        **plan.params.get(target, plan.params.get("", {})),
+    }
+    env = {
+        **ENVIRONMENT,
+        "QUORUMDOG_NODE": site.node,
+        "QUORUMDOG_FENCE_NODE": target,
+        "QUORUMDOG_FENCE_ADDRESS": address,
+    }
+    lines = "".join(f"{name}={value}\n" for name, value in params.items())
+    ended = await run(AgentCall(argv, env, plan.timeout_ms, lines.encode()))
+    ok = ended.code == 0 and not ended.fault
+    text = described(ended, _secrets(argv, params))
+    return AgentResult(ok, "stopped" if ok else "failed", text, ended.took_ms)
+
+
+def _secrets(argv: tuple[str, ...], params: dict[str, str]) -> Iterator[str]:
+    yield from (value for name, value in params.items() if is_secret(name))
+    for word, following in pairwise((*argv, "")):
+        option, _, value = word.partition("=")
+        if option == "-p" or (option.startswith("-") and is_secret(option)):
+            yield value or following

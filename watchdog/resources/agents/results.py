@@ -1,0 +1,118 @@
+"""Reads the end of a call: did the action succeed, and does the service run; without I/O.
+
+Rule: a service is `stopped` only if its agent says so.  After a timeout, a signal or an unknown
+exit code it is `failed`, which means that it may still run.  No text contains a secret.
+"""
+
+import re
+from collections.abc import Iterable
+from typing import Final, Literal, NamedTuple
+
+from lifecheck.probes import messages, styles
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents.calls import Action
+
+State = Literal["running", "promoted", "stopped", "failed"]
+OCF_STATES: Final[dict[int, State]] = {
+    0: "running",
+    7: "stopped",
+    8: "promoted",
+    190: "running",
+    191: "promoted",
+}
+LSB_STATES: Final[dict[int, State]] = {0: "running", 1: "stopped", 2: "stopped", 3: "stopped"}
+UNIT_STATES: Final[dict[str, State]] = {
+    "active": "running",
+    "reloading": "running",
+    "refreshing": "running",
+    "inactive": "stopped",
+    "failed": "stopped",
+}
+GOALS: Final[dict[str, State]] = {"stop": "stopped", "promote": "promoted"}
+ALSO_GOOD: Final = {("start", 8), ("stop", 7), ("demote", 7), ("promote", 8)}
+"""Exit codes with which OCF agents say that there was nothing to do."""
+HARD_CODES: Final = range(2, 7)
+"""In OCF and LSB: wrong arguments, not implemented, permitted, installed or configured."""
+HIDDEN: Final = "***"
+is_secret: Final = re.compile(r"pass|pwd|secret|token|credential|key$", re.IGNORECASE).search
+"""Of the name of a parameter."""
+_ASSIGNED_SECRET: Final = re.compile(r"(pass(?:word|wd)?|secret|token)=[^\s,]+", re.IGNORECASE)
+_REASONS: Final = (re.compile(r"ocf-exit-reason:(.+)"), re.compile(r"ERROR: (.+)"))
+
+
+class CallExit(NamedTuple):
+    """The end of a call."""
+
+    code: int
+    """The exit code, or minus the signal."""
+    output: str
+    took_ms: int
+    fault: str = ""
+    """Why it has no exit code: it could not be started, or its time was over."""
+
+
+class AgentResult(NamedTuple):
+    """What an action has achieved, or what `monitor` has found."""
+
+    ok: bool
+    state: State
+    text: str
+    took_ms: int = 0
+    is_hard: bool = False
+    """Another attempt on this node would fail in the same way."""
+    advice: str = ""
+    """What to change in the agent; given once."""
+
+
+def result_of(service: ServicePlan, action: Action, ended: CallExit) -> AgentResult:
+    """Return the result by the exit code; of a unit, by its state."""
+    code, is_ocf = ended.code, service.kind == "ocf"
+    meaning = styles.CODES["ocf"][code].meaning if is_ocf and 0 < code < 10 else ""
+    text = described(ended, (service.params[name] for name in service.secrets), meaning)
+    state: State = "failed"
+    if ended.fault:
+        return AgentResult(False, state, text, ended.took_ms)
+    if action != "monitor":
+        if code == 0:
+            state = GOALS.get(action, "running")
+        elif is_ocf and (action, code) in ALSO_GOOD:
+            state = OCF_STATES[code]
+        is_hard = service.kind != "program" and code in HARD_CODES
+        return AgentResult(state != "failed", state, text, ended.took_ms, is_hard)
+    if service.kind != "systemd":
+        state = (OCF_STATES if is_ocf else LSB_STATES).get(code, state)
+    elif code == 0:
+        facts = unit_facts(ended.output)
+        state = UNIT_STATES.get(facts.get("ActiveState", ""), state)
+        text = f"{service.target} is {facts.get('ActiveState')} ({facts.get('SubState')})"
+    is_hard = is_ocf and code in HARD_CODES
+    return AgentResult(state in {"running", "promoted"}, state, text, ended.took_ms, is_hard)
+
+
+def described(ended: CallExit, secrets: Iterable[str], meaning: str = "") -> str:
+    """Return one line: how the call ended, and the line of its output that best says why."""
+    output = ended.output
+    parts = {line.strip() for secret in secrets for line in secret.splitlines()} - {""}
+    for part in sorted(parts, key=len, reverse=True):
+        output = output.replace(part, HIDDEN)
+    reasons = next(filter(None, (pattern.findall(output) for pattern in _REASONS)), None)
+    said = _ASSIGNED_SECRET.sub(
+        rf"\1={HIDDEN}", reasons[-1] if reasons else messages.last_line(output)
+    )
+    end = ended.fault or styles.judge("exit", ended.code, "").detail
+    end = f"{end} ({meaning})" if meaning else end
+    return messages.clean(f"{end}: {said}" if said else end)
+
+
+def unit_facts(output: str) -> dict[str, str]:
+    """Return the properties that `systemctl show` has printed."""
+    return dict(line.split("=", 1) for line in output.splitlines() if "=" in line)
+
+
+def unit_cgroup(facts: dict[str, str]) -> str:
+    """Return the cgroup in which a unit runs, or will run; "" if it has none."""
+    if facts.get("ControlGroup") or not facts.get("Slice"):
+        return facts.get("ControlGroup", "")
+    names = [name for name in facts["Slice"].removesuffix(".slice").split("-") if name]
+    slices = ["-".join(names[: depth + 1]) + ".slice" for depth in range(len(names))]
+    return "/".join(["", *slices, facts["Id"]])

@@ -1,0 +1,99 @@
+"""Takes an agent through the life of its service, and finds where it breaks the conventions.
+
+Rule: a service that already runs is not touched.  One that the trial has started is stopped again,
+also after a failed step or an interrupt.
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from watchdog.resources.agents.agent import Agent
+from watchdog.resources.agents.results import AgentResult, State
+
+NOT_STOPPED: Final = (
+    "the service runs here, or the agent does not report that it is stopped. Stop it and test "
+    "again. While it is stopped, {status} must exit with {code}"
+)
+START: Final = "start must exit with 0. Is everything there that it needs: VIPs, other services?"
+START_AGAIN: Final = "start must exit with 0 and change nothing if the service already runs"
+SECOND_PROCESS: Final = "the second start made a new process; it must change nothing"
+RUNS: Final = "start must not return before the service runs, and {status} must then exit with 0"
+LEVEL: Final = (
+    "this level would restart a service that runs. Set it up, or leave it out of `levels`"
+)
+ROLE: Final = "it must exit with 0, also if the service already has this role"
+PROMOTED: Final = "monitor must exit with 8 while the service is promoted"
+DEMOTED: Final = "monitor must exit with 0 after demote"
+STOP: Final = "stop must exit with 0. A failed stop keeps the service from moving"
+STOP_AGAIN: Final = (
+    "stop must exit with 0 if the service is already stopped. It is called after each crash"
+)
+STOPPED: Final = (
+    "stop must not return before the service has ended, and {status} must then exit with {code}. "
+    "Look whether it still runs"
+)
+
+
+class TrialStep(NamedTuple):
+    """One action of the trial."""
+
+    title: str
+    result: AgentResult
+    breach: str
+    """The convention that it broke; "" if none."""
+
+
+class AgentTrial:
+    """Tests `agent`, and gives each step to `tell` at once."""
+
+    def __init__(self, agent: Agent, tell: Callable[[TrialStep], None]) -> None:
+        self._agent = agent
+        self._tell = tell
+        self._status, self._code = ("monitor", 7) if agent.service.kind == "ocf" else ("status", 3)
+        self.breaches = 0
+        self.pid = 0
+        """The main process while the service ran; 0 if none was found."""
+
+    async def run(self) -> None:
+        """Do all steps that make sense."""
+        agent = self._agent
+        if not self._expect(self._status, await agent.monitor(), "stopped", NOT_STOPPED):
+            return
+        try:
+            if self._expect("start", await agent.start(), "running", START):
+                await self._while_running()
+        except asyncio.CancelledError:
+            self._expect("stop", await agent.stop(), "stopped", STOP)
+            raise
+        for title, rule in (("stop", STOP), ("stop again", STOP_AGAIN)):
+            self._expect(title, await agent.stop(), "stopped", rule)
+            self._expect(self._status, await agent.monitor(), "stopped", STOPPED)
+
+    async def _while_running(self) -> None:
+        agent = self._agent
+        lowest, *deeper = agent.service.monitors
+        self._expect(self._status, await agent.monitor(lowest), "running", RUNS)
+        self.pid = (await agent.processes()).pid
+        again = await agent.start()
+        if self.pid not in {0, (await agent.processes()).pid}:
+            again = again._replace(advice=SECOND_PROCESS)
+        self._expect("start again", again, "running", START_AGAIN)
+        self._expect(self._status, await agent.monitor(lowest), "running", RUNS)
+        for monitor in deeper:
+            self._expect(f"monitor {monitor.level}", await agent.monitor(monitor), "running", LEVEL)
+        if agent.service.where != "promoted":
+            return
+        for title in ("promote", "promote again"):
+            self._expect(title, await agent.promote(), "promoted", ROLE)
+        self._expect("monitor", await agent.monitor(lowest), "promoted", PROMOTED)
+        for title in ("demote", "demote again"):
+            self._expect(title, await agent.demote(), "running", ROLE)
+        self._expect("monitor", await agent.monitor(lowest), "running", DEMOTED)
+
+    def _expect(self, title: str, result: AgentResult, state: State, rule: str) -> bool:
+        broken = "" if result.state == state else rule.format(status=self._status, code=self._code)
+        step = TrialStep(title, result, ". ".join(filter(None, (broken, result.advice))))
+        self.breaches += bool(step.breach)
+        self._tell(step)
+        return not broken

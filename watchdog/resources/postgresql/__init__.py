@@ -1,0 +1,1 @@
+"""The keeper: the process that looks after the PostgreSQL server of a node."""

@@ -1,0 +1,129 @@
+"""The process that starts, stops or rebuilds the server. Only the guardian starts it.
+
+It runs as root outside the restrictions of quorumdog's unit: there the data directory is read-only,
+and a server that was started would end with quorumdog.  All words come from the plan, except for
+WORK and the node, which the keeper has chosen.  A file has the progress, and at the end the reason
+for a failure.  Exit codes: 0 done, 1 not done.
+"""
+
+import argparse
+import os
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.admin import adoption, archiving, rejoin, standby, starting
+from watchdog.resources.postgresql.admin.following import StandbyStarter
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.owner import AdminError, as_root
+from watchdog.resources.postgresql.admin.state import AdoptionFile
+
+SOUND_S: Final = 30.0
+"""How long a server may take to follow, after an operator has replaced half-rewound data."""
+POLL_S: Final = 0.5
+IS_SOUND: Final = """
+SELECT NOT pg_is_in_recovery()
+    OR EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')
+"""
+
+
+class AdminJob:
+    """One order. `primary`: the address to receive from; "" for none."""
+
+    def __init__(self, options: argparse.Namespace, state: AdoptionFile) -> None:
+        self._options = options
+        self._state = state
+        self._report = Path(options.report).absolute()
+
+    def carry_out(self) -> None:
+        """Raises FailedError, OSError, ValueError."""
+        options, state = self._options, self._state
+        if options.work == "release":
+            self._release()
+            return
+        with adoption.opened(Path(options.data), state) as site:
+            self._accept_replaced_data(site)
+            starter = StandbyStarter(
+                site, state, options.node, options.primary, options.rejoin, self.tell
+            )
+            match options.work:
+                case "adopt":
+                    adoption.adopt(site, state, options.node)
+                    archiving.while_streaming(site, self.tell)
+                case "start":
+                    starter.start()
+                case "rejoin":
+                    starter.rejoin()
+                case "resume":
+                    self._resume(site)
+            if starting.is_up(site) and not state.changes.half_done:
+                rejoin.remove_leftovers(site.data)
+
+    def tell(self, text: str) -> None:
+        """Write the progress. Only whole files are seen, and no link is followed."""
+        new = self._report.with_name(f"{self._report.name}.{os.getpid()}")
+        with as_root(), suppress(OSError):  # stopping quorumdog removes its directory
+            new.unlink(missing_ok=True)
+            with new.open("x", encoding="utf-8") as output:
+                output.write(text)
+                os.fchmod(output.fileno(), 0o644)
+            new.replace(self._report)
+
+    def _release(self) -> None:
+        data = Path(self._state.changes.data)
+        if self._state.changes.data and data.exists():
+            with adoption.pinned_owner(data, self._state).rights():
+                rejoin.finish_interrupted(data, self._state)
+        adoption.give_back(self._state)
+
+    def _accept_replaced_data(self, site: Installation) -> None:
+        """Clear `half_done` if an operator has started a server that works."""
+        end = time.monotonic() + SOUND_S
+        while self._state.changes.half_done and postmaster.find(site.data):
+            if site.query(IS_SOUND) == "t":
+                self._state.update(half_done="")
+            elif time.monotonic() > end:
+                return
+            else:
+                time.sleep(POLL_S)
+
+    def _resume(self, site: Installation) -> None:
+        """Start a cleanly stopped primary as a primary. Only a keeper of 0.2.0 asks for this."""
+        self.tell("starts the server again")
+        if postmaster.find(site.data) is None:
+            standby.unmark(site.data)
+            try:
+                starting.start(site, self._state.changes.unit, {})
+            finally:
+                standby.mark(site.data)
+
+
+def main() -> int:
+    """Do the work and return the exit code."""
+    parser = argparse.ArgumentParser(prog="outside", description=__doc__)
+    parser.add_argument("work", choices=["adopt", "start", "resume", "rejoin", "release"])
+    for name in ("data", "node", "primary", "rejoin", "state", "report"):
+        parser.add_argument(f"--{name}", default="")
+    options = parser.parse_args()
+    os.umask(0o077)
+    try:
+        file = AdoptionFile.open(options.state)
+    except (AdminError, OSError) as error:
+        sys.stderr.write(f"{error}\n")
+        return 1
+    work = AdminJob(options, file)
+    try:
+        work.carry_out()
+    except (AdminError, OSError, ValueError) as error:
+        work.tell(str(error))
+        sys.stderr.write(f"{error}\n")
+        return 1
+    work.tell("")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,172 @@
+"""Adoption: from now on only quorumdog starts the server, so no boot brings an old primary back.
+
+A running server is not touched.  Everything is remembered, and given back when the configuration no
+longer has `failover = "auto"`.
+"""
+
+import os
+import re
+from collections.abc import Iterator
+from contextlib import chdir, contextmanager
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import binaries, files, postmaster
+from watchdog.resources.postgresql.admin import (
+    durable,
+    installation,
+    rejoin,
+    standby,
+    starting,
+    units,
+)
+from watchdog.resources.postgresql.admin.commands import run
+from watchdog.resources.postgresql.admin.installation import DEBIAN, Installation
+from watchdog.resources.postgresql.admin.owner import AdminError, DataOwner, as_root, owner_of
+from watchdog.resources.postgresql.admin.state import FILE, AdoptionFile, LastStart
+
+START: Final = "start.conf"
+_auto: Final = re.compile(r"^([ \t]*)auto\b", re.MULTILINE)
+_manual: Final = re.compile(r"^([ \t]*)manual\b", re.MULTILINE)
+_unit: Final = re.compile(
+    r"^(?:0:|\d+:name=systemd):.*/([^/\n]+\.(?:service|scope))$", re.MULTILINE
+)
+_not_inherited: Final = re.compile(
+    r"PG(DATA|HOST|HOSTADDR|SERVICE|LOCALEDIR|_GRANDPARENT_PID|_OOM_.*)|(OLD)?PWD|HOME|SHLVL|_"
+    r"|NOTIFY_SOCKET|INVOCATION_ID|JOURNAL_STREAM|(SYSTEMD|WATCHDOG|LISTEN|XDG|SSH|SUDO)_.*"
+)
+"""Variables that describe one start or login, or that would redirect a connection."""
+
+
+@contextmanager
+def opened(data: Path, state: AdoptionFile) -> Iterator[Installation]:
+    """Work as the owner of the data, after finishing what an interrupted run has left."""
+    owner = pinned_owner(data, state)
+    os.chdir("/")
+    with owner.rights():
+        rejoin.finish_interrupted(data, state)
+        _cancel_exclusive_backup(data, state)
+        with chdir(data):  # paths in primary_conninfo and restore_command may be relative
+            yield installation.find(data, owner, state.last_start())
+
+
+def _cancel_exclusive_backup(data: Path, state: AdoptionFile) -> None:
+    """Do what a clean shutdown of version 13 or 14 does with the label of a running backup.
+
+    With that label a standby waits for the end of the backup, and never accepts a connection.
+    """
+    label = state.changes.backup_label
+    if label and label == files.backup_label_id(data) and postmaster.find(data) is None:
+        durable.rename(data / files.BACKUP_LABEL, data / f"{files.BACKUP_LABEL}.old")
+
+
+def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
+    """The owner can replace the directory, and must not choose as whom programs run that way."""
+    old = rejoin.beside(data, rejoin.OLD)
+    owner = owner_of(old if old.exists() and not data.exists() else data)
+    uid, _, directory = state.changes.owner.partition(":")
+    if directory == str(data) and uid != str(owner.uid):
+        raise AdminError(
+            f"the owner of {data} has changed from uid {uid} to {owner.uid}; if that is intended, "
+            f'remove "owner" from {FILE} in data_dir'
+        )
+    if directory not in ("", str(data)):
+        state.remember_start(LastStart([], {}))
+    state.update(owner=f"{owner.uid}:{data}")
+    return owner
+
+
+def adopt(site: Installation, state: AdoptionFile, node: str) -> None:
+    """Each change is recorded before it is made. Raises FailedError, OSError.
+
+    A server that is down at the first adoption is left alone: it may be the only one.
+    """
+    found = postmaster.find(site.data)
+    if found is None:
+        if state.changes.data:
+            standby.mark(site.data)
+        if state.changes.unit and units.SYSTEMD.exists():
+            units.forget_failure(state.changes.unit)
+        return
+    label = files.backup_label_id(site.data)
+    is_own_label = label and starting.is_up(site)  # a restored label is gone by then
+    state.update(data=str(site.data), node=node, backup_label=label if is_own_label else "")
+    standby.override(site, {})
+    command = binaries.last_start(site.data, site.owner.uid)
+    state.remember_start(LastStart(command, _environment_of(found.pid)))
+    if units.SYSTEMD.exists():
+        _take_unit(state, found.pid)
+        _guard_boot(site, state)
+    file = DEBIAN / site.version / site.cluster / START
+    if site.cluster and _auto.search(durable.read(file)):
+        state.update(start_conf=str(file))
+        _replace(file, _auto, "manual")
+
+
+def _environment_of(pid: int) -> dict[str, str]:
+    text = Path(f"/proc/{pid}/environ").read_text(encoding="utf-8", errors="replace")
+    pairs = (entry.partition("=") for entry in text.split("\0"))
+    return {
+        name: value
+        for name, _, value in pairs
+        if name.isidentifier() and not _not_inherited.fullmatch(name)
+    }
+
+
+def _take_unit(state: AdoptionFile, pid: int) -> None:
+    """Remember the unit whose main process this is, and let it start the server only for us."""
+    found = _unit.search(Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8"))
+    unit = found[1] if found else ""
+    properties = units.state_of(unit) if unit else {}
+    if unit:
+        units.stop_after_quorumdog(unit)
+    is_starting = unit == state.changes.unit and properties.get("ActiveState") == "activating"
+    is_main = properties.get("MainPID") == str(pid) or is_starting
+    if not is_main or unit.startswith(units.OWN_UNIT):  # started in a login, by cron or by us
+        state.update(unit="")
+        return
+    state.update(unit=unit)
+    units.keep_down(unit, properties)
+    if properties["UnitFileState"] == "enabled":
+        state.update(disabled=unit)
+        run("systemctl", "disable", unit)
+
+
+def _guard_boot(site: Installation, state: AdoptionFile) -> None:
+    """Disabling does not cover a unit that another one requires, or that was not used this time."""
+    unit = state.changes.guarded or state.changes.unit or units.configured_for(site)
+    if unit:
+        state.update(guarded=unit)
+        units.guard(unit, site.data)
+
+
+def give_back(state: AdoptionFile) -> None:
+    """Undo it: the next boot starts the server again. Raises FailedError, OSError."""
+    changes = state.changes
+    uid = changes.owner.partition(":")[0]
+    if uid or changes.start_conf:
+        with as_root():
+            owner = DataOwner(int(uid)) if uid else owner_of(Path(changes.data))
+        with owner.rights():
+            if changes.start_conf:
+                _replace(Path(changes.start_conf), _manual, "auto")
+            if changes.data:
+                standby.set_archive_suspended(Path(changes.data), is_suspended=False)
+    if changes.disabled:
+        run("systemctl", "enable", changes.disabled)
+    if changes.guarded:
+        units.unguard(changes.guarded)
+    if changes.unit:
+        units.allow_restarts(changes.unit)
+    if changes.half_done:  # a later adoption must still know
+        state.update(start_conf="", disabled="", guarded="")
+    else:
+        state.remove()
+
+
+def _replace(file: Path, old: re.Pattern[str], new: str) -> None:
+    text = durable.read(file)
+    if old.search(text):
+        durable.write(file, old.sub(rf"\g<1>{new}", text))
+        if units.SYSTEMD.exists():
+            run("systemctl", "daemon-reload")  # its generator reads this file

@@ -1,0 +1,99 @@
+"""Archives the WAL that a former primary had not archived yet.
+
+No other server does: a standby marks what it has streamed as archived, and runs no archiver itself.
+The gap would end every point-in-time recovery from an earlier base backup.
+"""
+
+import stat
+import time
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import diverged_wal, files
+from watchdog.resources.postgresql.admin import durable, evidence
+from watchdog.resources.postgresql.admin.commands import ExitStatusError
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.local_wal import LocalWal
+from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.admin.source import SourceServer
+from watchdog.resources.postgresql.rules import timelines
+from watchdog.resources.postgresql.rules.archive import expand_command
+
+BUDGET_S: Final = 20.0
+"""No further file is begun after this time: commits may be waiting for this standby."""
+FILE_S: Final = 60.0
+"""A command that is killed may leave a partial file in the archive, so this is for a hung one."""
+IS_STREAMING: Final = "SELECT true FROM pg_stat_wal_receiver WHERE status = 'streaming'"
+
+Tell = Callable[[str], None]
+
+
+def before_start(
+    site: Installation, source: SourceServer, diverged_at: int | None, tell: Tell
+) -> None:
+    """Archive the files that the server shares with the primary. Raises FailedError, OSError."""
+    ready = files.unarchived_wal(site.data)
+    if ready and site.setting("archive_mode") != "off":
+        _archive(site, ready & _shared_files(LocalWal(site), source, diverged_at), tell)
+
+
+def while_streaming(site: Installation, tell: Tell) -> None:
+    """The same for a server that started before there was a primary. It has not diverged."""
+    ready = files.unarchived_wal(site.data)
+    if ready and site.setting("archive_mode") == "on" and site.query(IS_STREAMING):
+        _archive(site, ready, tell)
+
+
+def forget_inherited(data: Path) -> None:
+    """Remove the markers that `pg_rewind` has copied: the primary archives those files itself."""
+    for name in files.unarchived_wal(data):
+        (data / f"pg_wal/archive_status/{name}.ready").unlink()
+
+
+def _archive(site: Installation, names: Collection[str], tell: Tell) -> None:
+    """Run `archive_command` on each file, and copy those for which that fails."""
+    status, kept = site.data / "pg_wal/archive_status", diverged_wal.unarchived(site.data)
+    pending = sorted(name for name in names if not (kept / name).exists())
+    command, end = site.setting("archive_command"), time.monotonic() + BUDGET_S
+    umask = "027" if site.data.stat().st_mode & stat.S_IRGRP else "077"  # as the server's
+    with suppress(AdminError):
+        while pending and command and time.monotonic() < end:
+            tell(f"archives {len(pending)} WAL files")
+            name = pending[0]
+            call = expand_command(command, {"f": name, "p": f"pg_wal/{name}"})
+            try:
+                site.run("/bin/sh", "-c", f"umask {umask}; {call}", limit_s=FILE_S)
+            except ExitStatusError:
+                # A good command refuses to overwrite a file that was archived just before a crash.
+                if LocalWal(site).archived(name) != (site.data / "pg_wal" / name).read_bytes():
+                    raise
+            durable.rename(status / f"{name}.ready", status / f"{name}.done")
+            del pending[0]
+    if pending:
+        with suppress(AdminError, OSError):  # the standby matters more than the copy
+            _keep(site, pending)
+
+
+def _shared_files(wal: LocalWal, source: SourceServer, diverged_at: int | None) -> set[str]:
+    """Diverged WAL must stay out of the archive: a recovery could replay it."""
+    last = timelines.last_shared(wal.lineage, source.lineage).timeline
+    names = {timelines.history_name(span.timeline) for span in wal.lineage if span.timeline <= last}
+    for name in wal.segments:
+        number = timelines.segment_number(name, wal.size)
+        is_before_fork = diverged_at is None or number < diverged_at // wal.size
+        if is_before_fork and name == source.name_of(number, wal.size):
+            names.add(name)
+    return names
+
+
+def _keep(site: Installation, names: Sequence[str]) -> None:
+    """Copy as many as fit, oldest first."""
+    wal = LocalWal(site)
+    site.make_workspace()
+    target = diverged_wal.unarchived(site.data)
+    durable.make_directory(target)
+    room = evidence.capacity(target, wal.size) - len(list(target.iterdir()))
+    for name in names[: max(0, room)]:
+        evidence.update_copy(wal.directory / name, target / name)

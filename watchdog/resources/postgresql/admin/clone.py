@@ -1,0 +1,110 @@
+"""Re-clones the data with `pg_basebackup`.
+
+The clone is staged inside the data directory and inside `pg_wal`, and their entries are then
+exchanged by renames. So either may be a link or a mount point, and the node's own files are never
+touched. A journal lists the renames, so that the next run can finish them without the primary.
+"""
+
+import json
+import os
+import re
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import files
+from watchdog.resources.postgresql.admin import durable, node_files, standby
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.admin.source import SourceServer
+
+STAGE: Final = "pgsql_tmp.quorumdog"
+"""Base backups of this server skip names with this prefix."""
+JOURNAL: Final = f"{STAGE}/renames"
+VOLUMES: Final = (Path(), Path("pg_wal"))
+UNTOUCHED: Final = frozenset(
+    (STAGE, "pg_wal", "PG_VERSION", "pg_stat_tmp", "lost+found", standby.SIGNAL)
+)
+SPARE: Final = 1.1
+"""A clone needs this times the size of the primary's data, because that goes on writing."""
+MIB: Final = 1 << 20
+_progress: Final = re.compile(r"\d+/(\d+) kB \((\d+)%\)")
+
+
+def require_possible(site: Installation, source: SourceServer) -> None:
+    """Raises FailedError if a clone cannot replace the data."""
+    if files.has_tablespaces(site.data) or source.tablespaces():
+        raise AdminError("it has tablespaces, which must be copied by hand")
+    for name in _entries(site.data) - node_files.names(site):
+        if (site.data / name).is_symlink() or (site.data / name).is_mount():
+            raise AdminError(f"{site.data / name} is a link or a mount point; re-clone by hand")
+
+
+def _entries(directory: Path) -> set[str]:
+    return {entry.name for entry in directory.iterdir()} - UNTOUCHED
+
+
+def fetch(site: Installation, source: SourceServer, tell: Callable[[str], None]) -> None:
+    """Stage a clone and write the journal. After a failure the data is as it was."""
+    data = site.data
+    remove_stage(data)
+    free = shutil.disk_usage(data).free
+
+    def report(output: str) -> None:
+        for size_kib, percent in _progress.findall(output)[-1:]:
+            needed = int(int(size_kib) * 1024 * SPARE)
+            if free < needed:
+                raise AdminError(
+                    f"no space for a copy beside the old data: {data} has {free // MIB} MiB free, "
+                    f"and {needed // MIB} MiB are needed"
+                )
+            tell(f"copies the data: {percent}% of {int(size_kib) // 1024} MiB")
+
+    try:
+        for volume in VOLUMES:
+            durable.make_directory(data / volume / STAGE / "old")
+        new, new_wal = (data / volume / STAGE / "new" for volume in VOLUMES)
+        words = ["-D", str(new), f"--waldir={new_wal}", "-X", "stream", "-c", "fast", "-P", "-w"]
+        source.transfer("pg_basebackup", *words, "-d", source.login.base_backup, on_output=report)
+        for directory in (new, new_wal):
+            durable.sync(directory.parent)
+        standby.block_starts(data)  # the entries must not change once they are listed
+        durable.write(data / JOURNAL, json.dumps(_renames(site), default=str))
+    except (AdminError, OSError):
+        remove_stage(data)
+        raise
+
+
+def _renames(site: Installation) -> list[tuple[Path, Path]]:
+    new = site.data / STAGE / "new"
+    foreign = {entry.name for entry in new.iterdir() if node_files.is_node_file(entry)}
+    skipped = node_files.names(site) | foreign
+    renames = []
+    for volume in VOLUMES:
+        for origin, target in ((volume, volume / STAGE / "old"), (volume / STAGE / "new", volume)):
+            names = sorted(_entries(site.data / origin) - skipped)
+            renames += [(origin / name, target / name) for name in names]
+    return renames
+
+
+def is_staged(data: Path) -> bool:
+    """True if a complete clone waits for `install`."""
+    return (data / JOURNAL).exists()
+
+
+def install(data: Path, on_installed: Callable[[], None]) -> None:
+    """Carry out the journal. A rename whose target exists was done before an interruption."""
+    for origin, target in json.loads(durable.read(data / JOURNAL)):
+        if not os.path.lexists(data / target):
+            durable.rename(data / origin, data / target)
+    on_installed()
+    (data / JOURNAL).unlink()
+    durable.sync(data / STAGE)
+
+
+def remove_stage(data: Path) -> None:
+    """Remove an unfinished clone, or the old data."""
+    durable.remove(data / JOURNAL)
+    for volume in reversed(VOLUMES):
+        durable.remove(data / volume / STAGE)

@@ -1,0 +1,164 @@
+"""Runs programs under a deadline. When a call returns or raises, the program has exited."""
+
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Final
+
+from watchdog.resources.postgresql.admin.owner import AdminError, as_root
+
+MARK: Final = "QUORUMDOG_WORKS_ON"
+"""In the environment of the programs that work on a data directory, so that orphans are found."""
+LIMIT_S: Final = 60.0
+STALL_S: Final = 120.0
+"""How long a program may go without being scheduled at all."""
+KILL_S: Final = 30.0
+TICK_S: Final = 0.5
+POLL_S: Final = 0.02
+TEXT_MAX: Final = 300
+OUTPUT_MAX: Final = 1 << 20
+
+Watcher = Callable[[str, float], None]
+"""Gets the error output and the seconds without progress. It may raise to cancel the program."""
+
+
+class ExitStatusError(AdminError):
+    """A program has exited with an error."""
+
+    def __init__(self, name: str, status: int, output: str) -> None:
+        super().__init__(f"{name}: {last_words(output)}")
+        self.status = status
+        self.output = output
+
+
+class RunningProgram:
+    """Use `spawn`. Output goes to files, because a daemon would keep a pipe open."""
+
+    def __init__(self, name: str, process: "subprocess.Popen[bytes]", out: int, err: int) -> None:
+        self.name, self.process = name, process
+        self._out, self._err = out, err
+
+    @property
+    def errors(self) -> str:
+        """The end of its error output."""
+        return _tail(self._err)
+
+    def has_exited(self, within_s: float = 0) -> bool:
+        """Wait for its exit, at most `within_s`."""
+        with suppress(subprocess.TimeoutExpired):
+            self.process.wait(within_s)
+        return self.process.returncode is not None
+
+    def result(self) -> str:
+        """Return its output, after it has exited. Raises ExitStatusError."""
+        if status := self.process.returncode:
+            raise ExitStatusError(self.name, status, self.errors or _tail(self._out))
+        return _tail(self._out)
+
+
+def _tail(descriptor: int) -> str:
+    offset = max(0, os.fstat(descriptor).st_size - OUTPUT_MAX)
+    return os.pread(descriptor, OUTPUT_MAX, offset).decode(errors="replace")
+
+
+@contextmanager
+def spawn(argv: Sequence[str], how: Mapping[str, Any] | None = None) -> Iterator[RunningProgram]:
+    """Start a program, as root without `how`. Its process group is killed on leaving."""
+    name = Path(argv[0]).name
+    with os.fdopen(os.memfd_create("out")) as out, os.fdopen(os.memfd_create("err")) as err:
+        streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": err}
+        streams |= how or {"cwd": "/"}
+        try:
+            with as_root():
+                process = subprocess.Popen(argv, start_new_session=True, **streams)
+        except OSError as error:
+            raise AdminError(f"{name} cannot be started: {error.strerror}") from None
+        try:
+            yield RunningProgram(name, process, out.fileno(), err.fileno())
+        finally:
+            if process.poll() != 0:
+                with as_root():
+                    kill_all(lambda entry: os.getpgid(int(entry.name)) == process.pid, name)
+                process.wait()
+
+
+def run(*argv: str, how: Mapping[str, Any] | None = None, limit_s: float = LIMIT_S) -> str:
+    """Run a short program, and return its output. Raises FailedError."""
+    with spawn(argv, how) as program:
+        if not program.has_exited(limit_s):
+            raise AdminError(f"{program.name} did not finish within {limit_s:g} s and was killed")
+        return program.result()
+
+
+def run_while_progressing(
+    *argv: str, how: Mapping[str, Any] | None = None, watch: Watcher | None = None
+) -> None:
+    """Run a program that takes as long as the data is large. Raises FailedError.
+
+    Its children do not count: the one of `pg_basebackup` streams WAL also while the backup hangs.
+    """
+    with spawn(argv, how) as program:
+        last: list[str] = []
+        since = time.monotonic()
+        while not program.has_exited(TICK_S):
+            if (activity := _activity(program.process.pid)) != last:
+                last, since = activity, time.monotonic()
+            idle_s = time.monotonic() - since
+            if idle_s > STALL_S:
+                raise AdminError(f"{program.name} stalled for {STALL_S:g} s and was killed")
+            if watch is not None:
+                watch(program.errors, idle_s)
+        program.result()
+
+
+def _activity(pid: int) -> list[str]:
+    """CPU time and context switches. Unlike progress output, they also cover replay and fsync."""
+    entry = Path(f"/proc/{pid}")
+    status = (entry / "status").read_text(errors="replace").splitlines()
+    return _stat(entry)[11:13] + [line for line in status if "ctxt_switches" in line]
+
+
+def _stat(entry: Path) -> list[str]:
+    return (entry / "stat").read_text(errors="replace").rpartition(")")[2].split()
+
+
+def processes(matches: Callable[[Path], bool]) -> list[int]:
+    """The live processes whose directory in /proc matches."""
+    found = []
+    for entry in Path("/proc").iterdir():
+        with suppress(OSError):
+            if entry.name.isdecimal() and matches(entry) and _stat(entry)[0] != "Z":
+                found.append(int(entry.name))
+    return found
+
+
+def kill_all(matches: Callable[[Path], bool], name: str) -> None:
+    """Kill processes and wait for their exit.
+
+    Raises TimeoutError rather than FailedError: no fallback may run while one of them is left.
+    """
+    end = time.monotonic() + KILL_S
+    while found := processes(matches):
+        if time.monotonic() > end:
+            raise TimeoutError(f"{name} (process {found[0]}) survives SIGKILL; check the disk")
+        for pid in found:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        time.sleep(POLL_S)
+
+
+def kill_orphans(data: Path) -> None:
+    """Kill the programs that an interrupted run has left working on `data`."""
+    mark = os.fsencode(f"{MARK}={data}")
+    kill_all(lambda entry: mark in (entry / "environ").read_bytes().split(b"\0"), "an earlier job")
+
+
+def last_words(output: str) -> str:
+    """Return the end of a program's output: its errors, if it marks them."""
+    lines = [line.strip() for line in output.splitlines() if line.strip()]
+    errors = [line for line in lines if "error:" in line or "FATAL:" in line]
+    return " ".join(errors or lines[-2:])[-TEXT_MAX:] or "it gave no reason"

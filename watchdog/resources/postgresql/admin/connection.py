@@ -1,0 +1,58 @@
+"""How a server that is down reaches the primary: for a rejoin, and as a standby after its start."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.owner import AdminError, DataOwner
+from watchdog.resources.postgresql.client.remote_login import RemoteLogin
+from watchdog.resources.postgresql.rules import conninfo, topology
+
+REQUIRED: Final = (
+    "primary_conninfo",
+    "primary_slot_name",
+    "port",
+    "cluster_name",
+    "synchronous_standby_names",
+)
+OPTIONAL: Final = (topology.SETTING, "sync_replication_slots")
+
+
+def read_settings(site: Installation) -> dict[str, str]:
+    """Return what the other functions need, including the password. Raises FailedError."""
+    values = {name: site.setting(name) for name in REQUIRED}
+    for name in OPTIONAL:
+        with suppress(AdminError):
+            values[name] = site.setting(name)
+    options = conninfo.read(values["primary_conninfo"])
+    if options.get("passfile", "").endswith(f"/{conninfo.PASSFILE}"):
+        # A rejoin replaces this file. PostgreSQL does not log the settings that it starts with.
+        with site.owner.rights(), suppress(FileNotFoundError):
+            text = (site.data / conninfo.PASSFILE).read_text(encoding="utf-8")
+            del options["passfile"]
+            options.setdefault("password", conninfo.password_in(text))
+            values["primary_conninfo"] = conninfo.write(options)
+    return values
+
+
+def login(settings: Mapping[str, str], address: str, owner: DataOwner) -> RemoteLogin:
+    """How `owner` logs in to the member at `address`. Raises OSError, ValueError."""
+    with owner.rights():
+        return RemoteLogin(topology.routed(settings["primary_conninfo"], _route(settings, address)))
+
+
+def standby_settings(settings: Mapping[str, str], address: str, node: str) -> dict[str, str]:
+    """The settings with which `node` streams from `address`; from no server if that is empty."""
+    route = _route(settings, address or conninfo.STOPPED)
+    stored = topology.read(settings.get(topology.SETTING, ""), node)
+    return {
+        "primary_conninfo": topology.primary_conninfo(settings, route, node),
+        "primary_slot_name": settings.get("primary_slot_name", ""),
+        topology.SETTING: topology.write(stored.with_origin(settings["primary_conninfo"])),
+    }
+
+
+def _route(settings: Mapping[str, str], address: str) -> topology.ServerRoute:
+    stored = topology.read(settings.get(topology.SETTING, ""))
+    return stored.route_to(address, settings["port"], settings["primary_conninfo"])

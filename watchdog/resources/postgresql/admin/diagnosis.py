@@ -1,0 +1,103 @@
+"""Finds out why a server cannot follow the primary, from the WAL of both. It changes nothing."""
+
+from typing import NamedTuple
+
+from watchdog.resources.postgresql.admin.local_wal import LocalWal
+from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.admin.source import SourceServer
+from watchdog.resources.postgresql.rules import timelines
+from watchdog.resources.postgresql.rules.server import text_of
+from watchdog.resources.postgresql.rules.timelines import TimelineSpan, history_name
+
+
+class RebuildCause(NamedTuple):
+    """Why the data must be rewound or re-cloned."""
+
+    text: str
+    diverged_at: int | None = None
+    """From here on the local WAL may exist nowhere else."""
+    is_rewindable: bool = False
+
+
+def divergence(wal: LocalWal, source: SourceServer) -> RebuildCause | None:
+    """Compare the timeline histories.
+
+    WAL beyond the fork counts although it is not replayed yet: a standby that lacks the new
+    timeline's first segment reads on in the old one.
+    """
+    shared = timelines.last_shared(wal.lineage, source.lineage)
+    _, position = timelines.replayed(wal.control)
+    if shared.end is None:
+        if position <= source.position:
+            return None
+        return _same_number(shared.timeline, shared.begin or source.position)
+    is_ancestor = shared.timeline == wal.timeline
+    if is_ancestor and position <= shared.end and not wal.has_record_from(shared.end):
+        return None
+    if wal.timeline == source.timeline:
+        return _same_number(wal.timeline, shared.end)
+    text = f"its WAL diverged from the primary's at {text_of(shared.end)}"
+    return RebuildCause(text, shared.end, is_rewindable=True)
+
+
+def hidden_fork(wal: LocalWal, source: SourceServer, *, was_promoted: bool) -> RebuildCause | None:
+    """Compare the last WAL that both should have.
+
+    Two standbys that are promoted at the same position write identical histories. Neither
+    PostgreSQL nor `pg_rewind` notices, and the result would be corrupt. So a server that may have
+    been promoted needs proof that its timeline is the primary's.
+    """
+    shared = timelines.last_shared(wal.lineage, source.lineage)
+    is_same = _is_same_wal(wal, source, shared)
+    needs_proof = was_promoted and shared.timeline == wal.timeline > 1
+    if is_same is False or (is_same is None and needs_proof):
+        return _same_number(shared.timeline, shared.begin)
+    return None
+
+
+def _is_same_wal(wal: LocalWal, source: SourceServer, shared: TimelineSpan) -> bool | None:
+    """None if one of the servers no longer has the segment."""
+    limit = source.position if shared.end is None else shared.end
+    end = limit if wal.has_record_from(limit) else min(limit, timelines.replayed(wal.control)[1])
+    number = (end - 1) // wal.size
+    if end <= shared.begin or wal.name_of(number) not in wal.segments:
+        return None
+    theirs = source.read_wal(end, wal.size)
+    if theirs is None:
+        return None
+    ours = (wal.directory / wal.name_of(number)).read_bytes()
+    begin = max(0, shared.begin - number * wal.size)
+    return ours[begin : len(theirs)] == theirs[begin:]
+
+
+def _same_number(timeline: int, position: int) -> RebuildCause:
+    text = f"both servers have begun timeline {timeline} independently, which pg_rewind cannot undo"
+    return RebuildCause(text, position)
+
+
+def missing_wal(wal: LocalWal, source: SourceServer, position: int | None) -> RebuildCause | None:
+    """Look for the next segment of a standby. `position`: how far it is, if it can be queried."""
+    number = wal.first_missing(position or wal.replay_start())
+    if position and number == position // wal.size + 1:
+        number -= 1  # it has only a part of that one
+    if number >= source.position // wal.size:
+        return None
+    name = source.name_of(number, wal.size)
+    if source.read_wal(number * wal.size + 1, wal.size) or wal.archived(name):
+        return None
+    return RebuildCause(f"it needs WAL segment {name}, which the primary has removed")
+
+
+def require_matching_archive(wal: LocalWal, source: SourceServer) -> None:
+    """A standby prefers the archive's history file, so even a new clone would go astray."""
+    name = history_name(source.timeline)
+    try:
+        archived = wal.archived(name) if source.timeline > 1 else None
+    except AdminError:
+        return
+    text = source.history if archived is None else archived.decode(errors="replace")
+    if timelines.lineage(source.timeline, text) != source.lineage:
+        raise AdminError(
+            f"{name} in the WAL archive is not the primary's; remove the files of that timeline "
+            "from the archive"
+        )

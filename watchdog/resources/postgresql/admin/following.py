@@ -1,0 +1,250 @@
+"""Makes the server run as a standby that can follow the primary, with the mildest remedy.
+
+Data is discarded only on the evidence of a server that has just proved to be a primary of the same
+database cluster.
+"""
+
+import json
+import os
+import signal
+from contextlib import suppress
+from typing import Any, Final
+
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.admin import (
+    archiving,
+    connection,
+    diagnosis,
+    durable,
+    evidence,
+    rejoin,
+    standby,
+    starting,
+    stopping,
+)
+from watchdog.resources.postgresql.admin.diagnosis import RebuildCause
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.local_wal import LocalWal
+from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.admin.rejoin import DataRebuild, Tell
+from watchdog.resources.postgresql.admin.source import ForeignClusterError, SourceServer
+from watchdog.resources.postgresql.admin.state import AdoptionFile
+from watchdog.resources.postgresql.files import BACKUP_LABEL
+from watchdog.resources.postgresql.rules import archive, timelines
+from watchdog.resources.postgresql.rules.control import IN_PRODUCTION
+
+TARGET: Final = "recovery_target_timeline"
+TARGET_ACTION: Final = "recovery_target_action"
+LATEST: Final = "latest"
+CONSISTENT_S: Final = 300.0
+"""How long the old data waits for a clone to replay its WAL. After that a later run removes it."""
+STATUS: Final = f"""
+SELECT json_build_object(
+    'streams', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+    'position', greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0',
+    'settings', json_object_agg(name, setting))
+FROM pg_settings WHERE name LIKE 'max%' OR name IN ('{TARGET}', 'restore_command')
+"""  # noqa: S608 only a constant is inserted
+
+
+class StandbyStarter:
+    """`primary`: its address, or empty for none. `allowed`: the configured value of `rejoin`."""
+
+    def __init__(
+        self,
+        site: Installation,
+        state: AdoptionFile,
+        node: str,
+        primary: str,
+        allowed: str,
+        tell: Tell,
+    ) -> None:
+        self._site = site
+        self._state = state
+        self._node = node
+        self._primary = primary
+        self._allowed = allowed
+        self._tell = tell
+        self._is_archive_down = False
+
+    def start(self) -> None:
+        """Start a server that is down, or repair a running standby that cannot stream."""
+        if self._state.changes.half_done:
+            self._replace_half_rewound()
+        elif postmaster.find(self._site.data) is None:
+            self._start_stopped()
+        elif self._is_standby():
+            self._repair_running()
+
+    def rejoin(self) -> None:
+        """For a server that was asked to promote. Success proves that it has no WAL of its own."""
+        site = self._site
+        if self._state.changes.half_done:
+            self._replace_half_rewound()
+            return
+        try:
+            self._source()
+        except AdminError as error:
+            if not isinstance(error, ForeignClusterError) and not self._is_standby():
+                stopping.stop(site.data)
+            raise
+        self._tell("stops the server")
+        stopping.stop(site.data)
+        wal, source = LocalWal(site), self._source()
+        cause = diagnosis.hidden_fork(wal, source, was_promoted=True)
+        cause = cause or diagnosis.divergence(wal, source)
+        has_written = wal.control.state == IN_PRODUCTION and not (site.data / BACKUP_LABEL).exists()
+        if cause is None and has_written and wal.timeline == source.timeline:
+            text = f"both servers have written on timeline {wal.timeline}"
+            cause = RebuildCause(text, wal.control.checkpoint)
+        self._follow(source, cause)
+
+    def _source(self) -> SourceServer:
+        site = self._site
+        system = files.control_of(site.data).system
+        return SourceServer(site, connection.read_settings(site), self._primary, system)
+
+    def _is_standby(self) -> bool:
+        return (self._site.data / standby.SIGNAL).exists()
+
+    def _replace_half_rewound(self) -> None:
+        why = self._state.changes.half_done
+        if not self._primary:
+            raise AdminError(f"{why}; that needs a running primary")
+        wal, source = LocalWal(self._site), self._source()
+        # Version 0.2.0 did not save the WAL first, but some of it may be left.
+        fork = timelines.last_shared(wal.lineage, source.lineage).end
+        if fork is not None and evidence.place_of(self._site, wal, fork).exists():
+            fork = None
+        self._follow(source, RebuildCause(why, fork))
+
+    def _start_stopped(self) -> None:
+        standby.mark(self._site.data)
+        wal, source = LocalWal(self._site), None
+        if self._primary:
+            with suppress(AdminError):  # a failover may need this server's WAL
+                source = self._source()
+        if source is None:
+            self._launch(wal.timeline)
+            return
+        cause = diagnosis.divergence(wal, source)
+        if cause is not None and cause.is_rewindable:
+            cause = diagnosis.hidden_fork(wal, source, was_promoted=False) or cause
+        self._follow(source, cause)
+
+    def _repair_running(self) -> None:
+        site = self._site
+        status: dict[str, Any] = json.loads(site.query(STATUS) or "{}")
+        running, wal = status.get("settings", {}), LocalWal(site)
+        if any(int(running.get(name, value)) < value for name, value in wal.control.limits):
+            self._stop_standby()
+            self._start_stopped()
+            return
+        if not self._primary or status.get("streams"):
+            return
+        source = self._source()
+        # Until a rewound server is consistent, its last segment ends before `minRecoveryPoint`.
+        cause = diagnosis.hidden_fork(wal, source, was_promoted=False) if status else None
+        cause = cause or diagnosis.divergence(wal, source)
+        missing = None if cause else diagnosis.missing_wal(wal, source, status.get("position"))
+        if wal.restore_command == archive.SUSPENDED:  # a restart tries the archive again
+            needs_archive = missing is not None
+        else:  # version 13 does not reload the command
+            needs_archive = running.get("restore_command") == archive.SUSPENDED
+            cause = cause or missing
+        if cause is not None:
+            self._require_standby()
+            self._follow(source, cause)
+            return
+        self._is_archive_down = not wal.has_responsive_archive(archive.HUNG_S)
+        target = running.get(TARGET) or self._state.changes.target
+        if needs_archive or self._is_archive_down or not _can_reach(wal, source, target):
+            self._stop_standby()
+            self._start_stopped()
+        elif not status and (server := postmaster.find(site.data)):
+            self._point()  # the keeper cannot, while the server refuses connections
+            os.kill(server.pid, signal.SIGHUP)
+
+    def _require_standby(self) -> None:
+        if not self._is_standby():
+            raise AdminError("the server has been promoted meanwhile")
+
+    def _stop_standby(self) -> None:
+        self._require_standby()
+        self._tell("restarts the server")
+        stopping.stop(self._site.data)
+
+    def _follow(self, source: SourceServer, cause: RebuildCause | None) -> None:
+        site = self._site
+        if not self._state.changes.half_done:
+            archiving.before_start(site, source, cause.diverged_at if cause else None, self._tell)
+        if cause is not None:
+            standby.set_archive_suspended(site.data, is_suspended=False)
+            diagnosis.require_matching_archive(LocalWal(site), source)
+            DataRebuild(site, source, self._state, self._allowed, self._tell).run(cause)
+        wal = LocalWal(site)
+        # The WAL receiver never replaces a history file, and a pinned timeline needs its own.
+        for count, span in enumerate(source.lineage[1:], 2):
+            is_known = wal.lineage_of(span.timeline)[:-1] == source.lineage[: count - 1]
+            if span.timeline > wal.timeline and not is_known:
+                file = wal.directory / timelines.history_name(span.timeline)
+                durable.write(file, source.history_of(span.timeline))
+        self._launch(max(source.timeline, wal.timeline))
+        if cause and rejoin.has_leftovers(site.data) and starting.wait_until_up(site, CONSISTENT_S):
+            rejoin.remove_leftovers(site.data)
+
+    def _point(self) -> None:
+        present = connection.read_settings(self._site)
+        standby.change(self._site, connection.standby_settings(present, self._primary, self._node))
+
+    def _bypass_unresponsive_archive(self) -> None:
+        """Without a primary the server may have to be promoted, which needs a quicker archive."""
+        standby.set_archive_suspended(self._site.data, is_suspended=False)
+        limit_s = archive.HUNG_S if self._primary else archive.SLOW_S
+        if self._is_archive_down or not LocalWal(self._site).has_responsive_archive(limit_s):
+            standby.set_archive_suspended(self._site.data, is_suspended=True)
+
+    def _launch(self, timeline: int) -> None:
+        """Start towards `timeline`, and again whenever replay stops at a raised limit."""
+        site = self._site
+        self._tell("starts the server")
+        standby.mark(site.data)
+        standby.override(site, {})
+        self._point()
+        self._bypass_unresponsive_archive()
+        target = LATEST if LocalWal(site).latest_timeline() == timeline else str(timeline)
+        self._state.update(target=target)
+        overrides = {} if site.setting(TARGET) == target else {TARGET: target}
+        if site.setting(TARGET_ACTION) == "promote":  # left over from a point-in-time recovery
+            overrides[TARGET_ACTION] = "pause"
+        failure = None
+        while True:
+            raised = {
+                name: str(value)
+                for name, value in files.control_of(site.data).limits
+                if value > int(overrides.get(name) or site.setting(name))
+            }
+            if failure is not None and not raised:
+                raise failure
+            overrides |= raised
+            try:
+                starting.start(site, self._state.changes.unit, overrides)
+            except AdminError as error:
+                failure = error
+            else:
+                return
+
+
+def _can_reach(wal: LocalWal, source: SourceServer, target: str) -> bool:
+    """False if a standby that was started with `target` needs a restart to follow."""
+    if target.isdecimal():
+        return int(target) == source.timeline
+    if target == "current":
+        return wal.timeline == source.timeline
+    # It keeps the history of each timeline that it has aimed at, and never turns back from one.
+    known = (int(file.stem, 16) for file in wal.directory.glob("????????.history"))
+    ahead = (wal.lineage_of(timeline)[-1] for timeline in known if timeline > wal.timeline)
+    wanted = {(span.timeline, span.begin) for span in source.lineage}
+    if any((span.timeline, span.begin) not in wanted for span in ahead):
+        return False
+    return wal.timeline == source.timeline or (wal.latest_timeline() or 0) <= source.timeline

@@ -1,0 +1,144 @@
+"""The programs, the configuration and the settings of a server that may be down.
+
+Debian keeps the configuration in /etc/postgresql/VERSION/NAME, and calls this a cluster.  Elsewhere
+it is in the data directory, and `postmaster.opts` has the words of the last start.
+"""
+
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from watchdog.resources.postgresql import binaries, diverged_wal, postmaster
+from watchdog.resources.postgresql.admin import commands, durable
+from watchdog.resources.postgresql.admin.owner import AdminError, DataOwner, as_root
+from watchdog.resources.postgresql.admin.state import LastStart
+from watchdog.resources.postgresql.client.remote_login import SESSION_OPTIONS
+from watchdog.resources.postgresql.rules import command_line, settings
+
+DEBIAN: Final = Path("/etc/postgresql")
+CONFIGURATION: Final = "postgresql.conf"
+CHANGED: Final = "postgresql.auto.conf"
+"""The settings that `ALTER SYSTEM` writes. They win."""
+QUERY_S: Final = 10.0
+
+
+class Installation(NamedTuple):
+    """One server."""
+
+    data: Path
+    owner: DataOwner
+    version: str
+    programs: Path
+    config: Path
+    cluster: str
+    """Debian's name, such as "main"; "" if Debian's tools do not know this server."""
+    options: tuple[str, ...]
+    """Those of the last start, without the ones that name data and configuration."""
+    environment: Mapping[str, str]
+    """The postmaster's. It may have PGPORT, or the credentials for the WAL archive."""
+
+    def program(self, name: str) -> str:
+        """The path of one of PostgreSQL's programs."""
+        return str(self.programs / name)
+
+    @property
+    def place(self) -> tuple[str, ...]:
+        """The options with which `postgres` finds data and configuration."""
+        return "-D", str(self.data), "-c", f"config_file={self.config}", *self.options
+
+    def how(self, extra: Mapping[str, str] | None = None) -> dict[str, Any]:
+        """The arguments for `subprocess` with the user and the environment of the server."""
+        fixed = {"LC_ALL": "C", commands.MARK: str(self.data)}
+        return self.owner.how({**self.environment, **fixed, **(extra or {})})
+
+    def run(
+        self,
+        program: str,
+        *words: str,
+        extra: Mapping[str, str] | None = None,
+        limit_s: float = commands.LIMIT_S,
+    ) -> str:
+        """Return the output of a short program. Raises FailedError."""
+        return commands.run(self.program(program), *words, how=self.how(extra), limit_s=limit_s)
+
+    def setting(self, name: str) -> str:
+        """Return the value that the next start would use. Raises FailedError."""
+        return self.run("postgres", *self.place, "-C", name).strip()
+
+    def query(self, statement: str) -> str:
+        """Return the answer of the running server; empty if it gives none."""
+        server = postmaster.find(self.data)
+        if server is None:
+            return ""
+        host = server.socket_path.rpartition("/")[0] or server.host
+        words = ["-XAtqw", "-h", host, "-p", str(server.port), "-d", "postgres", "-c", statement]
+        extra = {"PGOPTIONS": SESSION_OPTIONS, "PGUSER": self.owner.name}
+        try:
+            return self.run("psql", *words, extra=extra, limit_s=QUERY_S).strip()
+        except AdminError:
+            return ""
+
+    def make_workspace(self) -> None:
+        """Create the directory beside the data. The parent of a mount point often needs root."""
+        workspace = diverged_wal.workspace(self.data)
+        try:
+            durable.make_directory(workspace)
+        except PermissionError:
+            self._make_as_root(workspace)
+        if workspace.lstat().st_uid not in (0, self.owner.uid):
+            raise AdminError(f"{workspace} belongs to another user; move it away")
+
+    def _make_as_root(self, workspace: Path) -> None:
+        """Only in a directory that only root can change, and that has the owner's data in it."""
+        with as_root():
+            parent = os.open(workspace.parent, os.O_RDONLY | os.O_DIRECTORY)
+            try:
+                status, data = os.fstat(parent), os.lstat(workspace.stem, dir_fd=parent)
+                if status.st_uid != 0 or status.st_mode & 0o022 or data.st_uid != self.owner.uid:
+                    raise AdminError(f"cannot create {workspace}; create it for {self.owner.name}")
+                new = f"{workspace.name}.tmp"
+                with suppress(FileExistsError):
+                    os.mkdir(new, 0o700, dir_fd=parent)
+                os.chown(new, self.owner.uid, self.owner.gid, dir_fd=parent, follow_symlinks=False)
+                os.rename(new, workspace.name, src_dir_fd=parent, dst_dir_fd=parent)
+                os.fsync(parent)
+            finally:
+                os.close(parent)
+
+
+def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
+    """Raises FailedError, OSError, ValueError."""
+    try:
+        version = binaries.major_version(data)
+    except (OSError, ValueError) as error:
+        raise AdminError(f"{data} has no database server: {error}") from None
+    words = binaries.last_start(data, owner.uid)
+    if not words and adopted.command:  # a clone has no such file, and the keeper needs it too
+        words = adopted.command
+        durable.write(data / binaries.LAST_START, command_line.join(words))
+    options = command_line.options_of(words[1:])
+    cluster = _debian_cluster(data, version)
+    candidates = (
+        DEBIAN / version / cluster / CONFIGURATION,
+        data / options.config_file,
+        data / CONFIGURATION,
+        data / options.directory / CONFIGURATION,
+    )
+    config = next((file for file in candidates if file.is_file()), data / CONFIGURATION)
+    programs = binaries.directory(version, *words[:1])
+    return Installation(
+        data, owner, version, programs, config, cluster, options.others, adopted.environment
+    )
+
+
+def _debian_cluster(data: Path, version: str) -> str:
+    for file in DEBIAN.glob(f"{version}/*/{CONFIGURATION}"):
+        try:
+            configured = settings.read(durable.read(file)).get("data_directory", "")
+        except (OSError, ValueError):
+            continue
+        if configured and Path(configured).resolve() == data.resolve():
+            return file.parent.name
+    return ""

@@ -1,0 +1,132 @@
+"""The files in a data directory that belong to the node: configuration, keys, links and logs.
+
+`pg_rewind` replaces them with the primary's, so they are saved beside the data first. The backup
+appears and disappears by a rename: while it exists it is complete, and has to be restored.
+"""
+
+import os
+from fnmatch import fnmatch
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import diverged_wal
+from watchdog.resources.postgresql.admin import durable
+from watchdog.resources.postgresql.admin.installation import Installation
+
+SERVER: Final = (
+    *("base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify"),
+    *("pg_replslot", "pg_serial", "pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans"),
+    *("pg_tblspc", "pg_twophase", "pg_wal", "pg_xact", "pgsql_tmp*", "PG_VERSION", "*.signal"),
+    *("backup_label*", "backup_manifest", "tablespace_map*", "postmaster.pid", "promote"),
+    *("lost+found", "core", "core.[0-9]*", ".s.PGSQL.*"),
+)
+"""Entries that are never the node's own."""
+CONFIGURATION: Final = ("*.conf", "*.crt", "*.key", "*.pem", "*.crl", "*.keytab", "*pgpass*")
+"""Another directory is the node's if it has such a file. If not, it may be an extension's data."""
+DIRECTORIES: Final = ("conf.d", "log", "pg_log")
+PATH_SETTINGS: Final = ("log_directory", "hba_file", "ssl_cert_file", "ssl_key_file")
+
+
+def names(site: Installation) -> set[str]:
+    """The node's entries in the data directory."""
+    configured = {_entry_of(site, setting) for setting in PATH_SETTINGS}
+    return {
+        entry.name
+        for entry in site.data.iterdir()
+        if is_node_file(entry) or (entry.name in configured and not _matches(entry, SERVER))
+    }
+
+
+def is_node_file(entry: Path) -> bool:
+    """Judge an entry of any data directory, without the server's settings."""
+    if _matches(entry, SERVER):
+        return False
+    if entry.is_symlink() or not entry.is_dir() or entry.name in DIRECTORIES:
+        return True
+    return _has_configuration(entry)
+
+
+def _has_configuration(directory: Path) -> bool:
+    return any(_matches(file, CONFIGURATION) for file in directory.rglob("*"))
+
+
+def _matches(path: Path, patterns: tuple[str, ...]) -> bool:
+    return any(fnmatch(path.name, pattern) for pattern in patterns)
+
+
+def _entry_of(site: Installation, setting: str) -> str:
+    return os.path.relpath(site.data / site.setting(setting), site.data).partition("/")[0]
+
+
+def backup_of(data: Path) -> Path:
+    """Where the files are during a rewind."""
+    return diverged_wal.workspace(data) / "node-files"
+
+
+def save(site: Installation) -> None:
+    """Back the files up, and leave them in a state that `pg_rewind` can overwrite."""
+    site.make_workspace()
+    backup, own = backup_of(site.data), [site.data / name for name in sorted(names(site))]
+    logs = site.data / _entry_of(site, "log_directory")
+    # Logs can be large, and pg_rewind needs none of them: they are moved rather than copied.
+    moved = logs if logs in own and not logs.is_mount() and not _has_configuration(logs) else None
+    unfinished = backup.with_suffix(".tmp")
+    durable.remove(unfinished)
+    unfinished.mkdir()
+    try:
+        for entry in own:
+            durable.copy(entry, unfinished / entry.name, may_link=entry == moved)
+        durable.sync(unfinished)
+        durable.rename(unfinished, backup)
+    finally:
+        durable.remove(unfinished)
+    for entry in own:
+        (durable.remove if entry == moved else _make_plain)(entry)
+
+
+def _make_plain(path: Path) -> None:
+    """`pg_rewind` fails at a read-only file, and writes through a link. Its login may need both."""
+    if path.is_symlink():
+        target = path.resolve()
+        path.unlink()
+        if target.is_file() or (target.is_dir() and _has_configuration(target)):
+            durable.copy(target, path)
+    if path.is_dir():
+        for entry in list(path.iterdir()):
+            _make_plain(entry)
+    elif path.is_file() and not os.access(path, os.W_OK, effective_ids=True):
+        content = path.read_bytes()
+        path.unlink()
+        path.write_bytes(content)
+
+
+def restore(data: Path) -> None:
+    """Put the backup back, if there is one, and remove what came from the primary."""
+    backup = backup_of(data)
+    if not backup.exists():
+        return
+    for entry in list(data.iterdir()):
+        if is_node_file(entry) and not os.path.lexists(backup / entry.name):
+            durable.remove(entry)
+    for entry in backup.iterdir():
+        _put_back(entry, data / entry.name)
+    durable.sync(data)
+    discard(data)
+
+
+def _put_back(saved: Path, target: Path) -> None:
+    if target.is_symlink() or not target.is_mount():
+        durable.remove(target)
+        durable.copy(saved, target, may_link=True)
+        return
+    for entry in saved.iterdir():
+        _put_back(entry, target / entry.name)
+    durable.sync(target)
+
+
+def discard(data: Path) -> None:
+    """Remove the backup."""
+    backup = backup_of(data)
+    if backup.exists():
+        durable.rename(backup, backup.with_suffix(".tmp"))
+        durable.remove(backup.with_suffix(".tmp"))

@@ -1,0 +1,206 @@
+"""Rebuilds the data of a server that cannot follow: with `pg_rewind`, or else from a new clone.
+
+Each step leaves enough on the disk for `finish_interrupted`, which runs before any other work. At
+no moment can the server be started as a primary, or on half-written data.
+"""
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.admin import (
+    archiving,
+    clone,
+    commands,
+    durable,
+    evidence,
+    node_files,
+    standby,
+    stopping,
+)
+from watchdog.resources.postgresql.admin.diagnosis import RebuildCause
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.local_wal import LocalWal
+from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.admin.source import SourceServer
+from watchdog.resources.postgresql.admin.state import AdoptionFile
+from watchdog.resources.postgresql.files import BACKUP_LABEL
+from watchdog.resources.postgresql.rules import timelines
+from watchdog.resources.postgresql.rules.control import SHUT_DOWN
+
+NEW: Final = ".quorumdog-new"
+OLD: Final = ".quorumdog-old"
+"""Version 0.2.0 staged a clone beside the data directory, with these suffixes."""
+HALF_DONE: Final = "an earlier pg_rewind did not finish, so the data must be re-cloned"
+BY_HAND: Final = "replace the data directory with pg_basebackup -R, and start the server"
+ALL_WAL: Final = "1000GB"
+"""`pg_rewind` reads the WAL back to the last common checkpoint."""
+NO_POSTMASTER: Final = {
+    "hba_file": "/nonexistent/quorumdog-is-rewinding-this-server",
+    "superuser_reserved_connections": "262143",
+}
+"""Each is fatal to a postmaster, and ignored in single-user mode."""
+CONFIG_OPTION_SINCE: Final = 15
+
+Tell = Callable[[str], None]
+
+
+def beside(data: Path, ending: str) -> Path:
+    """The place of another copy."""
+    return data.with_name(data.name + ending)
+
+
+def finish_interrupted(data: Path, state: AdoptionFile) -> None:
+    """Leave the node's own files in place, and the data either usable or marked as `half_done`."""
+    commands.kill_orphans(data)
+    if not data.exists():
+        durable.rename(beside(data, OLD), data)
+    if postmaster.find(data) is not None:
+        return
+    if node_files.backup_of(data).exists():
+        standby.mark(data)
+        node_files.restore(data)
+    if clone.is_staged(data):
+        clone.install(data, lambda: state.update(half_done=""))
+    if not state.changes.half_done:
+        standby.allow_starts(data)
+
+
+def has_leftovers(data: Path) -> bool:
+    """True if `remove_leftovers` has work to do."""
+    places = data / clone.STAGE, node_files.backup_of(data), beside(data, OLD), beside(data, NEW)
+    return any(place.exists() for place in places)
+
+
+def remove_leftovers(data: Path) -> None:
+    """Remove the old data, once the server has reached a consistent state on the new."""
+    clone.remove_stage(data)
+    node_files.discard(data)
+    for ending in (OLD, NEW):
+        durable.remove(beside(data, ending))
+
+
+class DataRebuild:
+    """One attempt. `allowed`: the value of `rejoin` in the configuration."""
+
+    def __init__(
+        self,
+        site: Installation,
+        source: SourceServer,
+        state: AdoptionFile,
+        allowed: str,
+        tell: Tell,
+    ) -> None:
+        self._site = site
+        self._source = source
+        self._state = state
+        self._allowed = allowed
+        self._tell = tell
+
+    def run(self, cause: RebuildCause) -> None:
+        """Stop the server, and leave data that can follow. Raises FailedError, OSError."""
+        site = self._site
+        if self._allowed == "off":
+            raise AdminError(f'{cause.text}, and rejoin = "off"; {BY_HAND}')
+        self._require_tablespace_directories()
+        obstacle = self._rewind_obstacle(cause)
+        if obstacle:
+            self._require_clone(obstacle)
+        self._tell("stops the server")
+        stopping.stop(site.data)
+        if cause.diverged_at is not None:
+            self._tell("saves the diverged WAL")
+            evidence.save(site, LocalWal(site), cause.diverged_at)
+        obstacle = obstacle or self._try_rewind(cause.diverged_at or 0)
+        if not obstacle:
+            return
+        self._require_clone(obstacle)
+        self._tell("copies the data")
+        try:
+            clone.fetch(site, self._source, self._tell)
+        except AdminError as error:
+            raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
+        finish_interrupted(site.data, self._state)
+
+    def _require_tablespace_directories(self) -> None:
+        """`pg_rewind` would notice a missing one only after it has changed the data."""
+        for oid, directory in self._source.tablespaces().items():
+            is_new = not os.path.lexists(self._site.data / "pg_tblspc" / oid)
+            if is_new and not os.access(directory, os.W_OK, effective_ids=True):
+                raise AdminError(
+                    f"the primary has a new tablespace in {directory}; create that directory, "
+                    f"owned by {self._site.owner.name}"
+                )
+
+    def _require_clone(self, obstacle: str) -> None:
+        if self._allowed == "rewind":
+            raise AdminError(f'{obstacle}; set rejoin = "copy", or {BY_HAND}')
+        try:
+            clone.require_possible(self._site, self._source)
+        except AdminError as error:
+            raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
+
+    def _rewind_obstacle(self, cause: RebuildCause) -> str:
+        if not cause.is_rewindable:
+            return cause.text
+        if not files.control_of(self._site.data).can_rewind:
+            return "pg_rewind needs checksums, or wal_log_hints = on before the divergence"
+        try:
+            self._source.require_rights()
+            self._tell("waits for a checkpoint on the primary")
+            self._source.wait_for_checkpoint()
+        except AdminError as error:
+            return str(error)
+        return ""
+
+    def _try_rewind(self, fork: int) -> str:
+        """Return why it failed; empty on success."""
+        try:
+            self._rewind(fork)
+        except (AdminError, OSError) as error:
+            return str(error)
+        finally:
+            finish_interrupted(self._site.data, self._state)
+        return ""
+
+    def _rewind(self, fork: int) -> None:
+        site, source, wal = self._site, self._source, LocalWal(self._site)
+        replayed_timeline, _ = timelines.replayed(wal.control)
+        if (site.data / BACKUP_LABEL).exists() or replayed_timeline != wal.timeline:
+            raise AdminError("the server has not replayed far enough for pg_rewind")
+        words = ["--no-ensure-shutdown", "-D", str(site.data)]
+        words += [f"--source-server={source.login.database}"]
+        if wal.restore_command and int(site.version) >= CONFIG_OPTION_SINCE:
+            words += ["--restore-target-wal", f"--config-file={site.config}"]
+        elif wal.restore_command and site.config.parent == site.data:
+            words += ["--restore-target-wal"]
+        clone.remove_stage(site.data)
+        node_files.save(site)
+        if wal.control.state != SHUT_DOWN:
+            self._recover(wal)
+        standby.block_starts(site.data)  # pg_rewind deletes standby.signal
+        self._tell("compares the data with that of the primary")
+        source.transfer("pg_rewind", *words, "--dry-run")
+        self._tell("rewinds the data")
+        self._state.update(half_done=HALF_DONE)
+        with LocalWal(site).preserving(fork):
+            source.transfer("pg_rewind", *words)
+        archiving.forget_inherited(site.data)
+        self._state.update(half_done="")
+        if not (site.data / BACKUP_LABEL).exists():
+            raise AdminError("pg_rewind found nothing to rewind")
+
+    def _recover(self, wal: LocalWal) -> None:
+        """Replay all local WAL and write a checkpoint, where `pg_rewind` finds the timeline."""
+        site = self._site
+        self._tell("recovers before pg_rewind")
+        standby.change(site, NO_POSTMASTER)  # undone when the node's files are restored
+        for name in (standby.SIGNAL, "recovery.signal"):  # single-user mode is for primaries
+            (site.data / name).unlink(missing_ok=True)
+        words = ["--single", *site.place, "-c", f"wal_keep_size={ALL_WAL}", "template1"]
+        commands.run_while_progressing(site.program("postgres"), *words, how=site.how())
+        if files.control_of(site.data).checkpoint < wal.control.min_recovery:
+            self._state.update(half_done=HALF_DONE)
+            raise AdminError("its WAL ends before the data is consistent")

@@ -1,0 +1,147 @@
+"""The primary that this node is to follow, queried with the login of its own WAL receiver."""
+
+import os
+import re
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from watchdog.resources.postgresql.admin import commands, connection
+from watchdog.resources.postgresql.admin.commands import ExitStatusError
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.client.remote_login import MAY_REWIND
+from watchdog.resources.postgresql.rules import timelines
+from watchdog.resources.postgresql.rules.server import position_of, text_of
+
+CONNECT_S: Final = 3
+QUERY_S: Final = 15.0
+CHECKPOINT_S: Final = 300.0
+PAUSE_S: Final = 0.5
+SILENT_S: Final = 5.0
+"""When a transfer has been idle for this long, the primary must still accept connections."""
+PING_S: Final = 10
+CHECKPOINT_TIMELINE: Final = "SELECT timeline_id FROM pg_control_checkpoint()"
+TABLESPACES: Final = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace"
+
+
+class ForeignClusterError(AdminError):
+    """The local data is not a copy of the primary's, and may exist nowhere else."""
+
+
+class SourceServer:
+    """A primary of the same database cluster, as it was when it was queried."""
+
+    def __init__(
+        self, site: Installation, settings: Mapping[str, str], address: str, system: int
+    ) -> None:
+        """Raises FailedError unless the server at `address` is such a primary."""
+        self._site = site
+        self.login = connection.login(settings, address, site.owner)
+        # Version 13 has no in_hot_standby, but a standby's transactions are always read-only.
+        answer = self._replication("SHOW transaction_read_only", "IDENTIFY_SYSTEM")
+        read_only, identity = answer.splitlines()
+        there, timeline, position, _ = identity.split("|")
+        if int(there) != system:
+            raise ForeignClusterError(
+                f"another database cluster: its system identifier is {system}, and the primary has "
+                f"{there}; an operator must replace the data"
+            )
+        if read_only != "off":
+            raise AdminError(f"the server at {address} is not a primary")
+        self.timeline, self.position = int(timeline), position_of(position)
+        self.history = self.history_of(self.timeline) if self.timeline > 1 else ""
+        self.lineage = timelines.lineage(self.timeline, self.history)
+
+    def history_of(self, timeline: int) -> str:
+        """The contents of a history file. Raises FailedError."""
+        answer = self._replication(f"TIMELINE_HISTORY {timeline}")
+        return answer.partition("|")[2].removesuffix("\n")
+
+    def name_of(self, number: int, size: int) -> str:
+        """The primary's file for a segment."""
+        timeline = timelines.timeline_of_segment(self.lineage, number, size)
+        return timelines.segment_name(timeline, number, size)
+
+    def read_wal(self, end: int, size: int) -> bytes | None:
+        """Stream a segment from its beginning to `end`; None if the primary has removed it.
+
+        This needs no privilege beyond those of a standby. Without a slot `pg_receivewal` reports no
+        flush position, so it cannot confirm a synchronous commit. Raises FailedError.
+        """
+        number = (end - 1) // size
+        name = self.name_of(number, size)
+        with TemporaryDirectory(prefix="quorumdog-") as scratch:
+            # It continues after the newest file that it finds, but never after segment 0.
+            previous = Path(scratch) / timelines.segment_name(int(name[:8], 16), number - 1, size)
+            if number == 1:
+                previous = Path(scratch) / f"{name}.partial"
+            previous.touch()
+            os.truncate(previous, size)
+            words = ["-D", scratch, "-E", text_of(end - 1), "--no-loop", "--no-sync"]
+            words += ["-w", "-d", self.login.base_backup]
+            try:
+                self._site.run("pg_receivewal", *words, extra=self.login.environment)
+            except ExitStatusError as error:
+                # In every language the server names a removed segment, and other files by a path.
+                if re.search(rf"(?<!/){name}(?!\.partial)", error.output):
+                    return None
+                raise
+            for file in Path(scratch).glob(f"{name}*"):
+                return file.read_bytes()[: end - number * size]
+        raise AdminError(f"pg_receivewal did not receive {name}")
+
+    def require_rights(self) -> None:
+        """Raises FailedError if `pg_rewind` may not read files there."""
+        if self._psql(self.login.database, MAY_REWIND).strip() != "t":
+            raise AdminError(
+                f"pg_rewind may not read the primary's files: user {self.login.user} needs EXECUTE "
+                "on pg_ls_dir, pg_stat_file and pg_read_binary_file (docs/postgresql.md)"
+            )
+
+    def tablespaces(self) -> dict[str, Path]:
+        """Their directories by OID; none if the user may only replicate."""
+        try:
+            lines = self._psql(self.login.database, TABLESPACES).splitlines()
+        except ExitStatusError:
+            return {}
+        rows = (line.partition("|") for line in lines)
+        return {oid: Path(place) for oid, _, place in rows if place.startswith("/")}
+
+    def wait_for_checkpoint(self) -> None:
+        """Until the first checkpoint after a promotion, `pg_rewind` may find the old timeline."""
+        end = time.monotonic() + CHECKPOINT_S
+        while int(self._psql(self.login.database, CHECKPOINT_TIMELINE)) < self.timeline:
+            if time.monotonic() > end:
+                raise AdminError("the new primary has written no checkpoint; run CHECKPOINT there")
+            time.sleep(PAUSE_S)
+
+    def transfer(self, program: str, *words: str, on_output: Callable[[str], object] = len) -> None:
+        """Run a program that copies from the primary, and kill it if that stops responding."""
+
+        def watch(output: str, idle_s: float) -> None:
+            on_output(output)
+            if idle_s > SILENT_S and not self.responds():
+                raise AdminError(f"the primary stopped responding, so {program} was killed")
+
+        how = self._site.how(self.login.environment)
+        commands.run_while_progressing(self._site.program(program), *words, how=how, watch=watch)
+
+    def responds(self) -> bool:
+        """Unlike a query, this needs no free WAL sender or connection slot."""
+        words = "-t", str(PING_S), "-d", self.login.database
+        try:
+            self._site.run("pg_isready", *words, extra=self.login.environment)
+        except AdminError:
+            return False
+        return True
+
+    def _replication(self, *statements: str) -> str:
+        return self._psql(f"{self.login.replication} connect_timeout={CONNECT_S}", *statements)
+
+    def _psql(self, place: str, *statements: str) -> str:
+        words = ["-XAtqw", "-v", "ON_ERROR_STOP=1", "-d", place]
+        words += [f"--command={statement}" for statement in statements]
+        return self._site.run("psql", *words, extra=self.login.environment, limit_s=QUERY_S)

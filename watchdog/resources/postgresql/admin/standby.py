@@ -1,0 +1,89 @@
+"""Prepares the files of a server that is down, so that no start makes it a primary."""
+
+import os
+import signal
+import stat
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.admin import durable
+from watchdog.resources.postgresql.admin.installation import CHANGED, Installation
+from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.rules import archive, settings
+from watchdog.resources.postgresql.rules.control import IN_PRODUCTION, SHUT_DOWN
+
+SIGNAL: Final = "standby.signal"
+BLOCKED: Final = stat.S_IWOTH
+"""PostgreSQL refuses a data directory with this bit. On its own it grants nothing."""
+ONE_START: Final = "  # quorumdog: for one start\n"
+RACE_S: Final = 60.0
+POLL_S: Final = 0.05
+
+
+def mark(data: Path) -> None:
+    """Write `standby.signal` if the server is down. Raises FailedError, OSError.
+
+    In the directory of a running primary the file would make it a standby after the crash of one
+    backend.  So if it was started in this moment, and has not seen the file, that is removed.
+    """
+    if postmaster.find(data) is not None or (data / SIGNAL).exists():
+        return
+    durable.write(data / SIGNAL, "")
+    end = time.monotonic() + RACE_S
+    while postmaster.find(data) is not None and time.monotonic() < end:
+        if files.control_of(data).state == IN_PRODUCTION:
+            (data / SIGNAL).unlink()
+            raise AdminError("it was started in this moment, as a primary")
+        time.sleep(POLL_S)
+
+
+def unmark(data: Path) -> None:
+    """Let a primary that was shut down cleanly start as one again. Raises FailedError."""
+    if files.control_of(data).state != SHUT_DOWN:
+        raise AdminError("it was not shut down cleanly as a primary")
+    (data / SIGNAL).unlink(missing_ok=True)
+
+
+def block_starts(data: Path) -> None:
+    """Make every start fail. No file could do that, because `pg_rewind` replaces them all."""
+    data.chmod(data.stat().st_mode | BLOCKED)
+    durable.sync(data)
+    if postmaster.find(data) is not None:
+        allow_starts(data)
+        raise AdminError("the server was started during its rejoin; leave that to quorumdog")
+
+
+def allow_starts(data: Path) -> None:
+    """Undo `block_starts`."""
+    if data.stat().st_mode & BLOCKED:
+        mark(data)
+        data.chmod(data.stat().st_mode & ~BLOCKED)
+
+
+def change(site: Installation, values: Mapping[str, str]) -> None:
+    """Change settings as `ALTER SYSTEM` would. Raises OSError."""
+    file = site.data / CHANGED
+    durable.write(file, settings.changed(durable.read(file), values))
+
+
+def override(site: Installation, values: Mapping[str, str]) -> None:
+    """Replace the settings that are meant for one start. The operator's own lines stay."""
+    file = site.data / CHANGED
+    lines = [f"{line}\n" for line in durable.read(file).splitlines()]
+    kept = [line for line in lines if not line.endswith(ONE_START)]
+    if values or kept != lines:
+        added = [f"{name} = '{value}'{ONE_START}" for name, value in values.items()]
+        durable.write(file, "".join(kept + added))
+
+
+def set_archive_suspended(data: Path, *, is_suspended: bool) -> None:
+    """Suspend `restore_command`, or undo that. Raises OSError."""
+    file = data / CHANGED
+    before = durable.read(file)
+    if is_suspended or archive.SUSPENDED in before:
+        durable.write(file, archive.with_suspension(before, is_suspended=is_suspended))
+        if server := postmaster.find(data):
+            os.kill(server.pid, signal.SIGHUP)

@@ -1,0 +1,181 @@
+"""Starts the server of a node, so that it outlives quorumdog.
+
+In this order: the unit under which it ran, Debian's `pg_ctlcluster`, a unit of our own or `pg_ctl`.
+"""
+
+import os
+import resource
+import shlex
+import time
+from collections.abc import Mapping
+from contextlib import AbstractContextManager, suppress
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.admin import commands, durable, standby, stopping, units
+from watchdog.resources.postgresql.admin.commands import RunningProgram
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.owner import AdminError, as_root
+
+LOG: Final = "startup.log"
+"""In the data directory, for a server that logs to stderr and has neither systemd nor Debian's
+tools."""
+RLIMIT_LOCKS: Final = 10
+LAUNCH_S: Final = 60.0
+"""A start that has not produced a postmaster by then is cancelled."""
+UP_S: Final = 15.0
+"""After this time a server that still recovers counts as started."""
+EXIT_S: Final = 5.0
+POLL_S: Final = 0.01
+UP: Final = ("ready", "standby")
+DPKG_LOCK: Final = Path("/var/lib/dpkg/lock")
+
+
+def start(site: Installation, unit: str, overrides: Mapping[str, str]) -> None:
+    """Start it, and wait until it accepts connections or has recovered for UP_S.
+
+    `unit`: the one under which it ran, if any. `overrides`: settings for this start only; they are
+    removed as soon as the postmaster has read them. After an exception the server is stopped.
+    """
+    _require_no_upgrade(site)
+    if postmaster.find(site.data) is not None:
+        return
+    unit = _unit_for(site, unit)
+    _wait_for_last_server(site, unit)
+    try:
+        standby.override(site, overrides)
+        beaten = [f"--{name}={v}" for name, v in overrides.items() if site.setting(name) != v]
+        with _launch(site._replace(options=(*site.options, *beaten)), unit) as launcher:
+            _wait_for_postmaster(site, unit, launcher)
+            standby.override(site, {})
+            wait_until_up(site, UP_S)
+            if unit and is_up(site):
+                launcher.has_exited(EXIT_S)  # so that the adoption finds the unit's main process
+    except (AdminError, OSError):
+        if unit:
+            units.cancel(unit)
+        stopping.stop(site.data)
+        standby.override(site, {})
+        raise
+
+
+def _require_no_upgrade(site: Installation) -> None:
+    """dpkg stops the server before it replaces the binaries, and does not restart it afterwards."""
+    if not site.cluster or not _is_dpkg_running():
+        return
+    package, status = f"postgresql-{site.version}", ""
+    with suppress(AdminError):
+        status = commands.run("dpkg-query", "-W", "-f=${db:Status-Status}", package)
+    if status.startswith("half-"):
+        raise AdminError(f"dpkg is upgrading {package}; the server will be started afterwards")
+
+
+def _is_dpkg_running() -> bool:
+    with as_root(), suppress(OSError), DPKG_LOCK.open("rb") as lock:
+        try:
+            os.lockf(lock.fileno(), os.F_TEST, 0)
+        except OSError:
+            return True
+    return False
+
+
+def _unit_for(site: Installation, remembered: str) -> str:
+    if not units.SYSTEMD.exists():
+        return ""
+    if remembered:
+        return remembered
+    if site.cluster and not _has_manual_options(site):
+        return units.configured_for(site)
+    return units.own_unit(site)
+
+
+def _has_manual_options(site: Installation) -> bool:
+    """True if a Debian cluster was last started with options that its tools would not repeat."""
+    lines = durable.read(site.config.with_name("pg_ctl.conf")).splitlines()
+    return bool(site.options) and not any("-o" in line.partition("#")[0] for line in lines)
+
+
+def _wait_for_last_server(site: Installation, unit: str) -> None:
+    """A start fails while the old postmaster is exiting, or systemd has not noticed its exit."""
+    stopping.kill_remains(site.data)
+    pid = durable.read(site.data / postmaster.FILE).partition("\n")[0].lstrip("-")
+    end = time.monotonic() + EXIT_S
+    while time.monotonic() < end and (_is_exiting(pid) or (unit and not units.is_down(unit))):
+        time.sleep(POLL_S)
+    if unit:
+        units.cancel(unit)
+
+
+def _is_exiting(pid: str) -> bool:
+    with suppress(OSError, ValueError):
+        entry = Path(f"/proc/{int(pid)}")
+        is_server = (entry / "comm").read_bytes() in stopping.NAMES
+        return is_server and not (entry / "cmdline").read_bytes()
+    return False
+
+
+def _launch(site: Installation, unit: str) -> AbstractContextManager[RunningProgram]:
+    if unit:
+        units.stop_after_quorumdog(unit)
+        if unit == units.own_unit(site):
+            return commands.spawn(units.own_unit_command(site))
+        units.keep_down(unit, units.state_of(unit))
+        units.forget_failure(unit)
+        return commands.spawn(["systemctl", "start", unit])
+    _leave_the_daemon()
+    if site.cluster:
+        options = ["-o", shlex.join(site.options)] if _has_manual_options(site) else []
+        return commands.spawn(["pg_ctlcluster", *options, site.version, site.cluster, "start"])
+    words = ["-D", str(site.data), "-s", "-w", "-l", str(site.data / LOG)]
+    words += ["-o", shlex.join(site.place), "start"]
+    how = site.owner.how(site.environment) | {"cwd": "/"}
+    return commands.spawn([site.program("pg_ctl"), *words], how)
+
+
+def _leave_the_daemon() -> None:
+    """Remove the mark by which the next guardian would find and kill the server."""
+    with as_root(), suppress(OSError, ValueError):  # else the OOM score protects it
+        resource.setrlimit(RLIMIT_LOCKS, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
+
+
+def _wait_for_postmaster(site: Installation, unit: str, launcher: RunningProgram) -> None:
+    """A unit of Type=simple or exec counts as started before `postmaster.pid` exists."""
+    end = time.monotonic() + LAUNCH_S
+    while True:
+        is_over = launcher.has_exited() and (not unit or units.is_down(unit))
+        if postmaster.find(site.data) is not None:
+            return
+        if is_over:
+            raise AdminError(f"{_exited(site)} ({commands.last_words(launcher.errors)})")
+        if time.monotonic() > end:
+            raise AdminError(f"no postmaster appeared within {LAUNCH_S:g} s; see {_log_of(site)}")
+        time.sleep(POLL_S)
+
+
+def is_up(site: Installation) -> bool:
+    """True if the server runs and has reached a consistent state."""
+    is_running = postmaster.find(site.data) is not None
+    return is_running and durable.read(site.data / postmaster.FILE).rstrip().endswith(UP)
+
+
+def wait_until_up(site: Installation, limit_s: float) -> bool:
+    """False if the server still recovers after `limit_s`. Raises FailedError if it exits."""
+    end = time.monotonic() + limit_s
+    while not is_up(site):
+        if postmaster.find(site.data) is None:
+            raise AdminError(_exited(site))
+        if time.monotonic() > end:
+            return False
+        time.sleep(POLL_S)
+    return True
+
+
+def _exited(site: Installation) -> str:
+    return f"the server exited during its start; see {_log_of(site)}"
+
+
+def _log_of(site: Installation) -> str:
+    if units.SYSTEMD.exists():
+        return "its log and the journal"
+    return "its log" if site.cluster else str(site.data / LOG)

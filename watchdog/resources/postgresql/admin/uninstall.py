@@ -1,0 +1,94 @@
+"""Returns the servers to their systemd units before the package is removed.
+
+The daemons have been stopped. A server that is down is started as a standby, of the primary if one
+answers. It is never promoted: without a quorum nothing proves that no other node has a primary.
+"""
+
+import os
+import sys
+import tomllib
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.admin import adoption, connection, standby, state
+from watchdog.resources.postgresql.admin.following import StandbyStarter
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.admin.source import SourceServer
+from watchdog.resources.postgresql.admin.state import AdoptionFile
+
+CONFIGURATIONS: Final = Path("/etc/quorumdog")
+DATA_DIR: Final = "/var/lib/quorumdog"
+LOCK_S: Final = 60.0
+
+
+def release(path: Path, addresses: list[str]) -> None:
+    """Undo the adoption that `path` records. Raises FailedError, OSError, ValueError."""
+    file = AdoptionFile.open(str(path), LOCK_S)
+    if not file.changes.data:
+        return
+    data = Path(file.changes.data)
+    with adoption.opened(data, file) as site:
+        standby.mark(data)
+        try:
+            if postmaster.find(data) is None:
+                node = file.changes.node or os.uname().nodename
+                primary = _find_primary(site, addresses)
+                StandbyStarter(site, file, node, primary, "off", lambda _: None).start()
+        finally:
+            adoption.give_back(file)
+        _print(f"PostgreSQL in {data} is no longer managed, and starts at boot if it did before.")
+        if (data / standby.SIGNAL).exists():
+            _print(
+                "It runs as a standby; check its primary_conninfo. If no primary is left, run "
+                "`SELECT pg_promote()` on the server that was the primary last."
+            )
+
+
+def _find_primary(site: Installation, addresses: list[str]) -> str:
+    settings, system = connection.read_settings(site), files.control_of(site.data).system
+    for address in addresses:
+        with suppress(AdminError):
+            SourceServer(site, settings, address, system)
+            return address
+    return ""
+
+
+def _clusters() -> dict[Path, list[str]]:
+    """Each `data_dir`, with the addresses of the servers. The configuration may be broken."""
+    found: dict[Path, list[str]] = {Path(DATA_DIR): []}
+    for file in (CONFIGURATIONS / "quorumdog.conf", *CONFIGURATIONS.glob("*/quorumdog.conf")):
+        with suppress(OSError, ValueError, LookupError, AttributeError, TypeError):
+            config: dict[str, Any] = tomllib.loads(file.read_text(encoding="utf-8"))
+            nodes = [node for node in config["nodes"].values() if node.get("role") != "witness"]
+            data_dir = Path(config.get("cluster", {}).get("data_dir", DATA_DIR))
+            found[data_dir] = [_host(node["address"]) for node in nodes]
+    return found
+
+
+def _host(address: str) -> str:
+    if address.startswith("["):
+        return address[1:].partition("]")[0]
+    return address.partition(":")[0] if address.count(":") == 1 else address
+
+
+def _print(text: str) -> None:
+    sys.stdout.write(f"quorumdog: {text}\n")
+
+
+def main() -> None:
+    """A failure is printed, and does not prevent the removal."""
+    os.umask(0o077)
+    for data_dir, addresses in _clusters().items():
+        try:
+            if (data_dir / state.FILE).exists():
+                release(data_dir / state.FILE, addresses)
+        except (AdminError, OSError, ValueError) as error:
+            _print(f"PostgreSQL needs attention: {error}.")
+            _print("Check its start.conf or unit and its standby.signal, and start it by hand.")
+
+
+if __name__ == "__main__":
+    main()

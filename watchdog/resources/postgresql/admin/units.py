@@ -1,0 +1,152 @@
+"""The systemd unit of the server. All functions raise FailedError."""
+
+import os
+import re
+import time
+import zlib
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql.admin import durable, standby
+from watchdog.resources.postgresql.admin.commands import KILL_S, POLL_S, run
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.owner import AdminError, as_root
+
+SYSTEMD: Final = Path("/run/systemd/system")
+PERSISTENT: Final = Path("/etc/systemd/system")
+OWN_UNIT: Final = "quorumdog-postgresql"
+DAEMONS: Final = ("quorumdog.service", "quorumdog@*.service")
+STATE: Final = ("MainPID", "Restart", "UnitFileState", "ActiveState", "Job")
+
+
+def state_of(unit: str) -> dict[str, str]:
+    """What systemd knows about a unit."""
+    output = run("systemctl", "show", f"--property={','.join(STATE)}", "--", unit)
+    pairs = (line.partition("=") for line in output.splitlines())
+    return dict.fromkeys(STATE, "") | {name: value for name, _, value in pairs}
+
+
+def is_down(unit: str) -> bool:
+    """True if the unit has no process, and no job that could start one."""
+    state = state_of(unit)
+    return state["ActiveState"] in ("inactive", "failed") and not state["Job"]
+
+
+def cancel(unit: str) -> None:
+    """Replace a start job by a stop job. Killing `systemctl start` would leave it queued."""
+    end = time.monotonic() + KILL_S
+    while not is_down(unit):
+        if time.monotonic() > end:
+            raise AdminError(f"{unit} cannot be stopped; see `systemctl status {unit}`")
+        with suppress(AdminError):  # it has no process, or is no longer loaded
+            run("systemctl", "stop", "--no-block", unit)
+            run("systemctl", "kill", "--signal=KILL", unit)
+        time.sleep(POLL_S)
+
+
+def forget_failure(unit: str) -> None:
+    """Let systemd start it again at once. Debian's ExecStop= fails after a kill or a signal."""
+    with suppress(AdminError):  # a unit that has not failed may not be loaded
+        run("systemctl", "reset-failed", unit)
+
+
+def keep_down(unit: str, state: Mapping[str, str]) -> None:
+    """Let systemd not restart it. After a kill it would come back as a primary."""
+    if state["Restart"] == "no":
+        return
+    with as_root():
+        _drop_in(unit).parent.mkdir(exist_ok=True)
+        _drop_in(unit).write_text("[Service]\nRestart=no\n", encoding="utf-8")
+    run("systemctl", "daemon-reload")
+
+
+def allow_restarts(unit: str) -> None:
+    """Undo `keep_down`."""
+    with as_root():
+        if _drop_in(unit).exists():
+            _drop_in(unit).unlink()
+            run("systemctl", "daemon-reload")
+
+
+def _drop_in(unit: str) -> Path:
+    return SYSTEMD / f"{unit}.d/quorumdog.conf"
+
+
+def configured_for(site: Installation) -> str:
+    """The unit that would start a server that was started by hand; empty if none is found."""
+    if site.cluster:
+        return f"postgresql@{site.version}-{site.cluster}.service"
+    listed = run(
+        "systemctl", "list-units", "--all", "--plain", "--no-legend", "--full", "postgres*"
+    )
+    mentions_data = re.compile(rf"{re.escape(str(site.data))}/?(\s|$)")
+    for unit in re.findall(r"^\S+\.service", listed, re.MULTILINE):
+        if mentions_data.search(run("systemctl", "show", "--property=Environment,ExecStart", unit)):
+            return str(unit)
+    return ""
+
+
+def guard(unit: str, data: Path) -> None:
+    """After the next boot, let the unit start the server only as a standby, until it is adopted."""
+    file, adopted = _guard_files(unit)
+    signal = str(data / standby.SIGNAL).replace("%", "%%")
+    text = f"[Unit]\nConditionPathExists=|{signal}\nConditionPathExists=|{adopted}\n"
+    with as_root():
+        adopted.touch()
+        if durable.read(file) != text and os.access(PERSISTENT, os.W_OK):
+            durable.make_directory(file.parent, mode=0o755)
+            durable.write(file, text, mode=0o644)
+            run("systemctl", "daemon-reload")
+
+
+def unguard(unit: str) -> None:
+    """Undo `guard`."""
+    file, _ = _guard_files(unit)
+    with as_root():
+        if file.exists():
+            file.unlink()
+            run("systemctl", "daemon-reload")
+
+
+def _guard_files(unit: str) -> tuple[Path, Path]:
+    adopted = Path(f"/run/quorumdog-adopted-{zlib.crc32(unit.encode()):08x}")
+    return PERSISTENT / f"{unit}.d/quorumdog-boot.conf", adopted
+
+
+def stop_after_quorumdog(unit: str) -> None:
+    """Keep the server running at a shutdown until quorumdog has switched over.
+
+    An idle unit between the two orders them only when it is stopped as well. With a direct Before=,
+    a restart of quorumdog would wait for a starting server, which may be waiting for quorumdog.
+    """
+    listed = run("systemctl", "list-units", "--plain", "--no-legend", "--full", *DAEMONS)
+    daemons = " ".join(line.split()[0] for line in listed.splitlines()) or DAEMONS[0]
+    name = f"quorumdog-stop-order-{zlib.crc32(f'{unit} {daemons}'.encode()):08x}.service"
+    if is_down(name):
+        words = ["--quiet", "--collect", "--no-block", "--remain-after-exit", f"--unit={name}"]
+        words += [f"--property=After={unit}", f"--property=Before={daemons}"]
+        with suppress(AdminError):  # the shutdown has begun
+            run("systemd-run", *words, f"--description=Stop quorumdog before {unit}", "/bin/true")
+
+
+def own_unit(site: Installation) -> str:
+    """The transient unit for a server that has none."""
+    return f"{OWN_UNIT}-{zlib.crc32(bytes(site.data)):08x}.service"
+
+
+def own_unit_command(site: Installation) -> list[str]:
+    """The command that starts it. The environment may have secrets, so it goes into a file."""
+    unit = own_unit(site)
+    file = Path(f"/run/{unit}.environment")
+    escaped = {name: re.sub(r'[\\"`$]', r"\\\g<0>", v) for name, v in site.environment.items()}
+    with as_root():
+        file.write_text("".join(f'{name}="{v}"\n' for name, v in escaped.items()), encoding="utf-8")
+    how = ["--quiet", "--collect", "--service-type=exec", f"--unit={unit}"]
+    how += [f"--uid={site.owner.name}", "--description=PostgreSQL, started by quorumdog"]
+    values = "KillMode=mixed", "KillSignal=SIGINT", "TimeoutStopSec=1h", "OOMScoreAdjust=-900"
+    how += [f"--property={value}" for value in (*values, f"EnvironmentFile={file}")]
+    how += ["--setenv=PG_OOM_ADJUST_FILE=/proc/self/oom_score_adj"]
+    arguments = [word.replace("$", "$$") for word in site.place]
+    return ["systemd-run", *how, "--", site.program("postgres"), *arguments]

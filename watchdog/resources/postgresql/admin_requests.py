@@ -1,0 +1,65 @@
+"""Work on the server that the keeper has no right to do. The guardian orders it.
+
+The program `watchdog.resources.postgresql.admin` does it, and reports in a file.
+"""
+
+import asyncio
+import os
+import stat
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from watchdog.child.guardian_client import GuardianClient
+from watchdog.child.packets import ServerWanted
+
+REPORT: Final = "server.report"
+"""File in the run directory."""
+REPORT_SIZE_MAX: Final = 4096
+
+
+class AdminRequests:
+    """One at a time."""
+
+    def __init__(
+        self,
+        guard: GuardianClient,
+        run_dir: str,
+        named: Callable[[str], str] = str,
+        after_each: Callable[[], None] = lambda: None,
+    ) -> None:
+        """`named` returns the word by which the guardian knows a node."""
+        self._after_each = after_each
+        self._named = named
+        self._guard = guard
+        self._report = Path(run_dir) / REPORT
+        self._turn = asyncio.Lock()
+
+    async def run(self, work: str, node: str = "") -> None:
+        """Wait until it is done. Raises OSError with the reason if it failed."""
+        async with self._turn:
+            why = await self._guard.ask(ServerWanted(0, work, self._named(node)))
+            self._after_each()
+            if why:
+                raise OSError(self.progress or why)
+
+    @property
+    def progress(self) -> str:
+        """What is being done, or why the last work failed; "" if it was done.
+
+        The directory belongs to the node's user, who must not read the keeper's files through it.
+        """
+        try:
+            with open(self._report, "rb", opener=_without_following) as file:
+                status = os.fstat(file.fileno())
+                # Without root, all of quorumdog runs as the owner of the directory.
+                is_trusted = status.st_uid == 0 or self._report.parent.stat().st_uid == os.geteuid()
+                if not (is_trusted and stat.S_ISREG(status.st_mode) and status.st_nlink <= 1):
+                    return ""
+                return file.read(REPORT_SIZE_MAX).decode(errors="replace")
+        except OSError:
+            return ""
+
+
+def _without_following(path: str, flags: int) -> int:
+    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)

@@ -1,0 +1,133 @@
+"""Changes settings of the running server, without a secret in its log.
+
+The keeper cannot write to the data directory under systemd, so the server writes all files.
+"""
+
+import asyncio
+import base64
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from watchdog.resources.postgresql.client.session import PgSession
+from watchdog.resources.postgresql.rules import conninfo, settings, topology
+from watchdog.resources.postgresql.rules.conninfo import literal
+
+AUTO_CONF: Final = "postgresql.auto.conf"
+RELOAD_S: Final = 5.0
+POLL_S: Final = 0.002
+VERBATIM: Final = ("primary_conninfo", "primary_slot_name", "synchronous_standby_names")
+"""Settings that the server shows as they were written."""
+LOG_LEVEL: Final = "log_min_messages"
+SAVED_LOG_LEVEL: Final = "quorumdog.log_min_messages"
+PRIVATE: Final = f"""
+SET track_activities = off;
+SELECT current_setting('allow_alter_system', true), current_setting('data_directory'),
+       set_config('{topology.SETTING}', '', true)
+"""
+"""Before version 17, ALTER SYSTEM accepts a custom setting only if the session has seen it."""
+
+
+async def apply(session: PgSession, values: Mapping[str, str | None]) -> None:
+    """Store the values and wait until they are loaded. None removes a value.
+
+    Raises OSError, RefusedError, ProtocolError, ValueError.
+    """
+    is_allowed, data, _ = await session.ask(PRIVATE)
+    values = dict(values)
+    options = conninfo.read(values.get("primary_conninfo") or "")
+    if password := options.pop("password", ""):
+        text = conninfo.passfile_with(password)
+        await _write_file(session, conninfo.PASSFILE, text)
+        options["passfile"] = f"{data}/{conninfo.PASSFILE}"
+        values["primary_conninfo"] = conninfo.write(options)
+    if any(options.get(key) for key in conninfo.SECRETS):
+        await _apply_unlogged(session, values)
+        return
+    if is_allowed == "off":
+        await _edit(session, values)
+    else:
+        for name, value in values.items():
+            text = "DEFAULT" if value is None else literal(value)
+            await session.ask(f"ALTER SYSTEM SET {name} = {text}")
+    await _reload(session, values)
+
+
+async def _apply_unlogged(session: PgSession, values: Mapping[str, str | None]) -> None:
+    """`sslpassword` has no file of its own, so the log level is raised for one reload.
+
+    The server applies the lines in order, and `fatal` ranks above its "parameter changed" message.
+    """
+    present = await stored_values(session)
+    saved = present.get(SAVED_LOG_LEVEL, present.get(LOG_LEVEL, ""))
+    await _edit(session, {LOG_LEVEL: "fatal", SAVED_LOG_LEVEL: saved, **values})
+    await _reload(session, values)
+    await restore_log_level(session)
+
+
+async def restore_log_level(session: PgSession) -> None:
+    """Undo the raised log level, also after an interruption."""
+    saved = (await stored_values(session)).get(SAVED_LOG_LEVEL)
+    if saved is not None:
+        await session.ask(PRIVATE)
+        await _edit(session, {LOG_LEVEL: saved or None, SAVED_LOG_LEVEL: None})
+        await _reload(session, {})
+
+
+async def rewrite(session: PgSession, edit: Callable[[str], str]) -> None:
+    """Replace the text of `postgresql.auto.conf`, and reload it if that has changed it."""
+    await session.ask(PRIVATE)
+    before = await _auto_conf(session)
+    if edit(before) != before:
+        await _write_file(session, AUTO_CONF, edit(before))
+        await _reload(session, {})
+
+
+async def stored_values(session: PgSession) -> dict[str, str]:
+    """The settings in `postgresql.auto.conf`."""
+    return settings.read(await _auto_conf(session))
+
+
+async def _auto_conf(session: PgSession) -> str:
+    contents = f"pg_read_binary_file('{AUTO_CONF}', 0, 1048576, true)"
+    (encoded,) = await session.ask(f"SELECT encode({contents}, 'base64')")
+    return base64.b64decode(encoded or "").decode(errors="surrogateescape")
+
+
+async def _edit(session: PgSession, values: Mapping[str, str | None]) -> None:
+    """`allow_alter_system = off` reserves this file for external tools."""
+    await _write_file(session, AUTO_CONF, settings.changed(await _auto_conf(session), values))
+
+
+async def _write_file(session: PgSession, name: str, text: str) -> None:
+    """Replace a file of the data directory atomically and durably."""
+    contents = text.encode(errors="surrogateescape")
+    new = f"{name}.new"
+    # A backup tool with group access must be able to read the configuration.
+    mode = "600" if name == conninfo.PASSFILE else "$(stat -c %a PG_VERSION)"
+    program = (
+        f"PATH=$PATH:/usr/bin:/bin; umask 077; base64 -d >{new} && "
+        f"[ $(wc -c <{new}) = {len(contents)} ] && chmod {mode} {new} && "
+        f"sync {new} && mv {new} {name} && sync ."
+    )
+    await session.ask(
+        f"COPY (SELECT '{base64.b64encode(contents).decode()}') TO PROGRAM '{program}'"
+    )
+
+
+async def _reload(session: PgSession, values: Mapping[str, str | None]) -> None:
+    loaded_at = "extract(epoch FROM pg_conf_load_time())::text"
+    before, _ = await session.ask(f"SELECT {loaded_at}, pg_reload_conf()")
+    conditions = [f"{loaded_at} <> '{before}'"] + [
+        f"current_setting('{name}') = {literal(value)}"
+        for name, value in values.items()
+        if name in VERBATIM and value is not None
+    ]
+    loop = asyncio.get_running_loop()
+    start = loop.time()
+    while await session.ask(f"SELECT {' AND '.join(conditions)}") != ("t",):
+        if loop.time() > start + RELOAD_S:
+            raise ValueError(
+                f"the server has not loaded {', '.join(values) or 'its configuration'}; look for "
+                "errors in pg_file_settings, and for the setting on the server's command line"
+            )
+        await asyncio.sleep(max(POLL_S, (loop.time() - start) / 4))

@@ -1,0 +1,60 @@
+"""Finds the PostgreSQL binaries of a data directory, also while its server is down."""
+
+import os
+import shutil
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql.rules import command_line
+
+LAST_START: Final = "postmaster.opts"
+PACKAGED: Final = ("/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin", "/usr/local/pgsql/bin")
+SIZE_MAX: Final = 64 * 1024
+
+
+def major_version(data: Path) -> str:
+    """Raises OSError, ValueError."""
+    version = (data / "PG_VERSION").read_text(encoding="utf-8").strip()
+    if not version.isdecimal():
+        raise ValueError(f"{data}/PG_VERSION does not name a supported major version")
+    return version
+
+
+def last_start(data: Path, uid: int) -> list[str]:
+    """Return the command line of the last start; empty if it is unknown.
+
+    It chooses programs that will run as `uid`, so only a file of that user is trusted.
+    """
+    try:
+        descriptor = os.open(data / LAST_START, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        with os.fdopen(descriptor, "rb") as file:
+            if os.fstat(descriptor).st_uid != uid:
+                return []
+            return command_line.split(os.fsdecode(file.read(SIZE_MAX) or b""))
+    except OSError:
+        return []
+
+
+def directory(version: str, *executables: str) -> Path:
+    """Return the directory of the first executable that is still installed, or a packaged one."""
+    places = [Path(name).parent for name in executables if name.startswith("/")]
+    places += [Path(place.format(version)) for place in PACKAGED]
+    places += [Path(found).resolve().parent for found in [shutil.which("postgres")] if found]
+    for place in places:
+        if os.access(place / "pg_controldata", os.X_OK):
+            return place
+    raise FileNotFoundError(
+        f"cannot find the binaries of PostgreSQL {version}; install them, or start the server once"
+    )
+
+
+def installed(data: Path) -> set[str]:
+    """Return the server's executables whose names begin with "p". Raises OSError, ValueError."""
+    version, started = major_version(data), last_start(data, data.stat().st_uid)[:1]
+    try:
+        place = directory(version, *started)
+    except FileNotFoundError:
+        if not started:
+            return set()
+        place = Path(started[0]).parent
+    return {file.name for file in place.glob("p*") if os.access(file, os.X_OK)}

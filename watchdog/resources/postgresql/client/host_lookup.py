@@ -1,0 +1,84 @@
+"""Finds addresses and host names. These functions block: call them in a thread."""
+
+import contextlib
+import ipaddress
+import socket
+from collections.abc import Collection, Iterable
+from pathlib import Path
+from typing import Final
+
+from watchdog.guardian.network.addresses import AddressSocket
+from watchdog.resources.postgresql.rules import topology
+
+WILDCARDS: Final = ("*", "0.0.0.0", "::")  # noqa: S104 compared, never listened at
+PUBLISHED_MAX: Final = 16
+LOOKUPS_MAX: Final = 32
+
+
+def resolve(host: str) -> list[str]:
+    """The addresses of a host, in the order in which libpq tries them."""
+    if not topology.is_host_name(host) and not topology.is_address(host):
+        return []
+    try:
+        found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except (OSError, ValueError):
+        return []
+    return [str(entry[4][0]) for entry in found]
+
+
+def names_for(address: str, known: Iterable[str], passfile: Path) -> dict[str, list[str]]:
+    """Names that `address` may have, each with the addresses that it resolves to.
+
+    A name of the password file must resolve to it, or the password of another server would be sent.
+    """
+    names, listed = list(known), []
+    with contextlib.suppress(OSError):
+        name, aliases, _ = socket.gethostbyaddr(address)
+        names += [name, *aliases]
+    with contextlib.suppress(OSError, ValueError):
+        lines = passfile.read_text(encoding="utf-8").splitlines()
+        listed = [line.split(":")[0] for line in lines if line.count(":") >= 4 and line[0] != "#"]
+    usable = [name for name in listed + names if topology.is_host_name(name) and "*" not in name]
+    found = {name: resolve(name) for name in list(dict.fromkeys(usable))[-LOOKUPS_MAX:]}
+    return {name: at for name, at in found.items() if name in names or address in at}
+
+
+def own_addresses(listen_addresses: str, address: str, vips: Collection[str]) -> tuple[str, ...]:
+    """Where the server listens, apart from the node's `address`. Raises OSError."""
+    hosts = [host.strip(' "') for host in listen_addresses.split(",")]
+    if any(host in WILDCARDS for host in hosts):
+        found = _other_networks(address)
+    else:
+        found = [one for host in hosts for one in resolve(host)]
+    excluded = address, "127.0.0.1", "::1", *vips
+    return tuple(one for one in found if one not in excluded)[:PUBLISHED_MAX]
+
+
+def _other_networks(address: str) -> list[str]:
+    """A second address in the node's own subnet is left out: it may be a floating one."""
+    with contextlib.closing(AddressSocket()) as kernel:
+        held = [ipaddress.ip_interface((one.packed, one.prefix)) for one in kernel.addresses()]
+    own = [one.network for one in held if str(one.ip) == address]
+    return [
+        str(one.ip)
+        for one in held
+        if not (one.is_link_local or one.is_loopback or any(one.ip in network for network in own))
+    ]
+
+
+def own_names(certificate: Path) -> tuple[str, ...]:
+    """The names in the server's certificate, and that of the machine."""
+    names: list[str] = []
+    with contextlib.suppress(OSError, ValueError):
+        contents = certificate.read_bytes()
+        from cryptography import x509  # noqa: PLC0415 megabytes that only TLS users need
+
+        found = x509.load_pem_x509_certificate(contents)
+        with contextlib.suppress(x509.ExtensionNotFound, x509.DuplicateExtension):
+            alternative = found.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+            names = alternative.value.get_values_for_type(x509.DNSName)
+        common = found.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+        names = names or [str(name.value) for name in common]
+    machine = socket.gethostname()
+    names = [name.replace("*", machine.split(".")[0]) for name in names[: PUBLISHED_MAX - 1]]
+    return tuple(dict.fromkeys([*names, machine]))

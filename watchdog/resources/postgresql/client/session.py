@@ -1,0 +1,139 @@
+"""One connection to the local PostgreSQL server, kept open so that its end is noticed at once.
+
+Rule: plain non-blocking sockets instead of asyncio transports, because they close at once.
+"""
+
+import asyncio
+import contextlib
+import socket
+from typing import Final, Self
+
+from watchdog.resources.postgresql.client import protocol
+from watchdog.resources.postgresql.client.protocol import (
+    PgErrorResponse,
+    PgMessage,
+    PgMessageSplitter,
+    PgProtocolError,
+)
+from watchdog.resources.postgresql.postmaster import ABSTRACT, Postmaster
+from watchdog.resources.postgresql.rules import session_settings
+
+DATABASE: Final = "postgres"
+CHUNK: Final = 4096
+INSUFFICIENT_PRIVILEGE: Final = "42501"
+
+
+class PgRefusedError(Exception):
+    """The server answers, and refuses: the login or the question."""
+
+    def __init__(self, refusal: PgErrorResponse) -> None:
+        """`refusal`: in the words of the server."""
+        super().__init__(refusal.text)
+        self.code = refusal.code
+
+
+class PgSession:
+    """A logged-in connection. All waits are limited by the caller."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        """Use `log_in`."""
+        self._connection = connection
+        self._splitter = PgMessageSplitter()
+
+    @classmethod
+    async def log_in(cls, server: Postmaster, user: str, *, replication: bool = False) -> Self:
+        """Connect and log in. Raises RefusedError, OSError, ProtocolError."""
+        try:
+            return await cls._log_in(server, user, replication=replication, is_superuser=True)
+        except PgRefusedError as refused:
+            if refused.code != INSUFFICIENT_PRIVILEGE:
+                raise
+        return await cls._log_in(server, user, replication=replication, is_superuser=False)
+
+    @classmethod
+    async def _log_in(
+        cls, server: Postmaster, user: str, *, replication: bool, is_superuser: bool
+    ) -> Self:
+        settings = session_settings.for_version(server.version, is_superuser=is_superuser)
+        session = cls(await _connected(server))
+        with contextlib.ExitStack() as undo:
+            undo.callback(session.close)
+            await session._send(
+                protocol.start_up(user, DATABASE, settings, replication=replication)
+            )
+            await session._answer()
+            undo.pop_all()
+        return session
+
+    async def ask(self, question: str) -> tuple[str | None, ...]:
+        """Return the first row. Raises RefusedError, OSError, ProtocolError."""
+        await self._send(protocol.question(question))
+        return await self._answer()
+
+    async def begin(self, command: str) -> None:
+        """Send a command without waiting for its end. The server completes it after `close`."""
+        await self._send(protocol.question(command))
+
+    async def _send(self, data: bytes) -> None:
+        await asyncio.get_running_loop().sock_sendall(self._connection, data)
+
+    async def _receive(self) -> bytes:
+        return await asyncio.get_running_loop().sock_recv(self._connection, CHUNK)
+
+    async def _answer(self) -> tuple[str | None, ...]:
+        """Read until the server waits for the next question."""
+        first: tuple[str | None, ...] = ()
+        refused: PgErrorResponse | None = None
+        while True:
+            data = await self._receive()
+            if not data:
+                # After an error at the login the server closes without another word.
+                if refused is not None:
+                    raise PgRefusedError(refused)
+                raise ConnectionResetError("the server has closed the connection")
+            for message in self._splitter.feed(data):
+                match message:
+                    case PgMessage(protocol.ROW, body):
+                        first = first or protocol.row(body)
+                    case PgMessage(protocol.ERROR, body):
+                        refused = protocol.refusal(body)
+                    case PgMessage(protocol.AUTHENTICATION, body) if body != protocol.LET_IN:
+                        raise PgRefusedError(PgErrorResponse("28P01", "it asks for a password"))
+                    case PgMessage(protocol.READY, _):
+                        if refused is not None:
+                            raise PgRefusedError(refused)
+                        return first
+
+    async def ended(self) -> None:
+        """Return when the server has closed the connection. Cancel it before the next question."""
+        with contextlib.suppress(OSError, PgProtocolError):
+            while data := await self._receive():
+                for _ in self._splitter.feed(data):
+                    """A notice, or a changed setting."""
+
+    def close(self) -> None:
+        """Say goodbye, without waiting for an answer."""
+        with contextlib.suppress(OSError):
+            self._connection.send(protocol.TERMINATE)
+        self._connection.close()
+
+
+async def _connected(server: Postmaster) -> socket.socket:
+    """Return a non-blocking connection. Raises OSError."""
+    address: str | tuple[str, int]
+    if server.socket_path:
+        family, address = socket.AF_UNIX, server.socket_path
+        if address.startswith(ABSTRACT):
+            address = "\0" + address.removeprefix(ABSTRACT)
+    elif not server.host:
+        raise ConnectionRefusedError("it does not listen yet")
+    else:
+        family = socket.AF_INET6 if ":" in server.host else socket.AF_INET
+        address = (server.host, server.port)
+    connection = socket.socket(family, socket.SOCK_STREAM)
+    with contextlib.ExitStack() as undo:
+        undo.callback(connection.close)
+        connection.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(connection, address)
+        undo.pop_all()
+    return connection

@@ -1,0 +1,153 @@
+"""Carries out the keeper's orders on the local PostgreSQL server, each within a time limit."""
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import postmaster, recovery, shutdown
+from watchdog.resources.postgresql.admin_requests import AdminRequests
+from watchdog.resources.postgresql.cancellation import while_wanted
+from watchdog.resources.postgresql.client.session import PgSession
+from watchdog.resources.postgresql.monitor import ServerMonitor
+from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.registration import PostmasterRegistration
+from watchdog.resources.postgresql.replication import Replication
+from watchdog.resources.postgresql.rules import actions, synchronous
+from watchdog.resources.postgresql.rules.actions import DetachResult, Order
+from watchdog.resources.postgresql.rules.server import ServerState
+
+ORDER_S: Final = 10.0
+"""Time limit of an order that is sent by SQL."""
+PROMOTE_S: Final = 25.0
+"""Time limit of a promotion: below the time for which the election waits."""
+
+
+class ServerController:
+    """Runs orders against the local server."""
+
+    def __init__(
+        self,
+        data: str,
+        user: str,
+        replication: Replication,
+        informant: PostmasterRegistration,
+        errands: AdminRequests,
+    ) -> None:
+        self._data = Path(data)
+        self._user = user
+        self._replication = replication
+        self._informant = informant
+        self._errands = errands
+        self._progress = ""
+        self._registered_pid = 0
+        """The postmaster that the guardian expects to be promoted."""
+
+    async def look(self) -> ServerState:
+        """Poll the server after an order, without waiting for the next regular poll."""
+        looker = ServerMonitor(str(self._data), self._user, self._informant)
+        found = await looker.look()
+        looker.close()
+        return found
+
+    @property
+    def progress(self) -> str:
+        """What the present order does, for operators; "" if there is nothing to say."""
+        return self._progress or self._errands.progress
+
+    async def allow_vips(self, epoch: int) -> None:
+        """Let the guardian add the VIPs that it held back during a promotion."""
+        await self._informant.allow_vips(epoch)
+
+    async def carry_out(self, order: Order, is_wanted: Callable[[], bool]) -> DetachResult | None:
+        """Run `order` and wait for it. Raises OSError, RefusedError, ProtocolError, ValueError.
+
+        `is_wanted` turns false when the tenure or the switchover that it belongs to has ended.
+        """
+        match order:
+            case actions.ShutDown(_, drain_ms):
+                try:
+                    await shutdown.shut_down(
+                        self._data, self._user, drain_ms / 1000, self._tell, is_wanted
+                    )
+                finally:
+                    self._progress = ""
+            case actions.StopServer():
+                await shutdown.stop_immediately(self._data)
+            case actions.RestartPrimary():
+                await self._errands.run("start")
+            case actions.StartStandby(node):
+                await self._errands.run("start", node)
+            case actions.Rejoin(node):
+                await self._errands.run("rejoin", node)
+            case actions.ReleaseServer():
+                await self._informant.leave(self._running().pid)
+            case actions.RegisterPromotion(epoch):
+                self._registered_pid = self._running().pid
+                await self._informant.tell(self._registered_pid, is_primary=True)
+                await self._informant.may_promote(epoch)
+            case actions.AwaitLease(epoch):
+                await while_wanted(self._await_lease(epoch), is_wanted)
+            case actions.Promote():
+                await while_wanted(self._by_sql(order, PROMOTE_S), is_wanted)
+            case _:
+                return await self._by_sql(order, ORDER_S)
+        return None
+
+    def _running(self) -> Postmaster:
+        running = postmaster.find(self._data)
+        if running is None:
+            raise ConnectionRefusedError("it does not run")
+        return running
+
+    def _tell(self, text: str) -> None:
+        self._progress = text
+
+    async def _await_lease(self, epoch: int) -> None:
+        while not await self._informant.may_promote(epoch):  # noqa: ASYNC110 another process
+            await asyncio.sleep(recovery.POLL_S)
+
+    async def _by_sql(self, order: Order, limit_s: float) -> DetachResult | None:
+        try:
+            async with asyncio.timeout(limit_s):
+                session = await PgSession.log_in(self._running(), self._user)
+                try:
+                    # The postmaster is looked up again, so the session cannot be of a later one.
+                    return await self._perform(session, self._running(), order)
+                finally:
+                    session.close()
+        except TimeoutError as error:
+            raise TimeoutError(str(error) or f"not done within {limit_s:g} s") from None
+
+    async def _perform(
+        self, session: PgSession, server: Postmaster, order: Order
+    ) -> DetachResult | None:
+        match order:
+            case actions.Detach():
+                await self._replication.disconnect(session, server)
+                at = await recovery.final_position(session, self._data)
+                names = synchronous.read(at.policy.names)
+                return DetachResult(at.system, at.timeline, at.position, names, at.is_end_known)
+            case actions.Follow(node):
+                await self._replication.follow(session, server, node)
+            case actions.Fetch(node, position):
+                await self._replication.follow(session, server, node)
+                await recovery.wait_for_wal(session, self._data, position)
+            case actions.TerminateQueries():
+                await session.ask(recovery.TERMINATE_CONFLICTS)
+            case actions.ResumeReplay():
+                await session.ask("SELECT pg_wal_replay_resume()")
+            case actions.SetApplyDelay(value):
+                await self._replication.set_apply_delay(session, value)
+            case actions.Promote(names=wanted):
+                await self._promote(session, server, wanted)
+        return None
+
+    async def _promote(self, session: PgSession, server: Postmaster, names: str | None) -> None:
+        if self._registered_pid not in (0, server.pid):
+            raise ConnectionResetError("the server was restarted during the promotion")
+        await self._informant.tell(server.pid, is_primary=True)
+        if names is not None and (names,) != await session.ask("SHOW synchronous_standby_names"):
+            await self._replication.configure(session, {"synchronous_standby_names": names})
+        await self._replication.prepare_promotion(session)
+        await recovery.promote(session)

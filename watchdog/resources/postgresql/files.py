@@ -1,0 +1,111 @@
+"""Inspects a data directory: its control file, with `pg_controldata`, and its layout."""
+
+import os
+import pwd
+import shutil
+import subprocess
+from functools import lru_cache
+from pathlib import Path
+from typing import Any, Final
+
+from watchdog.resources.postgresql import binaries
+from watchdog.resources.postgresql.rules import control
+from watchdog.resources.postgresql.rules.control import ControlData
+
+BACKUP_LABEL: Final = "backup_label"
+CONTROL_SIZE: Final = 8192
+CONTROLDATA_S: Final = 10.0
+ATTEMPTS: Final = 3
+
+
+def backup_label_id(data: Path) -> str:
+    """Identify `backup_label`, so that no restored copy passes for it; empty if there is none."""
+    try:
+        status = (data / BACKUP_LABEL).stat()
+    except FileNotFoundError:
+        return ""
+    return f"{status.st_ino}:{status.st_ctime_ns}"
+
+
+def free_space(data: Path) -> int:
+    """The bytes left for the data or for the WAL, whichever is less. Raises OSError."""
+    return min(shutil.disk_usage(place).free for place in (data, data / "pg_wal"))
+
+
+def unarchived_wal(data: Path) -> set[str]:
+    """The files in pg_wal that wait for the archiver."""
+    return {marker.stem for marker in data.glob("pg_wal/archive_status/*.ready")}
+
+
+def has_tablespaces(data: Path) -> bool:
+    """True if part of the data is elsewhere, so that quorumdog cannot re-clone it."""
+    return any(data.glob("pg_tblspc/*"))
+
+
+def unreadable_entries(data: Path) -> list[str]:
+    """Files and directories at the top level that this user cannot read. Raises OSError."""
+    entries = (entry for entry in data.iterdir() if not entry.is_symlink())
+    denied = (entry for entry in entries if not os.access(entry, os.R_OK, effective_ids=True))
+    return [entry.name for entry in denied if entry.exists()]
+
+
+def control_of(data: Path) -> ControlData:
+    """Return what `pg_controldata` reports. Raises OSError, ValueError.
+
+    The program runs only when the file has changed, so polling is cheap.
+    """
+    for _ in range(ATTEMPTS - 1):
+        try:
+            return _cached(data, _content(data))
+        except ValueError:
+            continue  # a read can be torn while the server writes the file
+    return _cached(data, _content(data))
+
+
+def _content(data: Path) -> bytes:
+    with (data / control.FILE).open("rb") as file:
+        return file.read(CONTROL_SIZE)
+
+
+@lru_cache(maxsize=1)
+def _cached(data: Path, _key: bytes) -> ControlData:
+    return control.read(run_controldata(data))
+
+
+def run_controldata(data: Path) -> str:
+    """Return the program's output. The owner of the data chooses it, so root never runs it."""
+    uid = os.geteuid() or data.stat().st_uid
+    version = binaries.major_version(data)
+    program = binaries.directory(version, *binaries.last_start(data, uid)[:1]) / "pg_controldata"
+    try:
+        done = subprocess.run(
+            [program, "-D", data.absolute()],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            env={"LC_ALL": "C"},
+            cwd="/",
+            start_new_session=True,  # no access to the terminal of `quorumdog check`
+            timeout=CONTROLDATA_S,
+            check=False,
+            **_credentials(uid),
+        )
+    except subprocess.TimeoutExpired:
+        raise TimeoutError(f"pg_controldata did not finish within {CONTROLDATA_S:g} s") from None
+    output: str = done.stdout.decode(errors="replace")
+    if done.returncode:
+        raise OSError(f"{program} failed: {output.strip()}")
+    return output
+
+
+def _credentials(uid: int) -> dict[str, Any]:
+    if uid == 0:
+        raise PermissionError("the data directory belongs to root")
+    if os.geteuid() != 0:  # the real user may still be root
+        return {"user": uid, "group": os.getegid()} if os.getuid() != uid else {}
+    try:
+        user = pwd.getpwuid(uid)
+    except KeyError:
+        raise PermissionError(f"the data directory belongs to the unknown user {uid}") from None
+    groups = os.getgrouplist(user.pw_name, user.pw_gid)
+    return {"user": uid, "group": user.pw_gid, "extra_groups": groups}

@@ -1,0 +1,219 @@
+"""Polls the local PostgreSQL server for its role, its WAL position and the state of its replay.
+
+Whatever the server answers, or does not, becomes a `ServerState`; `ServerMonitor.look` never
+raises.
+"""
+
+import asyncio
+import contextlib
+import json
+from pathlib import Path
+from typing import Any, Final
+
+from watchdog.resources.postgresql import files, postmaster, wal
+from watchdog.resources.postgresql.client.protocol import PgProtocolError
+from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.registration import PostmasterRegistration
+from watchdog.resources.postgresql.rules import control, topology
+from watchdog.resources.postgresql.rules.durability import AWAITS_REPLAY, COMMITS_WAIT, CommitPolicy
+from watchdog.resources.postgresql.rules.server import (
+    INHERITED,
+    ReplayState,
+    ServerRole,
+    ServerState,
+    position_of,
+)
+
+LOOK_S: Final = 5.0
+"""Time limit of a poll."""
+LOGIN_EVERY_S: Final = 5.0
+"""How often a new connection is tried. Open sessions keep working while the postmaster hangs."""
+NOT_YET: Final = ("57P01", "57P02", "57P03")
+"""SQLSTATE of a server that is starting, stopping, or recovers from a crash."""
+IS_CONFLICT: Final = (
+    "(wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin'))"
+)
+"""SQL: the startup process in this row of pg_stat_activity waits for a query."""
+QUESTION: Final = f"""
+SELECT json_build_object(
+  'system', (SELECT system_identifier FROM pg_control_system()),
+  'names', current_setting('synchronous_standby_names'),
+  'cluster_name', current_setting('cluster_name'),
+  'waits', {COMMITS_WAIT},
+  'awaits_replay', {AWAITS_REPLAY},
+  'conninfo', CASE current_setting('is_superuser')
+     WHEN 'on' THEN current_setting('primary_conninfo') ELSE '' END,
+  'apply_delay', CASE current_setting('recovery_min_apply_delay') WHEN '0' THEN '' ELSE
+     (SELECT CASE WHEN sourcefile LIKE '%/postgresql.auto.conf' THEN current_setting(name)
+                  ELSE '{INHERITED}' END
+      FROM pg_settings WHERE name = 'recovery_min_apply_delay') END),
+CASE WHEN pg_is_in_recovery() THEN json_build_object(
+  'received', pg_last_wal_receive_lsn(),
+  'replayed', pg_last_wal_replay_lsn(),
+  'timeline', greatest((SELECT timeline_id FROM pg_control_checkpoint()),
+                       (SELECT min_recovery_end_timeline FROM pg_control_recovery())),
+  'segment_size', pg_size_bytes(current_setting('wal_segment_size')),
+  'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+  'replay', (SELECT CASE
+     WHEN {IS_CONFLICT} THEN 'blocked'
+     WHEN wait_event = 'RecoveryPause' THEN 'paused'
+     WHEN wait_event = 'RecoveryApplyDelay' THEN 'delayed'
+     WHEN wait_event IN ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval') THEN 'idle' END
+     FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'))
+ELSE json_build_object(
+  'flushed', pg_current_wal_flush_lsn(),
+  'wal_file', pg_walfile_name(pg_current_wal_lsn()),
+  'senders', ARRAY(SELECT application_name FROM pg_stat_replication
+                   WHERE sync_priority > 0 AND state = 'streaming'
+                   GROUP BY application_name, client_addr ORDER BY 1)) END
+"""  # noqa: S608 only constants are inserted
+"""`received` is null until replay has first run out of local WAL, so it is read before `replayed`.
+A standby that has reconnected may still have its old WAL sender, so those are grouped.
+"""
+SIGNAL: Final = "standby.signal"
+"""Every standby has this file."""
+
+
+class ServerMonitor:
+    """Polls the server of one data directory, over a connection that is kept."""
+
+    def __init__(
+        self, data: str, user: str, informant: PostmasterRegistration | None = None
+    ) -> None:
+        """`user`: the database user, who has the name of the directory's owner.
+
+        `informant`: names the server to the guardian; None if that does not kill it.
+        """
+        self._informant = informant
+        self._data = Path(data)
+        self._user = user
+        self._session: PgSession | None = None
+        self._login_due = 0.0
+        self._refusal = ""
+        """Why the last new connection was refused, while the open one still works."""
+
+    async def look(self) -> ServerState:
+        """Poll once."""
+        try:
+            async with asyncio.timeout(LOOK_S):
+                if self._session is not None:
+                    # It may have been closed since the last poll. Then a new one says more.
+                    with contextlib.suppress(OSError):
+                        return await self._look()
+                    self.close()
+                return await self._look()
+        except TimeoutError:
+            self.close()
+            return ServerState(ServerRole.STARTING, f"no answer within {LOOK_S:g} s")
+        except PgRefusedError as refused:
+            self.close()
+            role = ServerRole.STARTING if refused.code in NOT_YET else ServerRole.REFUSING
+            return ServerState(role, str(refused))
+        except (OSError, PgProtocolError, ValueError) as error:
+            self.close()
+            return ServerState(ServerRole.STARTING, str(error))
+
+    async def _look(self) -> ServerState:
+        try:
+            running = postmaster.find(self._data)
+        except FileNotFoundError:
+            return ServerState(ServerRole.ABSENT, f"there is no {self._data}")
+        if running is None:
+            self.close()
+            return _absent(self._data)
+        if running.is_stopping:
+            self.close()  # a smart shutdown waits until all clients have left
+            return ServerState(ServerRole.STARTING, "it is being stopped")
+        found = await poll(await self._connect(running), self._data)
+        if self._informant is not None:
+            await self._informant.tell(running.pid, is_primary=found.role is ServerRole.PRIMARY)
+        return found._replace(why=self._refusal)
+
+    async def _connect(self, running: Postmaster) -> PgSession:
+        now = asyncio.get_running_loop().time()
+        if self._session is not None and now < self._login_due:
+            return self._session
+        self._login_due, self._refusal = now + LOGIN_EVERY_S, ""
+        if self._session is None:
+            if self._informant is not None and not (self._data / SIGNAL).exists():
+                # A primary must stop with the lease, also if it recovers or refuses the login.
+                await self._informant.tell(running.pid, is_primary=True)
+            self._session = await PgSession.log_in(running, self._user)
+            return self._session
+        try:
+            (await PgSession.log_in(running, self._user)).close()
+        except (PgRefusedError, FileNotFoundError) as error:  # the latter: a deleted socket file
+            self._refusal = str(error)
+        return self._session
+
+    async def rest(self, seconds: float) -> None:
+        """Wait for the next poll: less if the server closes the connection."""
+        if self._session is None:
+            await asyncio.sleep(seconds)
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._session.ended()
+                self.close()
+
+    def close(self) -> None:
+        """Close the connection."""
+        if self._session is not None:
+            self._session.close()
+            self._session = None
+
+
+async def poll(session: PgSession, data: Path) -> ServerState:
+    """Query a running server. Raises OSError, RefusedError, ProtocolError, ValueError."""
+    row = await session.ask(QUESTION)
+    try:
+        common, specific = (json.loads(value or "") for value in row)
+        return _server(common | specific, data)
+    except (LookupError, TypeError, AttributeError):
+        raise ValueError("the server's answer lacks a value") from None
+
+
+def _server(facts: dict[str, Any], data: Path) -> ServerState:
+    settings = {
+        "primary_conninfo": facts["conninfo"],
+        "cluster_name": facts.get("cluster_name", ""),
+        "synchronous_standby_names": facts["names"],
+    }
+    name = ""  # that of the node
+    with contextlib.suppress(ValueError):
+        name = topology.application_name(settings, name)
+    server = ServerState(
+        ServerRole.PRIMARY,
+        system=facts["system"] % (1 << 64),  # SQL shows it as a signed number
+        apply_delay=facts["apply_delay"],
+        policy=CommitPolicy(facts["names"], facts["waits"], name, facts["awaits_replay"]),
+    )
+    if "flushed" in facts:
+        return server._replace(
+            timeline=int(facts["wal_file"][:8], 16),
+            position=position_of(facts["flushed"]),
+            senders=tuple(facts["senders"]),
+        )
+    replayed = position_of(facts["replayed"])
+    position = max(replayed, position_of(facts["received"] or "0/0"))
+    return server._replace(
+        role=ServerRole.STANDBY,
+        timeline=wal.timeline_at(data, position, facts["segment_size"], facts["timeline"]),
+        position=position,
+        is_end_known=facts["received"] is not None,
+        backlog=position - replayed,
+        replay=ReplayState(facts["replay"] or ReplayState.RUNNING),
+        is_streaming=facts["streaming"],
+    )
+
+
+def _absent(data: Path) -> ServerState:
+    """Describe a server that is down. Its files tell whether it was shut down cleanly."""
+    server = ServerState(ServerRole.ABSENT, "it does not run")
+    with contextlib.suppress(OSError, ValueError):
+        found = files.control_of(data)
+        if found.state == control.SHUT_DOWN:
+            place = found.system, found.timeline, found.end
+            return ServerState(ServerRole.ABSENT, server.why, *place, is_shut_down=True)
+    return server

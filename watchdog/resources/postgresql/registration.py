@@ -1,0 +1,123 @@
+"""Names the running database server to the guardian, which kills it with the lease.
+
+The guardian must know a primary before the VIPs may come here. So each look at a primary ends here,
+and fails if the guardian does not answer.
+"""
+
+import asyncio
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from watchdog.child.guardian_client import GuardianClient
+from watchdog.child.packets import PromotionWanted, ServerFound, VipsWanted
+
+PROC: Final = Path("/proc")
+CGROUP: Final = "0::"
+
+
+class PostmasterRegistration:
+    """Sends a packet only when something has changed."""
+
+    def __init__(self, guard: GuardianClient, *, may_be_promoting: bool = False) -> None:
+        """`may_be_promoting`: the previous keeper may have asked the running server to promote."""
+        self._may_be_promoting = may_be_promoting
+        self._turn = asyncio.Lock()
+        self._guard = guard
+        self._known = ServerFound(0, 0, is_primary=False, is_alone=False)
+        self._is_left = False
+        """The server runs on when this daemon has stopped."""
+
+    async def tell(self, pid: int, *, is_primary: bool) -> None:
+        """Say that the server with this postmaster runs. Raises OSError.
+
+        A running server never becomes a standby again.
+        """
+        async with self._turn:
+            await self._tell(pid, is_primary=is_primary or self._may_be_promoting)
+            self._may_be_promoting = False
+
+    async def may_promote(self, epoch: int) -> bool:
+        """Have the VIPs of `epoch` held back. True once the named server is bound to its lease."""
+        return not await self._guard.ask(PromotionWanted(0, epoch))
+
+    async def allow_vips(self, epoch: int) -> None:
+        """Let the guardian add the VIPs of `epoch`."""
+        await self._guard.ask(VipsWanted(0, epoch))
+
+    async def _tell(self, pid: int, *, is_primary: bool) -> None:
+        known = self._known
+        is_same = pid == known.pid
+        is_alone = is_same and known.is_alone
+        if not is_alone:
+            is_alone = await asyncio.to_thread(has_own_cgroup, pid)
+        found = ServerFound(0, pid, is_primary or (is_same and known.is_primary), is_alone)
+        if found == known or self._is_left:
+            return
+        why = await self._guard.ask(found)
+        if why and found.is_primary:
+            raise OSError(0, f"the guardian cannot end it with the lease: {why}")
+        self._known = found
+
+    async def leave(self, pid: int) -> None:
+        """Let the guardian not end this server any more. Raises OSError."""
+        self._is_left = True
+        why = await self._guard.ask(ServerFound(0, pid, is_primary=False, is_alone=False))
+        if why:
+            raise OSError(0, why)
+
+
+def has_own_cgroup(postmaster: int) -> bool:
+    """True if every process of its cgroup belongs to the server.
+
+    After `pg_ctl start` in a terminal, for example, the cgroup is that of the login.
+    """
+    try:
+        path = _cgroup_of(postmaster)
+        if path.strip("/") == "":
+            return False
+        file = _mount() / path.strip("/") / "cgroup.procs"
+        pids = [int(word) for word in file.read_text().split()]
+        found = {pid: stat for pid in pids if (stat := _stat_of(pid)) is not None}
+    except (OSError, ValueError):
+        return False
+    return postmaster in found and all(_belongs(pid, postmaster, found) for pid in found)
+
+
+class _Stat(NamedTuple):
+    parent: int
+    session: int
+
+
+def _belongs(pid: int, postmaster: int, found: Mapping[int, _Stat]) -> bool:
+    """True for the postmaster, its children, and what they have started.
+
+    Each child has a session of its own, also after its parent or its child has ended.
+    """
+    if pid == postmaster or found[pid].parent == postmaster:
+        return True
+    leader = found.get(found[pid].session)
+    return leader is not None and leader.parent == postmaster
+
+
+def _stat_of(pid: int) -> _Stat | None:
+    try:
+        fields = (PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()
+    except OSError:
+        return None  # it has ended
+    return _Stat(int(fields[1]), int(fields[3]))
+
+
+def _cgroup_of(pid: int) -> str:
+    lines = (PROC / str(pid) / "cgroup").read_text().splitlines()
+    return next((line[len(CGROUP) :] for line in lines if line.startswith(CGROUP)), "")
+
+
+def _mount() -> Path:
+    """Where cgroup2 is mounted. Raises FileNotFoundError."""
+    for line in (PROC / "self" / "mountinfo").read_text().splitlines():
+        fields, _, tail = line.partition(" - ")
+        if tail.startswith("cgroup2 "):
+            return Path(os.fsdecode(fields.split(" ")[4]))
+    raise FileNotFoundError("cgroup2 is not mounted")

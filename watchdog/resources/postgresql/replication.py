@@ -1,0 +1,158 @@
+"""Configures from which server the local standby streams WAL.
+
+All changes of the server's settings and slots go through one lock, and are decided on a state that
+was read under it. So a background task cannot undo a `disconnect`. Nothing that holds the lock
+waits for DNS or for another machine.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Mapping
+from typing import Final
+
+from watchdog.resources.postgresql import alter_system
+from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.rules import conninfo, local_state, routes, slots, topology
+from watchdog.resources.postgresql.rules.local_state import LocalState, MemberInfo
+from watchdog.resources.postgresql.rules.replay import NO_DELAY
+from watchdog.resources.postgresql.rules.server import INHERITED
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
+
+APPLY_DELAY: Final = "recovery_min_apply_delay"
+SUSPENDED: Final = "0us"
+"""Zero, in a spelling that an operator would not choose."""
+TERMINATE: Final = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE pid = {} AND pid <> pg_backend_pid() AND application_name LIKE 'quorumdog%'
+"""
+CREATE_SLOT: Final = """
+SELECT pg_create_physical_replication_slot({0}, {1})
+WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {0})
+"""
+
+
+class Replication:
+    """`servers`: name and address of each node with a server."""
+
+    def __init__(
+        self, node: str, servers: Mapping[str, str], state: ClusterState | None = None
+    ) -> None:
+        self.node = node
+        self.servers = servers
+        self.state = state or ClusterState()
+        self.info = MemberInfo()
+        self._lock = asyncio.Lock()
+        self._frozen_start: str | None = None
+        """The start time of the server that was disconnected, or prepared for a promotion."""
+        self._interrupted_pid = 0
+        """A backend whose statement may still be running after a timeout."""
+        self._followed = ""
+
+    async def follow(self, session: PgSession, server: Postmaster, node: str) -> bool:
+        """Configure streaming from `node`. Return True if the configuration had to change."""
+        del server
+        if node not in self.servers:
+            raise ValueError(f"{node} is no longer a member")
+        address = self.servers[node]
+        others = [other for other in self.servers.values() if other != address]
+        async with self.locked(session) as local:
+            wanted = routes.following(local, address, others, self.peers.get(node))
+            await self.change(session, local, wanted)
+            self._frozen_start, self._followed = None, node
+            return wanted != local
+
+    async def disconnect(self, session: PgSession, server: Postmaster) -> None:
+        """Configure an unreachable host. The caller stops a WAL receiver that is still running."""
+        async with self.locked(session) as local:
+            self._frozen_start = local.started_at
+            nowhere = topology.ServerRoute(conninfo.STOPPED, "", str(server.port))
+            wanted = routes.pointed(local, nowhere)
+            # Always written: the file may have a value that the server has not loaded yet.
+            await self.change(session, local.after({"primary_conninfo": ""}), wanted)
+
+    async def prepare_promotion(self, session: PgSession) -> None:
+        """Create the slots of the other members. `SlotMaintainer` repeats and reports a failure."""
+        with contextlib.suppress(PgRefusedError, ValueError):
+            async with self.locked(session) as local:
+                self._frozen_start = local.started_at
+                created = {}
+                for node, name in local.stored.slots.items():
+                    with contextlib.suppress(PgRefusedError):
+                        await session.ask(CREATE_SLOT.format(conninfo.literal(name), "true"))
+                        created[node] = name
+                up = {node for node, info in self.peers.items() if info.is_up} - {self._followed}
+                listed = {
+                    *local.stored.awaited_slots,
+                    *slots.names_in(local.settings[slots.AWAITED]),
+                }
+                awaited = tuple(sorted(listed & {*created.values()}))
+                self.publish(
+                    self.info._replace(free_slots=tuple(created.values()), awaited_slots=awaited)
+                )
+                wanted = local.storing(local.stored._replace(awaited_slots=awaited))
+                available = [name for node, name in created.items() if node in up]
+                await self.change(session, local, slots.awaiting(wanted, (), available))
+
+    async def configure(self, session: PgSession, values: Mapping[str, str | None]) -> None:
+        """Change settings durably and reload them. None removes an earlier change."""
+        async with self.locked(session):
+            await alter_system.apply(session, values)
+
+    async def set_apply_delay(self, session: PgSession, value: str) -> None:
+        """Suspend `recovery_min_apply_delay`, or restore it unless an operator has changed it."""
+        if value == NO_DELAY:
+            await self.configure(session, {APPLY_DELAY: SUSPENDED})
+        elif (await alter_system.stored_values(session)).get(APPLY_DELAY) == SUSPENDED:
+            await self.configure(session, {APPLY_DELAY: None if value == INHERITED else value})
+
+    # --- for the background tasks
+
+    async def read(self, session: PgSession) -> LocalState:
+        """Return the state of the server."""
+        return local_state.parse(self.node, await session.ask(local_state.QUERY))
+
+    @contextlib.asynccontextmanager
+    async def locked(self, session: PgSession) -> AsyncIterator[LocalState]:
+        """Yield the state of the server, which no other task changes meanwhile."""
+        async with self._lock:
+            if self._interrupted_pid:
+                await session.ask(TERMINATE.format(self._interrupted_pid))
+                self._interrupted_pid = 0
+            local = await self.read(session)
+            try:
+                yield local
+            except asyncio.CancelledError:
+                self._interrupted_pid = local.backend_pid
+                raise
+
+    async def change(self, session: PgSession, local: LocalState, wanted: LocalState) -> None:
+        """Apply the difference, within `locked`. What is to be remembered is stored first."""
+        names = sorted(wanted.settings, key=lambda name: name != topology.SETTING)
+        changed = [name for name in names if wanted.settings[name] != local.settings[name]]
+        if changed:
+            await alter_system.apply(session, {name: wanted.settings[name] for name in changed})
+
+    def upstream(self, local: LocalState) -> str | None:
+        """The primary of this standby; None while only `follow` may connect it to one."""
+        is_disconnected = topology.route_of(local.conninfo).host == conninfo.STOPPED
+        if not local.is_standby or is_disconnected or local.started_at == self._frozen_start:
+            return None
+        primary = self.state.primary
+        return primary if primary != self.node and primary in self.servers else None
+
+    @property
+    def peers(self) -> dict[str, MemberInfo]:
+        """What the other members have published."""
+        return {
+            node: info
+            for node in self.servers
+            if node != self.node
+            and (info := local_state.member_info(self.state.peers.get(node, {})))
+        }
+
+    def publish(self, info: MemberInfo) -> None:
+        """Send it to the other keepers."""
+        self.info = info
+        values = info._replace(options=dict(info.options))._asdict()
+        self.state.publish(local_state.KEY, {key: value for key, value in values.items() if value})

@@ -1,0 +1,39 @@
+"""How quorumdog deals with a WAL archive that is slow or hangs.
+
+A standby runs `restore_command` several times during a promotion and before it connects to a new
+primary, and a call cannot be cancelled without stopping the server. So a server whose archive does
+not respond is restarted with that command suspended, until the archive responds again.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
+
+SLOW_S: Final = 3.0
+"""With slower calls a promotion may exceed its time limit."""
+HUNG_S: Final = 10.0
+ABSENT_FILE: Final = "FFFFFFFF.history"
+"""What a probe asks for."""
+SUSPENDED: Final = "exit 1 # suspended by quorumdog until the archive responds"
+_LINE: Final = f"restore_command = '{SUSPENDED}'"
+UNRESPONSIVE: Final = ReadinessProblem(
+    "archive_unresponsive",
+    f"restore_command takes more than {SLOW_S:g} s or exits with a status above 125, which can "
+    "delay a failover by a minute",
+    "check the command and the WAL archive, or give the command a timeout",
+)
+
+
+def expand_command(command: str, values: Mapping[str, str]) -> str:
+    """Replace the placeholders of `restore_command` or `archive_command`."""
+    # %r lets the command delete older files, so it names the very first segment.
+    known = {"%": "%", "r": "0" * 24, **values}
+    return re.sub(r"%(.)", lambda found: known.get(found[1], found[0]), command)
+
+
+def with_suspension(auto_conf: str, *, is_suspended: bool) -> str:
+    """Add or remove a last line, which overrides the operator's own without replacing it."""
+    lines = [line for line in auto_conf.splitlines() if line != _LINE] + [_LINE] * is_suspended
+    return "".join(f"{line}\n" for line in lines)

@@ -1,0 +1,238 @@
+"""Chooses the standby to promote after the primary is lost, or names the node to wait for.
+
+Only standbys that have stopped receiving in this epoch count: the position of any other one may
+still change, and it could acknowledge a commit of the old primary. They are compared by the end of
+the WAL on their disks, whether or not they have replayed it.
+"""
+
+from collections.abc import Collection, Sequence
+from enum import Flag
+from typing import Final, NamedTuple
+
+from watchdog.resources.postgresql.rules import synchronous
+from watchdog.resources.postgresql.rules.durability import CommitPolicy
+from watchdog.resources.postgresql.rules.record import PrimaryRecord
+from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
+
+TORN_RECORD_MAX: Final = 16 << 20
+"""A crashed primary discards an incomplete last record that its standbys may have received. If it
+comes back with more than this missing, it was restored from a backup or a snapshot."""
+
+
+class Drawback(Flag):
+    """Reasons to prefer another standby with the same WAL. A higher value is worse."""
+
+    NONE = 0
+    BACKLOG = 1
+    """It has much WAL left to replay."""
+    PAUSED = 2
+    FAILED = 4
+    """Its promotion has failed recently, for example on a full disk."""
+    DELAYED = 8
+    """`recovery_min_apply_delay` is set. A promotion would discard the delay."""
+    INELIGIBLE = 16
+    """Its node cannot lead, for example because it is drained."""
+
+
+WORTH_A_TRANSFER: Final = {
+    Drawback.INELIGIBLE: "cannot lead",
+    Drawback.DELAYED: "is a delayed standby",
+    Drawback.FAILED: "could not be promoted",
+}
+"""Rather than promote such a standby, another one fetches its WAL."""
+
+
+class CandidateProfile(NamedTuple):
+    """What the choice needs to know about a server besides its position."""
+
+    drawbacks: Drawback = Drawback.NONE
+    application_name: str = ""
+    """Empty while the server is down."""
+    promoted_in: int = 0
+    """The epoch of a promotion that no quorum has confirmed; 0 if there is none."""
+    has_fetched: bool = False
+    """It has tried to fetch the WAL that it lacks from another standby."""
+    promoted_at: int = 0
+    """The end of its WAL before the promotion; 0 if it is unknown."""
+
+
+class Candidate(NamedTuple):
+    """The server of a node, after it has stopped receiving."""
+
+    node: str
+    system: int
+    timeline: int
+    position: int
+    """The end of its WAL; 0 for a running primary."""
+    is_fork: bool = False
+    """It has started a timeline that no quorum has confirmed."""
+    was_there: bool = True
+    """Its keeper has seen the last primary leading, and so knows how far that one got."""
+    profile: CandidateProfile | None = None
+    """None from a keeper of version 0.2.0."""
+
+
+class LastPrimary(NamedTuple):
+    """What is known of the last primary."""
+
+    line: PrimaryRecord
+    synchronous: SynchronousStandbys = SynchronousStandbys()
+    """The local copy of its `synchronous_standby_names`."""
+    position: int = 0
+    """The highest WAL position that it has reported."""
+    policies: Collection[CommitPolicy] = ()
+    """Its settings as the reachable keepers remember them. If they differ, all of them apply."""
+
+    @property
+    def is_synchronous(self) -> bool:
+        """True if its commits waited for a standby."""
+        if not self.policies:
+            return self.synchronous.need > 0
+        return all(policy.is_synchronous for policy in self.policies)
+
+    @property
+    def standby_lists(self) -> set[SynchronousStandbys]:
+        """Every value that its `synchronous_standby_names` may have had."""
+        return {self.synchronous, *(synchronous.read(policy.names) for policy in self.policies)}
+
+
+class CandidateChoice(NamedTuple):
+    """The result of `choose`."""
+
+    node: str | None
+    """The node whose server is promoted; None if none may be."""
+    why: str
+    lost: int | None = None
+    """Bytes of the last primary's WAL that the chosen server is known to lack. 0 only if no
+    acknowledged commit can be missing; None if the loss is unknown."""
+    transfer: tuple[Candidate, str] | None = None
+    """A standby, and the node that should fetch its WAL in order to be promoted instead."""
+
+
+def choose(
+    answers: Sequence[Candidate],
+    last: LastPrimary,
+    members: Collection[str],
+    lag_max: int | None = None,
+) -> CandidateChoice:
+    """Choose among the answers, which are in the order of preference.
+
+    `members`: all nodes with a server. `lag_max`: bytes that a failover may lose.
+    """
+    line = last.line
+    ours = [answer for answer in answers if answer.system == line.system]
+    on_line = [a for a in ours if a.timeline == line.timeline and not a.is_fork]
+    end = max((answer.position for answer in on_line), default=0)
+    own = next((answer for answer in on_line if answer.node == line.node), None)
+    if own and (not own.position or own.position + TORN_RECORD_MAX >= max(end, last.position)):
+        # An unconfirmed primary in between may have accepted asynchronous commits.
+        unpromoted = {a.node for a in ours if not (a.is_fork or _profile(a).promoted_in)}
+        is_lossless = last.is_synchronous or unpromoted >= {*members}
+        return _with_last_primary(own, on_line, 0 if is_lossless else None)
+    promoted = [a for a in ours if a.is_fork and _profile(a).promoted_in]
+    latest = max(promoted, key=lambda answer: _profile(answer).promoted_in, default=None)
+    if latest and _must_lead(latest, line, end):
+        return CandidateChoice(latest.node, "its promotion was interrupted")
+    if not on_line:
+        return CandidateChoice(
+            None, f"waits for {line.node}: no other server has timeline {line.timeline}"
+        )
+    # A standby whose WAL ends on an older timeline has acknowledged nothing on this one. One whose
+    # promotion was abandoned has acknowledged nothing since.
+    abandoned = [answer for answer in promoted if _profile(answer).promoted_at <= end]
+    behind = [a for a in ours if a.timeline < line.timeline and a.profile and not a.is_fork]
+    if missing := _missing([*on_line, *behind, *abandoned], last, members):
+        names = ", ".join(missing)
+        return CandidateChoice(
+            None, f"waits for {names} or {line.node}: they may have confirmed commits"
+        )
+    if not last.is_synchronous and not any(answer.was_there for answer in on_line):
+        return CandidateChoice(
+            None, f"waits for {line.node}: after an outage of all nodes rows may be missing"
+        )
+    on_line = _without_unreachable_wal(on_line, last)
+    reached, end = max(last.position, end), max(answer.position for answer in on_line)
+    lag = reached - end
+    if lag_max is not None and lag > lag_max:
+        best = next(answer.node for answer in on_line if answer.position == end)
+        what = (
+            f"{best} lacks {lag} bytes, and {lag_max} are allowed "
+            f"(`quorumdog takeover --accept-loss` on {best} accepts that)"
+        )
+        return CandidateChoice(None, f"waits for {line.node}: {what}")
+    is_known = lag > 0 or (bool(last.policies) and last.is_synchronous)
+    return _best_of(on_line, lag if is_known else None)
+
+
+def _must_lead(promoted: Candidate, line: PrimaryRecord, end: int) -> bool:
+    """True if it was chosen after the last primary, and no other standby can stand in for it."""
+    profile = _profile(promoted)
+    is_replaceable = promoted.node != line.node and 0 < profile.promoted_at <= end
+    is_passed_over = is_replaceable and Drawback.INELIGIBLE in profile.drawbacks
+    return profile.promoted_in >= line.epoch and not is_passed_over
+
+
+def _without_unreachable_wal(on_line: list[Candidate], last: LastPrimary) -> list[Candidate]:
+    """With asynchronous replication, give up WAL that cannot be fetched from an ineligible node."""
+    eligible = [a for a in on_line if Drawback.INELIGIBLE not in _profile(a).drawbacks]
+    has_tried = any(_profile(answer).has_fetched for answer in eligible)
+    return eligible if has_tried and not any(one.need for one in last.standby_lists) else on_line
+
+
+def _with_last_primary(
+    own: Candidate, on_line: Sequence[Candidate], lost: int | None
+) -> CandidateChoice:
+    """The last primary has every commit that it acknowledged, so no other node is awaited."""
+    itself = CandidateChoice(own.node, "it was the last primary", lost)
+    if not own.position or not all(answer.profile for answer in on_line):
+        return itself
+    best = _best_of([own, *on_line], lost)
+    return itself if best.node == own.node else best
+
+
+def _best_of(on_line: Sequence[Candidate], lost: int | None) -> CandidateChoice:
+    """Take the most WAL, then the fewest drawbacks, then the order of preference."""
+    why = f"it is ahead on timeline {on_line[0].timeline}"
+    if not all(answer.profile for answer in on_line):
+        # Choose as version 0.2.0 does. Otherwise two keepers could each wait for the other.
+        return CandidateChoice(max(on_line, key=lambda answer: answer.position).node, why, lost)
+    best = min(on_line, key=lambda answer: (-answer.position, _rank(answer)))
+    other = min(on_line, key=lambda answer: (_rank(answer), -answer.position))
+    avoidable = _profile(best).drawbacks & ~_profile(other).drawbacks
+    if _profile(other).has_fetched:
+        avoidable &= Drawback.INELIGIBLE  # else the commits matter more than the drawback
+    for drawback, state in WORTH_A_TRANSFER.items():
+        if drawback in avoidable:
+            why = f"waits until {other.node} has the WAL of {best.node}, which {state}"
+            return CandidateChoice(None, why, transfer=(best, other.node))
+    return CandidateChoice(best.node, why, lost)
+
+
+def _missing(
+    answers: Sequence[Candidate], last: LastPrimary, members: Collection[str]
+) -> list[str]:
+    """Return the absent standbys that may hold the only copy of an acknowledged commit."""
+    nodes = [answer.node for answer in answers]
+    aliases = {(answer.node, _profile(answer).application_name) for answer in answers}
+    if not last.policies:  # the names of absent members are unknown, and need not be unique
+        aliases |= {(other, name) for node, name in aliases if name != node for other in members}
+    for policy in last.policies:
+        aliases |= {*policy.aliases, (last.line.node, policy.application_name)}
+
+    def resolve(name: str) -> list[str]:
+        found = [n for n, alias in aliases if alias.lower() == name.lower() and n in members]
+        return found if found and name.lower() not in members else [name, *found]
+
+    missing: set[str] = set()
+    for need, names in last.standby_lists:
+        resolved = tuple(node for name in names for node in resolve(name))
+        missing.update(SynchronousStandbys(need, resolved).missing(nodes, last.line.node, members))
+    return sorted(missing)
+
+
+def _profile(answer: Candidate) -> CandidateProfile:
+    return answer.profile or CandidateProfile()
+
+
+def _rank(answer: Candidate) -> int:
+    return _profile(answer).drawbacks.value

@@ -1,0 +1,85 @@
+"""What the primary required before it acknowledged a commit."""
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from typing import Final, NamedTuple
+
+from watchdog.resources.postgresql.rules import synchronous
+
+COMMITS_WAIT: Final = """(
+  current_setting('synchronous_commit') IN ('on', 'remote_apply')
+  AND NOT EXISTS (
+    SELECT FROM pg_db_role_setting, unnest(setconfig) AS item
+    WHERE item ~* '^synchronous_commit=' AND (
+      item !~* '=(on|true|yes|1|remote_apply)$'
+      OR (SELECT source FROM pg_settings WHERE name = 'synchronous_commit')
+         IN ('database', 'user', 'database user'))))"""
+"""SQL: true unless a default of the server, a database or a role lets a commit return before a
+standby has flushed it. A session's own `SET synchronous_commit` is not visible to other sessions.
+It is also false if a default for this session's role or database hides the server's value.
+"""
+AWAITS_REPLAY: Final = """(
+  current_setting('synchronous_commit') = 'remote_apply'
+  OR EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) AS item
+             WHERE item ~* '^synchronous_commit=remote_apply$'))"""
+"""SQL: true if such a default makes commits wait until a standby has replayed them."""
+NAMES_SIZE_MAX: Final = 1500
+"""A longer setting is neither sent to the other keepers nor stored."""
+
+
+class CommitPolicy(NamedTuple):
+    """The synchronous replication settings of a primary."""
+
+    names: str = ""
+    """`synchronous_standby_names`."""
+    waits: bool = True
+    """The value of COMMITS_WAIT. Also false while non-members can confirm a commit alone."""
+    application_name: str = ""
+    """The name that this primary would have as a standby."""
+    awaits_replay: bool = False
+    """The value of AWAITS_REPLAY."""
+    aliases: tuple[tuple[str, str], ...] = ()
+    """Node and `application_name` of each member for which the two differ."""
+
+    @property
+    def is_synchronous(self) -> bool:
+        """True if an acknowledged commit is on the disk of a standby."""
+        return self.waits and synchronous.read(self.names).need > 0
+
+    def with_members(self, standbys: Mapping[str, str], senders: Collection[str]) -> "CommitPolicy":
+        """Add the `application_name` of each other member, and judge the connected `senders`.
+
+        A sender that is not a member matches `*`, or uses a member's name. No failover asks it.
+        """
+        aliases = sorted((node, name) for node, name in standbys.items() if name != node)
+        outsiders = Counter(map(str.lower, senders)) - Counter(map(str.lower, standbys.values()))
+        is_bypassed = outsiders.total() >= synchronous.read(self.names).need > 0
+        return self._replace(waits=self.waits and not is_bypassed, aliases=tuple(aliases))
+
+    def lacks_standbys(self, senders: Collection[str], held_back: Collection[str]) -> bool:
+        """True if commits wait indefinitely. `held_back`: senders with paused or delayed replay."""
+        useless = Counter(map(str.lower, held_back if self.awaits_replay else ()))
+        confirming = Counter(map(str.lower, senders)) - useless
+        return confirming.total() < synchronous.read(self.names).need
+
+
+def policy_of(value: object) -> CommitPolicy | None:
+    """Decode a policy from JSON; None if it is not valid."""
+    match value:
+        case [str(names), bool(waits), str(name), bool(awaits_replay), [*pairs], *_]:
+            aliases = tuple(filter(None, map(_alias_of, pairs)))
+            if len(ascii((names, name, aliases))) > NAMES_SIZE_MAX or len(aliases) < len(pairs):
+                return None
+            try:
+                synchronous.read(names)
+            except ValueError:
+                return None
+            return CommitPolicy(names, waits, name, awaits_replay, aliases)
+    return None
+
+
+def _alias_of(value: object) -> tuple[str, str] | None:
+    match value:
+        case [str(node), str(name)]:
+            return node, name
+    return None

@@ -1,0 +1,136 @@
+"""The replication state of the local server, and what its keeper publishes of it."""
+
+import json
+import re
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Any, Final, NamedTuple
+
+from watchdog.resources.postgresql.rules import conninfo, topology
+from watchdog.resources.postgresql.rules.topology import Topology
+
+KEY: Final = "replication"
+"""Under this key a keeper publishes its `MemberInfo`."""
+SETTINGS: Final = (
+    "primary_conninfo",
+    "primary_slot_name",
+    "cluster_name",
+    "port",
+    "listen_addresses",
+    "ssl_cert_file",
+    "synchronous_standby_names",
+    "synchronized_standby_slots",
+    "sync_replication_slots",
+    topology.SETTING,
+)
+QUERY: Final = f"""
+SELECT (SELECT json_object_agg(name, coalesce(current_setting(name, true), ''))
+        FROM unnest('{{{",".join(SETTINGS)}}}'::text[]) name),
+       pg_is_in_recovery(),
+       EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+       extract(epoch FROM pg_postmaster_start_time()), pg_backend_pid()
+"""  # noqa: S608 constants only
+SHARED_OPTIONS: Final = ("user", "sslmode", "channel_binding")
+SHARED_FILES: Final = ("passfile", "sslrootcert", "sslcert", "sslkey")
+"""A primary without `primary_conninfo` takes these options over from a standby."""
+_slot_name: Final = re.compile(r"[a-z0-9_]{0,63}")
+
+
+class LocalState(NamedTuple):
+    """The answer to QUERY."""
+
+    node: str
+    settings: Mapping[str, str]
+    is_standby: bool = True
+    is_streaming: bool = False
+    started_at: str = ""
+    backend_pid: int = 0
+
+    @property
+    def conninfo(self) -> str:
+        """`primary_conninfo`."""
+        return self.settings["primary_conninfo"]
+
+    @property
+    def stored(self) -> Topology:
+        """What the server remembers."""
+        return topology.read(self.settings[topology.SETTING], self.node)
+
+    @property
+    def slot(self) -> str:
+        """The slot that this server uses as a standby whenever the primary has it."""
+        return self.settings["primary_slot_name"] or self.stored.suspended_slot
+
+    def after(self, changes: Mapping[str, str]) -> "LocalState":
+        """The state with changed settings."""
+        return self._replace(settings={**self.settings, **changes})
+
+    def storing(self, stored: Topology) -> "LocalState":
+        """The state with a changed memory."""
+        if stored == self.stored:
+            return self
+        return self.after({topology.SETTING: topology.write(stored)})
+
+
+def parse(node: str, row: tuple[str | None, ...]) -> LocalState:
+    """Raises ValueError."""
+    settings, standby, streaming, started_at, pid = (value or "" for value in row)
+    flags = standby == "t", streaming == "t"
+    return LocalState(node, json.loads(settings), *flags, started_at, int(pid))
+
+
+class MemberInfo(NamedTuple):
+    """What the other keepers need to know about a server."""
+
+    is_up: bool = False
+    is_streaming: bool = False
+    port: str = ""
+    addresses: tuple[str, ...] = ()
+    names: tuple[str, ...] = ()
+    """Host names that the machine or its certificate has."""
+    origin: tuple[str, ...] = ()
+    options: Mapping[str, str] = MappingProxyType({})
+    application_name: str = ""
+    slot: str = ""
+    free_slots: tuple[str, ...] = ()
+    """Member slots that exist on this primary and are not in use."""
+    failover_slots: tuple[str, ...] = ()
+    awaited_slots: tuple[str, ...] = ()
+    """The primary's `synchronized_standby_slots`, including those that it has yet to add."""
+
+    def describing(self, local: LocalState) -> "MemberInfo":
+        """Return it with the values that follow from the server's settings."""
+        shared = {
+            key: value
+            for key, value in conninfo.read(local.conninfo).items()
+            if key in SHARED_OPTIONS + SHARED_FILES and not value.endswith(conninfo.PASSFILE)
+        }
+        return self._replace(
+            is_up=True,
+            is_streaming=local.is_streaming,
+            port=local.settings["port"],
+            origin=tuple(local.stored.origin),
+            options=shared,
+            application_name=topology.application_name(local.settings, local.node),
+            slot=local.slot,
+        )
+
+
+def member_info(published: Mapping[str, object]) -> MemberInfo | None:
+    """Validate what a peer has published. None for a keeper that publishes nothing."""
+    found = published.get(KEY)
+    if not isinstance(found, dict):
+        return None
+    values: dict[str, Any] = {}
+    for key, default in MemberInfo()._asdict().items():
+        match default, found.get(key):
+            case tuple(), list() | tuple() as items:
+                values[key] = tuple(map(str, items))
+            case Mapping(), dict() as options:
+                allowed = options.keys() & {*SHARED_OPTIONS, *SHARED_FILES}
+                values[key] = {name: str(options[name]) for name in sorted(allowed)}
+            case (str(), str()) | (bool(), bool()):
+                values[key] = found[key]
+    info = MemberInfo(**values)
+    is_valid = _slot_name.fullmatch(info.slot) and all(map(topology.is_address, info.addresses))
+    return info if is_valid else None

@@ -1,0 +1,142 @@
+"""The note that HELLO carries from one keeper to the others.
+
+It has the newest line and, after a takeover has begun, the state of the server in that epoch.  The
+coordinator answers first.  So its answer is the question to all others.
+"""
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from watchdog.resources.postgresql.rules.choice import Candidate, CandidateProfile, Drawback
+from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
+from watchdog.resources.postgresql.rules.record import PrimaryRecord
+
+_LINE: Final = r"1 ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([a-z0-9][a-z0-9_.-]{0,62})"
+_ANSWER: Final = r"(?: ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([0-9a-f]{1,16}) ([0-3]))?"
+_PLACE: Final = r"(?: @([0-9]{1,10}) ([0-9a-f]{1,16}) ([01]))?"
+_REACHED: Final = r"(?: \+([0-9a-f]{1,16}))?"
+_MANUAL: Final = r"( off)?"
+_read: Final = re.compile(rf"{_LINE}{_ANSWER}{_PLACE}{_REACHED}{_MANUAL}(?: (.*))?")
+"""The first word is the version. Keepers of 0.2.0 ignore the JSON object at the end."""
+NO_LINE: Final = "1"
+"""The note of a running keeper that has not stored a line yet."""
+_USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
+
+
+class DetachedState(NamedTuple):
+    """The server of a node after it has stopped receiving for `epoch`."""
+
+    epoch: int
+    answer: Candidate | None
+    """None: the node has no server that could be promoted."""
+
+
+class WalPosition(NamedTuple):
+    """How far the WAL of a server goes, during a planned switchover (`handover`)."""
+
+    timeline: int
+    position: int
+    is_final: bool = False
+    """The server was shut down in order, and this is the end of its WAL."""
+
+
+class KeeperPayload(NamedTuple):
+    """What one keeper tells the others."""
+
+    line: PrimaryRecord
+    answered: DetachedState | None = None
+    place: WalPosition | None = None
+    reached: int = 0
+    """How far the WAL of the primary of `line` was, as far as this keeper knows; 0: not said."""
+    is_manual: bool = False
+    """The node has a server that only an operator promotes: `failover = "off"`."""
+    published: Mapping[str, object] | None = None
+    """Values for the background tasks of the other keepers (`ClusterState`)."""
+    profile: CandidateProfile | None = None
+    policy: CommitPolicy | None = None
+    """The settings of the primary of `line`."""
+    is_confirmed: bool = False
+    """The sender is the coordinator, and a quorum has stored its line."""
+    lacks_standbys: bool = False
+    """The sender's commits wait, because too few synchronous standbys confirm them."""
+
+    def has_primary(self, line: PrimaryRecord) -> bool:
+        """True if the sender's server runs as a primary on the timeline of `line`."""
+        answer = None if self.answered is None else self.answered.answer
+        return answer is not None and answer.timeline == line.timeline and not answer.position
+
+
+def write(note: KeeperPayload) -> str:
+    """Return the text."""
+    line, answered, place, reached, is_manual, *_ = note
+    text = f"1 {line.epoch} {line.system:x} {line.timeline} {line.node}"
+    if answered is not None:
+        text += f" {answered.epoch} {_words(answered.answer)}"
+    if place is not None:
+        text += f" @{place.timeline} {place.position:x} {place.is_final:d}"
+    text += f" +{reached:x}" if reached else ""
+    text += " off" if is_manual else ""
+    extension = {
+        "published": note.published,
+        "profile": note.profile and [note.profile.drawbacks.value, *note.profile[1:]],
+        "policy": note.policy,
+        "confirmed": note.is_confirmed,
+        "lacks_standbys": note.lacks_standbys,
+    }
+    present = {key: value for key, value in extension.items() if value}
+    return f"{text} {json.dumps(present, separators=(',', ':'))}" if present else text
+
+
+def _words(answer: Candidate | None) -> str:
+    if answer is None:
+        return f"0 0 0 {_NONE}"
+    state = _FORK if answer.is_fork else _USABLE if answer.was_there else _LATE
+    return f"{answer.system:x} {answer.timeline} {answer.position:x} {state}"
+
+
+def _object(text: str | None) -> dict[str, Any]:
+    try:
+        found = json.loads(text or "{}")
+    except (ValueError, RecursionError):
+        return {}
+    return found if isinstance(found, dict) else {}
+
+
+def _profile(value: object) -> CandidateProfile | None:
+    match value:
+        case [int(bits), str(name), int(promoted_in), bool(has_fetched), int(promoted_at), *_]:
+            drawbacks = Drawback(bits & (~Drawback.NONE).value)
+            return CandidateProfile(drawbacks, name, promoted_in, has_fetched, promoted_at)
+    return None
+
+
+def read(text: str, node: str) -> KeeperPayload | None:
+    """Return the note of `node`; None if there is none, or one that this version cannot read."""
+    found = _read.fullmatch(text)
+    if found is None:
+        return None
+    line = PrimaryRecord(int(found[1]), int(found[2], 16), int(found[3]), found[4])
+    place = None
+    if found[10] is not None:
+        place = WalPosition(int(found[10]), int(found[11], 16), is_final=found[12] == "1")
+    extension = _object(found[15])
+    published, profile = extension.get("published"), _profile(extension.get("profile"))
+    answered = None
+    if found[5] is not None:
+        numbers, state = (int(found[6], 16), int(found[7]), int(found[8], 16)), found[9]
+        answer = Candidate(node, *numbers, state == _FORK, state != _LATE, profile)
+        answered = DetachedState(int(found[5]), None if state == _NONE else answer)
+    return KeeperPayload(
+        line,
+        answered,
+        place,
+        reached=int(found[13] or "0", 16),
+        is_manual=found[14] is not None,
+        published=published if isinstance(published, dict) else None,
+        profile=profile,
+        policy=policy_of(extension.get("policy")),
+        is_confirmed=extension.get("confirmed") is True,
+        lacks_standbys=extension.get("lacks_standbys") is True,
+    )

@@ -1,0 +1,53 @@
+"""How far the WAL of the primary was when it was last heard.
+
+The primary says so at most once a second, so the loss of a failover is known only to the second.
+After its death all keepers repeat the highest position that they know: so they choose alike.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from watchdog.resources.postgresql.rules.payload import KeeperPayload
+from watchdog.resources.postgresql.rules.record import PrimaryRecord, is_same
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+
+EVERY_MS: Final = 1000
+COARSE: Final = 1 << 20
+"""Outside a failover the position is repeated rounded down to this, so that notes rarely change. A
+standby that was cut off learns its lag that way, also from a witness."""
+
+
+class WalProgress:
+    """`node`: that of this keeper."""
+
+    def __init__(self, node: str) -> None:
+        self._node = node
+        self._line: PrimaryRecord | None = None
+        self._said_ms: int | None = None
+        self.reached = 0
+        """The highest known position of the primary of the last line; 0: none is known."""
+
+    def inform(
+        self,
+        server: ServerState,
+        line: PrimaryRecord | None,
+        notes: Iterable[KeeperPayload],
+        now_ms: int,
+    ) -> None:
+        """The present facts. `line`: the last one."""
+        if line is None or not is_same(line, self._line):
+            self._said_ms, self.reached = None, 0
+        self._line = line
+        if line is None:
+            return
+        if line.node == self._node and server.role is ServerRole.PRIMARY:
+            if self._said_ms is None or now_ms - self._said_ms >= EVERY_MS:
+                self._said_ms, self.reached = now_ms, server.position
+            return
+        known = (note.reached for note in notes if is_same(note.line, line))
+        self.reached = max(self.reached, *known, 0)
+
+    def said(self, server: ServerState, *, is_asked: bool) -> int:
+        """The position for our note: of our own primary, or repeated in a takeover."""
+        is_exact = server.role is ServerRole.PRIMARY or is_asked
+        return self.reached if is_exact else self.reached - self.reached % COARSE

@@ -1,0 +1,103 @@
+"""The steps of a promotion, and what happens when it is abandoned.
+
+PostgreSQL cannot cancel `pg_promote()`: a request that has timed out may complete at any later
+time. So a server that was asked to promote counts as a primary until it has been seen stopped.
+
+1. The keeper stores the new timeline as unconfirmed (`KeeperRecord.fork`).
+2. It registers the server with the guardian, and lets the node process escalate.
+3. The guardian accepts the lease and holds the VIPs back. From now on it kills the server when the
+   lease ends, whatever happens to the keeper (docs/election.md, G15).
+4. The keeper calls `pg_promote()`. The VIPs follow when a quorum has confirmed the new primary.
+
+If the call fails or the tenure ends first, the keeper stops the server itself.
+"""
+
+from typing import Final
+
+from watchdog.resources.postgresql.rules.actions import (
+    AwaitLease,
+    Order,
+    Promote,
+    RegisterPromotion,
+    StopServer,
+)
+from watchdog.resources.postgresql.rules.record import KeeperRecord
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+
+FAILURE_MS: Final = 60_000
+"""How long other standbys are preferred after a failed promotion."""
+
+
+class Promotion:
+    """`has_guardian_support` is False under a guardian of version 0.2.0, which lacks step 3."""
+
+    def __init__(self, *, has_guardian_support: bool) -> None:
+        self._has_guardian_support = has_guardian_support
+        self._is_informed = False
+        self._epoch = 0
+        self._chosen: Promote | None = None
+        """The promotion in progress. Later answers of other standbys no longer change it."""
+        self._steps_done: set[type] = set()
+        self._failed_in = 0
+        self._now_ms = 0
+        self._failed_ms: int | None = None
+        self.requested_in = 0
+        """The epoch of a request that is neither confirmed nor ended by a stop; 0 if none."""
+        self.registered_in = 0
+        """The last epoch in which the node process may escalate before there is a primary."""
+
+    def inform(self, server: ServerState, memory: KeeperRecord, epoch: int, now_ms: int) -> None:
+        """Take the current facts. `server` is the latest poll."""
+        if not self._is_informed:  # the previous keeper may have sent the request
+            self._is_informed, self.requested_in = True, memory.promoted_in
+        is_confirmed = server.role is ServerRole.PRIMARY and not memory.fork
+        if server.role is ServerRole.ABSENT or is_confirmed:
+            self.requested_in = 0
+        if server.role is ServerRole.ABSENT or is_confirmed or epoch != self._epoch:
+            self._chosen, self._steps_done = None, set()
+        self._epoch, self._now_ms = epoch, now_ms
+
+    @property
+    def chosen(self) -> Promote | None:
+        """The promotion that has begun in this epoch, if any."""
+        return self._chosen
+
+    @property
+    def has_failed(self) -> bool:
+        """True if the request failed in this epoch, so that the node must resign."""
+        return 0 < self._epoch == self._failed_in
+
+    @property
+    def has_failed_recently(self) -> bool:
+        """True for a limited time, so that standbys that have all failed take turns."""
+        return self._failed_ms is not None and self._now_ms - self._failed_ms < FAILURE_MS
+
+    @property
+    def is_abandoned(self) -> bool:
+        """True if the server may become a primary although it must not."""
+        return self.requested_in > 0 and (self.requested_in != self._epoch or self.has_failed)
+
+    def next_step(self, promote: Promote) -> Order | None:
+        """Begin or continue this promotion. Its timeline must be stored already."""
+        self._chosen = promote
+        steps: list[Order] = [RegisterPromotion(promote.epoch), AwaitLease(promote.epoch)]
+        steps = [*steps, promote] if self._has_guardian_support else [promote]
+        return next((step for step in steps if type(step) not in self._steps_done), None)
+
+    def begun(self, order: Order) -> None:
+        """Record that `order` is being sent."""
+        if isinstance(order, Promote):
+            self.requested_in = order.epoch
+
+    def ended(self, order: Order, *, is_done: bool) -> None:
+        """Record the outcome of `order`."""
+        match order:
+            case StopServer() if is_done:
+                self.requested_in = 0
+            case Promote(epoch) if not is_done:
+                self._failed_ms = self._now_ms
+                self._failed_in = epoch if self.requested_in else self._failed_in
+            case RegisterPromotion(epoch) | AwaitLease(epoch) | Promote(epoch) if is_done:
+                if self._chosen is not None and epoch == self._epoch:
+                    self._steps_done.add(type(order))
+                    self.registered_in = epoch if self._has_guardian_support else 0

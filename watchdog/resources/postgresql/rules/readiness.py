@@ -1,0 +1,277 @@
+"""Finds what would prevent a failover, from one sample of the local server.
+
+Each keeper checks its own server. The primary's keeper adds what only it can see: standbys that are
+disconnected or far behind, and `synchronous_standby_names`. The texts contain no changing figures,
+because every change is sent to all nodes and logged.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from watchdog.resources.postgresql.rules import control, requirements, synchronous
+from watchdog.resources.postgresql.rules.grace import ObservedProblem
+from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
+
+LIMITS_KEY: Final = "limits"
+NEXT_LIMITS_KEY: Final = "next_limits"
+NAME_KEY: Final = "standby_name"
+DELAY_KEY: Final = "awaits_delay"
+"""A delayed standby connects only after it has replayed the WAL on its disk."""
+BRIEF_MS: Final = 3000
+RECONNECT_MS: Final = 7000
+"""Longer than the default `wal_retrieve_retry_interval`."""
+STALL_MS: Final = 35_000
+"""Longer than the default `max_standby_streaming_delay`."""
+NO_SUCH_DATABASE: Final = "3D000"
+UNAVAILABLE: Final = "unavailable"
+"""One condition for down, starting and not streaming, between which a crash loop alternates."""
+
+_NAMES: Final = (
+    *requirements.SETTINGS,
+    *control.LIMITS,
+    "recovery_min_apply_delay",
+    "primary_conninfo",
+    "cluster_name",
+    "synchronous_standby_names",
+)
+_WANTED: Final = f"lower(name) = ANY ('{{{','.join(_NAMES)}}}')"
+RUNNING_SETTINGS: Final = f"""
+SELECT json_object_agg(name, setting), current_setting('is_superuser')
+FROM pg_settings WHERE {_WANTED}
+"""  # noqa: S608 constants only
+FILE_SETTINGS: Final = f"""
+SELECT json_object_agg(lower(name), setting ORDER BY seqno) FILTER (WHERE {_WANTED})
+FROM pg_file_settings
+"""  # noqa: S608 constants only
+
+DOWN: Final = ReadinessProblem(
+    "server_down",
+    "the server is not running",
+    "see `quorumdog status` on that node for a rejoin in progress, and the server log",
+)
+NOT_ACCEPTING: Final = ReadinessProblem(
+    "server_starting",
+    "the server is starting, recovering or shutting down",
+    "wait, or see the server log",
+)
+UNRESPONSIVE: Final = ReadinessProblem(
+    "server_unresponsive",
+    "the server does not respond",
+    "check its processes, its socket and its storage, and for locks on system catalogs",
+)
+NOT_SUPERUSER: Final = ReadinessProblem(
+    "missing_privileges",
+    "the role named after the data directory's owner is not a superuser, which a failover requires",
+    "run ALTER ROLE ... SUPERUSER on the primary",
+)
+NOT_STREAMING: Final = ReadinessProblem(
+    "not_streaming",
+    "the standby is not streaming from the primary",
+    "see its server log, then check the network, pg_hba.conf and whether the WAL it needs exists",
+)
+SECOND_PRIMARY: Final = ReadinessProblem(
+    "not_a_standby",
+    "the server runs as a primary although another node leads",
+    "save any data that only it has, then stop it so that it rejoins",
+)
+ONLY_DELAYED: Final = ReadinessProblem(
+    NOT_STREAMING.code,
+    "the delayed standby has not reconnected yet, and no other standby is streaming",
+    "wait for its recovery_min_apply_delay, or set that to 0",
+)
+REPLAY_PAUSED: Final = ReadinessProblem(
+    "replay_paused",
+    "WAL replay is paused",
+    "if the server log reports insufficient parameter settings, raise them and restart the server; "
+    "otherwise run SELECT pg_wal_replay_resume()",
+)
+REPLAY_BLOCKED: Final = ReadinessProblem(
+    "replay_blocked",
+    f"WAL replay has not advanced for more than {STALL_MS // 1000} s",
+    "cancel long queries on the standby or lower max_standby_streaming_delay; check its storage",
+)
+LAGGING: Final = ReadinessProblem(
+    "lag_exceeded",
+    "the standby lacks more WAL than lag_max_mib allows, so it would not be promoted",
+    "check its network and storage, or raise lag_max_mib",
+)
+
+
+class ServerSettings(NamedTuple):
+    """What the last fresh login has read."""
+
+    running: Mapping[str, str] = {}
+    in_files: Mapping[str, str] = {}
+    """What the next start would use."""
+    is_superuser: bool = True
+    start_problems: tuple[ReadinessProblem, ...] = ()
+
+
+def login_refused(sqlstate: str, reason: str) -> ReadinessProblem:
+    """`reason`: the server's message."""
+    remedy = (
+        "let the data directory's owner connect to the database postgres without a password "
+        "(`local all postgres peer` in pg_hba.conf), and keep a connection slot free"
+    )
+    if sqlstate == NO_SUCH_DATABASE:
+        remedy = "run CREATE DATABASE postgres on the primary"
+    return ReadinessProblem("login_refused", f"the server refuses the keeper: {reason}", remedy)
+
+
+def limits_of(settings: Mapping[str, str]) -> list[int | None]:
+    """Return the values of `control.LIMITS`, as they are published."""
+    return [requirements.number(settings.get(name, "")) for name in control.LIMITS]
+
+
+def _shortfall(settings: Mapping[str, str], published: object) -> str:
+    theirs = published if isinstance(published, list) else []
+    return ", ".join(
+        f"{name} ({own} < {other})"
+        for name, own, other in zip(control.LIMITS, limits_of(settings), theirs, strict=False)
+        if own is not None and isinstance(other, int) and own < other
+    )
+
+
+class ReadinessRules:
+    """`members`: name and address of each node with a server. `lag_max` is in bytes."""
+
+    def __init__(
+        self, node: str, members: Mapping[str, str], state: ClusterState, lag_max: int | None
+    ) -> None:
+        self._node = node
+        self._members = members
+        self._state = state
+        self._lag_max = lag_max
+        self._names: dict[str, str] = {}
+
+    def standby_names(self) -> dict[str, str]:
+        """Each member's `application_name` in lower case, remembered while its node is away."""
+        for node, values in {**self._state.peers, self._node: self._state.published}.items():
+            if isinstance(name := values.get(NAME_KEY), str):
+                self._names[node] = name.lower()
+        return {node: name for node, name in self._names.items() if node in self._members}
+
+    def findings(
+        self, facts: Mapping[str, Any], settings: ServerSettings, failure: ReadinessProblem | None
+    ) -> Iterator[ObservedProblem]:
+        """`facts`: from `survey.facts`; empty if the server did not answer."""
+        node, primary, role = self._node, self._state.primary, facts.get("role")
+        for problem in self._configuration(settings, is_primary=role == "primary"):
+            yield ObservedProblem(node, problem)
+        if failure is not None:
+            yield ObservedProblem(node, failure, RECONNECT_MS, UNAVAILABLE)
+        if primary is None or not settings.is_superuser:  # others cannot see replication
+            return
+        if role == "standby":
+            yield from self._standby(facts)
+        elif role == "primary" and primary != node:
+            yield ObservedProblem(node, SECOND_PRIMARY, RECONNECT_MS, UNAVAILABLE)
+        elif role == "primary":
+            yield from self._senders(facts)
+            yield from (
+                ObservedProblem(node, problem, BRIEF_MS) for problem in self._synchronous(facts)
+            )
+
+    def advice(self, settings: ServerSettings) -> Iterator[str]:
+        """Yield warnings about what is deliberate, or not harmful yet."""
+        is_delayed = settings.running.get("recovery_min_apply_delay", "0") != "0"
+        if is_delayed and self._state.primary != self._node:
+            yield (
+                "this standby is delayed by recovery_min_apply_delay: it is promoted only as a "
+                "last resort, and reconnects only after it has replayed its backlog"
+            )
+        for node, values in self._state.peers.items():
+            key = NEXT_LIMITS_KEY if values.get(NEXT_LIMITS_KEY) else LIMITS_KEY
+            is_problem = key == LIMITS_KEY and node == self._state.primary
+            if not is_problem and (lower := _shortfall(settings.running, values.get(key))):
+                yield (
+                    f"settings are lower than those configured on {node}: {lower}; raise them and "
+                    f"restart this server before {node} uses its values as the primary"
+                )
+
+    def _configuration(
+        self, settings: ServerSettings, *, is_primary: bool
+    ) -> Iterator[ReadinessProblem]:
+        if not settings.is_superuser:
+            yield NOT_SUPERUSER
+        yield from settings.start_problems
+        # A timeline that was pinned for one start is unpinned by a restart when that is needed.
+        running = {k: v for k, v in settings.running.items() if k != "recovery_target_timeline"}
+        if is_primary:  # it restarts before its recovery settings matter again
+            running = {name: value for name, value in running.items() if name in control.LIMITS}
+        for values in (running, settings.in_files):
+            yield from requirements.setting_problems(values, len(self._members))
+        required = self._state.peers.get(self._state.primary or "", {}).get(LIMITS_KEY)
+        if lower := _shortfall(settings.running, required):
+            yield ReadinessProblem(
+                "settings_below_primary",
+                f"settings are lower than on the primary, which stops WAL replay: {lower}",
+                "raise them and restart this server; always raise them on the standbys first",
+            )
+
+    def _standby(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
+        is_delayed = facts["replay_delayed"]
+        if not facts["streaming"] and not is_delayed:
+            yield ObservedProblem(self._node, NOT_STREAMING, RECONNECT_MS, UNAVAILABLE)
+        if facts["replay_paused"]:
+            yield ObservedProblem(self._node, REPLAY_PAUSED, BRIEF_MS)
+        elif facts["replay_behind_bytes"] and not is_delayed:
+            yield ObservedProblem(self._node, REPLAY_BLOCKED, STALL_MS, facts["replay_lsn"])
+
+    def _senders(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
+        """A frozen WAL receiver still calls itself streaming, and older keepers report nothing."""
+        connected = {row["node"]: row for row in facts["standbys"]}
+        names = self.standby_names()
+        for node in self._members.keys() & self._state.peers.keys():
+            row = connected.get(node)
+            published = self._state.peers[node]
+            if row is None and published.get(DELAY_KEY):
+                if not connected:
+                    yield ObservedProblem(node, ONLY_DELAYED, RECONNECT_MS + BRIEF_MS)
+            elif row is None:
+                may_be_unrecognized = node not in names and facts["other_receivers"]
+                if not published.get("problems") and not may_be_unrecognized:
+                    yield ObservedProblem(node, NOT_STREAMING, RECONNECT_MS + BRIEF_MS)
+            elif self._lag_max is not None and row["behind_bytes"] > self._lag_max:
+                yield ObservedProblem(node, LAGGING, BRIEF_MS)
+            elif row["behind_bytes"]:
+                yield ObservedProblem(node, NOT_STREAMING, STALL_MS, row["flush_lsn"])
+
+    def _synchronous(self, facts: Mapping[str, Any]) -> Iterator[ReadinessProblem]:
+        """A standby that is away does not count here: it is reported by itself, or is drained."""
+        need, written = synchronous.read(facts["synchronous"])
+        if not need:
+            return
+        listed = {name.lower() for name in written}
+        names = {row["node"]: row["application_name"].lower() for row in facts["standbys"]}
+        names = self.standby_names() | names
+        strangers = listed - {ANY_NAME, *self._members, *names.values()}
+        if strangers and self._members.keys() - names.keys() - listed:
+            return  # a member whose name is still unknown may be one of them
+        standbys = [node for node in self._members if node != self._node]
+        eligible = [node for node in standbys if listed & {ANY_NAME, names.get(node, node)}]
+        example = ", ".join(f'"{names.get(node, node)}"' for node in self._members)
+        remedy = f"set synchronous_standby_names = 'ANY 1 ({example})' on the primary"
+        if len(standbys) < 2:
+            remedy = "add a third server, or clear synchronous_standby_names on the primary"
+        if len(strangers) >= need:
+            cause = (
+                f"synchronous_standby_names lets non-members ({', '.join(sorted(strangers))}) "
+                "confirm a commit alone, so a failover would wait for an operator"
+            )
+            yield ReadinessProblem("synchronous_blocks_failover", cause, remedy)
+        elif len(facts["outsiders"]) >= need:
+            cause = (
+                f"non-members ({', '.join(facts['outsiders'])}) match synchronous_standby_names "
+                "and can confirm a commit alone, so a failover can lose acknowledged commits"
+            )
+            yield ReadinessProblem(
+                "synchronous_bypassed", cause, f"{remedy}, or rename these clients"
+            )
+        elif len(eligible) <= need and facts["synchronous_commit"] not in ("local", "off"):
+            cause = (
+                f"synchronous_standby_names requires {need} and matches {len(eligible)} of the "
+                "standbys, so commits would hang after a failover"
+            )
+            yield ReadinessProblem("synchronous_blocks_commits", cause, remedy)

@@ -1,0 +1,68 @@
+"""Decides when the keeper overrides whatever holds up WAL replay on its standby.
+
+A standby must replay all WAL on its disk before it can be promoted, before it connects to another
+primary, and, after a restart, before it knows where that WAL ends. Conflicting queries are
+terminated whenever the primary changes. A pause or `recovery_min_apply_delay` is deliberate, so it
+is overridden only if the cluster cannot accept commits otherwise. The delay is stored before it is
+suspended, and restored afterwards.
+"""
+
+from enum import IntEnum
+from typing import Final
+
+from watchdog.resources.postgresql.rules.actions import (
+    Order,
+    ResumeReplay,
+    SetApplyDelay,
+    TerminateQueries,
+)
+from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
+
+NO_DELAY: Final = "0"
+
+
+class Urgency(IntEnum):
+    """How much the cluster depends on this standby's replay."""
+
+    NONE = 0
+    WANTED = 1
+    """The primary is changing, or has changed."""
+    REQUIRED = 2
+    """There is no primary, or its commits wait, until this standby has caught up."""
+
+
+class ReplayControl:
+    """`suspended` is always `Memory.suspended_delay`, as it is on disk."""
+
+    def __init__(self) -> None:
+        self._is_restored = False
+        """The delay is in effect again, and its stored copy has yet to be removed."""
+
+    def to_store(self, server: ServerState, urgency: Urgency, suspended: str) -> str:
+        """Return the next value of `Memory.suspended_delay`."""
+        if self._is_restored:
+            return ""
+        if urgency is Urgency.REQUIRED and server.replay is ReplayState.DELAYED:
+            return server.apply_delay or suspended
+        return suspended
+
+    def order(self, server: ServerState, urgency: Urgency, suspended: str) -> Order | None:
+        """Return what must be done to the server now, if anything."""
+        if not suspended:
+            self._is_restored = False
+        if not server.is_known or self._is_restored:
+            return None
+        if urgency is Urgency.REQUIRED:
+            if server.replay is ReplayState.PAUSED:
+                return ResumeReplay()
+            if server.replay is ReplayState.DELAYED and suspended and server.apply_delay:
+                return SetApplyDelay(NO_DELAY)
+        elif suspended:
+            return SetApplyDelay(suspended)
+        is_blocked = server.role is ServerRole.STANDBY and server.replay is ReplayState.BLOCKED
+        return TerminateQueries() if urgency and is_blocked else None
+
+    def ended(self, order: Order, *, is_done: bool) -> None:
+        """Record the outcome of `order`."""
+        if isinstance(order, SetApplyDelay):
+            self._is_restored = is_done and order.value != NO_DELAY

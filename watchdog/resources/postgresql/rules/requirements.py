@@ -1,0 +1,150 @@
+"""What failover requires of a server's version and settings. Shared by `check` and the keeper."""
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final
+
+from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
+
+OLDEST: Final = 13
+"""Since this version a standby can be pointed at another primary without a restart."""
+NEWEST: Final = 18
+RECOVERY_TARGETS: Final = (
+    "recovery_target",
+    "recovery_target_lsn",
+    "recovery_target_name",
+    "recovery_target_time",
+    "recovery_target_xid",
+)
+TLS_KEY: Final = "ssl_key_file"
+TLS_FILES: Final = ("ssl_cert_file", TLS_KEY, "ssl_ca_file", "ssl_crl_file")
+SETTINGS: Final = (
+    *RECOVERY_TARGETS,
+    *TLS_FILES,
+    "ssl",
+    "shared_preload_libraries",
+    "dynamic_library_path",
+    "recovery_target_timeline",
+    "hot_standby",
+    "max_wal_senders",
+)
+FALSE: Final = ("off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0")
+PROGRAMS: Final = (
+    "postgres",
+    "pg_ctl",
+    "pg_controldata",
+    "psql",
+    "pg_isready",
+    "pg_receivewal",
+    "pg_waldump",
+)
+REJOIN_PROGRAMS: Final = {"copy": ("pg_rewind", "pg_basebackup"), "rewind": ("pg_rewind",)}
+
+
+def version_problems(major: int) -> Iterator[ReadinessProblem]:
+    """`major` is 0 if the version is unknown."""
+    if major and not OLDEST <= major <= NEWEST:
+        yield ReadinessProblem(
+            "unsupported_version",
+            f"PostgreSQL {major} is not supported: {OLDEST} is the oldest supported version and "
+            f"{NEWEST} the newest",
+            "upgrade PostgreSQL" if major < OLDEST else "upgrade quorumdog",
+        )
+
+
+def program_problems(installed: Collection[str], rejoin: str) -> Iterator[ReadinessProblem]:
+    """`installed`: the executables in the server's binary directory."""
+    needed = (*PROGRAMS, *REJOIN_PROGRAMS.get(rejoin, ()))
+    if missing := [name for name in needed if name not in installed]:
+        yield ReadinessProblem(
+            "programs_missing",
+            f"cannot find {', '.join(missing)} of this PostgreSQL version",
+            "install its server and client packages",
+        )
+
+
+def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator[ReadinessProblem]:
+    """Check for both roles, since every server may get either. Missing settings pass."""
+    if settings.get("hot_standby", "").lower() in FALSE:
+        yield ReadinessProblem(
+            "hot_standby_off",
+            "hot_standby is off, so as a standby the server cannot be monitored or promoted",
+            "set hot_standby = on; a standby needs a restart",
+        )
+    targets = [name for name in RECOVERY_TARGETS if settings.get(name)]
+    if settings.get("recovery_target_timeline", "latest") != "latest":
+        targets.append("recovery_target_timeline")
+    if targets:
+        yield ReadinessProblem(
+            "recovery_target_set",
+            f"{' and '.join(targets)} can keep the server from following a primary",
+            "remove the setting; a standby needs a restart",
+        )
+    # One for each other server, and a second one for the server that runs pg_basebackup.
+    senders = number(settings.get("max_wal_senders", ""))
+    if senders is not None and senders < server_count:
+        yield ReadinessProblem(
+            "too_few_wal_senders",
+            f"max_wal_senders = {senders} is too low to serve every standby and a rejoin",
+            f"set it to at least {server_count} and restart the servers, standbys first",
+        )
+
+
+def space_problems(free: int, segment_size: int) -> Iterator[ReadinessProblem]:
+    """`free`: bytes on the fullest volume. A promotion creates a new WAL segment."""
+    if free < 2 * segment_size:
+        yield ReadinessProblem(
+            "disk_full",
+            "less than two WAL segments are free on its disk, so a promotion would fail",
+            "free some space; look for inactive replication slots and a failing archive_command",
+        )
+
+
+def tls_files(settings: Mapping[str, str]) -> dict[str, str]:
+    """The files without which the server does not start, by setting."""
+    if settings.get("ssl", "off").lower() in FALSE:
+        return {}
+    return {name: settings[name] for name in TLS_FILES if settings.get(name)}
+
+
+def preloaded_libraries(settings: Mapping[str, str], libdir: str) -> dict[str, list[str]]:
+    """Each of `shared_preload_libraries`, with the paths at which the server looks for it."""
+    directories = settings.get("dynamic_library_path", "$libdir").split(":")
+    names = (name.strip(' \t"') for name in settings.get("shared_preload_libraries", "").split(","))
+    return {
+        name: [
+            path.replace("$libdir", libdir) + suffix
+            for path in ([name] if "/" in name else [f"{one}/{name}" for one in directories])
+            for suffix in (".so", "")
+        ]
+        for name in names
+        if name
+    }
+
+
+def rejoin_problems(
+    rejoin: str, unreadable: Collection[str], *, can_rewind: bool, has_tablespaces: bool
+) -> Iterator[ReadinessProblem]:
+    """`unreadable`: entries of the data directory that its owner cannot read."""
+    if rejoin == "off":
+        return
+    if unreadable:
+        yield ReadinessProblem(
+            "rejoin_impossible",
+            f"pg_rewind and pg_basebackup cannot read {min(unreadable)} in the data directory",
+            "move it elsewhere, or give it to the owner of the directory",
+        )
+    if not can_rewind and (rejoin == "rewind" or has_tablespaces):
+        why = "it has tablespaces" if has_tablespaces else 'rejoin = "rewind"'
+        yield ReadinessProblem(
+            "rejoin_impossible",
+            f"pg_rewind needs checksums or wal_log_hints, and the server is not re-cloned ({why})",
+            "set wal_log_hints = on and restart each server",
+        )
+
+
+def number(setting: str) -> int | None:
+    """Return the value of a plain decimal setting."""
+    try:
+        return int(setting)
+    except ValueError:
+        return None

@@ -1,0 +1,245 @@
+"""One keeper's part in selecting the next primary: it reports a position and collects the others.
+
+The elected node detaches its standby and puts the position into its note, which asks all others to
+do the same. When they have answered, every keeper computes the same result (`choice`). After a
+planned switchover nobody is asked: the successor has proved that it lacks nothing.
+"""
+
+from collections.abc import Collection
+
+from watchdog.resources.postgresql.rules import synchronous
+from watchdog.resources.postgresql.rules.actions import (
+    Detach,
+    DetachResult,
+    Fetch,
+    Follow,
+    Order,
+    Rejoin,
+    StartStandby,
+)
+from watchdog.resources.postgresql.rules.choice import (
+    Candidate,
+    CandidateChoice,
+    CandidateProfile,
+    Drawback,
+    LastPrimary,
+    choose,
+)
+from watchdog.resources.postgresql.rules.cluster_view import NOT_TOLD
+from watchdog.resources.postgresql.rules.payload import DetachedState, KeeperPayload
+from watchdog.resources.postgresql.rules.promotion import Promotion
+from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord, is_same
+from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole
+from watchdog.resources.postgresql.rules.view import KeeperView
+
+
+class Selection:
+    """`members`: all nodes with a server, in the order of preference."""
+
+    def __init__(
+        self, view: KeeperView, members: Collection[str], lag_max: int | None, promotion: Promotion
+    ) -> None:
+        """`lag_max`: bytes of WAL that a failover may lose; None: any number."""
+        self._view = view
+        self._members = members
+        self.lag_max = lag_max
+        self._promotion = promotion
+        self._stopped: DetachResult | None = None
+        self.detached_in = 0
+        """The epoch for which the local standby has stopped receiving; 0 if it has not."""
+        self._last_asked = 0
+        """The last epoch in which positions were asked for."""
+        self._timed_out_in = 0
+        """The epoch in which members that have not answered are no longer awaited."""
+        self._has_fetched = False
+        self._accepted: PrimaryRecord | None = None
+        """An operator has accepted what is lost if this node succeeds the primary of this line."""
+        self.seen_leading: PrimaryRecord | None = None
+        """The last line whose node led with a primary while this keeper ran."""
+
+    def inform(self, view: KeeperView) -> None:
+        """Take the current facts."""
+        self._view, line = view, view.memory.line
+        self._last_asked = max(self._last_asked, self.asked)
+        if line is not None and line.node == view.council.coordinator and view.has_primary(line):
+            self.seen_leading = line
+        if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
+            self._forget_position()
+
+    def begun(self, order: Order) -> None:
+        """Record that `order` is being sent. The server may receive WAL again even if it fails."""
+        if isinstance(order, Follow | StartStandby | Rejoin):
+            self._forget_position()
+            self._has_fetched = False
+
+    def ended(self, order: Order, result: DetachResult | None) -> None:
+        """Record the outcome of `order`."""
+        if isinstance(order, Fetch):
+            self._forget_position()
+            self._has_fetched = True
+        elif isinstance(order, Detach) and result is not None:
+            self.detached_in, self._stopped = order.epoch, result
+
+    def _forget_position(self) -> None:
+        self.detached_in, self._stopped = 0, None
+
+    def wait_no_longer(self, epoch: int) -> None:
+        """Choose among those who have answered."""
+        self._timed_out_in = epoch
+
+    def accept_loss(self, line: PrimaryRecord) -> None:
+        """Choose the local standby as the successor of `line`, whatever it lacks."""
+        self._accepted = line
+
+    # --- the question
+
+    @property
+    def is_successor(self) -> bool:
+        """True if the last primary was shut down for this node, which leads now."""
+        view = self._view
+        line, council = view.last_line, view.council  # another node may have led since
+        if line is None or line.node == view.node or self._members_without_record():
+            return False
+        is_intact = self._promotion.chosen is not None or not view.is_fork
+        return is_intact and 0 < line.epoch == council.inherited < council.epoch
+
+    @property
+    def asked(self) -> int:
+        """The epoch in which the coordinator asks for positions; 0 if it does not."""
+        council, line = self._view.council, self._view.memory.line
+        if self.is_successor:
+            return 0
+        if council.epoch:
+            return 0 if line is not None and line.epoch == council.epoch else council.epoch
+        if council.coordinator is None:
+            return self._open_question()
+        note = self._view.coordinator_note
+        if note is None or note.answered is None or note.answered.epoch <= note.line.epoch:
+            return 0
+        return note.answered.epoch
+
+    def _open_question(self) -> int:
+        """The epoch of an unfinished choice whose coordinator has resigned; 0 if there is none."""
+        view, line = self._view, self._view.last_line
+        if line is None or view.has_primary(line):
+            return 0
+        answered = (note.answered.epoch for note in view.notes.values() if note.answered)
+        epoch = max([self._last_asked, *answered])
+        return epoch if epoch > line.epoch else 0
+
+    # --- the local answer
+
+    @property
+    def detach(self) -> Detach | None:
+        """The order that the local standby needs before it can answer, if any."""
+        asked = self.asked
+        is_provisional = self._stopped is not None and not self._stopped.is_end_known
+        is_due = asked and is_provisional and self._view.server.is_end_known
+        return Detach(max(asked, self.detached_in)) if is_due or asked > self.detached_in else None
+
+    @property
+    def profile(self) -> CandidateProfile:
+        """What the other keepers must know in order to rank the local server."""
+        node, server, memory, council, *_ = self._view
+        facts = {
+            Drawback.BACKLOG: not server.has_caught_up,
+            Drawback.PAUSED: server.replay is ReplayState.PAUSED,
+            Drawback.FAILED: self._promotion.has_failed_recently,
+            Drawback.DELAYED: bool(server.apply_delay or memory.suspended_delay),
+            Drawback.INELIGIBLE: not council.eligible or bool(server.why),
+        }
+        drawbacks = Drawback(sum(drawback.value for drawback, is_so in facts.items() if is_so))
+        name = (server.policy.application_name or node) if server.is_known else ""
+        return CandidateProfile(
+            drawbacks, name, memory.promoted_in, self._has_fetched, memory.promoted_at
+        )
+
+    @property
+    def answered(self) -> DetachedState | None:
+        """The state of the local server for the note; None while its standby may still receive."""
+        view, at = self._view, self._stopped
+        server, line = view.server, view.memory.line
+        epoch = max(self._last_asked, 0 if line is None else line.epoch)
+        if not server.is_known or (self._promotion.is_abandoned and view.council != NOT_TOLD):
+            return DetachedState(epoch, None)
+        place, was_there = (server.system, server.timeline, 0), True
+        if server.role is ServerRole.STANDBY:
+            if at is None:
+                return None
+            epoch = self.detached_in
+            if not at.is_end_known:
+                return DetachedState(epoch, None)
+            place = at.system, at.timeline, at.position
+            was_there = line is not None and line == self.seen_leading
+        return DetachedState(
+            epoch, Candidate(view.node, *place, view.is_fork, was_there, self.profile)
+        )
+
+    @property
+    def lag(self) -> int:
+        """Bytes of WAL of the last primary that the local server is known to lack."""
+        return max(0, self._view.reached - self._view.server.position)
+
+    @property
+    def may_acknowledge(self) -> bool:
+        """True if `synchronous_standby_names` of the primary includes the local standby."""
+        view = self._view
+        ours = {synchronous.ANY_NAME, view.node, view.server.policy.application_name.lower()}
+        return any(name.lower() in ours for name in synchronous.read(view.policy.names).names)
+
+    @property
+    def may_settle_choice(self) -> bool:
+        """False if the choice would wait for another node whatever WAL the local standby has."""
+        view = self._view
+        if synchronous.read(view.policy.names).need:
+            return self.may_acknowledge
+        answers = (note.answered.answer for note in view.notes.values() if note.answered)
+        return self.seen_leading == view.last_line or any(a and a.was_there for a in answers)
+
+    # --- the result
+
+    @property
+    def choice(self) -> CandidateChoice | None:
+        """The result of the last epoch in which positions were asked for; None if unfinished."""
+        view, line = self._view, self._view.last_line
+        if line is not None and line == self._accepted:
+            return CandidateChoice(view.node, "an operator has accepted the loss", self.lag or None)
+        if self._stopped is None or line is None:
+            return None
+        if unknown := self._members_without_record():
+            why = "too few nodes remember the last primary"
+            return CandidateChoice(None, f"waits for {', '.join(unknown)}: {why}")
+        answers = self._answers()
+        if answers is None:
+            return None
+        records: list[KeeperRecord | KeeperPayload] = [view.memory, *view.notes.values()]
+        policies = {one.policy for one in records if one.policy and is_same(line, one.line)}
+        last = LastPrimary(line, self._stopped.synchronous, view.reached, policies)
+        return choose(answers, last, self._members, self.lag_max)
+
+    def _answers(self) -> list[Candidate] | None:
+        """None while a reachable keeper is still awaited."""
+        view, answers = self._view, []
+        for name in self._members:
+            note = view.notes.get(name)
+            answered = self.answered if name == view.node else note and note.answered
+            if note is None and name != view.node:
+                continue  # its node or its keeper is lost
+            if answered is None or answered.epoch < self.detached_in:
+                if self._timed_out_in == self.detached_in:
+                    continue
+                return None
+            if answered.answer is not None:
+                answers.append(answered.answer)
+        return answers
+
+    def _members_without_record(self) -> list[str]:
+        """The members that may have been promoted without any reachable keeper remembering it.
+
+        A keeper whose file is new or was lost cannot vouch for the last line.
+        """
+        view = self._view
+        informed = {*view.notes, *([view.node] if view.memory.line else [])}
+        if view.council.has_quorum(informed, view.node) or not view.hears_quorum:
+            return []
+        return [name for name in self._members if name not in informed]

@@ -1,0 +1,120 @@
+"""Which replication slots a server must have.
+
+A *member slot* is the `primary_slot_name` of a member. It exists only on the primary. All other
+slots belong to someone else and are only reported, except for the copy of a failover slot that a
+former primary has kept: PostgreSQL cannot synchronize the slot until that is gone.
+"""
+
+import re
+import zlib
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final, NamedTuple
+
+from watchdog.resources.postgresql.rules.local_state import LocalState, MemberInfo
+
+AWAITED: Final = "synchronized_standby_slots"
+ABANDONED_S: Final = 15.0
+"""A slot that is inactive for this long is not merely between two connections."""
+
+
+class ReplicationSlot(NamedTuple):
+    """A row of `pg_replication_slots`."""
+
+    name: str
+    is_physical: bool = True
+    is_active: bool = False
+    is_invalid: bool = False
+    holds_xmin: bool = False
+    retained_mib: int = 0
+    is_failover: bool = False
+    is_synced: bool = False
+    idle_s: float = 0.0
+
+
+def default_name(node: str) -> str:
+    """The slot of a node that has never been a standby."""
+    plain = re.sub(r"[^a-z0-9_]", "_", node)[:44]
+    suffix = "" if plain == node else f"_{zlib.crc32(node.encode()):08x}"
+    return f"quorumdog_{plain}{suffix}"
+
+
+def names_in(setting: str) -> tuple[str, ...]:
+    """The elements of `synchronized_standby_slots`."""
+    return tuple(re.findall(r"\w+", setting.lower()))
+
+
+def learning(
+    local: LocalState,
+    members: Collection[str],
+    peers: Mapping[str, MemberInfo],
+    existing: Collection[str],
+) -> LocalState:
+    """Remember the slots of the other members. If they use slots, the primary will use one, too."""
+    stored = local.stored
+    known = {**stored.slots, **{node: info.slot for node, info in peers.items() if info.is_up}}
+    used = {node: slot for node, slot in known.items() if slot and node in members}
+    retired = {*stored.retired_slots, *stored.slots.values()} - {*used.values()}
+    retired &= {*existing}
+    local = local.storing(stored._replace(slots=used, retired_slots=tuple(sorted(retired))))
+    default = default_name(local.node)
+    if local.slot in (default_name(node) for node in members if node != local.node):
+        # A base backup has brought it from that node.
+        local = local.storing(local.stored._replace(suspended_slot=default))
+        local = local.after({"primary_slot_name": ""})
+    if local.is_standby or local.slot not in ("", default, *used.values()):
+        return local
+    local = local.storing(local.stored._replace(suspended_slot=""))
+    return local.after({"primary_slot_name": default if used else ""})
+
+
+def using_free_slot(local: LocalState, primary: MemberInfo | None) -> LocalState:
+    """Stream without the slot while it is missing or occupied: commits may be waiting."""
+    is_free = primary is not None and local.slot in primary.free_slots
+    used, suspended = (local.slot, "") if is_free else ("", local.slot)
+    stored = local.stored._replace(suspended_slot=suspended)
+    return local.storing(stored).after({"primary_slot_name": used})
+
+
+def is_member_slot(local: LocalState, slot: ReplicationSlot) -> bool:
+    """True if another member uses it, or has used it."""
+    stored = local.stored
+    return slot.is_physical and slot.name in (*stored.slots.values(), *stored.retired_slots)
+
+
+def obsolete_on_primary(local: LocalState, slot: ReplicationSlot, limit_mib: int | None) -> bool:
+    """True if the slot must be dropped. That of a present member is then created again, empty.
+
+    `limit_mib`: the WAL that is kept without any slot; None if the operator wants more.
+    """
+    if slot.is_active or not is_member_slot(local, slot):
+        return False
+    is_harmful = limit_mib is not None and (slot.holds_xmin or slot.retained_mib > limit_mib)
+    is_retired = slot.name in local.stored.retired_slots
+    return slot.is_invalid or (slot.idle_s >= ABANDONED_S and (is_harmful or is_retired))
+
+
+def obsolete_on_standby(local: LocalState, slot: ReplicationSlot, primary: MemberInfo) -> bool:
+    """True if the slot is left over from the time as a primary."""
+    is_stale_copy = slot.is_failover and not slot.is_synced and slot.name in primary.failover_slots
+    return not slot.is_active and (is_member_slot(local, slot) or is_stale_copy)
+
+
+def inheriting_awaited(local: LocalState, primary: MemberInfo) -> LocalState:
+    """Remember the primary's `synchronized_standby_slots`, with its slot in place of ours."""
+    turned = {primary.slot if name == local.slot else name for name in primary.awaited_slots}
+    awaited = sorted(turned & {*local.stored.slots.values()})
+    return local.storing(local.stored._replace(awaited_slots=tuple(awaited)))
+
+
+def awaiting(local: LocalState, kept: Iterable[str], available: Collection[str]) -> LocalState:
+    """Let logical decoding wait for `kept`, and for the inherited slots that are `available`.
+
+    The others are added when their standby is back, or decoding would wait for the lost primary.
+    """
+    pending = local.stored.awaited_slots
+    wanted = tuple(dict.fromkeys([*kept, *(name for name in pending if name in available)]))
+    rest = tuple(name for name in pending if name not in wanted)
+    local = local.storing(local.stored._replace(awaited_slots=rest))
+    if wanted == names_in(local.settings[AWAITED]):
+        return local
+    return local.after({AWAITED: ",".join(wanted)})

@@ -1,0 +1,195 @@
+"""What an operator should know of the servers: who is behind, and what a failover would lose now.
+
+Only the primary knows how far its standbys are. No acknowledged commit is lost if every commit
+waits until a member has flushed it; `synchronous_standby_names` alone does not ensure that.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from watchdog.resources.postgresql.rules import synchronous, topology
+from watchdog.resources.postgresql.rules.durability import COMMITS_WAIT
+from watchdog.resources.postgresql.rules.server import position_of
+from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
+
+QUESTION: Final = f"""
+SELECT json_build_object(
+  'role', CASE WHEN pg_is_in_recovery() THEN 'standby' ELSE 'primary' END,
+  'synchronous', current_setting('synchronous_standby_names'),
+  'synchronous_commit', current_setting('synchronous_commit'),
+  'commits_wait', {COMMITS_WAIT},
+  'flush_lsn', CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn() END,
+  'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+  'behind_bytes', (SELECT greatest(0, latest_end_lsn - flushed_lsn)
+                   FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+  'replay_paused', CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END,
+  'replay_delayed', current_setting('recovery_min_apply_delay') <> '0'
+     AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'RecoveryApplyDelay'),
+  'replay_lsn', CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() END,
+  'replay_behind_bytes', CASE WHEN pg_is_in_recovery() AND pg_last_wal_receive_lsn() IS NOT NULL
+     THEN greatest(0, pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn()) END,
+  'standbys', CASE WHEN pg_is_in_recovery() THEN '[]' ELSE
+     (SELECT coalesce(json_agg(json_build_object(
+         'application_name', application_name,
+         'address', client_addr,
+         'state', state,
+         'sync', sync_state,
+         'flush_lsn', flush_lsn,
+         'behind_bytes', greatest(0, pg_current_wal_flush_lsn() - flush_lsn),
+         'behind_s', round(extract(epoch FROM coalesce(flush_lag, '0'))::numeric, 3),
+         'replay_behind_bytes', flush_lsn - least(flush_lsn, replay_lsn),
+         'is_standby', replay_lsn IS NOT NULL AND logical IS NULL
+       ) ORDER BY backend_start DESC), '[]')
+      FROM pg_stat_replication LEFT JOIN
+        (SELECT active_pid, database FROM pg_replication_slots) AS slot (pid, logical) USING (pid)
+      WHERE flush_lsn IS NOT NULL AND (logical IS NULL OR sync_state <> 'async')) END),
+  pg_conf_load_time()
+"""  # noqa: S608 constants only
+NAME_SIZE_MAX: Final = 63
+GIB: Final = 1 << 30
+FREE_MS: Final = 80
+"""Time in ms that the kernel needs for each GiB of shared memory, to end a killed server."""
+STEP_MS: Final = 100
+HINTS: Final = "neither data checksums nor wal_log_hints are on, so pg_rewind cannot work"
+
+
+class LeaseTimes(NamedTuple):
+    """The times of the lease, in ms, after the last round that a quorum has answered."""
+
+    soft: int
+    """When this node begins to go off."""
+    slack: int
+    hard: int
+    """When everything must be off."""
+
+
+class SynchronousSince:
+    """The WAL position from which commits have waited for a standby. Earlier ones may be lost."""
+
+    def __init__(self) -> None:
+        self.position: int | None = None
+
+    def update(self, found: Mapping[str, Any]) -> None:
+        """Take the result of `facts`."""
+        if not (found["flush_lsn"] and _is_synchronous(found)):
+            self.position = None
+        elif self.position is None:
+            self.position = position_of(found["flush_lsn"])
+
+
+def _is_synchronous(found: Mapping[str, Any]) -> bool:
+    need = synchronous.read(found["synchronous"]).need
+    return bool(found["commits_wait"]) and need > len(found["outsiders"])
+
+
+def facts(
+    sample: Mapping[str, Any],
+    members: Mapping[str, str],
+    names: Mapping[str, str],
+    since: SynchronousSince | None = None,
+) -> dict[str, Any]:
+    """Return the result of QUESTION with the members' standbys, and what a failover would lose.
+
+    `members`: name and address of the other nodes with a server. `names`: their `application_name`,
+    where it is known. A loss of None is unknown.
+    """
+    standbys, others = _assign(sample["standbys"], members, names)
+    # A standby that has reconnected may still have its old WAL sender.
+    clients = {_client(row) for row in others if row["sync"] != "async"}
+    outsiders = sorted(name for name, _ in clients - {*map(_client, standbys)})
+    found = {**sample, "standbys": standbys, "other_receivers": len(others), "outsiders": outsiders}
+    found["loss_bytes"] = found["loss_s"] = None
+    if since is not None:
+        since.update(found)
+    if standbys:
+        best = min(standbys, key=lambda row: (row["behind_bytes"], row["behind_s"]))
+        is_covered = position_of(best["flush_lsn"]) >= ((since and since.position) or 0)
+        if _is_synchronous(found) and is_covered:
+            found["loss_bytes"] = found["loss_s"] = 0
+        elif sample["commits_wait"] or best["behind_bytes"]:
+            # Otherwise a commit may have returned that not even the primary has flushed.
+            found["loss_bytes"], found["loss_s"] = best["behind_bytes"], best["behind_s"]
+    return found
+
+
+def _client(row: Mapping[str, Any]) -> tuple[str, str | None]:
+    return row["application_name"], row["address"]
+
+
+def _assign(
+    rows: list[dict[str, Any]], members: Mapping[str, str], names: Mapping[str, str]
+) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
+    """Split WAL senders into those of members and the rest.
+
+    Names need not be unique, and a replication network has other addresses, so a match of both
+    goes first, then one of the name, then one of the address.
+    """
+    assigned: dict[str, dict[str, Any]] = {}
+    rest = list(rows)
+    for wanted in ((True, True), (True, False), (False, True)):
+        for node, address in members.items():
+            for row in rest if node not in assigned else []:
+                has_name = row["application_name"].lower() in (node, names.get(node))
+                if row["is_standby"] and (has_name, row["address"] == address) == wanted:
+                    assigned[node] = {"node": node, **row}
+                    del assigned[node]["is_standby"]
+                    rest.remove(row)
+                    break
+    return [assigned[node] for node in sorted(assigned)], rest
+
+
+def standby_name(settings: Mapping[str, str], node: str, *, is_standby: bool) -> str | None:
+    """Return the server's `application_name` as a standby; None if it cannot be read."""
+    try:
+        name = (
+            topology.effective_name(settings)
+            if is_standby
+            else topology.application_name(settings, node)
+        )
+    except (KeyError, ValueError):
+        return None
+    return name[:NAME_SIZE_MAX]
+
+
+def hard_needed(memory: int, limits: LeaseTimes) -> int:
+    """The `hard` in ms at which a killed server with so much shared memory is certainly gone."""
+    least = limits.soft + limits.slack + memory * FREE_MS // GIB
+    return -(-least // STEP_MS) * STEP_MS
+
+
+def advice(
+    found: Mapping[str, Any],
+    members: Collection[str],
+    *,
+    memory: int,
+    limits: LeaseTimes,
+    can_rewind: bool,
+) -> Iterator[str]:
+    """What an operator should change, as sentences. `memory`: shared memory in bytes."""
+    needed = hard_needed(memory, limits)
+    if needed > limits.hard:
+        yield (
+            f"hard is {limits.hard} ms, and to end this server with {memory / GIB:.1f} GiB of "
+            f'shared memory takes longer: set hard = "{needed}ms" in [timing]'
+        )
+    if not can_rewind:
+        yield f"{HINTS}: set wal_log_hints = on on every server"
+    if found["role"] == "primary" and not found["standbys"]:
+        yield "no standby is connected, so none can take over"
+    names = {name.lower() for name in synchronous.read(found["synchronous"]).names}
+    if names and not found["commits_wait"]:
+        level = found["synchronous_commit"]
+        is_default = level not in ("on", "remote_apply")
+        what = level if is_default else "lowered for a role or database (see `\\drds` in psql)"
+        yield (
+            f"synchronous_commit is {what}, so a failover can lose acknowledged commits despite "
+            "synchronous_standby_names: set it to on"
+        )
+    names -= {row["application_name"].lower() for row in found["standbys"]}
+    if ANY_NAME in names:
+        yield (
+            "synchronous_standby_names has `*`: a COMMIT may wait for a program that is no server, "
+            "so name the nodes"
+        )
+    if strangers := names - {ANY_NAME} - {name.lower() for name in members}:
+        yield f"synchronous_standby_names has {', '.join(sorted(strangers))}: no node has that name"

@@ -1,0 +1,312 @@
+"""What a keeper with `failover = "auto"` does to its server next, and whether its standby may lead.
+
+It combines the parts that decide one thing each: `selection` and `promotion` for a failover,
+`handover` for a planned switchover, `replay` for a standby that is held up, and `revival` for a
+server that is down or cannot follow.
+"""
+
+from collections.abc import Collection
+from typing import Final
+
+from watchdog.resources.postgresql.rules import synchronous
+from watchdog.resources.postgresql.rules.actions import (
+    Detach,
+    DetachResult,
+    Fetch,
+    Follow,
+    Order,
+    Promote,
+    Rejoin,
+    StartStandby,
+    StopServer,
+)
+from watchdog.resources.postgresql.rules.cluster_view import NOT_TOLD
+from watchdog.resources.postgresql.rules.handover import HandoverProgress, PrimaryHandover
+from watchdog.resources.postgresql.rules.payload import WalPosition
+from watchdog.resources.postgresql.rules.promotion import Promotion
+from watchdog.resources.postgresql.rules.record import PrimaryRecord
+from watchdog.resources.postgresql.rules.recovery_policy import RecoveryPolicy, is_fork
+from watchdog.resources.postgresql.rules.replay import ReplayControl, Urgency
+from watchdog.resources.postgresql.rules.selection import Selection
+from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.view import KeeperView
+
+LACKING_MS: Final = 3_000
+"""How long commits wait for other standbys before a paused or delayed one is made to catch up."""
+
+
+class Takeover:
+    """`members`: all nodes with a server, in the order of preference."""
+
+    def __init__(
+        self,
+        node: str,
+        members: Collection[str],
+        drain_ms: int = 10_000,
+        lag_max: int | None = None,
+        *,
+        has_guardian_support: bool = True,
+    ) -> None:
+        """`lag_max`: bytes of WAL that a failover may lose; None: any number."""
+        self.members = members
+        self._view = KeeperView(node)
+        self.promotion = Promotion(has_guardian_support=has_guardian_support)
+        self.selection = Selection(self._view, members, lag_max, self.promotion)
+        self.handover = PrimaryHandover(node, members, drain_ms)
+        self._replay = ReplayControl()
+        self._revival = RecoveryPolicy()
+        self._followed: Follow | None = None
+        self._complete: PrimaryRecord | None = None
+        """This standby has all WAL of the primary of this line, which was shut down cleanly."""
+        self._lacking_ms: int | None = None
+        """Since when the primary has reported too few synchronous standbys."""
+
+    def inform(self, view: KeeperView, seen: ServerState) -> None:
+        """Take the current facts. `seen` is the latest poll, even if it was not conclusive."""
+        self._view = view
+        self.handover.inform(seen, view.memory.line, view.council, view.notes, view.now_ms)
+        self.promotion.inform(seen, view.memory, view.council.epoch, view.now_ms)
+        self.selection.inform(view)
+        self._compare(view.memory.line)
+        if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
+            self._followed = None
+        note = view.coordinator_note
+        if note is None or not note.lacks_standbys:
+            self._lacking_ms = None
+        elif self._lacking_ms is None:
+            self._lacking_ms = view.now_ms
+
+    @property
+    def is_led(self) -> bool:
+        """As in `KeeperView`."""
+        return self._view.is_led
+
+    def _compare(self, line: PrimaryRecord | None) -> None:
+        """Note whether the local standby has all WAL of a primary that was shut down."""
+        view = self._view
+        if self._complete != line or view.server.role is not ServerRole.STANDBY:
+            self._complete = None
+        note = None if line is None else view.notes.get(line.node)
+        if line is None or note is None or note.line != line:
+            return
+        end = note.place if note.place is not None and note.place.is_final else None
+        if end is None:  # it has resigned, or its server runs again
+            self._complete = None if view.has_primary(line) else self._complete
+            return
+        has_all = view.is_standby_on(line) and view.server.position >= end.position
+        self._complete = line if has_all else None
+
+    # --- orders and their results
+
+    def order(self) -> Order | None:
+        """What must be done to the server now; None if nothing."""
+        view = self._view
+        _, server, memory, council, *_ = view
+        if council == NOT_TOLD:
+            return None
+        if self.promotion.is_abandoned:
+            return StopServer()
+        wanted = (
+            self.handover.order(),
+            self._revival.order(server, memory, council, view.now_ms, is_led=view.is_led),
+            self._standby_order() if server.role is ServerRole.STANDBY else None,
+            self._replay.order(server, self._urgency(), memory.suspended_delay),
+        )
+        return next((order for order in wanted if order is not None), None)
+
+    def _standby_order(self) -> Order | None:
+        view, asked = self._view, self.selection.asked
+        if (detach := self.selection.detach) is not None:
+            return detach
+        if (promote := self._promotion()) is not None:
+            is_stored = view.memory.fork > 0 and view.memory.promoted_in == view.council.epoch
+            is_ready = is_stored and view.server.has_caught_up
+            return self.promotion.next_step(promote) if is_ready else None
+        choice = self.selection.choice if asked else None
+        if choice is not None and choice.transfer is not None:
+            source, receiver = choice.transfer
+            can_stream = receiver == view.node and view.server.replay is ReplayState.IDLE
+            return Fetch(source.node, source.position) if can_stream else None
+        line = view.memory.line
+        if asked or line is None or line.node != view.council.coordinator:
+            return None
+        # Only a confirmed timeline is followed: the number of another one may be used again.
+        follow = Follow(line.node, line.epoch)
+        return follow if view.is_led and not view.is_fork and follow != self._followed else None
+
+    def begun(self, order: Order) -> None:
+        """Record that `order` is being sent."""
+        self.handover.begun(order)
+        self.promotion.begun(order)
+        self.selection.begun(order)
+        if isinstance(order, Follow | StartStandby | Rejoin):
+            self._followed = None
+
+    def done(self, order: Order, result: DetachResult | None) -> None:
+        """Record that `order` has succeeded."""
+        self._ended(order, result, "")
+        self._revival.done(order)
+        if isinstance(order, Detach):
+            self._followed = None
+        elif isinstance(order, Follow):
+            self._followed = order
+
+    def failed(self, order: Order, why: str) -> None:
+        """Record that `order` has failed."""
+        self._ended(order, None, why or "it failed")
+
+    def _ended(self, order: Order, result: DetachResult | None, failure: str) -> None:
+        self.handover.ended(order, failure)
+        self.promotion.ended(order, is_done=not failure)
+        self.selection.ended(order, result)
+        self._replay.ended(order, is_done=not failure)
+
+    # --- replay
+
+    def _urgency(self) -> Urgency:
+        view, selection = self._view, self.selection
+        server, line = view.server, view.memory.line
+        if server.role is not ServerRole.STANDBY or line is None:
+            return Urgency.NONE
+        if self._promotion() is not None:
+            return Urgency.REQUIRED
+        if selection.asked:
+            return Urgency.REQUIRED if self._is_awaited() else Urgency.WANTED
+        since_ms = self._lacking_ms
+        holds_up_commits = not server.is_streaming or view.policy.awaits_replay
+        if since_ms is not None and holds_up_commits and selection.may_acknowledge:
+            return Urgency.REQUIRED if view.now_ms - since_ms >= LACKING_MS else Urgency.WANTED
+        is_changing = self.place is not None or server.timeline < line.timeline
+        return Urgency.WANTED if is_changing else Urgency.NONE
+
+    def _is_awaited(self) -> bool:
+        """True if there can be no primary until the local standby has replayed its WAL."""
+        choice, view = self.selection.choice, self._view
+        if choice is None or choice.node is not None:
+            return choice is not None and choice.node == view.node
+        is_receiver = choice.transfer is not None and choice.transfer[1] == view.node
+        return is_receiver or (not view.server.is_end_known and self.selection.may_settle_choice)
+
+    @property
+    def suspended_delay(self) -> str:
+        """The value that `Memory.suspended_delay` must have."""
+        view = self._view
+        return self._replay.to_store(view.server, self._urgency(), view.memory.suspended_delay)
+
+    @property
+    def is_urgent(self) -> bool:
+        """True if other nodes wait for the result of the next poll."""
+        is_replaying = self._view.server.replay in (ReplayState.RUNNING, ReplayState.BLOCKED)
+        return self.place is not None or (is_replaying and self._urgency() > Urgency.NONE)
+
+    # --- a planned switchover
+
+    @property
+    def place(self) -> WalPosition | None:
+        """The position for our note: asked for by the coordinator, or the answer to it."""
+        view = self._view
+        if view.council.epoch:
+            return self.handover.place
+        server, note = view.server, view.coordinator_note
+        if server.role is not ServerRole.STANDBY or note is None or note.place is None:
+            return None
+        if note.line != view.memory.line or view.is_fork:
+            return None
+        backlog = 0 if note.place.is_final else server.backlog
+        return WalPosition(server.timeline, server.position - backlog)
+
+    @property
+    def preparation(self) -> HandoverProgress:
+        """What the node process must know for planned switchovers."""
+        view, line = self._view, self._view.memory.line
+        is_led_by_other = line is not None and line.node == view.council.coordinator != view.node
+        is_heir = line is not None and is_led_by_other and view.is_standby_on(line)
+        return self.handover.report._replace(heir=is_heir)
+
+    # --- the promotion
+
+    def take_over(self, *, is_accepted: bool) -> tuple[bool, str]:
+        """An operator wants our standby to lead although rows may be missing.
+
+        Returns whether it can, and what may be lost or why not.
+        """
+        view = self._view
+        line, server, leader = view.last_line, view.server, view.council.coordinator
+        if server.role is not ServerRole.STANDBY:
+            return False, f"the server here is no standby: {server.why or server.role.value}"
+        if line is None:
+            return False, "no node has led to a primary yet: `select pg_promote()` makes one"
+        if leader is not None or view.has_primary(line):
+            leader = leader or line.node
+            return False, f"{leader} leads: `quorumdog switchover` moves the lead without a loss"
+        if not self.objection():
+            return False, "this node may lead already, so nothing has to be accepted"
+        lag = self.selection.lag
+        known = f"at least {lag} bytes of WAL" if lag else "an unknown number of rows"
+        if is_accepted:
+            self.selection.accept_loss(line)
+        return True, f"what {line.node} has written last may be lost: {known}"
+
+    def objection(self) -> str:
+        """Why this node may not lead although its standby works; "" if it may."""
+        view, selection = self._view, self.selection
+        line, leader = view.last_line, view.council.coordinator
+        if line is None:
+            return "a standby, and no node has led to its primary yet"
+        if selection.is_successor or self.promotion.chosen is not None:
+            return ""
+        is_complete = line == self._complete and not selection.detached_in
+        if is_complete and leader in (None, view.node, line.node):
+            return ""
+        if 0 < view.council.epoch == line.epoch:
+            return "a standby again, though it took writes in this epoch"
+        if leader not in (None, view.node) and not selection.asked:
+            return f"a standby of {leader}"
+        if view.has_primary(line):
+            return f"a standby, and the primary is on {line.node}"
+        choice = selection.choice
+        if choice is None or (choice.node == view.node and view.server.has_caught_up):
+            return ""
+        if choice.node == view.node:  # a long replay would outlast the election's time limit
+            return "a standby that is replaying its WAL to be promoted"
+        if choice.node is None:
+            return f"a standby that {choice.why}"
+        return f"a standby, and that of {choice.node} is chosen: {choice.why}"
+
+    @property
+    def next_timeline(self) -> int:
+        """The lowest timeline that a promotion may begin; 0 if our server is not to be promoted."""
+        return 0 if self._promotion() is None else self._view.server.timeline + 1
+
+    def _promotion(self) -> Promote | None:
+        """The promotion that is due in this epoch, if any."""
+        view, promotion, selection = self._view, self.promotion, self.selection
+        epoch, is_barred = view.council.epoch, promotion.has_failed or promotion.is_abandoned
+        if not epoch or is_barred or view.server.role is not ServerRole.STANDBY:
+            return None
+        if promotion.chosen is not None:
+            return promotion.chosen
+        if self.handover.is_resumed:
+            return Promote(epoch, "the switchover failed", 0)
+        if not view.hears_quorum:
+            return None
+        if selection.is_successor:
+            # In an epoch in between, another standby may have accepted asynchronous commits.
+            is_lossless = epoch == view.council.inherited + 1 or view.policy.is_synchronous
+            why = "it has all that the last primary has written"
+            return Promote(epoch, why, 0 if is_lossless else None, self._names())
+        choice = selection.choice if epoch == selection.detached_in else None
+        if choice is None or choice.node != view.node:
+            return None
+        # If its last promotion was never confirmed, the loss of that one takes effect now.
+        lost = None if is_fork(view.server, view.memory) else choice.lost
+        return Promote(epoch, choice.why, lost, self._names())
+
+    def _names(self) -> str | None:
+        """The last primary's `synchronous_standby_names`, as our server needs it."""
+        node, server, memory, *_ = self._view
+        line, policy = memory.line, memory.policy
+        if not line or not policy or line.node == node or line != self.selection.seen_leading:
+            return None
+        own = server.policy.application_name or node
+        return synchronous.turned(policy.names, policy.application_name or line.node, own)

@@ -1,0 +1,84 @@
+"""Timeline histories and WAL segment names: where the WAL of two servers parts."""
+
+import re
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from watchdog.resources.postgresql.rules.control import IN_PRODUCTION, SHUT_DOWN, ControlData
+from watchdog.resources.postgresql.rules.server import position_of
+
+_entry: Final = re.compile(r"^\s*(\d+)\s+([0-9A-Fa-f]+/[0-9A-Fa-f]+)", re.MULTILINE)
+
+
+class TimelineSpan(NamedTuple):
+    """The part of a timeline that belongs to a history."""
+
+    timeline: int
+    begin: int
+    end: int | None
+    """None for the newest timeline."""
+
+
+Lineage = tuple[TimelineSpan, ...]
+"""A timeline and its ancestors, oldest first."""
+
+
+def lineage(timeline: int, history: str) -> Lineage:
+    """Parse the history file of `timeline`, which is empty for timeline 1."""
+    spans, begin = [], 0
+    for parent, switch in _entry.findall(history):
+        spans.append(TimelineSpan(int(parent), begin, position_of(switch)))
+        begin = position_of(switch)
+    return (*spans, TimelineSpan(timeline, begin, None))
+
+
+def last_shared(ours: Lineage, theirs: Lineage) -> TimelineSpan:
+    """The newest timeline of both histories. It ends where the first of them leaves it."""
+    for own in reversed(ours):
+        for other in theirs:
+            # A server without its history file knows only the number of its timeline.
+            if own.timeline == other.timeline and own.begin in (0, other.begin):
+                ends = [end for end in (own.end, other.end) if end is not None]
+                return other._replace(end=min(ends, default=None))
+    return TimelineSpan(0, 0, 0)
+
+
+def replayed(control: ControlData) -> tuple[int, int]:
+    """The timeline and the position that the data files have certainly reached."""
+    timeline = max(control.timeline, control.min_recovery_timeline)
+    return timeline, max(control.end, control.min_recovery)
+
+
+def newest_reachable(control: ControlData, on_disk: Iterable[Lineage]) -> int:
+    """The timeline that replays all local WAL. `on_disk`: the timelines that have segments."""
+    timeline, position = replayed(control)
+    if control.state in (SHUT_DOWN, IN_PRODUCTION):
+        return timeline  # a primary has received nothing that it has yet to replay
+    descendants = (
+        spans[-1].timeline
+        for spans in on_disk
+        for span in spans
+        if span.timeline == timeline and span.end is not None and position <= span.end
+    )
+    return max(descendants, default=timeline)
+
+
+def timeline_of_segment(spans: Lineage, number: int, size: int) -> int:
+    """The timeline whose file has all of a segment: a new timeline copies its first one."""
+    return max(span.timeline for span in spans if span.begin // size <= number)
+
+
+def segment_name(timeline: int, number: int, size: int) -> str:
+    """The file name of segment `number`."""
+    high, low = divmod(number, (1 << 32) // size)
+    return f"{timeline:08X}{high:08X}{low:08X}"
+
+
+def segment_number(name: str, size: int) -> int:
+    """The reverse of `segment_name`."""
+    return int(name[8:16], 16) * ((1 << 32) // size) + int(name[16:24], 16)
+
+
+def history_name(timeline: int) -> str:
+    """The name of a timeline's history file."""
+    return f"{timeline:08X}.history"

@@ -1,0 +1,150 @@
+"""What one server remembers about its replication connections.
+
+It is stored as JSON in a custom setting of the server, so it survives a restart of all nodes and
+can be read while the server is down. Every database user can read it: it holds no secret.
+"""
+
+import ipaddress
+import json
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Final, NamedTuple
+
+from watchdog.resources.postgresql.rules import conninfo, synchronous
+
+SETTING: Final = "quorumdog.replication"
+
+
+class ServerRoute(NamedTuple):
+    """How libpq reaches a server: it connects to `hostaddr`, and authenticates `host`."""
+
+    host: str = ""
+    hostaddr: str = ""
+    port: str = ""
+
+
+class Topology(NamedTuple):
+    """The stored value."""
+
+    node: str = ""
+    origin: ServerRoute = ServerRoute()
+    """The operator's own connection, from which the routes to other members are derived."""
+    routes: Mapping[str, ServerRoute] = MappingProxyType({})
+    """By the member's address in `[nodes]`, which is all that the guardian passes on."""
+    application_name: str = ""
+    """The name of this standby if `primary_conninfo` has none."""
+    slots: Mapping[str, str] = MappingProxyType({})
+    """The physical slot of each other member that uses one, by node."""
+    awaited_slots: tuple[str, ...] = ()
+    """To be added to `synchronized_standby_slots` when this server is the primary."""
+    retired_slots: tuple[str, ...] = ()
+    """Slots on this server that a member no longer uses."""
+    suspended_slot: str = ""
+    """`primary_slot_name`, while this standby must stream without it."""
+    is_limit_checked: bool = False
+    """`max_slot_wal_keep_size` is known to be the operator's own."""
+
+    def route_to(self, address: str, port: str, present: str) -> ServerRoute:
+        """The stored route; else the member's address, under the host name used so far."""
+        if address == conninfo.STOPPED:
+            return ServerRoute(address, "", port)
+        names = filter(is_host_name, (route_of(present).host, self.origin.host))
+        return self.routes.get(address) or ServerRoute(next(names, address), address, port)
+
+    def with_origin(self, present: str) -> "Topology":
+        """Remember the target of `primary_conninfo` before it is replaced for the first time."""
+        route = route_of(present)
+        is_ours = route.host in ("", conninfo.STOPPED)
+        return self if self.origin.host or is_ours else self._replace(origin=route)
+
+
+def read(text: str, node: str = "") -> Topology:
+    """Parse the setting. A value that a base backup has brought from another node is ignored."""
+    try:
+        found = json.loads(text)
+        stored = Topology(
+            found["node"],
+            ServerRoute(*found["origin"]),
+            {address: ServerRoute(*route) for address, route in found["routes"].items()},
+            found["application_name"],
+            dict(found["slots"]),
+            tuple(found["awaited_slots"]),
+            tuple(found["retired_slots"]),
+            found["suspended_slot"],
+            found["is_limit_checked"],
+        )
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return Topology(node)
+    return stored if node in ("", stored.node) else Topology(node, is_limit_checked=True)
+
+
+def write(topology: Topology) -> str:
+    """Return the value of the setting."""
+    return json.dumps(topology._asdict(), default=dict, sort_keys=True)
+
+
+def is_address(host: str) -> bool:
+    """True for a numeric IPv4 or IPv6 address."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def is_host_name(host: str) -> bool:
+    """False for an address, a socket directory and a host list."""
+    return bool(host) and host[0] not in "/@" and "," not in host and not is_address(host)
+
+
+def route_of(text: str) -> ServerRoute:
+    """The target of a connection string. `hostaddr` is empty if it takes a DNS lookup."""
+    options = conninfo.read(text)
+    host = options.get("host") or options.get("hostaddr", "")
+    address = options.get("hostaddr") or (host if is_address(host) else "")
+    return ServerRoute(host, address, options.get("port") or conninfo.DEFAULT_PORT)
+
+
+def routed(text: str, route: ServerRoute) -> dict[str, str]:
+    """The options of a connection string, with `route` as their only target."""
+    options = conninfo.read(text)
+    target = {"host": route.host, "port": route.port}
+    # Even an empty hostaddr overrides that of a service file.
+    if route.hostaddr not in ("", route.host) or "service" in options:
+        target["hostaddr"] = route.hostaddr
+    replaced = ("host", "hostaddr", "port", "target_session_attrs")
+    return target | {key: value for key, value in options.items() if key not in replaced}
+
+
+def primary_conninfo(settings: Mapping[str, str], route: ServerRoute, node: str) -> str:
+    """The value with which a server that has these settings streams over `route`."""
+    options = routed(settings["primary_conninfo"], route)
+    options["application_name"] = application_name(settings, node)
+    if settings.get("sync_replication_slots") == "on" and needs_dbname(options):
+        options["dbname"] = "postgres"
+    return conninfo.write(options)
+
+
+def needs_dbname(options: Mapping[str, str]) -> bool:
+    """True if the slot synchronization worker would find no database to log in to."""
+    return options.get("dbname", "") in ("", "replication")
+
+
+def effective_name(settings: Mapping[str, str]) -> str:
+    """The name under which the standby appears in `pg_stat_replication` now."""
+    own = conninfo.read(settings["primary_conninfo"]).get("application_name")
+    return own or settings.get("cluster_name") or conninfo.UNNAMED
+
+
+def application_name(settings: Mapping[str, str], node: str, primary_names: str = "") -> str:
+    """The name that the standby must have: that of its node, unless it has one that matters.
+
+    PostgreSQL's fallback is `cluster_name`, which is `15/main` on every Debian. It is kept only
+    if `synchronous_standby_names` refers to it, here or on the primary (`primary_names`).
+    """
+    name = effective_name(settings)
+    lists = settings.get("synchronous_standby_names", ""), primary_names
+    listed = {one.lower() for text in lists for one in synchronous.read(text).names}
+    is_own = conninfo.read(settings["primary_conninfo"]).get("application_name")
+    is_stored = name == read(settings.get(SETTING, ""), node).application_name
+    return name if is_own or is_stored or name.lower() in listed else node

@@ -1,0 +1,140 @@
+"""Shuts the primary down in order, so that clients are interrupted as briefly as possible.
+
+A checkpoint comes first, and then the wait for open write transactions: meanwhile clients go on
+working.  Only then the server is told to stop, and it ends when its standbys have everything.
+"""
+
+import asyncio
+import os
+import signal
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.cancellation import while_wanted
+from watchdog.resources.postgresql.client.session import PgSession
+from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.rules.control import SHUT_DOWN, ControlData
+
+WRITERS: Final = """
+SELECT count(*), coalesce(max(extract(epoch FROM clock_timestamp() - xact_start)) * 1000, 0)::bigint
+FROM pg_stat_activity
+WHERE backend_xid IS NOT NULL AND backend_type = 'client backend' AND pid <> pg_backend_pid()
+"""
+"""How many transactions have written, and the age of the oldest one in ms."""
+LOGICAL_SENDERS: Final = """
+SELECT string_agg(pid::text, ' ')
+FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid WHERE slot_type = 'logical'
+"""
+LOGICAL_S: Final = 1.0
+"""How long logical replication may hold up the shutdown checkpoint, which waits for its clients."""
+SHORT_S: Final = 0.1
+"""A busy server always has open transactions. After this time only long ones are waited for."""
+POLL_S: Final = 0.01
+LATE_CHECKPOINT_S: Final = 5.0
+"""After a longer wait there is another checkpoint."""
+LINGER_S: Final = 10.0
+"""How long the server waits for standbys and its archive after the shutdown checkpoint. One that
+was cut off would hold it for a minute (`wal_sender_timeout`)."""
+STOP_S: Final = 300.0
+"""Time limit of the whole stop."""
+IMMEDIATE_S: Final = 7.0
+"""The postmaster itself kills children that have not exited after 5 s."""
+
+
+async def shut_down(
+    data: Path,
+    user: str,
+    drain_s: float,
+    tell: Callable[[str], None],
+    is_wanted: Callable[[], bool],
+) -> ControlData:
+    """Return what the server has written last. `tell` gets the progress.
+
+    Raises OSError, ValueError, RefusedError, ProtocolError.
+    """
+    files.control_of(data)  # one that cannot be read is refused before anything is stopped
+    running = postmaster.find(data)
+    if running is not None:
+        senders: list[int] = []
+        if not running.is_stopping:
+            senders = await while_wanted(_prepare(running, user, drain_s, tell), is_wanted)
+        await _stop(running, data, senders, tell)
+    found = files.control_of(data)
+    if found.state != SHUT_DOWN:
+        raise OSError("the server has ended without its shutdown checkpoint")
+    return found
+
+
+async def _prepare(
+    server: Postmaster, user: str, drain_s: float, tell: Callable[[str], None]
+) -> list[int]:
+    """Return the pids of the logical WAL senders."""
+    session = await PgSession.log_in(server, user)
+    try:
+        tell("writes a checkpoint")
+        await session.ask("CHECKPOINT")
+        tell("waits for open write transactions")
+        if await _drain(session, drain_s) > LATE_CHECKPOINT_S:
+            await session.ask("CHECKPOINT")
+        (pids,) = await session.ask(LOGICAL_SENDERS)
+        return [int(pid) for pid in (pids or "").split()]
+    finally:
+        session.close()
+
+
+async def _drain(session: PgSession, limit_s: float) -> float:
+    """Wait until the transactions that are open now have ended. Return the time in seconds."""
+    loop = asyncio.get_running_loop()
+    begun = loop.time()
+    while True:
+        count, age_ms = await session.ask(WRITERS)
+        passed = loop.time() - begun
+        is_young = passed > SHORT_S and int(age_ms or 0) < passed * 1000
+        if count == "0" or is_young or passed >= limit_s:
+            return passed
+        await asyncio.sleep(POLL_S)
+
+
+async def _stop(
+    server: Postmaster, data: Path, senders: list[int], tell: Callable[[str], None]
+) -> None:
+    """Stop it `fast`, and wait for its end. Raises TimeoutError."""
+    with suppress(ProcessLookupError):
+        os.kill(server.pid, signal.SIGINT)
+    loop = asyncio.get_running_loop()
+    begun, written = loop.time(), 0.0
+    while postmaster.find(data) is not None:
+        passed = loop.time() - begun
+        tell(f"shuts down for {passed:.0f} s")
+        while senders and passed > LOGICAL_S:
+            with suppress(ProcessLookupError, PermissionError):
+                os.kill(senders.pop(), signal.SIGTERM)
+        if not written and files.control_of(data).state == SHUT_DOWN:
+            written = loop.time()
+        if written and loop.time() - written > LINGER_S:
+            # Nothing is written any more, so nothing is lost.
+            with suppress(ProcessLookupError):
+                os.kill(server.pid, signal.SIGQUIT)
+        if passed > STOP_S:
+            await stop_immediately(data)
+            raise TimeoutError(f"the server has not stopped within {STOP_S:.0f} s")
+        await asyncio.sleep(POLL_S)
+
+
+async def stop_immediately(data: Path) -> None:
+    """Stop the server without a checkpoint, and wait for its exit. Raises OSError."""
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGQUIT, signal.SIGKILL):
+        deadline = loop.time() + IMMEDIATE_S
+        while loop.time() < deadline:
+            running = postmaster.find(data)
+            if running is None:
+                return
+            with suppress(ProcessLookupError):
+                os.kill(running.pid, number)
+                os.kill(running.pid, signal.SIGCONT)
+            await asyncio.sleep(POLL_S)
+    raise TimeoutError("the postmaster does not exit after SIGKILL")

@@ -1,0 +1,234 @@
+"""Regularly logs in to every other member as a failover and a rejoin would.
+
+A route that works is stored, so that `follow` needs neither DNS nor a trial. The login to the
+primary also fetches `synchronous_standby_names`, which a standby needs when it is promoted.
+"""
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import AsyncIterator, Mapping
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.client import upstream
+from watchdog.resources.postgresql.client.protocol import PgProtocolError
+from watchdog.resources.postgresql.client.remote_login import MAY_REWIND, RemoteLogin
+from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.replication import Replication
+from watchdog.resources.postgresql.rules import conninfo, routes, synchronous, topology
+from watchdog.resources.postgresql.rules.local_state import LocalState, MemberInfo
+from watchdog.resources.postgresql.rules.topology import ServerRoute
+from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
+from watchdog.resources.postgresql.tasks.route_finder import CONNECT_S, RouteFinder, VerifiedRoute
+
+POLL_S: Final = 0.25
+INTERVAL_S: Final = 10.0
+RETRY_S: Final = 2.0
+FAILURES_MIN: Final = 3
+"""A failure is reported when this many probes in a row have seen it."""
+LOCAL_S: Final = 10.0
+ERRORS: Final = (OSError, PgRefusedError, PgProtocolError, ValueError)
+SOURCE: Final = "logins"
+REWIND: Final = "rewind_login_failed"
+
+Findings = dict[tuple[str, str], ReadinessProblem]
+"""By code and member."""
+
+
+class LoginProbe:
+    """`rejoin`: the option of that name."""
+
+    def __init__(
+        self, data: str, user: str, replication: Replication, finder: RouteFinder, rejoin: str
+    ) -> None:
+        self._data = Path(data)
+        self._user = user
+        self._replication = replication
+        self._finder = finder
+        self._rejoin = rejoin
+        self._failures: Counter[tuple[str, str]] = Counter()
+
+    async def run(self) -> None:
+        """Probe at intervals, and soon after a change in the cluster, until cancelled."""
+        loop = asyncio.get_running_loop()
+        while True:
+            seen, pause_s = self._inputs(), RETRY_S
+            with contextlib.suppress(*ERRORS):  # other tasks report an unreachable local server
+                await self.probe()
+                if all(count >= FAILURES_MIN for count in self._failures.values()):
+                    pause_s = INTERVAL_S
+            due = loop.time() + pause_s
+            while True:
+                is_unconfirmed = pause_s == RETRY_S and self._failures
+                await asyncio.sleep(RETRY_S if is_unconfirmed else POLL_S)
+                if loop.time() >= due or self._inputs() != seen:
+                    break
+
+    def _inputs(self) -> object:
+        replication = self._replication
+        infos = replication.info, *replication.peers.values()
+        members = [(i.is_up, i.addresses, i.origin, i.options, i.application_name) for i in infos]
+        return replication.state.primary, replication.info.is_streaming, members
+
+    @contextlib.asynccontextmanager
+    async def _session(self, server: Postmaster) -> AsyncIterator[PgSession]:
+        async with asyncio.timeout(LOCAL_S):
+            with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
+                yield session
+
+    async def probe(self) -> None:
+        """Try all logins once."""
+        replication, state = self._replication, self._replication.state
+        server = postmaster.find(self._data)
+        if server is None or server.is_stopping:
+            self._report({})
+            return
+        async with self._session(server) as session:
+            local = await replication.read(session)
+        await self._finder.announce(self._data, local)
+        primary = state.primary
+        if primary is None:
+            self._report({})
+            return
+        local, direct = await self._adopt_connection(server, local)
+        findings: Findings = {}
+        members = [node for node in replication.servers if node != local.node]
+        tries = (self._try_member(server, local, node, direct, findings) for node in members)
+        await asyncio.gather(*tries)
+        self._report(findings if state.primary == primary and not state.is_paused else {})
+
+    async def _adopt_connection(
+        self, server: Postmaster, local: LocalState
+    ) -> tuple[LocalState, ServerRoute | None]:
+        """Store a connection that the operator has configured or changed since the last probe."""
+        replication, stored = self._replication, local.stored
+        primary = replication.upstream(local)
+        address = replication.servers.get(primary or "", "")
+        direct = await self._finder.direct_route(local, primary) if primary else None
+        origin, known = await self._finder.origin(local), dict(stored.routes)
+        if direct and local.is_streaming:
+            is_edited = known.get(address, direct) != direct
+            if is_edited or (address not in known and direct[:2] == origin[:2]):
+                origin = known[address] = direct
+        if (origin, known) == (stored.origin, stored.routes):
+            return local, direct
+        async with self._session(server) as session, replication.locked(session) as fresh:
+            wanted = fresh.storing(fresh.stored._replace(origin=origin, routes=known))
+            await replication.change(session, fresh, wanted)
+        replication.publish(replication.info.describing(wanted))
+        return local.storing(wanted.stored), direct
+
+    async def _try_member(
+        self,
+        server: Postmaster,
+        local: LocalState,
+        node: str,
+        direct: ServerRoute | None,
+        findings: Findings,
+    ) -> None:
+        def found(code: str, cause: str, remedy: str) -> None:
+            findings[code, node] = ReadinessProblem(code, cause, remedy)
+
+        replication = self._replication
+        info, is_primary = replication.peers.get(node), node == replication.state.primary
+        if node not in replication.state.peers or (info and not info.is_up):
+            return  # its absence is reported elsewhere
+        not_copied = "synchronous_standby_names is not copied"
+        try:
+            verified = await self._finder.find(server, local, node)
+        except ERRORS as error:
+            if info or is_primary:  # an older keeper does not publish whether its server runs
+                cause = f"the replication login to {node} fails"
+                cause += f", so {not_copied}" if is_primary else ""
+                found("replication_login_failed", f"{cause}: {error}", _remedy(node, str(error)))
+            return
+        try:
+            await self._use(server, local, node, verified, direct)
+        except ERRORS as error:
+            effect = not_copied if is_primary else f"the route to {node} is not stored"
+            found("settings_not_stored", f"{effect}: {error}", "see the server log")
+        if self._rejoin != "off" and (failure := await _try_rewind(server, local, verified.route)):
+            found(REWIND, f"pg_rewind from {node} would fail: {failure[0]}", failure[1])
+
+    async def _use(
+        self,
+        server: Postmaster,
+        probed: LocalState,
+        node: str,
+        verified: VerifiedRoute,
+        direct: ServerRoute | None,
+    ) -> None:
+        if self._wanted(probed, node, verified, direct) == probed:
+            return
+        async with self._session(server) as session, self._replication.locked(session) as local:
+            # If the target has changed meanwhile, `direct` is out of date.
+            if local.conninfo == probed.conninfo or node != self._replication.upstream(local):
+                wanted = self._wanted(local, node, verified, direct)
+                await self._replication.change(session, local, wanted)
+                self._replication.publish(self._replication.info.describing(wanted))
+
+    def _wanted(
+        self, local: LocalState, node: str, verified: VerifiedRoute, direct: ServerRoute | None
+    ) -> LocalState:
+        replication, route = self._replication, verified.route
+        is_upstream = node == replication.upstream(local)
+        info = replication.peers.get(node, MemberInfo())
+        if is_upstream:
+            names = verified.synchronous_names
+            name = topology.application_name(local.settings, local.node, names)
+            turned = synchronous.turned(names, info.application_name or node, name)
+            local = local.storing(local.stored._replace(application_name=name))
+            local = local.after({"synchronous_standby_names": turned})
+        if replication.state.is_paused or node not in replication.servers:
+            return local
+        known = {**local.stored.routes, replication.servers[node]: route}
+        local = local.storing(local.stored._replace(routes=known))
+        if not is_upstream:
+            return local
+        return routes.pointed(
+            local, topology.route_of(local.conninfo) if route == direct else route
+        )
+
+    def _report(self, findings: Mapping[tuple[str, str], ReadinessProblem]) -> None:
+        self._failures = Counter({key: self._failures[key] + 1 for key in findings})
+        lasting = [findings[key] for key in sorted(findings) if self._failures[key] >= FAILURES_MIN]
+        mild = [problem for problem in lasting if problem.code == REWIND and self._can_clone()]
+        state = self._replication.state
+        state.set_problems(SOURCE, [problem for problem in lasting if problem not in mild])
+        advice = (f"{one.cause}. A rejoin would need a full copy: {one.remedy}" for one in mild[:1])
+        state.set_advice(SOURCE, advice)
+
+    def _can_clone(self) -> bool:
+        return self._rejoin == "copy" and not files.has_tablespaces(self._data)
+
+
+async def _try_rewind(
+    server: Postmaster, local: LocalState, route: ServerRoute
+) -> tuple[str, str] | None:
+    """Return cause and remedy if pg_rewind could not read from that server."""
+    login = RemoteLogin(topology.routed(local.conninfo, route), CONNECT_S)
+    try:
+        if await upstream.query(server, login, login.database, MAY_REWIND) == "t":
+            return None
+    except OSError as error:
+        remedy = f"let {login.user} log in to the database postgres (pg_hba.conf, password file)"
+        return str(error), remedy
+    remedy = f"grant EXECUTE on pg_ls_dir, pg_stat_file and pg_read_binary_file to {login.user}"
+    return f"user {login.user} may not read files", remedy
+
+
+def _remedy(node: str, error: str) -> str:
+    option = f"set hosts.{node} in [postgresql]"
+    if "pg_hba.conf" in error:
+        return f"allow this replication login in pg_hba.conf on {node}"
+    if "max_wal_senders" in error:
+        return f"raise max_wal_senders on {node}"
+    if "certificate" in error:
+        return f"check the certificates, or {option} to the name in that of {node}"
+    if "password" in error or "FATAL" in error:
+        places = f"{conninfo.PASSFILE} in the data directory if that exists, else ~/.pgpass"
+        return f"correct the user in primary_conninfo and the password in {places}, or {option}"
+    return f"check listen_addresses and the firewall on {node}, or {option}"

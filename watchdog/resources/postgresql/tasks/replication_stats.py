@@ -1,0 +1,143 @@
+"""Collects what `status` shows of the local server, and publishes its problems."""
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from watchdog.log.writer import LogWriter
+from watchdog.plan.model import PostgresqlPlan
+from watchdog.resources.postgresql import binaries, diverged_wal, files, postmaster
+from watchdog.resources.postgresql.rules import readiness, requirements, stats
+from watchdog.resources.postgresql.rules.grace import GraceFilter, ObservedProblem
+from watchdog.resources.postgresql.rules.readiness import ReadinessRules
+from watchdog.resources.postgresql.rules.stats import LeaseTimes
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
+from watchdog.resources.postgresql.tasks.sampler import ServerSampler
+from watchdog.status import postgresql
+from watchdog.status.postgresql import NodeProblem
+
+INSPECT_EVERY_MS: Final = 10_000
+
+
+class ReplicationStats:
+    """`members`: name and address of each node with a server."""
+
+    def __init__(
+        self,
+        plan: PostgresqlPlan,
+        user: str,
+        node: str,
+        members: Mapping[str, str],
+        limits: LeaseTimes,
+        state: ClusterState,
+        log: LogWriter,
+    ) -> None:
+        self._plan = plan
+        self._data = Path(plan.data)
+        self._node = node
+        self._members = members
+        self._limits = limits
+        self._state = state
+        self._log = log
+        self._sampler = ServerSampler(self._data, user)
+        lag_max = None if plan.lag_max_mib is None else plan.lag_max_mib << 20
+        self._rules = ReadinessRules(node, members, state, lag_max)
+        self._grace = GraceFilter()
+        self._since = stats.SynchronousSince()
+        self._inspect_due_ms = 0
+        self._installation: list[ReadinessProblem] = []
+        self._can_rewind = True
+        self._memory = 0
+
+    async def look(self, now_ms: int) -> dict[str, Any]:
+        """Return `problems` and `advice`, and the server's facts if it answers."""
+        sample = await self._sampler.sample(now_ms)
+        if now_ms >= self._inspect_due_ms:
+            self._inspect_due_ms = now_ms + INSPECT_EVERY_MS
+            await asyncio.to_thread(self._inspect_installation)
+        facts: dict[str, Any] = {}
+        if sample:
+            self._publish_settings(is_standby=sample["role"] == "standby")
+            awaits_delay = sample["replay_delayed"] and not sample["streaming"]
+            self._state.publish(readiness.DELAY_KEY, awaits_delay or None)
+            others = {node: at for node, at in self._members.items() if node != self._node}
+            facts = stats.facts(sample, others, self._rules.standby_names(), self._since)
+            facts["failover"] = "auto" if self._plan.takes_over else "off"
+        if not self._plan.takes_over:
+            advice = [f"{problem.cause}; {problem.remedy}" for problem in self._installation]
+            return facts | {"advice": advice, postgresql.KEY: []}
+        problems = self._publish_problems(facts, now_ms)
+        return facts | {"advice": self._advice(facts), postgresql.KEY: problems}
+
+    def _inspect_installation(self) -> None:
+        found = list(requirements.version_problems(postmaster.major_version(self._data)))
+        server = self._sampler.server
+        if self._plan.takes_over and server is not None:
+            self._memory = postmaster.memory_of(server.pid)
+            with contextlib.suppress(OSError, ValueError):
+                installed = binaries.installed(self._data)
+                found += requirements.program_problems(installed, self._plan.rejoin)
+                control = files.control_of(self._data)
+                self._can_rewind = control.can_rewind
+                free = files.free_space(self._data)
+                found += requirements.space_problems(free, control.segment_size)
+                found += requirements.rejoin_problems(
+                    self._plan.rejoin,
+                    files.unreadable_entries(self._data),
+                    can_rewind=self._can_rewind,
+                    has_tablespaces=files.has_tablespaces(self._data),
+                )
+        self._installation = found
+
+    def _publish_settings(self, *, is_standby: bool) -> None:
+        running, in_files, *_ = self._sampler.settings
+        limits, coming = readiness.limits_of(running), readiness.limits_of({**running, **in_files})
+        self._state.publish(readiness.LIMITS_KEY, limits)
+        self._state.publish(readiness.NEXT_LIMITS_KEY, None if coming == limits else coming)
+        name = stats.standby_name(running, self._node, is_standby=is_standby)
+        self._state.publish(readiness.NAME_KEY, name)
+
+    def _publish_problems(self, facts: Mapping[str, Any], now_ms: int) -> list[dict[str, str]]:
+        state = self._state
+        findings = [
+            *(ObservedProblem(self._node, problem) for problem in self._installation),
+            *self._rules.findings(facts, self._sampler.settings, self._sampler.failure),
+            *(
+                ObservedProblem(self._node, problem, readiness.BRIEF_MS)
+                for problem in state.problems
+            ),
+        ]
+        lasting = self._grace.update(findings, now_ms, state.primary, is_paused=state.is_paused)
+        rows = postgresql.encode(NodeProblem(one.node, *one.problem) for one in lasting)
+        before = postgresql.decode(state.published.get(postgresql.KEY))
+        self._log_changes(before, postgresql.decode(rows))
+        state.publish(postgresql.KEY, rows)
+        return rows
+
+    def _log_changes(self, before: list[NodeProblem], now: list[NodeProblem]) -> None:
+        for node, code, cause, remedy in sorted(set(now) - set(before)):
+            self._log.warning(
+                "postgresql_problem", subject=node, code=code, why=cause, remedy=remedy
+            )
+        for node, code in sorted({one[:2] for one in before} - {one[:2] for one in now}):
+            self._log.info("postgresql_problem_cleared", subject=node, code=code)
+
+    def _advice(self, facts: Mapping[str, Any]) -> list[str]:
+        found = self._state.advice
+        found += diverged_wal.notices(self._data)
+        if facts:
+            found += self._rules.advice(self._sampler.settings)
+            found += stats.advice(
+                facts,
+                [*self._members, *self._rules.standby_names().values()],
+                memory=self._memory,
+                limits=self._limits,
+                can_rewind=self._can_rewind,
+            )
+        return found
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._sampler.close()

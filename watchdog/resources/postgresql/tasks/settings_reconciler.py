@@ -1,0 +1,171 @@
+"""Keeps the settings that every server needs. Nothing here needs a restart.
+
+- A server that is down becomes a standby at its next start, and only quorumdog starts it.
+- It keeps old WAL and replication slots for the others, up to a limit.
+- A primary knows with which user it would receive as a standby.
+"""
+
+import asyncio
+import contextlib
+import os
+from pathlib import Path
+from typing import Final
+
+from watchdog.log.writer import LogWriter
+from watchdog.resources.postgresql import alter_system, files, postmaster
+from watchdog.resources.postgresql.admin_requests import AdminRequests
+from watchdog.resources.postgresql.client.protocol import PgProtocolError
+from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.replication import Replication
+from watchdog.resources.postgresql.rules import conninfo
+from watchdog.resources.postgresql.rules.local_state import SHARED_FILES, LocalState
+from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
+from watchdog.resources.postgresql.tasks.slot_maintainer import SlotMaintainer
+
+LOOK_S: Final = 0.25
+AGAIN_S: Final = 5.0
+"""Pause after a failure."""
+SETTINGS_S: Final = 5.0
+"""Time between two passes over settings and slots, if nothing changes in the cluster."""
+UNSETTLED_S: Final = 1.0
+"""The same while the server starts, or a standby does not stream."""
+LIMIT_S: Final = 10.0
+ERRORS: Final = (OSError, PgRefusedError, PgProtocolError, ValueError)
+KEPT: Final = "SELECT setting FROM pg_settings WHERE name = 'wal_keep_size'"
+USER: Final = "SELECT usename FROM pg_stat_replication WHERE state = 'streaming' LIMIT 1"
+
+
+class SettingsReconciler:
+    """Runs beside everything else."""
+
+    def __init__(
+        self,
+        data: str,
+        user: str,
+        replication: Replication,
+        wal_keep_mib: int,
+        errands: AdminRequests,
+        log: LogWriter,
+    ) -> None:
+        self._data = Path(data)
+        self._user = user
+        self._replication = replication
+        self._state = replication.state
+        self._slots = SlotMaintainer(replication, is_bounded=wal_keep_mib > 0)
+        self._wal_keep_mib = wal_keep_mib
+        self._errands = errands
+        self._log = log
+        self._failures: dict[str, str] = {}
+
+    async def run(self) -> None:
+        """Work until cancelled. An adoption may wait behind a rejoin, which needs the slots."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._adopt())
+            group.create_task(self._maintain())
+
+    def _failed(self, task: str, error: Exception) -> None:
+        if str(error) != self._failures.get(task):
+            self._log.warning("server_not_tended", why=str(error))
+        self._failures[task] = str(error)
+
+    async def _adopt(self) -> None:
+        adopted: tuple[int, str] | None = None
+        """The last postmaster that was adopted, or 0, and the label of its exclusive backup."""
+        streamed = 0
+        """The last postmaster that was seen streaming."""
+        while True:
+            pause_s = LOOK_S
+            try:
+                found = postmaster.find(self._data)
+                pid = 0 if found is None else found.pid
+                present = pid, files.backup_label_id(self._data) if pid else ""
+                if pid != streamed and self._replication.info.is_streaming:
+                    streamed = pid
+                    if files.unarchived_wal(self._data):
+                        adopted = None  # the adoption of a streaming standby archives it
+                # During a pause an operator may restart the server, which must come back as it was.
+                if present != adopted and (pid or not self._state.is_paused):
+                    await self._errands.run("adopt")
+                    adopted = present
+                self._failures.pop("adopt", None)
+            except ERRORS as error:
+                pause_s = AGAIN_S
+                self._failed("adopt", error)
+            await asyncio.sleep(pause_s)
+
+    async def _maintain(self) -> None:
+        loop, replication = asyncio.get_running_loop(), self._replication
+        seen: object = None
+        due = 0.0
+        while True:
+            found = None
+            with contextlib.suppress(OSError):  # the adoption logs it
+                found = postmaster.find(self._data)
+            inputs = found, self._state.primary, replication.peers
+            if found is None or found.is_stopping:
+                down = replication.info._replace(is_up=False, is_streaming=False, free_slots=())
+                replication.publish(down)
+                self._state.set_problems("slots", ())
+            elif inputs != seen or loop.time() >= due:
+                await self.tend(found)
+                is_settled = replication.info.is_streaming or inputs[1] == replication.node
+                seen, due = inputs, loop.time() + (SETTINGS_S if is_settled else UNSETTLED_S)
+            await asyncio.sleep(LOOK_S)
+
+    async def tend(self, server: Postmaster) -> None:
+        """One pass over settings and slots."""
+        session = None
+        try:
+            async with asyncio.timeout(LIMIT_S):
+                session = await PgSession.log_in(server, self._user)
+                with contextlib.closing(session):
+                    async with self._replication.locked(session) as local:
+                        await alter_system.restore_log_level(session)
+                        await self._keep_wal(session, local)
+                        await self._inherit_login(session, local)
+                    await self._slots.maintain(session)
+            self._failures.pop("settings", None)
+        except ERRORS as error:
+            if session is None:
+                return  # the server is starting, or its refusal is reported already
+            if "settings" in self._failures:
+                cause = f"cannot maintain replication settings and slots: {str(error) or 'timeout'}"
+                problem = ReadinessProblem("settings_not_stored", cause, "see the server log")
+                self._state.set_problems("slots", [problem])
+            self._failed("settings", error)
+
+    async def _keep_wal(self, session: PgSession, local: LocalState) -> None:
+        """A larger value of the operator stays."""
+        value = f"{self._wal_keep_mib}MB"
+        if not local.stored.is_limit_checked:
+            # Version 0.2.0 wrote this pair. The limit also invalidates the slots of other programs.
+            present = await alter_system.stored_values(session)
+            if present.get("wal_keep_size") == present.get("max_slot_wal_keep_size") == value:
+                await alter_system.apply(session, {"max_slot_wal_keep_size": None})
+            wanted = local.storing(local.stored._replace(is_limit_checked=True))
+            await self._replication.change(session, local, wanted)
+        (kept,) = await session.ask(KEPT)
+        if int(kept or 0) < self._wal_keep_mib:
+            await alter_system.apply(session, {"wal_keep_size": value})
+
+    async def _inherit_login(self, session: PgSession, local: LocalState) -> None:
+        """Give a primary without `primary_conninfo` the user and the TLS options of a standby."""
+        present = conninfo.read(local.conninfo) or {"host": conninfo.STOPPED}
+        is_ours = present.get("host") == conninfo.STOPPED
+        if local.is_standby or not is_ours or present.keys() - {"host", "user", "application_name"}:
+            return
+        standbys = (info for info in self._replication.peers.values() if info.is_streaming)
+        options = {
+            key: value
+            for key, value in next(standbys, self._replication.info).options.items()
+            if key not in SHARED_FILES
+            or value == "system"
+            or os.access(self._data / value, os.F_OK)
+        }
+        if not options and "user" not in present and (row := await session.ask(USER)):
+            options = {"user": row[0] or ""}
+        if present | options != present:
+            await alter_system.apply(
+                session, {"primary_conninfo": conninfo.write(present | options)}
+            )

@@ -1,0 +1,1 @@
+"""The service runner: starts, watches and stops the services (docs/services-internals.md)."""

@@ -1,0 +1,82 @@
+"""The process that runs the service runner in a systemd unit of its own.
+
+In the daemon's unit agents could open no device, and their mounts would be private. So this process
+stays there as the guardian's child, and passes its descriptors to the real runner, over a socket
+in the run directory. Each of the two ends when the other one has.
+"""
+
+import os
+import signal
+import socket
+import struct
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final
+
+from watchdog.child.startup import die_with_the_guardian
+from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
+
+SOCKET: Final = "runner.sock"
+START_S: Final = 30.0
+DESCRIPTORS_MAX: Final = 16
+CREDENTIALS: Final = struct.Struct("iII")
+PROPERTIES: Final = (
+    "Description=quorumdog: starts, watches and stops the services",
+    "DefaultDependencies=no",  # at a shutdown it must still be there to stop the services
+    "KillSignal=SIGKILL",
+    "OOMScoreAdjust=-900",
+    "OOMPolicy=continue",
+)
+
+
+def main(words: list[str]) -> int:
+    """Start the runner with these arguments, and wait for its end."""
+    die_with_the_guardian("runner")
+    options = dict(zip(words[::2], words[1::2], strict=True))
+    given = [int(value) for name, value in options.items() if name.endswith("-fd")]
+    plan = parse_plan(os.pread(int(options["--plan-fd"]), PLAN_SIZE_MAX, 0))
+    path, unit = Path(plan.node.run_dir, SOCKET), f"quorumdog-runner-{options['--tag']}.service"
+    subprocess.run(["systemctl", "stop", unit], check=False, stderr=subprocess.DEVNULL)
+    argv = ["systemd-run", "--quiet", "--collect", f"--unit={unit}"]
+    argv += [f"--property={one}" for one in PROPERTIES]
+    argv += ["--", sys.executable, "-I", "-m", "watchdog.resources.services", *words]
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+        path.unlink(missing_ok=True)
+        listener.bind(str(path))
+        listener.listen(1)
+        listener.settimeout(START_S)
+        subprocess.run([*argv, "--socket", str(path), "--peer", str(os.getpid())], check=True)
+        link = listener.accept()[0]
+        path.unlink()
+    if _peer_of(link)[1] != os.geteuid():
+        raise PermissionError(f"another user has connected to {path}")
+    given.append(sys.stderr.fileno())
+    socket.send_fds(link, [bytes(given)], given)
+    signal.signal(signal.SIGTERM, lambda *_: link.shutdown(socket.SHUT_WR))
+    link.recv(1)
+    return 0
+
+
+def receive(path: str, peer: int) -> tuple[socket.socket, dict[int, int]]:
+    """In the runner: the link to process `peer`, and our descriptor for each of its own."""
+    link = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    link.connect(path)
+    # The run directory belongs to the node's user, who must not choose the plan.
+    if _peer_of(link) != (peer, os.geteuid()):
+        raise PermissionError(f"another process listens at {path}")
+    numbers, descriptors, _, _ = socket.recv_fds(link, DESCRIPTORS_MAX, DESCRIPTORS_MAX)
+    return link, dict(zip(numbers, descriptors, strict=True))
+
+
+def _peer_of(link: socket.socket) -> tuple[int, int]:
+    raw = link.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, CREDENTIALS.size)
+    pid, uid, _ = CREDENTIALS.unpack(raw)
+    return pid, uid
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main(sys.argv[1:]))
+    except (OSError, subprocess.CalledProcessError) as error:
+        sys.exit(f"runner: cannot start outside of the unit: {error}")

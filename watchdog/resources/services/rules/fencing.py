@@ -1,0 +1,174 @@
+"""Which node may still use the shared storage, and so must be fenced before a start.
+
+A coordinator starts nothing until a quorum has stored that it is a holder. The notes of that quorum
+have all earlier holders, because two quorums share a member. So no restart loses one.
+"""
+
+import hashlib
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from watchdog.resources.services.rules.payload import ElectionState, StorageHolder
+
+PAUSE_MIN_MS: Final = 1_000
+PAUSE_MAX_MS: Final = 30_000
+TRIES: Final = 3
+BARRED_MS: Final = 600_000
+"""After so many failures another node is preferred for so long. It may reach the power switch."""
+
+
+class Fencing:
+    """`me`: this machine, as NAME@ADDRESS. `holders`: as they were stored.
+
+    `everywhere`: the services that are never held.
+    """
+
+    def __init__(
+        self,
+        me: str,
+        holders: Mapping[str, StorageHolder],
+        everywhere: Collection[str],
+        *,
+        is_used: bool,
+    ) -> None:
+        self.holders = dict(holders) if is_used else {}
+        self.stored = 0
+        self.target: tuple[str, int] | None = None
+        """The machine that must be fenced now, with its epoch."""
+        self.waiting = ""
+        """Why no service may start; "" if they may."""
+        self.failure = ""
+        self.barred = ""
+        """The failure because of which another node is preferred; "" if there is none."""
+        self._barred_until_ms = 0
+        self._failed: tuple[str, int] | None = None
+        self._failures = 0
+        self._me = me
+        self._everywhere = everywhere
+        self._is_used = is_used
+        self._cleared = 0
+        self._informed = 0
+        self._on_disk: list[tuple[str, int]] = []
+        self._again_ms = 0
+        self._pause_ms = PAUSE_MIN_MS
+        self.saved(self.holders)
+
+    def saved(self, holders: Mapping[str, StorageHolder]) -> None:
+        """These are on the disk."""
+        self.stored = max((holder.epoch for holder in holders.values()), default=0)
+        self._on_disk = _not_over(holders)
+
+    @property
+    def heading(self) -> str:
+        """The first words of the note, which the election reads before it changes the voters.
+
+        They are a digest of the stored holders, and the epoch in which no earlier one is missing.
+        """
+        if not self._is_used:
+            return ""
+        digest = hashlib.sha256(repr(self._on_disk).encode()).hexdigest()[:16]
+        epoch = self._informed if self._on_disk == _not_over(self.holders) else 0
+        return f"holders {digest} {epoch} "
+
+    def look(
+        self, facts: ElectionState, silent: Collection[str], now: int, *, is_holding: bool
+    ) -> None:
+        """Decide. `silent`: reachable nodes whose runner was waited for in vain."""
+        if not self._is_used:
+            return
+        for peer in facts.peers:
+            for name, holder in peer.note.holders.items() if peer.note else ():
+                self._learn(name, holder)
+        for name, holder in self.holders.items():
+            has_stopped = name == self._me and not facts.epoch and not is_holding
+            if has_stopped or holder.epoch == facts.released:
+                self._learn(name, StorageHolder(holder.epoch, is_over=True))
+        if self._failed not in _not_over(self.holders) or now >= self._barred_until_ms:
+            self.barred = ""
+        self.waiting = ""
+        if facts.epoch and facts.epoch != self._cleared:
+            self._learn(self._me, StorageHolder(facts.epoch))
+            self.waiting = self._obstacle(facts, silent, now)
+        if not self.waiting:
+            self._cleared, self.target, self.failure = facts.epoch, None, ""
+            self._again_ms, self._pause_ms, self._failures = 0, PAUSE_MIN_MS, 0
+
+    def ended(self, failure: str, now: int) -> None:
+        """The fence program has ended. `failure` is "" if it has succeeded."""
+        assert self.target is not None, "no node was being fenced"
+        (machine, epoch), self.target = self.target, None
+        self.failure = failure and f"{_name_of(machine)} could not be fenced: {failure}"
+        if failure:
+            self._again_ms = now + self._pause_ms
+            self._pause_ms = min(2 * self._pause_ms, PAUSE_MAX_MS)
+            self._failed, self._failures = (machine, epoch), self._failures + 1
+            if self._failures >= TRIES:
+                self.barred, self._barred_until_ms = self.failure, now + BARRED_MS
+        else:
+            self._learn(machine, StorageHolder(epoch, is_over=True))
+
+    def confirm(self, name: str, facts: ElectionState) -> str:
+        """An operator says that this node is off. Returns why that is refused, or ""."""
+        found = [one for one in _not_over(self.holders) if _name_of(one[0]) == name]
+        gone = [one for one in found if not self._is_reachable(one[0], facts)]
+        for machine, epoch in gone:
+            self._learn(machine, StorageHolder(epoch, is_over=True))
+        if gone:
+            return ""
+        if name == _name_of(self._me) or any(peer.name == name for peer in facts.peers):
+            return f"{name} is reachable, so it is not off; switch it off first"
+        return f"no service waits until {name} is fenced; see `quorumdog status`"
+
+    def _learn(self, machine: str, holder: StorageHolder) -> None:
+        self.holders[machine] = max(holder, self.holders.get(machine, holder))
+
+    def _is_replaced(self, machine: str, facts: ElectionState) -> bool:
+        """True if a member at another address has its name now."""
+        name, _, address = machine.partition("@")
+        if name == _name_of(self._me):
+            return machine != self._me
+        for peer in facts.peers:
+            if peer.name == name and peer.note:
+                return machine != peer.note.machine
+        return facts.servers.get(name, address) != address
+
+    def _is_reachable(self, machine: str, facts: ElectionState) -> bool:
+        names = {_name_of(self._me), *(peer.name for peer in facts.peers)}
+        return _name_of(machine) in names and not self._is_replaced(machine, facts)
+
+    def _obstacle(self, facts: ElectionState, silent: Collection[str], now: int) -> str:
+        notes = {peer.name: peer.note for peer in facts.peers}
+        agreed = {name for name, note in notes.items() if note and note.stored == facts.epoch}
+        if self.stored != facts.epoch or not facts.is_quorum(agreed):
+            return "waiting until a quorum has stored that this node runs the services"
+        self._informed = facts.epoch
+        for machine, epoch in _not_over(self.holders):
+            if machine == self._me or epoch > facts.epoch:
+                continue
+            name, _, address = machine.partition("@")
+            note = notes.get(name)
+            is_stuck = note and any(
+                row.state == "stop_failed"
+                for service, row in note.rows.items()
+                if service not in self._everywhere
+            )
+            if self._is_reachable(machine, facts) and name not in silent and not is_stuck:
+                return f"waiting until {name} has stopped its services"
+            by_hand = f"if you know that it is off: quorumdog service fenced {name}"
+            is_replaced = self._is_replaced(machine, facts)
+            if is_replaced or facts.in_file.get(name) != address:
+                self.target = None
+                why = "was replaced" if is_replaced else "is not in the coordinator's file"
+                return f"{name} at {address} cannot be fenced, because it {why}; {by_hand}"
+            if self.target is None and now >= self._again_ms:
+                self.target = (machine, epoch)
+            return f"waiting until {name} is fenced, because it went without a RELEASE; {by_hand}"
+        return ""
+
+
+def _name_of(machine: str) -> str:
+    return machine.partition("@")[0]
+
+
+def _not_over(holders: Mapping[str, StorageHolder]) -> list[tuple[str, int]]:
+    return sorted((machine, one.epoch) for machine, one in holders.items() if not one.is_over)

@@ -1,0 +1,106 @@
+"""What the runner reports: its note, its alarms, and the services of all nodes for `status`."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from watchdog.resources.services.rules.payload import ServiceRow, ServicesPayload, cut
+from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.state import ServiceState
+
+STRAY_MS: Final = 60_000
+"""How long the alarm about a service in the wrong place stays."""
+WAITING_SIZE_MAX: Final = 300
+
+
+def note_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
+    """The note of this node. `boot_ms`: the wall clock at which BOOTTIME was 0."""
+    rows = {
+        name: ServiceRow(
+            life.shown,
+            life.fail_count,
+            life.starts,
+            cut(life.why),
+            boot_ms + until if (until := _barred_until(planner, life)) > planner.now else 0,
+            life.question if planner.facts.epoch else "",
+            "" if life.is_held else life.answer,
+        )
+        for name, life in planner.lives.items()
+    }
+    return ServicesPayload(
+        rows,
+        dict(planner.orders.known),
+        dict(planner.fencing.holders),
+        planner.fencing.stored,
+        bool(planner.barred or planner.fencing.barred),
+        cut(planner.waiting, WAITING_SIZE_MAX),
+        planner.machine,
+    )
+
+
+def _barred_until(planner: ServicePlanner, life: ServiceState) -> int:
+    """Where the service should run now, the next try counts."""
+    return life.retry_ms if planner.facts.epoch or not life.is_exclusive else life.barred_until_ms
+
+
+def alarms_of(planner: ServicePlanner) -> dict[str, str]:
+    """The alarms of this node, each for the first service that has it."""
+    found = {"FENCE_FAILED": planner.fencing.failure} if planner.fencing.failure else {}
+    for name, life in reversed(planner.lives.items()):
+        if life.state == "stop_failed":
+            found["SERVICE_STOP_FAILED"] = f"{name} may still run here; end it by hand: {life.why}"
+        if life.is_left_alone:
+            found["SERVICE_FAILED"] = f"{name} has failed during the pause: {life.why}"
+        elif planner.now < life.barred_until_ms:
+            found["SERVICE_FAILED"] = (
+                f"{name} has failed here (fail count {life.fail_count}): {life.why}; "
+                f"after the repair: quorumdog service reset {name}"
+            )
+        if life.stray_ms is not None and planner.now - life.stray_ms < STRAY_MS:
+            found["SERVICE_STRAY"] = (
+                f"{name} was active here, but quorumdog had not started it, and so ends it; "
+                f"make sure that nothing else starts it, also at boot"
+            )
+    return found
+
+
+def status_of(
+    planner: ServicePlanner,
+    own: ServicesPayload,
+    wall_ms: int,
+    local: Mapping[str, Mapping[str, object]],
+) -> dict[str, Any]:
+    """`services` of `status`. `local`: more fields for each service of this node."""
+    notes = {planner.me: own} | {x.name: x.note for x in planner.facts.peers if x.note}
+    leader = planner.facts.coordinator or ""
+    listed = []
+    for name, life in planner.lives.items():
+        rows = {node: notes[node].rows[name] for node in sorted(notes) if name in notes[node].rows}
+        row = rows.get(leader if life.is_exclusive else planner.me)
+        state = row.state if row else "unknown"
+        is_placed = life.is_exclusive and state not in ("stopped", "unknown")
+        stop = planner.orders.stop_of(name)
+        listed.append(
+            {
+                "name": name,
+                "agent": life.plan.agent,
+                "where": life.plan.where,
+                "state": state,
+                "node": leader if is_placed else None,
+                "fail_count": sum(one.fail_count for one in rows.values()),
+                "stopped": stop and {"by": stop.by, "reason": stop.reason, "since_ms": stop.stamp},
+                **local.get(name, {}),
+                "nodes": {node: _shown(one, wall_ms) for node, one in rows.items()},
+            }
+        )
+    return {"waiting": notes.get(leader, ServicesPayload()).waiting, "list": listed}
+
+
+def _shown(row: ServiceRow, wall_ms: int) -> dict[str, object]:
+    left_s = max(1, (row.barred_until_ms - wall_ms) // 1000) if row.barred_until_ms else None
+    return {
+        "state": row.state,
+        "fail_count": row.fail_count,
+        "starts": row.starts,
+        "why": row.why,
+        "barred_s": left_s,
+    }

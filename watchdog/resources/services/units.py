@@ -1,0 +1,68 @@
+"""Keeps systemd from starting a service that this node does not hold.
+
+A drop-in below /run does that. It is removed when the daemon stops, and by the next boot.
+"""
+
+import contextlib
+from pathlib import Path
+from typing import Final
+
+from watchdog.guardian.programs.children import ENVIRONMENT
+from watchdog.guardian.resources.service_groups import ServiceGroups
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents.calls import AgentCall
+from watchdog.resources.agents.running import run
+
+FOLDER: Final = Path("/run/systemd/system")
+TIMEOUT_MS: Final = 30_000
+DROP_IN: Final = """\
+# quorumdog starts and restarts this unit, on the coordinator only.
+[Unit]
+AssertPathExistsGlob={pattern}
+"""
+NO_RESTART: Final = "[Service]\nRestart=no\n"
+
+
+class UnitDropIns:
+    """The drop-ins of one node."""
+
+    def __init__(self, groups: ServiceGroups) -> None:
+        self._file = f"zz-{groups.name}.conf"
+        self._groups = groups
+        self._bound: set[str] = set()
+
+    async def bind(self, unit: str, service: ServicePlan) -> None:
+        """Let this unit start only while the service is held, and not restart. Raises OSError."""
+        if unit in self._bound:
+            return
+        path = FOLDER / f"{unit}.d" / self._file
+        path.parent.mkdir(exist_ok=True)
+        more = NO_RESTART if unit.endswith(".service") else ""
+        text = DROP_IN.format(pattern=self._groups.start_pattern(service.name))
+        # A service that can be promoted starts on every node.
+        path.write_text(more if service.where == "promoted" else text + more)
+        await _systemctl("daemon-reload")
+        self._bound.add(unit)
+
+    async def release(self) -> None:
+        """Remove all drop-ins, also those of an earlier runner."""
+        found = list(FOLDER.glob(f"*.d/{self._file}"))
+        with contextlib.suppress(OSError):
+            for path in found:
+                path.unlink()
+            if found:
+                await _systemctl("daemon-reload")
+
+
+async def is_main_process(pid: int, unit: str) -> bool:
+    """True if this unit exists for that process. Raises OSError."""
+    if not unit.endswith(".service") or not FOLDER.is_dir():
+        return False
+    return await _systemctl("show", "--value", "--property=MainPID", "--", unit) == str(pid)
+
+
+async def _systemctl(*words: str) -> str:
+    ended = await run(AgentCall(("systemctl", *words), ENVIRONMENT, TIMEOUT_MS))
+    if ended.code:
+        raise OSError(f"systemctl {words[0]}: {ended.fault or ended.output.strip()}")
+    return ended.output.strip()

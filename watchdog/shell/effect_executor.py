@@ -1,0 +1,115 @@
+"""Performs the core's effects, in their order, without waiting.
+
+Disk, network and guardian take time, so they answer later through the inbox. No other part of the
+daemon performs effects.
+"""
+
+from collections.abc import Callable
+from typing import assert_never
+
+from watchdog.child import packets
+from watchdog.core import effects
+from watchdog.core.members.membership import Membership
+from watchdog.log.writer import LogWriter
+from watchdog.shell.guardian_link import GuardianLink
+from watchdog.shell.handlers.control import ControlHandler
+from watchdog.shell.storage.maintenance_file import MaintenanceFile
+from watchdog.shell.storage.state_file import Storage
+from watchdog.shell.transport.router import MessageRouter
+
+
+class EffectExecutor:
+    """Performs effects. `exit_code` is set when the core ends."""
+
+    def __init__(
+        self,
+        *,
+        peers: MessageRouter,
+        storage: Storage,
+        work: MaintenanceFile,
+        guard: GuardianLink,
+        control: ControlHandler,
+        log: LogWriter,
+        will: packets.ArmExitRelease,
+        epoch: Callable[[], int],
+        use_members: Callable[[Membership], None],
+    ) -> None:
+        self._peers = peers
+        self._storage = storage
+        self._work = work
+        self._guard = guard
+        self._control = control
+        self._log = log
+        self._will = will
+        self._is_armed = False
+        self._epoch = epoch
+        self._use_members = use_members
+        self._coordinator: str | None = None
+        self.exit_code: int | None = None
+
+    def rearm(self, will: packets.ArmExitRelease) -> None:
+        """Replace the will, also the one that the guardian has already."""
+        self._will = will
+        if self._is_armed:
+            self._guard.send(will)
+
+    def perform(self, effect: effects.Effect) -> None:
+        """Perform one effect."""
+        match effect:
+            case (
+                packets.Deescalate()
+                | packets.OpenRound()
+                | packets.Extend()
+                | packets.Escalate()
+                | packets.ProbeVip()
+                | packets.CheckReady()
+                | packets.Reannounce()
+            ):
+                self._guard.send(effect)
+            case effects.SealExitRelease():
+                self._is_armed = True
+                self._guard.send(self._will)
+            case effects.Save(ticket, record):
+                self._storage.save(ticket, record)
+            case effects.SaveMaintenance(work):
+                self._work.save(work)
+            case effects.Send(peer, message):
+                self._peers.send(peer, message)
+            case effects.UseMembers(membership):
+                self._use_members(membership)
+            case effects.CloseLink(peer, why):
+                self._peers.close(peer, why)
+            case effects.StateChanged():
+                self._publish(effect)
+            case effects.LogEvent(name, fields):
+                self._log.info(name, **dict(fields))
+            case effects.Alarm(name, text):
+                self._log.error("alarm", name=name, text=text)
+            case effects.CommandReply(rid, ok, text):
+                self._control.answer(rid, ok, text)
+            case effects.Exit(code, why):
+                self._log.info("exiting", code=code, why=why)
+                self.exit_code = code
+            case _:
+                assert_never(effect)
+
+    def _publish(self, change: effects.StateChanged) -> None:
+        self._log.info(
+            change.trigger,
+            state=change.new,
+            was=change.old,
+            term=change.term,
+            coordinator=change.coordinator,
+            reason=change.reason,
+        )
+        self._guard.send(
+            packets.Notify(
+                old=change.old,
+                new=change.new,
+                old_coordinator=self._coordinator or "",
+                new_coordinator=change.coordinator or "",
+                epoch=self._epoch(),
+                reason=change.reason,
+            )
+        )
+        self._coordinator = change.coordinator

@@ -1,0 +1,1 @@
+"""Handlers for requests on the control socket."""

@@ -1,0 +1,375 @@
+"""Answers the requests of the control socket, from the status or by asking the core.
+
+Every client that can open the socket may read. `report_uids` may also report which nodes are dead
+or alive, and `admin_uids` may change things. Root and the user of the service may do everything. A
+command waits for the core's Reply. The server limits how long, so a client that has gone costs
+nothing more.
+"""
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, assert_never
+
+from ipc.messages import (
+    Answer,
+    ChangeMembers,
+    Channel,
+    CheckEverywhere,
+    CheckReset,
+    CheckSet,
+    Client,
+    Form,
+    History,
+    Inform,
+    KeyCommand,
+    LeaveOut,
+    Native,
+    NodeList,
+    Ping,
+    PlanWork,
+    Register,
+    Reload,
+    Reply,
+    Report,
+    Request,
+    ServiceOrder,
+    Status,
+    StatusChange,
+    Switchover,
+    TakeOver,
+    Variable,
+    Verb,
+    bad,
+    ok,
+)
+from ipc.words import BAD, DEAD_STATUS, OK, STARTED_STATUS
+from watchdog.core.events import KEEPER, Command, CommandReceived
+from watchdog.core.maintenance import FOREVER_MS
+from watchdog.core.members.membership import MemberChange
+from watchdog.core.messages import MaintenanceEntry
+from watchdog.log.writer import LogWriter
+from watchdog.plan.model import Plan
+from watchdog.shell.handlers import member_request
+from watchdog.shell.handlers.health import HealthRegistry
+from watchdog.shell.handlers.member_edit import EditError
+from watchdog.shell.handlers.subscribers import Subscribers
+from watchdog.shell.inbox import Inbox
+from watchdog.shell.views import pgpool
+from watchdog.timing import clock
+from watchdog.wire.fields import BY_SIZE_MAX
+
+STOP_RID: Final = 0
+"""The number of the command for SIGTERM. No client waits for its answer."""
+ALL: Final = -1
+"""The node id for all nodes."""
+REFUSAL_GAP_S: Final = 1.0
+"""Shortest time between two log lines about refused commands."""
+
+Readings = Callable[[], dict[str, object]]
+Change = (
+    Form | LeaveOut | Switchover | PlanWork | CheckSet | CheckReset | CheckEverywhere | TakeOver
+)
+
+
+class ControlHandler:
+    """The handler of the IPC server. The core's replies come here, too."""
+
+    def __init__(  # noqa: PLR0913, PLR0917 one argument for each desk
+        self,
+        plan: Plan,
+        inbox: Inbox,
+        log: LogWriter,
+        status: Readings,
+        core: Callable[[], Mapping[str, Any]],
+        lifecheck: HealthRegistry,
+        subscribers: Subscribers,
+        checks: Callable[[CheckEverywhere, int], Awaitable[Reply]],
+        history: Callable[[History], Awaitable[Reply]],
+        keys: Callable[[KeyCommand, int], Awaitable[Reply]],
+        reload: Callable[[Client, Reload], Awaitable[Reply]],
+    ) -> None:
+        """`status`: the body of a `status` reply. `core`: Node.status(), for pgpool's clients.
+
+        `history`, `reload`: answer the verbs of these names.
+        `keys`: answers a command of this uid about keys.
+        """
+        self._plan = plan
+        self._inbox = inbox
+        self._log = log
+        self._status = status
+        self._core = core
+        self._lifecheck = lifecheck
+        self._subscribers = subscribers
+        self._checks = checks
+        self._history = history
+        self._keys = keys
+        self._reload = reload
+        self._rid = STOP_RID
+        self._waiting: dict[int, asyncio.Future[Reply]] = {}
+        self._refused_s = -REFUSAL_GAP_S
+
+    def take_plan(self, plan: Plan) -> None:
+        """Answer the next requests by another plan."""
+        self._plan = plan
+
+    # --- called by the server
+
+    async def handle(self, client: Client, request: Request) -> Reply:
+        """Answer one request."""
+        match request:
+            case Native(verb):
+                return await self._verb(client, verb)
+            case NodeList(node_id):
+                return ok(self.nodes(node_id))
+            case StatusChange():
+                return self._status_change(client, request)
+            case Variable(name):
+                return self._variable(name)
+            case Register():
+                return bad("this connection is registered already")
+            case _:
+                assert_never(request)
+
+    def registered(self, client: Client, request: Register, channel: Channel) -> Reply:
+        """Add a client that wants to be informed of changes. If permitted, it may also report."""
+        name = ""
+        if self._may_report(client):
+            name = self._lifecheck.register(client, request, channel)
+        listing = self._subscribers.add(channel, native=request.native, is_keeper=name == KEEPER)
+        return ok(listing)
+
+    def gone(self, channel: Channel) -> None:
+        """A registered connection has ended."""
+        self._subscribers.remove(channel)
+        self._lifecheck.gone(channel)
+
+    # --- called by the core and the subscribers
+
+    def answer(self, rid: int, ok: bool, text: str) -> None:
+        """The core's answer to command `rid`. The client may have gone."""
+        waiting = self._waiting.get(rid)
+        if waiting is not None and not waiting.done():
+            waiting.set_result(Reply(OK if ok else BAD, {"MESSAGE": text}))
+
+    def nodes(self, node_id: int = ALL) -> dict[str, object]:
+        """The node list in the format of pgpool's clients."""
+        is_checked = self._lifecheck.was_started
+        return pgpool.node_list(self._plan, self._core(), is_checked=is_checked, node_id=node_id)
+
+    # --- requests
+
+    async def _verb(self, client: Client, verb: Verb) -> Reply:
+        match verb:
+            case Ping():
+                return ok({"node": self._plan.node.name, "pid": os.getpid()})
+            case Status():
+                await self._lifecheck.refresh()
+                return ok(self._status())
+            case KeyCommand():
+                if not self._may_administer(client):
+                    return self._refuse(client, f"key_{verb.action}", "admin_uids")
+                return await self._keys(verb, client.uid)
+            case Reload():
+                if not self._may_administer(client):
+                    return self._refuse(client, "reload", "admin_uids")
+                return await self._reload(client, verb)
+            case History():
+                return await self._history(verb)
+            case ServiceOrder():
+                if not self._may_administer(client):
+                    return self._refuse(client, "service", "admin_uids")
+                return await self._lifecheck.order_service(client, verb)
+            case ChangeMembers():
+                return await self._change_members(client, verb)
+            case Inform() | Report() | Answer():
+                return self._verdict(client, verb)
+            case Form() | LeaveOut() | Switchover() | PlanWork() | CheckSet() | CheckReset():
+                return await self._command(client, verb)
+            case TakeOver() | CheckEverywhere():
+                return await self._command(client, verb)
+            case _:
+                assert_never(verb)
+
+    def _variable(self, name: str) -> Reply:
+        found = pgpool.variable(self._plan, self._core(), name)
+        if found is None:
+            return bad("unknown variable requested")
+        return ok({"ValueDataType": found.kind, "ValueData": found.value})
+
+    def _status_change(self, client: Client, change: StatusChange) -> Reply:
+        if not self._may_report(client):
+            return self._refuse(client, "status_change", "report_uids")
+        members = self._plan.node.members
+        if not 0 <= change.node_id < len(members):
+            known = ", ".join(f"{number} {m.name}" for number, m in enumerate(members))
+            return bad(f"no node has the id {change.node_id}; the nodes are: {known}")
+        name = members[change.node_id].name
+        if change.status == STARTED_STATUS:
+            self._lifecheck.was_started = True
+            return ok()
+        is_dead = change.status == DEAD_STATUS
+        inform = Inform(name, "dead" if is_dead else "alive", change.message)
+        reply = self._lifecheck.inform(client, inform)
+        return ok() if reply.kind == OK else reply
+
+    def _verdict(self, client: Client, verb: Inform | Report | Answer) -> Reply:
+        if not self._may_report(client):
+            return self._refuse(client, type(verb).__name__.lower(), "report_uids")
+        match verb:
+            case Inform():
+                return self._lifecheck.inform(client, verb)
+            case Report():
+                return self._lifecheck.report(client, verb)
+            case Answer():
+                return self._lifecheck.answer(client, verb)
+            case _:
+                assert_never(verb)
+
+    async def _command(self, client: Client, verb: Change) -> Reply:
+        if not self._may_administer(client):
+            return self._refuse(client, type(verb).__name__.lower(), "admin_uids")
+        match verb:
+            case Form():
+                return await self._command_core(client, Command.FORM)
+            case LeaveOut(nodes):
+                return await self._command_core(client, Command.LEAVE_OUT, nodes=nodes)
+            case Switchover():
+                return await self._switchover(client, verb)
+            case PlanWork():
+                return await self._plan_work(client, verb)
+            case CheckSet(name, settings):
+                return await self._change_check(client, "check_set", name, settings)
+            case CheckReset(name):
+                return await self._change_check(client, "check_reset", name, {})
+            case CheckEverywhere():
+                return await self._checks(verb, client.uid)
+            case TakeOver(accept_loss):
+                return await self._lifecheck.take_over(accept_loss=accept_loss)
+            case _:
+                assert_never(verb)
+
+    def _unknown(self, node: str | None) -> str:
+        """What is wrong with the name of a node; "" if there is such a node, or no name."""
+        names = [member.name for member in self._plan.node.members]
+        if node is None or node in names:
+            return ""
+        return f"no node is called {node}; the nodes are: {', '.join(names)}"
+
+    async def _plan_work(self, client: Client, verb: PlanWork) -> Reply:
+        if fault := self._unknown(verb.node):
+            return bad(fault)
+        work = MaintenanceEntry(
+            kind=verb.kind,
+            node=verb.node,
+            stamp=clock.wall_ms(),
+            author=self._plan.node.name,
+            for_ms=FOREVER_MS if verb.for_ms is None else verb.for_ms,
+            age_ms=0,
+            # No look-up of the name: it could block this process.
+            by=verb.by[:BY_SIZE_MAX] or ("root" if client.uid == 0 else f"uid {client.uid}"),
+            reason=verb.reason,
+        )
+        return await self._command_core(client, Command.PLAN, verb.node, verb.reason, work=work)
+
+    async def _change_members(self, client: Client, verb: ChangeMembers) -> Reply:
+        if not self._may_administer(client):
+            return self._refuse(client, "change_members", "admin_uids")
+        try:
+            change, body = member_request.prepare(verb, self._plan, self._core())
+        except EditError as error:
+            return bad(str(error))
+        if verb.dry_run:
+            return ok(body)
+        by = verb.by or f"uid {client.uid}"
+        reply = await self._command_core(client, Command.CHANGE_MEMBERS, reason=by, change=change)
+        return ok(body) if reply.kind == OK else reply
+
+    async def _switchover(self, client: Client, verb: Switchover) -> Reply:
+        if fault := self._unknown(verb.to):
+            return bad(fault)
+        if verb.dry_run:
+            return foresee(self._status(), verb.to)
+        return await self._command_core(client, Command.SWITCHOVER, verb.to, verb.reason)
+
+    async def _change_check(
+        self, client: Client, verb: str, name: str, settings: Mapping[str, str]
+    ) -> Reply:
+        given = ", ".join(f"{key}={value}" for key, value in settings.items())
+        fields: dict[str, object] = {"name": name}
+        if settings:
+            fields["settings"] = dict(settings)
+        reply = await self._lifecheck.change(verb, fields)
+        if reply.kind == OK:
+            self._log.info("check_changed", change=verb, check=name, settings=given, uid=client.uid)
+        return reply
+
+    async def _command_core(
+        self,
+        client: Client,
+        command: Command,
+        target: str | None = None,
+        reason: str = "",
+        nodes: tuple[str, ...] = (),
+        work: MaintenanceEntry | None = None,
+        change: MemberChange | None = None,
+    ) -> Reply:
+        self._rid += 1
+        rid = self._rid
+        self._log.info(
+            "command_received",
+            command=command.value if work is None else _named(work),
+            to=target or ", ".join(nodes) or None,
+            reason=reason,
+            uid=client.uid,
+        )
+        self._waiting[rid] = asyncio.get_running_loop().create_future()
+        self._inbox.put_local(CommandReceived(rid, command, target, reason, nodes, work, change))
+        try:
+            return await self._waiting[rid]
+        finally:
+            del self._waiting[rid]
+
+    # --- permissions
+
+    def _may_administer(self, client: Client) -> bool:
+        return client.uid in (0, os.geteuid(), *self._plan.node.ipc.admin_uids)
+
+    def _may_report(self, client: Client) -> bool:
+        node = self._plan.node
+        is_keeper = node.postgresql is not None and client.uid == node.postgresql.uid
+        return self._may_administer(client) or is_keeper or client.uid in node.ipc.report_uids
+
+    def _refuse(self, client: Client, verb: str, option: str) -> Reply:
+        now_s = asyncio.get_running_loop().time()
+        if now_s - self._refused_s >= REFUSAL_GAP_S:
+            self._refused_s = now_s
+            self._log.warning("command_refused", verb=verb, uid=client.uid)
+        may = "only read and report" if self._may_report(client) else "only read"
+        return bad(f"uid {client.uid} may {may} here: use root, or add it to [ipc] {option}")
+
+
+def _named(work: MaintenanceEntry) -> str:
+    """The order in the log."""
+    name = f"planned {work.kind}" if work.kind == "switchover" else work.kind
+    return name if work.for_ms else f"end of {name}"
+
+
+def foresee(status: Mapping[str, object], target: str | None) -> Reply:
+    """What a switchover would do now, from the status alone."""
+    coordinator = status["coordinator"]
+    if coordinator is None:
+        return bad("there is no coordinator now; see `quorumdog status`")
+    rows = status["nodes"]
+    assert isinstance(rows, list)
+    fit = [row for row in rows if row["reachable"] and row["eligible"]]
+    others = [row for row in fit if row["name"] != coordinator]
+    if target == coordinator:
+        return bad(f"{target} is the coordinator already")
+    if target is not None:
+        others = [row for row in others if row["name"] == target]
+    if not others:
+        who = f"{target} is not" if target else "no other node is"
+        return bad(f"{who} reachable and eligible now")
+    best = max(others, key=lambda row: row["priority"])
+    return ok({"MESSAGE": f"{best['name']} would take over from {coordinator}"})

@@ -1,0 +1,124 @@
+"""Collects the histories of all nodes for `quorumdog why` and `quorumdog history`.
+
+This node answers its peers with a page of its own history, and asks them for theirs. A node of an
+earlier version is not asked, because it would close the connection at an unknown message. Pages
+stay compressed here: the reader unpacks and judges them, so the election loses no time.
+"""
+
+import asyncio
+import base64
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Final
+
+from ipc.messages import History, Reply, bad, ok
+from watchdog.core.messages import HistoryReply, HistoryRequest, Message
+from watchdog.history.page import LOCAL_SIZE, SIZE, HistoryPage, HistoryQuery
+from watchdog.shell.handlers.history_link import HistoryLink
+from watchdog.timing import clock
+
+ANSWER_S: Final = 0.6
+"""How long all nodes have to answer. One that hangs must not keep an operator waiting."""
+PIECE: Final = 1024
+"""Bytes of each item in `HistoryReply.data`."""
+FAULT_MAX: Final = 200
+SILENT: Final = "it did not answer in time"
+
+Found = dict[str, object]
+"""The answer of one node, as `docs/ipc.md` describes it."""
+
+
+class HistoryHandler:
+    """`send` sends a message to a peer. `objection` says why a peer cannot be asked, or ""."""
+
+    def __init__(
+        self,
+        node: str,
+        link: HistoryLink,
+        send: Callable[[str, Message], None],
+        objection: Callable[[str], str],
+        peers: tuple[str, ...],
+    ) -> None:
+        self._node = node
+        self._link = link
+        self._send = send
+        self._objection = objection
+        self.peers = peers
+        self._rid = 0
+        self._waiting: dict[tuple[str, int], asyncio.Future[Found]] = {}
+        self._answering: set[str] = set()
+        """Peers whose question is being answered. Each may have one at a time."""
+
+    async def ask(self, wanted: History) -> Reply:
+        """Pages of all nodes, or of the one that is named."""
+        known = (self._node, *self.peers)
+        if wanted.node is not None and wanted.node not in known:
+            return bad(f"no node is called {wanted.node}; the nodes are: {', '.join(known)}")
+        names = known if wanted.node is None else (wanted.node,)
+        query = HistoryQuery(SIZE, wanted.before, wanted.until_ms, wanted.moves)
+        futures = {name: self._begin(name, query) for name in names}
+        await asyncio.wait(futures.values(), timeout=ANSWER_S)
+        answers = {name: _result(future) for name, future in futures.items()}
+        self._waiting = {key: one for key, one in self._waiting.items() if not one.done()}
+        return ok({"schema": 1, "local": self._node, "nodes": answers})
+
+    def received(self, peer: str, message: HistoryRequest | HistoryReply) -> None:
+        """A peer asks for our history, or has answered."""
+        if isinstance(message, HistoryReply):
+            future = self._waiting.pop((peer, message.rid), None)
+            if future is not None and not future.done():
+                page = HistoryPage(b"".join(message.data), message.before)
+                future.set_result(_found(page, message.wall_ms, message.fault))
+            return
+        if peer in self._answering:
+            return
+        self._answering.add(peer)
+        query = HistoryQuery(SIZE, message.before, message.until_ms, message.moves)
+        self._link.ask(query, partial(self._answer, peer, message.rid))
+
+    # --- inside
+
+    def _begin(self, name: str, query: HistoryQuery) -> asyncio.Future[Found]:
+        future: asyncio.Future[Found] = asyncio.get_running_loop().create_future()
+        if name == self._node:
+            # For a reader that goes back page by page, bigger pages are faster.
+            size = LOCAL_SIZE if query.before else SIZE
+            self._link.ask(query._replace(size=size), partial(_settle, future))
+        elif fault := self._objection(name):
+            future.set_result({"fault": fault})
+        else:
+            self._rid += 1
+            self._waiting[name, self._rid] = future
+            self._send(name, HistoryRequest(self._rid, *query[1:]))
+        return future
+
+    def _answer(self, peer: str, rid: int, page: HistoryPage | str) -> None:
+        self._answering.discard(peer)
+        fault = page[:FAULT_MAX] if isinstance(page, str) else ""
+        lines, before = (b"", 0) if isinstance(page, str) else page
+        pieces = tuple(lines[start : start + PIECE] for start in range(0, len(lines), PIECE))
+        self._send(peer, HistoryReply(rid, clock.wall_ms(), before, pieces, fault))
+
+
+def _settle(future: asyncio.Future[Found], page: HistoryPage | str) -> None:
+    if future.done():
+        return
+    if isinstance(page, str):
+        future.set_result({"fault": page})
+    else:
+        future.set_result(_found(page, clock.wall_ms(), ""))
+
+
+def _found(page: HistoryPage, wall_ms: int, fault: str) -> Found:
+    if fault:
+        return {"fault": fault}
+    ahead_ms = wall_ms - clock.wall_ms()
+    data = base64.b64encode(page.lines).decode()
+    return {"ahead_ms": ahead_ms, "before": page.before, "page": data}
+
+
+def _result(future: asyncio.Future[Found]) -> Mapping[str, object]:
+    if future.done() and not future.cancelled():
+        return future.result()
+    future.cancel()
+    return {"fault": SILENT}

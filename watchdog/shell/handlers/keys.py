@@ -1,0 +1,306 @@
+"""Carries out the rotation of the authkey, as `core.key_rotation` decides it.
+
+Each stage is stored, then given to TLS, datagrams and the will, and only then told to the peers.
+No connection is opened again for a new key: a peer proves on the present one that it knows the key.
+When a key ends, every connection without such a proof is closed. The messages about keys never
+reach the core, so they are in no recording.
+"""
+
+import asyncio
+import hmac
+import secrets
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any, Final, assert_never
+from weakref import WeakKeyDictionary
+
+from ipc.messages import KeyCommand, Reply, bad, ok
+from watchdog.core import key_rotation
+from watchdog.core.key_rotation import Key, KeyRing
+from watchdog.core.messages import Hello, KeyOffer, KeyState, Message
+from watchdog.log.writer import LogWriter
+from watchdog.shell.storage.key_store import KeyStore
+from watchdog.shell.transport import identity
+from watchdog.shell.transport.connection import CloseReason, Connection
+from watchdog.shell.transport.link import PeerLink
+from watchdog.shell.transport.peers import Peers
+from watchdog.shell.transport.refusals import RefusalKind
+from watchdog.shell.transport.secret import Secret
+from watchdog.shell.views import keys as key_view
+from watchdog.wire import keyring
+from watchdog.wire.fields import TEXT_SIZE_MAX
+from watchdog.wire.seal import KEY_SIZE
+
+AGAIN_S: Final = 1.0
+"""How often a failed write is repeated, and a waiting rotation looks at the list of members."""
+
+
+@dataclass(slots=True)
+class _Exchange:
+    """What was said about keys on one connection."""
+
+    rotates: bool = False
+    state: KeyState | None = None
+    offer: KeyOffer | None = None
+    sent_state: KeyState | None = None
+    sent_key: Key | None = None
+
+
+class KeyHandler:
+    """Call `apply` before the ports are opened. `run` runs until cancelled."""
+
+    def __init__(
+        self,
+        store: KeyStore,
+        peers: Peers,
+        send: Callable[[str, Message], None],
+        rekey: Callable[[tuple[Secret, ...]], None],
+        core: Callable[[], Mapping[str, Any]],
+        log: LogWriter,
+    ) -> None:
+        """`rekey` gets the accepted keys for datagrams and wills. `core`: Node.status()."""
+        self._store = store
+        self._peers = peers
+        self._send = send
+        self._rekey = rekey
+        self._core = core
+        self._log = log
+        self._exchanges: WeakKeyDictionary[Connection, _Exchange] = WeakKeyDictionary()
+        self._applied: tuple[Key, ...] = (store.configured,)
+        self._saved = store.configured
+        self._seen_in_use: bytes | None = None
+        self._awaited: list[str] = []
+        self._wake = asyncio.Event()
+        self._changing = asyncio.Lock()
+
+    # --- for the daemon
+
+    def apply(self) -> None:
+        """Use and accept the stored keys from now on."""
+        before, self._applied = self._applied, self._store.ring.accepted
+        if before == self._applied:
+            return
+        keys = tuple(Secret(key.secret) for key in self._applied)
+        self._rekey(keys)
+        if self._peers.identity.is_from_files:
+            return
+        self._peers.identity = identity.rekeyed(self._peers.identity, keys, self._store.cluster_id)
+        if not set(before) <= set(self._applied):
+            self._close_unproven()
+
+    async def run(self) -> None:
+        """Follow the peers from stage to stage."""
+        await self._begin()
+        while True:
+            self._wake.clear()
+            async with self._changing:
+                ring = key_rotation.advanced(self._store.ring, self._members(), self._seen_in_use)
+                if ring != self._store.ring or self._store.fault:
+                    await self._change(ring)
+            self._tell()
+            try:
+                async with asyncio.timeout(AGAIN_S if ring.new or self._store.fault else None):
+                    await self._wake.wait()
+            except TimeoutError:
+                self._log_waiting()
+
+    def heard(self, connection: Connection, message: Hello | KeyState | KeyOffer | None) -> None:
+        """A message has come on a link. None: the handshake of a connection is complete."""
+        exchange = self._exchange(connection)
+        match message:
+            case None:
+                new = self._store.ring.new
+                if new and self._is_signed(connection, new):
+                    self._seen_in_use = new.mark
+            case Hello():
+                exchange.rotates = message.rotates
+                if exchange.sent_state or not exchange.rotates:
+                    return
+            case KeyState():
+                exchange.state = message
+            case KeyOffer():
+                exchange.offer = message
+            case _:
+                assert_never(message)
+        self._wake.set()
+
+    def status(self, node: str) -> key_view.KeyStatus:
+        """The keys, for `status`. `node` is the name of this node."""
+        return key_view.view(
+            self._store.ring,
+            self._members(),
+            self._store.fingerprint,
+            unsaved=[] if self._saved == self._store.ring.used else [node],
+            fault=self._store.fault or self._store.damage,
+            pki=self._peers.identity.is_from_files,
+        )
+
+    async def command(self, verb: KeyCommand, uid: int) -> Reply:
+        """Answer a command of an operator."""
+        self._log.info("command_received", command=f"key {verb.action}", uid=uid)
+        await self._changing.acquire()
+        # If the client's time ends, the write goes on, and must still take effect.
+        return await asyncio.shield(self._command(verb))
+
+    # --- commands
+
+    async def _command(self, verb: KeyCommand) -> Reply:
+        try:
+            match verb.action:
+                case "rotate":
+                    return await self._rotate()
+                case "retire":
+                    return await self._retire(force=verb.force)
+                case "saved":
+                    return self._note_saved(verb.fingerprint)
+                case never:
+                    assert_never(never)
+        finally:
+            self._changing.release()
+
+    async def _rotate(self) -> Reply:
+        ring, has_quorum = self._store.ring, self._core()["quorum"]["ok"]
+        if why := key_rotation.against_rotating(ring, self._members(), has_quorum=has_quorum):
+            return bad(why)
+        if ring.new:
+            return ok({"MESSAGE": "a rotation has begun already, and goes on"})
+        new = keyring.key_of(secrets.token_bytes(KEY_SIZE), self._store.cluster_id)
+        return await self._order(replace(ring, new=new), "made a new key")
+
+    async def _retire(self, *, force: bool) -> Reply:
+        ring, core = self._store.ring, self._core()
+        if len(ring.accepted) == 1:
+            return ok({"MESSAGE": "this node accepts no old key, so nothing has changed"})
+        out = key_rotation.locked_out(ring, self._members())
+        weights = {row["name"]: row["weight"] for row in core["nodes"]}
+        need, coordinator = core["quorum"]["need"], core["coordinator"]
+        if why := key_rotation.against_retiring(out, weights, need, coordinator, force=force):
+            return bad(why)
+        text = f"retired the key {self._store.fingerprint(ring.old or ring.used)}"
+        return await self._order(key_rotation.retired(ring), text, locked_out=list(out))
+
+    def _note_saved(self, fingerprint: str) -> Reply:
+        used = self._store.ring.used
+        if fingerprint != self._store.fingerprint(used):
+            return bad(f"this node uses the key {self._store.fingerprint(used)}")
+        self._saved = used
+        self._wake.set()
+        return ok({"MESSAGE": "authkey_file has the key in use"})
+
+    async def _order(self, ring: KeyRing, text: str, **more: object) -> Reply:
+        is_stored = await self._change(ring)
+        self._wake.set()
+        if is_stored:
+            return ok({"MESSAGE": text, **more})
+        return bad(f"cannot write {self._store.fault}; repair that, and try again")
+
+    # --- stages
+
+    async def _begin(self) -> None:
+        store = self._store
+        if store.damage:
+            self._log.warning("keys_unreadable", why=store.damage)
+        if store.ring.retired:
+            # `authkey_file` may have a newer key now. Then older ones must not open the file.
+            async with self._changing:
+                await self._change(store.ring)
+
+    async def _change(self, ring: KeyRing) -> bool:
+        store = self._store
+        before, fault = store.ring, store.fault
+        if not await store.save(ring):
+            if store.fault != fault:
+                self._log.warning("keys_not_stored", why=store.fault)
+            return False
+        if ring.new and ring.new != before.new:
+            self._log.info("key_accepted", fingerprint=store.fingerprint(ring.new))
+        if ring.used != before.used:
+            self._log.info("key_in_use", fingerprint=store.fingerprint(ring.used))
+        if ring.retired != before.retired:
+            self._log.info("key_retired", fingerprint=store.fingerprint(ring.retired[-1]))
+        self.apply()
+        self._awaited = []
+        self._wake.set()
+        return True
+
+    def _log_waiting(self) -> None:
+        waiting = key_rotation.waiting_for(self._store.ring, self._members())
+        if waiting and list(waiting) != self._awaited:
+            self._log.warning("key_rotation_waits", why=key_rotation.listed(waiting))
+        self._awaited = list(waiting)
+
+    # --- peers
+
+    def _tell(self) -> None:
+        """Send each peer what it has not got on its present connection."""
+        ring, state = self._store.ring, self._state()
+        for link in self._peers.links():
+            if link.current is None or not link.current.has_said_hello:
+                continue
+            exchange = self._exchange(link.current)
+            if exchange.rotates and exchange.sent_state != state:
+                exchange.sent_state = state
+                self._send(link.name, state)
+            key = key_rotation.offer_for(ring, exchange.state)
+            if key and key != exchange.sent_key:
+                exchange.sent_key = key
+                self._send(link.name, KeyOffer(ring.used.mark, key.secret))
+
+    def _state(self) -> KeyState:
+        store, public_key = self._store, self._peers.identity.public_key
+        ring = store.ring
+        return KeyState(
+            used=ring.used.mark,
+            new=ring.new.mark if ring.new else None,
+            old=ring.old.mark if ring.old else None,
+            retired=ring.retired[-1].mark if ring.retired else None,
+            proofs=tuple(keyring.proof(key, store.cluster_id, public_key) for key in ring.accepted),
+            saved=self._saved == ring.used,
+            fault=store.fault[-TEXT_SIZE_MAX:],
+        )
+
+    def _members(self) -> list[key_rotation.PeerKeys]:
+        return [self._member(link) for link in self._peers.links()]
+
+    def _member(self, link: PeerLink) -> key_rotation.PeerKeys:
+        if link.current is None:
+            return key_rotation.PeerKeys(link.name, absence=f"is not reachable ({link.error})")
+        exchange, ring = self._exchange(link.current), self._store.ring
+        if exchange.state is None:
+            why = "has not answered yet" if exchange.rotates else key_rotation.EARLIER
+            return key_rotation.PeerKeys(link.name, absence=why)
+        offer = None
+        if exchange.offer and exchange.offer.after == ring.used.mark:
+            offer = keyring.key_of(exchange.offer.key, self._store.cluster_id)
+        # With one key no decision needs the proofs, and `status` comes here often.
+        proven = self._proven(link.current) if ring.new or ring.old else frozenset()
+        return key_rotation.PeerKeys(link.name, exchange.state, proven=proven, offer=offer)
+
+    def _proven(self, connection: Connection) -> frozenset[bytes]:
+        """The marks of the accepted keys for which the peer has sent a proof."""
+        state = self._exchange(connection).state
+        if state is None:
+            return frozenset()
+        public_key = identity.public_key_in(connection.certificate)
+        return frozenset(
+            key.mark
+            for key in self._store.ring.accepted
+            for given in state.proofs
+            if hmac.compare_digest(given, keyring.proof(key, self._store.cluster_id, public_key))
+        )
+
+    def _is_signed(self, connection: Connection, key: Key) -> bool:
+        return identity.is_signed(
+            connection.certificate, Secret(key.secret), self._store.cluster_id
+        )
+
+    def _close_unproven(self) -> None:
+        used = self._store.ring.used
+        for connection in self._peers.connections():
+            if not connection.certificate:
+                connection.close(CloseReason("the keys changed during the handshake"))
+            elif not self._proven(connection) and not self._is_signed(connection, used):
+                connection.close(CloseReason("its authkey was retired", RefusalKind.WRONG_KEY))
+
+    def _exchange(self, connection: Connection) -> _Exchange:
+        return self._exchanges.setdefault(connection, _Exchange())

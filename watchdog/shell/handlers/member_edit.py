@@ -1,0 +1,174 @@
+"""The list of members that a `quorumdog node` command asks for, and its lines for the file. Pure.
+
+Rule: a file with these lines gives exactly these seats. A list has only final weights, and the file
+of this node may be outdated. So the tie-breaker is read from the weights: it is the only odd one.
+"""
+
+import ipaddress
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from ipc.messages import ChangeMembers
+from watchdog.core.members.membership import MemberEntry, Seats, objection_to
+from watchdog.plan.model import MemberPlan, Plan
+from watchdog.shell.members import PRIORITY, in_file
+from watchdog.wire.fields import read_name
+
+PGPOOL_PORT: Final = 9999
+"""The default of the file."""
+
+
+class EditError(Exception):
+    """The change cannot be made. The text says why and what to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberTable:
+    """The members as a file has them: the weights do not include the tie-breaker."""
+
+    rows: dict[str, MemberEntry]
+    tie_breaker: str | None
+    left_out: frozenset[str]
+    """Members without a vote, since `form --without`. A file cannot say that."""
+
+    @property
+    def seats(self) -> Seats:
+        """The members with their final weights."""
+        return tuple(row._replace(weight=self._weight(row)) for row in self.rows.values())
+
+    def _weight(self, row: MemberEntry) -> int:
+        if row.name in self.left_out:
+            return 0
+        if self.tie_breaker is None:
+            return row.weight
+        return 2 * row.weight + (row.name == self.tie_breaker)
+
+
+def table_of(seats: Seats, plan: Plan) -> MemberTable:
+    """The table that gives `seats`. A member that was left out has its weight of the file."""
+    filed = {member.name: member.weight for member in in_file(plan)}
+    least = min(seat.weight for seat in seats if seat.weight)
+    weights = {seat.name: seat.weight or filed.get(seat.name, least) for seat in seats}
+    if least > 1 and not any(weight > 1 for weight in filed.values()):
+        weights = {seat.name: seat.weight or 2 for seat in seats}  # the file lacks the tie-breaker
+    odd = [name for name, weight in weights.items() if weight % 2]
+    tie_breaker = odd[0] if len(odd) == 1 and weights[odd[0]] > 1 else None
+    unit = 1 if tie_breaker is None else 2
+    rows = {seat.name: seat._replace(weight=weights[seat.name] // unit) for seat in seats}
+    return MemberTable(rows, tie_breaker, frozenset(seat.name for seat in seats if not seat.weight))
+
+
+def edited(table: MemberTable, change: ChangeMembers, plan: Plan) -> MemberTable:
+    """The table after the change. New machines are `joining`. Raises EditError."""
+    rows = dict(table.rows)
+    for name in change.remove:
+        _need_member(name, rows)
+        del rows[name]
+    for name, text in change.replace.items():
+        _need_member(name, rows)
+        address = _address(name, text, table.rows | rows, plan)
+        if address == rows[name].address and name not in table.left_out:
+            raise EditError(
+                f"{name} has the address {address} already. A new machine at the same address "
+                "needs no command: start it with an empty data directory"
+            )
+        rows[name] = rows[name]._replace(address=address, joining=True)
+    for name, text in change.add.items():
+        _need_new_name(name, table.rows)
+        address = _address(name, text, table.rows | rows, plan)
+        rows[name] = MemberEntry(name, address, plan.node.port, 1, change.witness, joining=True)
+    if not rows:
+        raise EditError("the last member cannot be removed; to end the cluster, stop its service")
+    tie_breaker = table.tie_breaker if table.tie_breaker in rows else None
+    if change.tie_breaker is not None:
+        _need_member(change.tie_breaker, rows)
+        tie_breaker = change.tie_breaker
+    made = MemberTable(rows, tie_breaker, table.left_out - {*change.replace, *change.remove})
+    if made == table:
+        raise EditError(f"{tie_breaker} is the tie-breaker already")
+    if objection := objection_to(made.seats):
+        raise EditError(objection)
+    return made
+
+
+def lines(table: MemberTable, plan: Plan) -> list[str]:
+    """The lines of [nodes], with the other options that the file of this node has for them."""
+    known = {member.name: member for member in in_file(plan)}
+    return [_line(row, known.get(name)) for name, row in table.rows.items()]
+
+
+def remarks(table: MemberTable) -> Iterator[str]:
+    """What is safe about these members, but probably not intended."""
+    voters = [seat for seat in table.seats if seat.weight]
+    total = sum(seat.weight for seat in voters)
+    leading = [seat.name for seat in voters if not seat.witness]
+    witness = "Add a witness (`quorumdog node add NAME=ADDRESS --witness`)"
+    tie = f"{witness}, or let one node decide a tie (`quorumdog node tie-breaker {leading[0]}`)"
+    if len(leading) == 1:
+        yield f"only {leading[0]} can lead, so no node can take over from it"
+    if len(voters) == 2 and voters[0].weight == voters[1].weight:
+        yield f"2 voters are an even number: if either one fails, no node holds the VIP. {tie}"
+    elif len(voters) == 2:
+        heavy = max(voters, key=lambda seat: seat.weight).name
+        yield f"2 voters are an even number: if {heavy} fails, no node holds the VIP. {witness}"
+    elif len(voters) % 2 == 0:
+        even = f"{len(voters)} voters are an even number"
+        if total % 2 == 0:
+            yield f"{even}: if half of them fail, the other half has no quorum. {tie}"
+        elif table.tie_breaker is not None:
+            yield f"{even}: of two halves, only the one with {table.tie_breaker} has a quorum"
+
+
+def _line(row: MemberEntry, known: MemberPlan | None) -> str:
+    options = [f'address = "{row.address}"']
+    if row.witness:
+        options.append('role = "witness"')
+    if row.weight != 1:
+        options.append(f"weight = {row.weight}")
+    if known is not None and known.priority != PRIORITY:
+        options.append(f"priority = {known.priority}")
+    if known is not None and known.pgpool_port != PGPOOL_PORT:
+        options.append(f"pgpool_port = {known.pgpool_port}")
+    key = f'"{row.name}"' if "." in row.name else row.name
+    return f"{key} = {{ {', '.join(options)} }}"
+
+
+def _need_member(name: str, rows: Mapping[str, MemberEntry]) -> None:
+    if name not in rows:
+        raise EditError(f"no member is called {name}; the members are: {', '.join(rows)}")
+
+
+def _need_new_name(name: str, rows: Mapping[str, MemberEntry]) -> None:
+    try:
+        read_name(name)
+    except ValueError as error:
+        raise EditError(f"{name!r} is not valid: a node needs {error}") from None
+    if name in rows:
+        raise EditError(
+            f"{name} is a member already, at {rows[name].address}. Choose another name, or put "
+            f"another machine in its place with `quorumdog node replace {name}=ADDRESS`"
+        )
+
+
+def _address(name: str, text: str, rows: Mapping[str, MemberEntry], plan: Plan) -> str:
+    """The short form of an address that the file would accept for this node, too."""
+    own = ipaddress.ip_address(plan.node.address)
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError:
+        way = f"write it like {own}, without port or prefix length; names are not resolved"
+        raise EditError(f"{text!r} is no IP address: {way}") from None
+    if address.version != own.version or getattr(address, "ipv4_mapped", None):
+        raise EditError(f"{text} is no IPv{own.version} address, and the members use only those")
+    is_of_link = address.version == 6 and (address.is_link_local or "%" in text)
+    is_of_many = address.is_multicast or address.is_unspecified or text == "255.255.255.255"
+    if is_of_link or is_of_many or address.is_loopback != own.is_loopback:
+        raise EditError(f"the members cannot dial {text}: write the address of {name}'s interface")
+    short = address.compressed
+    if any(vip.address == short for vip in plan.group.vips):
+        raise EditError(f"{short} is a VIP, which moves: write the machine's own address")
+    for row in rows.values():
+        if row.address == short and row.name != name:
+            raise EditError(f"{short} is the address of {row.name} already: each needs its own")
+    return short

@@ -1,0 +1,132 @@
+"""Passes requests for a reload to the guardian, and keeps the last outcome.
+
+A request is answered by the first reload that began after it: an earlier one may have read the file
+before the operator saved it. The desk also logs which peers run another configuration.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Final
+
+from ipc.messages import Client, Reload, Reply, bad, ok
+from watchdog.log.writer import LogWriter
+from watchdog.plan.feed import DRY_RUN, RELOAD, PlanFeed
+from watchdog.plan.model import Plan
+from watchdog.shell.monitors.hook_digests import HOOK
+from watchdog.timing import clock
+
+EARLIER: Final = (
+    "the main process of the daemon is of an earlier version, which cannot reload; nothing was "
+    "changed. Restart the daemon, one node after the other, standbys first"
+)
+LOOK_S: Final = 5.0
+STEP_S: Final = 0.01
+"""Lets the election take its step with the new digests before they are compared."""
+SHOWN: Final = ("at", "by", "ok", "changes", "restart", "faults")
+"""The fields of an outcome that `status` has."""
+
+
+class ReloadHandler:
+    """`plan()`: the present plan. `core()`: Node.status()."""
+
+    def __init__(
+        self,
+        feed: PlanFeed | None,
+        plan: Callable[[], Plan],
+        core: Callable[[], Mapping[str, Any]],
+        log: LogWriter,
+    ) -> None:
+        self._feed = feed
+        self._plan = plan
+        self._core = core
+        self._log = log
+        self._waiting: dict[asyncio.Future[dict[str, Any]], tuple[bool, int]] = {}
+        self._logged: dict[str, list[str]] = {}
+        self.last: dict[str, Any] | None = None
+        """How the last reload has ended; None if there was none since the daemon started."""
+        self.has_gate = False
+        """The guardian had a kernel gate after the last reload. The first VIP brings one."""
+        if feed is not None:
+            feed.on_outcome = self._ended
+
+    async def ask(self, client: Client, request: Reload) -> Reply:
+        """Answer the verb `reload`."""
+        node = self._plan().node
+        if self._feed is None:
+            return bad(EARLIER)
+        if request.node not in (None, node.name):
+            return bad(f"this daemon is {node.name}, not {request.node}")
+        about: dict[str, object] = {"node": node.name, "file": node.file}
+        if request.file not in (None, node.file):
+            return ok(about)
+        ended: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
+        self._waiting[ended] = request.dry_run, clock.now().boot_ns
+        self._feed.tell(DRY_RUN if request.dry_run else RELOAD, client.uid)
+        try:
+            outcome = await ended
+        finally:
+            del self._waiting[ended]
+        await asyncio.sleep(STEP_S)
+        self._log_differences()
+        differing = {name: tables for name, tables in self._tables().items() if tables}
+        return ok(
+            about
+            | {key: outcome[key] for key in (*SHOWN, "code", "dry_run", "warnings")}
+            | {"notices": list(self._notices(outcome))}
+            | {"differing": {} if request.dry_run else differing}
+        )
+
+    async def run(self) -> None:
+        """Log when a peer begins or ceases to run another configuration, until cancelled."""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            self._log_differences()
+
+    def warnings(self) -> Iterator[str]:
+        """Sentences about what an operator should look at."""
+        if self.last is None:
+            return
+        if not self.last["ok"]:
+            fault = self.last["faults"][0].partition("\n")[0]
+            yield f"the last reload has failed, so the daemon runs as before it: {fault}"
+        if self.last["restart"]:
+            options = "; ".join(self.last["restart"])
+            yield f"these changes of the file need a restart, standbys first: {options}"
+
+    def _ended(self, outcome: dict[str, Any]) -> None:
+        self.has_gate = outcome.get("has_gate", False)
+        if not outcome["dry_run"]:
+            self.last = {key: outcome[key] for key in SHOWN} | {"faults": outcome["public_faults"]}
+        for ended, (is_dry, asked_ns) in self._waiting.items():
+            is_answer = is_dry == outcome["dry_run"] and asked_ns <= outcome["began_ns"]
+            if is_answer and not ended.done():
+                ended.set_result(outcome)
+
+    def _notices(self, outcome: Mapping[str, Any]) -> Iterator[str]:
+        if not outcome["ok"]:
+            return
+        in_file = {tuple(row) for row in outcome["members"]}
+        members = {(m.name, m.address, m.weight, m.is_witness) for m in self._plan().node.members}
+        if names := sorted({row[0] for row in in_file ^ members}):
+            yield (
+                f"[nodes] differs from the members in: {', '.join(names)}. A reload does not "
+                "change the membership; only `quorumdog node add`, `remove` and `replace` do"
+            )
+
+    def _tables(self) -> dict[str, list[str]]:
+        """For each peer that is heard: the tables in which it differs from this node."""
+        return {
+            row["name"]: [name for name in row["config_differs"] if not name.startswith(HOOK)]
+            for row in self._core()["nodes"]
+            if row["reachable"] and "config_differs" in row
+        }
+
+    def _log_differences(self) -> None:
+        for name, tables in self._tables().items():
+            if tables == self._logged.get(name, []):
+                continue
+            self._logged[name] = tables
+            if tables:
+                self._log.info("config_differs", peer=name, tables=", ".join(tables))
+            else:
+                self._log.info("config_agrees", peer=name)

@@ -1,0 +1,1 @@
+"""Monitors of the local machine and of the links to peers."""

@@ -1,0 +1,1 @@
+"""The files that the node process writes."""

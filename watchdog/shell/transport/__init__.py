@@ -1,0 +1,1 @@
+"""TLS connections and UDP datagrams between nodes."""

@@ -1,0 +1,150 @@
+"""The connections to one peer, and when to dial it again.
+
+At most one connection is `current` and carries the messages. `pending` ones have TLS and wait for
+their HELLO, at most one for each direction. While there is neither, `idle` is set and the peer is
+dialled.
+"""
+
+import asyncio
+import random
+from collections import deque
+from typing import Final, TypedDict
+
+from watchdog.shell.transport.arbitration import Contender
+from watchdog.shell.transport.connection import CloseReason, Connection
+from watchdog.timing.instant import MS, SECOND
+
+REPLACED_MAX: Final = 16
+NEVER_TRIED: Final = "not tried yet"
+DELAY_MIN_NS: Final = 200 * MS
+DELAY_MAX_NS: Final = 5 * SECOND
+WORKED_NS: Final = SECOND
+
+
+class Backoff:
+    """When to dial a peer again: at once after a working link, then less and less often.
+
+    The delay doubles up to 5 s, so a peer that returns is found soon. A random part keeps nodes
+    that restart together from dialling together. A link that ended within a second did not work.
+    """
+
+    def __init__(self, rng: random.Random) -> None:
+        self._rng = rng
+        self._delay_ns = DELAY_MIN_NS
+
+    def failed(self) -> int:
+        """Delay in ns after a failed attempt: 0.2 s, doubling to 5 s, less up to a quarter."""
+        delay_ns = self._delay_ns
+        self._delay_ns = min(2 * delay_ns, DELAY_MAX_NS)
+        return delay_ns - self._rng.randrange(delay_ns // 4)
+
+    def lost(self, lasted_ns: int) -> int:
+        """Delay in ns after the end of a link that was up for `lasted_ns`."""
+        if lasted_ns < WORKED_NS:
+            return self.failed()
+        self.reset()
+        return 0
+
+    def reset(self) -> None:
+        """Begin again with the shortest delay."""
+        self._delay_ns = DELAY_MIN_NS
+
+
+class LinkStats(TypedDict):
+    """One peer for `status`. `error`: why it is not connected, or was not at the last attempt."""
+
+    connected: bool
+    since_s: float | None
+    opened_by: str | None
+    rtt_ms: float | None
+    error: str
+    frames_in: int
+    frames_out: int
+    dropped: int
+    outbox_bytes: int
+
+
+class PeerLink:
+    """The state of the link to one peer. `Peers` changes it, on the event loop."""
+
+    def __init__(self, name: str, address: str, port: int, us: str, backoff: Backoff) -> None:
+        self.name = name
+        self.address = address
+        self.port = port
+        self.us = us
+        self.backoff = backoff
+        self.current: Connection | None = None
+        self.pending: list[Connection] = []
+        self.replaced: deque[bytes] = deque(maxlen=REPLACED_MAX)
+        self.last_inc: bytes | None = None
+        self.error = NEVER_TRIED
+        self.sets_checks = False
+        """Its HELLO says that it answers CheckRequest."""
+        self.tickles = False
+        """Its HELLO says that it knows TickleRequest."""
+        self.has_history = False
+        """The process at the other end answers questions about its history."""
+        self.delay_ns = 0
+        self.dropped = 0
+        self.idle = asyncio.Event()
+        self.idle.set()
+        self.wake = asyncio.Event()
+        self._past_in = 0
+        self._past_out = 0
+
+    def refresh(self) -> None:
+        """Set or clear `idle`. Call it when `current` or `pending` has changed."""
+        if self.current is None and not self.pending:
+            self.idle.set()
+        else:
+            self.idle.clear()
+
+    def contender(self, connection: Connection) -> Contender:
+        """The facts about a connection that `arbitration` needs. It has sent its HELLO."""
+        opener, other = (self.us, self.name) if connection.is_dialled else (self.name, self.us)
+        assert connection.inc is not None
+        return Contender(connection.inc, opener < other, connection.opened_ns, connection.up_ns)
+
+    def add_pending(self, connection: Connection) -> None:
+        """Wait for its HELLO. An older one of the same direction is closed."""
+        for other in list(self.pending):
+            if other.is_dialled == connection.is_dialled:
+                other.close(CloseReason("it opened another connection"))
+        self.pending.append(connection)
+        self.refresh()
+
+    def forget(self, connection: Connection, now_ns: int) -> bool:
+        """Remove a connection that has ended. True if it was the current one."""
+        self._past_in += connection.frames_in
+        self._past_out += connection.frames_out
+        was_current = connection is self.current
+        if was_current:
+            self.current = None
+            self.delay_ns = self.backoff.lost(now_ns - connection.up_ns)
+        elif connection in self.pending:
+            self.pending.remove(connection)
+        self.refresh()
+        return was_current
+
+    def remember(self, inc: bytes) -> None:
+        """Store the incarnation of an accepted HELLO. The earlier one never comes back."""
+        if self.last_inc is not None and self.last_inc != inc:
+            self.replaced.append(self.last_inc)
+        self.last_inc = inc
+
+    def stats(self, now_ns: int) -> LinkStats:
+        """For `status`. It costs little, so it can be called often."""
+        current = self.current
+        rtt_us = None if current is None else current.round_trip_us()
+        opener = None if current is None else (self.us if current.is_dialled else self.name)
+        return LinkStats(
+            connected=current is not None,
+            since_s=None if current is None else round((now_ns - current.up_ns) / SECOND, 1),
+            opened_by=opener,
+            rtt_ms=None if rtt_us is None else round(rtt_us / 1000, 3),
+            error="" if current is not None else self.error,
+            frames_in=self._past_in + (current.frames_in if current else 0),
+            frames_out=self._past_out + (current.frames_out if current else 0),
+            dropped=self.dropped,
+            outbox_bytes=0 if current is None else current.outbox_size,
+        )

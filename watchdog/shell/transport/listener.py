@@ -1,0 +1,139 @@
+"""Accepts connections of peers, and limits how many come in at a time.
+
+It accepts one connection, then other tasks run, so that a flood does not delay beacons. If there is
+no free descriptor, it closes waiting connections with the help of a few reserved ones, and rests
+for 100 ms.
+"""
+
+import asyncio
+import errno
+import ipaddress
+import socket
+from collections.abc import Callable
+from typing import Final
+
+from ipc.reserve import Reserve
+from watchdog.shell.transport.admission import HandshakeLimiter
+from watchdog.shell.transport.connection import Connection, set_options
+from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
+
+BACKLOG: Final = 1024
+"""Waiting connections. A peer behind a crowd waits here, instead of being refused."""
+PAUSE_S: Final = 0.1
+_EXHAUSTED: Final = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
+_IP_FREEBIND: Final = 15
+_IPV6_FREEBIND: Final = 78
+
+
+class ListenError(Exception):
+    """The port cannot be opened. The text says why and what to do."""
+
+
+def canonical(address: str) -> str:
+    """A numeric address as the kernel writes it, for comparisons."""
+    return str(ipaddress.ip_address(address))
+
+
+def family_of(address: str) -> socket.AddressFamily:
+    """The family of a numeric address."""
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+def bound_socket(address: str, port: int, kind: socket.SocketKind) -> socket.socket:
+    """A non-blocking socket on our address, even if no interface has the address yet."""
+    sock = socket.socket(family_of(address), kind | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(kind is socket.SOCK_STREAM))
+        if sock.family is socket.AF_INET6:
+            sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_FREEBIND, 1)
+        else:
+            sock.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
+        sock.bind((address, port))
+        if kind is socket.SOCK_STREAM:
+            sock.listen(BACKLOG)
+    except OSError as error:
+        sock.close()
+        hint = ""
+        if error.errno == errno.EADDRINUSE:
+            hint = "; another daemon runs here, or set [cluster] port to a free one on all nodes"
+        elif error.errno == errno.EACCES:
+            hint = "; ports below 1024 need root: set [cluster] port"
+        reason = (error.strerror or str(error)).lower()
+        raise ListenError(f"cannot listen on {address} port {port}: {reason}{hint}") from error
+    return sock
+
+
+class PeerListener:
+    """Gives admitted connections to `make`. Call `open`, then `run`."""
+
+    def __init__(
+        self,
+        address: str,
+        port: int,
+        admission: HandshakeLimiter,
+        refusals: RefusalCounter,
+        make: Callable[[str], Connection],
+        user_timeout_ms: int,
+    ) -> None:
+        self._address = address
+        self._port = port
+        self._admission = admission
+        self._refusals = refusals
+        self._make = make
+        self._user_timeout_ms = user_timeout_ms
+        self._socket: socket.socket | None = None
+        self._reserve = Reserve(0)
+        self.exhausted = 0
+
+    def open(self) -> None:
+        """Bind and listen. Raises ListenError."""
+        if self._socket is None:
+            self._socket = bound_socket(self._address, self._port, socket.SOCK_STREAM)
+            self._reserve = Reserve()
+
+    def close(self) -> None:
+        """Stop listening."""
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+            self._reserve.close()
+
+    async def run(self) -> None:
+        """Accept until cancelled."""
+        self.open()
+        assert self._socket is not None
+        loop = asyncio.get_running_loop()
+        while True:
+            try:
+                sock, name = await loop.sock_accept(self._socket)
+            except OSError as error:
+                if error.errno in _EXHAUSTED:
+                    self.exhausted += 1
+                    self._close_waiting(self._socket)
+                    await asyncio.sleep(PAUSE_S)
+                else:
+                    await asyncio.sleep(0)
+                continue
+            await self._accept(sock, name[0])
+            await asyncio.sleep(0)
+
+    def _close_waiting(self, listener: socket.socket) -> None:
+        """Close waiting connections: a peer that is closed at once dials again."""
+        for _, address in self._reserve.turn_away(listener):
+            self._refusals.note(RefusalKind.TOO_MANY, address, "no free descriptor")
+
+    async def _accept(self, sock: socket.socket, address: str) -> None:
+        if not self._admission.admit(address):
+            sock.close()
+            self._refusals.note(
+                RefusalKind.TOO_MANY, address, "too many unauthenticated connections"
+            )
+            return
+        try:
+            set_options(sock, self._user_timeout_ms)
+        except OSError:  # it was closed already
+            sock.close()
+            self._admission.release(address)
+            return
+        loop = asyncio.get_running_loop()
+        await loop.connect_accepted_socket(lambda: self._make(address), sock)

@@ -1,0 +1,438 @@
+"""The TLS connections to all peers: dials, accepts, and keeps one for each peer.
+
+Both sides dial and accept; `arbitration` decides which connection stays. The core gets LinkOpened
+when TLS is up (it answers with its HELLO, the first frame in each direction), then messages after
+the peer's HELLO, and LinkClosed once at the end. A certificate must name the member at the address
+of the connection. Otherwise it is refused, even with the right key. Once the list of members is
+stored, such a machine gets one HELLO, from which it learns that it is no member.
+"""
+
+import asyncio
+import errno
+import functools
+import random
+import socket
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Final, assert_never
+
+from watchdog.core.events import LinkClosed, LinkOpened, MessageReceived
+from watchdog.core.messages import (
+    CheckReply,
+    CheckRequest,
+    Hello,
+    HistoryReply,
+    HistoryRequest,
+    KeyOffer,
+    KeyState,
+    Message,
+    TickleReply,
+    TickleRequest,
+)
+from watchdog.plan.model import MemberPlan, Plan
+from watchdog.shell.inbox import Inbox
+from watchdog.shell.transport.admission import HandshakeLimiter
+from watchdog.shell.transport.arbitration import ArbitrationResult, judge
+from watchdog.shell.transport.connection import CloseReason, Connection, set_options
+from watchdog.shell.transport.datagram_paths import DatagramPaths
+from watchdog.shell.transport.identity import Identity
+from watchdog.shell.transport.link import Backoff, LinkStats, PeerLink
+from watchdog.shell.transport.listener import PeerListener, canonical, family_of
+from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
+from watchdog.shell.transport.send_queue import slot_of
+from watchdog.timing.instant import MS, SECOND
+from watchdog.wire import codec
+from watchdog.wire.errors import ProtocolError
+from watchdog.wire.transports import Transport
+
+CONNECT_TIMEOUT_S: Final = 2.0
+USER_TIMEOUT_MIN_MS: Final = 1000
+COURTESY_S: Final = 0.02
+"""The node with the higher name dials this much later, because two dials would cross each other."""
+EARLIER: Final = "it runs an earlier version, which keeps no history"
+OUTSIDE: Final = "this node is no member"
+LOGGED_MAX: Final = 32
+"""Machines that are remembered, so that the refusal of each is logged once."""
+_NOT_OUR_REFUSAL: Final = {RefusalKind.HANDSHAKE_TIMEOUT, RefusalKind.GAVE_UP}
+"""Not refusals if we have dialled: the peer may be slow, or may be stopping."""
+
+OnKeys = Callable[[Connection, Hello | KeyState | KeyOffer | None], None]
+
+
+class Peers:
+    """The links to all peers. `run` runs until cancelled; all other methods return at once."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        identity: Identity,
+        inbox: Inbox,
+        refusals: RefusalCounter,
+        rng: random.Random,
+        now_ns: Callable[[], int],
+        paths: DatagramPaths,
+    ) -> None:
+        self._plan = plan
+        self.identity = identity
+        """For new connections. A rotation of the key replaces it."""
+        self._inbox = inbox
+        self._refusals = refusals
+        self._rng = rng
+        self._now_ns = now_ns
+        self._paths = paths
+        self._user_timeout_ms = max(plan.group.timing.soft_ns // MS, USER_TIMEOUT_MIN_MS)
+        self._links = {peer.name: self._link_to(peer) for peer in plan.node.peers}
+        self._changed = asyncio.Event()
+        self._is_outside = False
+        self._hello: Callable[[], Hello] | None = None
+        self._dismissed: dict[Connection, bool] = {}
+        """Connections of machines that are no members; True if one has a place of `_admission`."""
+        self._logged: deque[tuple[str, str]] = deque(maxlen=LOGGED_MAX)
+        self._admission = HandshakeLimiter([link.address for link in self._links.values()])
+        self._unauthenticated: set[Connection] = set()
+        self.on_checks: Callable[[str, CheckRequest | CheckReply], None] = lambda *_: None
+        """Gets the messages of `check set --all`."""
+        self.on_history: Callable[[str, HistoryRequest | HistoryReply], None] = lambda *_: None
+        """Gets the messages about histories, which are not for the core."""
+        self.on_tickles: Callable[[str, TickleRequest | TickleReply], None] = lambda *_: None
+        """Gets the messages about connections that a move of the VIPs has left behind."""
+        self.on_keys: OnKeys = lambda *_: None
+        """Gets what a rotation of the key needs to know. None: a handshake is complete."""
+        self._listener = PeerListener(
+            plan.node.listen,
+            plan.node.port,
+            self._admission,
+            refusals,
+            self._accepted,
+            self._user_timeout_ms,
+        )
+
+    # -- for the daemon ------------------------------------------------------------------------
+
+    def open(self) -> None:
+        """Open the port now, so that a start that cannot work fails. Raises ListenError."""
+        self._listener.open()
+
+    async def run(self) -> None:
+        """Accept and dial until cancelled. Then all connections are closed."""
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._listener.run(), name="accept")
+                await self._dial_members(tasks)
+        finally:
+            self._listener.close()
+            self._close_all(CloseReason("this node stops"))
+
+    def use_members(
+        self, peers: Sequence[MemberPlan], hello: Callable[[], Hello], *, is_outside: bool
+    ) -> list[str]:
+        """Talk to the peers of a stored list. Returns the names of the machines that have left.
+
+        `hello` has that list. A node that is no member dials no peer: it would only be refused.
+        """
+        places = {peer.name: (canonical(peer.address), peer.port) for peer in peers}
+        gone = [n for n, link in self._links.items() if places.get(n) != (link.address, link.port)]
+        for name in gone:
+            link = self._links.pop(name)
+            self._paths.remove(name)
+            for connection in filter(None, (*link.pending, link.current)):
+                self._dismiss(connection, has_place=False)
+        for peer in peers:
+            if peer.name not in self._links:
+                self._links[peer.name] = self._link_to(peer)
+                self._paths.add(peer)
+        self._admission.reserve_for([link.address for link in self._links.values()])
+        names = self.identity.members.union(places)
+        self.identity = replace(self.identity, members=names, names_others=True)
+        self._hello, self._is_outside = hello, is_outside
+        self._changed.set()
+        return gone
+
+    def send(self, peer: str, message: Message, payload: bytes) -> None:
+        """Send `message` to `peer` without waiting. Without a link it is dropped and counted.
+
+        `payload` is its bytes.
+        """
+        link = self._links[peer]
+        if isinstance(message, Hello):
+            for connection in (*link.pending, *((link.current,) if link.current else ())):
+                connection.send(payload, slot_of(message))
+                connection.has_said_hello = True
+        elif link.current is not None and link.current.has_said_hello:
+            link.current.send(payload, slot_of(message))
+        else:
+            link.dropped += 1
+
+    def close(self, peer: str, why: str) -> None:
+        """End the link to `peer`. It is dialled again after a delay."""
+        link = self._links[peer]
+        for connection in (*link.pending, *((link.current,) if link.current else ())):
+            connection.close(CloseReason(why))
+        link.delay_ns = max(link.delay_ns, link.backoff.failed())
+
+    def wake(self) -> None:
+        """Dial all missing peers now, because the uplink is back."""
+        for link in self._links.values():
+            link.backoff.reset()
+            link.wake.set()
+
+    def no_history_of(self, peer: str) -> str:
+        """Why `peer` cannot be asked for its history; "" if it can."""
+        link = self._links[peer]
+        if link.current is None:
+            return f"not reachable: {link.error}"
+        return "" if link.has_history else EARLIER
+
+    def for_checks(self) -> dict[str, str]:
+        """For each peer: why it cannot be asked to change a check; "" if it can."""
+        return {link.name: _no_checks_of(link) for link in self.links()}
+
+    def for_tickles(self) -> list[str]:
+        """The connected peers whose version knows TickleRequest."""
+        return [link.name for link in self.links() if link.current and link.tickles]
+
+    def links(self) -> list[PeerLink]:
+        """The links to the present members."""
+        return list(self._links.values())
+
+    def connections(self) -> list[Connection]:
+        """All connections, also those that are no link yet."""
+        known = [one for link in self.links() for one in (*link.pending, link.current) if one]
+        return [*known, *self._unauthenticated]
+
+    def stats(self) -> dict[str, LinkStats]:
+        """The links by peer, for `status`."""
+        now_ns = self._now_ns()
+        return {name: link.stats(now_ns) for name, link in self._links.items()}
+
+    # -- called by connections (as their `Owner`) ----------------------------------------------
+
+    def authenticated(self, connection: Connection, name: str) -> None:
+        """TLS is up. Check that the name belongs to the address."""
+        self._unauthenticated.discard(connection)
+        link = self._links.get(name)
+        if self._hello is not None and (link is None or link.address != connection.address):
+            self._turn_away(connection, name, self._hello())
+            return
+        if not connection.is_dialled:
+            self._admission.release(connection.address)
+        if link is None or link.address != connection.address:
+            why = f"certificate: names {name}, which is not the node at {connection.address}"
+            if link:
+                why += "; does a firewall rewrite source addresses there (SNAT, masquerade)?"
+            connection.close(CloseReason(why, RefusalKind.WRONG_NAME))
+            return
+        link.add_pending(connection)
+        self.on_keys(connection, None)
+        self._inbox.put_local(LinkOpened(name))
+
+    def frame_received(self, connection: Connection, payload: bytes) -> None:
+        """Decode a frame, check that HELLO came first, and put the message into the inbox."""
+        assert connection.peer is not None
+        link = self._links[connection.peer]
+        seq, message = codec.decode_numbered(payload, link.name)
+        if connection.inc is None:
+            if not isinstance(message, Hello):
+                what = f"the first message is {type(message).__name__}, not Hello"
+                raise ProtocolError(link.name, what)
+            self._first_hello(link, connection, message.inc)
+        elif isinstance(message, Hello) and message.inc != connection.inc:
+            raise ProtocolError(link.name, "its incarnation changed within a connection")
+        if link.current is not connection or connection.inc is None:
+            return
+        if not self._paths.heard(self._paths.to(link.name), seq, message, Transport.TCP):
+            return
+        if isinstance(message, HistoryRequest | HistoryReply):
+            self.on_history(link.name, message)
+            return
+        if isinstance(message, CheckRequest | CheckReply):
+            self.on_checks(link.name, message)
+            return
+        if isinstance(message, TickleRequest | TickleReply):
+            self.on_tickles(link.name, message)
+            return
+        if isinstance(message, KeyState | KeyOffer):
+            self.on_keys(connection, message)
+            return
+        if isinstance(message, Hello):
+            self.on_keys(connection, message)
+            link.has_history = message.history
+            link.sets_checks = message.sets_checks
+            link.tickles = message.tickles
+        self._inbox.put_peer(MessageReceived(link.name, connection.inc, message))
+
+    def ended(self, connection: Connection, end: CloseReason) -> None:
+        """A connection has ended. It may have been the link, or not yet."""
+        if connection in self._dismissed:
+            if self._dismissed.pop(connection):
+                self._admission.release(connection.address)
+            return
+        was_unauthenticated = connection in self._unauthenticated
+        self._unauthenticated.discard(connection)
+        if was_unauthenticated and not connection.is_dialled:
+            self._admission.release(connection.address)
+        if end.refusal and not (connection.is_dialled and end.refusal in _NOT_OUR_REFUSAL):
+            self._refusals.note(end.refusal, connection.address, end.why)
+        link = self._links.get(connection.peer or connection.dialled or "")
+        if link is None:
+            return
+        if end.refusal or connection is link.current or link.current is None:
+            link.error = end.why
+        if link.forget(connection, self._now_ns()):
+            assert connection.inc is not None
+            self._inbox.put_local(LinkClosed(link.name, connection.inc, end.why))
+
+    # -- accepting and dialling ----------------------------------------------------------------
+
+    def _accepted(self, address: str) -> Connection:
+        return self._make(address, None)
+
+    def _make(self, address: str, dialled: str | None) -> Connection:
+        connection = Connection(
+            self, self.identity, address, dialled=dialled, opened_ns=self._now_ns()
+        )
+        self._unauthenticated.add(connection)
+        return connection
+
+    async def _dial_members(self, tasks: asyncio.TaskGroup) -> None:
+        """Keep one task for each link, as the members change."""
+        dialling: dict[PeerLink, asyncio.Task[None]] = {}
+        while True:
+            self._changed.clear()
+            for link in [one for one in dialling if self._is_outside or one not in self.links()]:
+                dialling.pop(link).cancel()
+            for link in self.links():
+                if self._is_outside:
+                    link.error = OUTSIDE
+                elif link not in dialling:
+                    work = self._keep_dialling(link)
+                    dialling[link] = tasks.create_task(work, name=f"dial {link.name}")
+            await self._changed.wait()
+
+    async def _keep_dialling(self, link: PeerLink) -> None:
+        """Dial while there is no link and no connection that may become one."""
+        while True:
+            await link.idle.wait()
+            delay_s = link.delay_ns / SECOND or COURTESY_S * (self._plan.node.name > link.name)
+            await self._wait_to_dial(link, delay_s)
+            if not link.idle.is_set():
+                continue
+            try:
+                connection = await self._dial(link)
+            except OSError as error:
+                link.error = self._dial_error(link, error)
+                link.delay_ns = link.backoff.failed()
+                continue
+            await connection.finished
+            if connection.inc is None:
+                link.delay_ns = link.backoff.failed()
+
+    @staticmethod
+    async def _wait_to_dial(link: PeerLink, delay_s: float) -> None:
+        link.wake.clear()
+        try:
+            async with asyncio.timeout(delay_s):
+                await link.wake.wait()
+        except TimeoutError:
+            return
+
+    async def _dial(self, link: PeerLink) -> Connection:
+        """Connect to the peer from our own address. Raises OSError (also TimeoutError)."""
+        loop = asyncio.get_running_loop()
+        kind = socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
+        sock = socket.socket(family_of(link.address), kind)
+        try:
+            sock.bind((self._plan.node.address, 0))
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                await loop.sock_connect(sock, (link.address, link.port))
+            set_options(sock, self._user_timeout_ms)
+        except (OSError, asyncio.CancelledError):
+            sock.close()
+            raise
+        make = functools.partial(self._make, link.address, link.name)
+        _, connection = await loop.create_connection(make, sock=sock)
+        return connection
+
+    def _dial_error(self, link: PeerLink, error: OSError) -> str:
+        where = f"{link.address}:{link.port}"
+        match error:
+            case ConnectionRefusedError():
+                return f"connection refused by {where}"
+            case TimeoutError():
+                return f"timed out: no answer from {where}"
+            case _ if error.errno == errno.EADDRNOTAVAIL:
+                return f"our address {self._plan.node.address} is not on this machine"
+            case _:
+                return f"{(error.strerror or str(error)).lower()}: {where}"
+
+    # -- inside --------------------------------------------------------------------------------
+
+    def _link_to(self, peer: MemberPlan) -> PeerLink:
+        address, us = canonical(peer.address), self._plan.node.name
+        return PeerLink(peer.name, address, peer.port, us, Backoff(self._rng))
+
+    def _turn_away(self, connection: Connection, name: str, hello: Hello) -> None:
+        """Refuse a machine of this cluster that is no member, and send it the list."""
+        machine, link = (name, connection.address), self._links.get(name)
+        why = "it was removed, or `quorumdog node add` has not added it yet"
+        if link is not None:
+            why = (
+                f"the member of this name is at {link.address}. One machine replaces the other, "
+                "or a firewall rewrites source addresses there (SNAT, masquerade)"
+            )
+        why = f"{name} at {connection.address} is no member: {why}"
+        is_usual = machine in self._logged
+        self._refusals.note(RefusalKind.NOT_A_MEMBER, connection.address, why, is_usual=is_usual)
+        if not is_usual:
+            self._logged.append(machine)
+        if connection.dialled in self._links:
+            self._links[connection.dialled].error = why
+        self._dismiss(connection, has_place=not connection.is_dialled)
+        connection.send(codec.encode(hello))
+
+    def _dismiss(self, connection: Connection, *, has_place: bool) -> None:
+        self._dismissed[connection] = has_place
+        connection.dismiss(CloseReason("it is no member"))
+
+    def _first_hello(self, link: PeerLink, connection: Connection, inc: bytes) -> None:
+        """The first HELLO of a connection: it becomes the link, or is closed."""
+        connection.heard_hello(inc, self._now_ns())
+        current = link.current
+        judged = None if current is None else link.contender(current)
+        match judge(link.contender(connection), judged, link.replaced):
+            case ArbitrationResult.FIRST:
+                self._make_current(link, connection)
+            case ArbitrationResult.SWAP:
+                self._make_current(link, connection)
+                assert current is not None
+                current.close(CloseReason("crossed by another connection"))
+            case ArbitrationResult.NEW_PROCESS:
+                assert current is not None
+                current.close(CloseReason("the peer has restarted"))
+                self._make_current(link, connection)
+            case ArbitrationResult.SURPLUS:
+                connection.close(CloseReason("surplus: it crossed another connection"))
+            case ArbitrationResult.OLD_PROCESS:
+                why = "a process of this node that a newer one has replaced"
+                connection.close(CloseReason(why, RefusalKind.OLD_PROCESS))
+            case never:
+                assert_never(never)
+
+    def _make_current(self, link: PeerLink, connection: Connection) -> None:
+        assert connection.inc is not None
+        link.pending.remove(connection)
+        link.current = connection
+        link.remember(connection.inc)
+        self._paths.introduced(link.name, connection.inc)
+        link.refresh()
+
+    def _close_all(self, end: CloseReason) -> None:
+        for connection in (*self.connections(), *self._dismissed):
+            connection.close(end)
+
+
+def _no_checks_of(link: PeerLink) -> str:
+    if link.current is None:
+        return f"not reachable: {link.error}"
+    return "" if link.sets_checks else "it runs an earlier version"

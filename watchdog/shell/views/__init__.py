@@ -1,0 +1,1 @@
+"""Replies of the control socket that describe the node. Pure."""

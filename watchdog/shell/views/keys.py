@@ -1,0 +1,56 @@
+"""What `status` says about the keys: the object `key`, and what the operator still has to do."""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import TypedDict
+
+from watchdog.core import key_rotation
+from watchdog.core.key_rotation import Key, KeyRing, PeerKeys
+
+
+class KeyStatus(TypedDict):
+    """Keys appear as fingerprints. docs/ipc.md explains the fields."""
+
+    used: str | None
+    new: str | None
+    old: str | None
+    waiting_for: dict[str, str]
+    locked_out: list[str]
+    unsaved: list[str]
+    fault: str
+    pki: bool
+
+
+def view(
+    ring: KeyRing,
+    peers: Sequence[PeerKeys],
+    fingerprint: Callable[[Key | None], str | None],
+    *,
+    unsaved: Sequence[str],
+    fault: str,
+    pki: bool,
+) -> KeyStatus:
+    """`unsaved` has the name of this node if its `authkey_file` lacks the key in use."""
+    others = [peer.name for peer in peers if peer.state and not peer.state.saved]
+    return KeyStatus(
+        used=fingerprint(ring.used),
+        new=fingerprint(ring.new),
+        old=fingerprint(ring.old),
+        waiting_for=key_rotation.waiting_for(ring, peers),
+        locked_out=list(key_rotation.locked_out(ring, peers)),
+        unsaved=sorted([*unsaved, *others]),
+        fault=fault,
+        pki=pki,
+    )
+
+
+def warnings(key: KeyStatus) -> Iterator[str]:
+    """One sentence for each step of a rotation that is not done."""
+    if key["waiting_for"]:
+        yield f"the rotation of the key waits: {key_rotation.listed(key['waiting_for'])}"
+    if key["old"]:
+        yield f"the old key {key['old']} is still accepted: `quorumdog key retire` ends it"
+    if key["unsaved"]:
+        names = ", ".join(key["unsaved"])
+        yield f"authkey_file has an old key on {names}: run `quorumdog key save` there"
+    if key["fault"]:
+        yield f"the file of rotated keys cannot be used: {key['fault']}"

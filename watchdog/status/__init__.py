@@ -1,0 +1,1 @@
+"""The status of a node, as the command line, the web page and the metrics read it."""

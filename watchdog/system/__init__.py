@@ -1,0 +1,1 @@
+"""Access to Linux and to files, for all processes. Standard library only."""

@@ -1,0 +1,124 @@
+"""List and abort the TCP sockets of this machine with sock_diag(7). Listing needs no privileges."""
+
+import os
+import socket
+import struct
+from collections.abc import Collection, Iterable, Iterator
+from typing import Final, NamedTuple
+
+from watchdog.system import netlink
+
+NETLINK_SOCK_DIAG: Final = 4
+SOCK_DIAG_BY_FAMILY: Final = 20
+SOCK_DESTROY: Final = 21
+OPEN_STATES: Final = sum(1 << state for state in (1, 3, 4, 8, 9, 11))
+"""ESTABLISHED, SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK, CLOSING: the other end may still wait."""
+
+_LISTENING: Final = 1 << 10
+_V4_MAPPED: Final = bytes(10) + b"\xff\xff"
+_ANY_COOKIE: Final = b"\xff" * 8
+_ENDPOINTS: Final = struct.Struct(">HH16s16s")
+_REQUEST: Final = struct.Struct("=BBxxI48s")
+"""inet_diag_req_v2: family, protocol, states, socket ID (endpoints, interface, cookie)."""
+_REPLY: Final = struct.Struct("=BBxx48s")
+"""The start of inet_diag_msg: family, state, socket ID."""
+
+
+class TcpEndpoints(NamedTuple):
+    """Both ends of a connection. An address has 4 or 16 bytes."""
+
+    local_port: int
+    remote_port: int
+    local: bytes
+    remote: bytes
+
+    @property
+    def family(self) -> socket.AddressFamily:
+        """AF_INET also for an IPv4 client of a dual-stack listener."""
+        return socket.AF_INET if len(self.local) == 4 else socket.AF_INET6
+
+    def encode(self) -> bytes:
+        """One record of 36 bytes, with IPv4 addresses written as ::ffff:10.0.0.1."""
+        prefix = _V4_MAPPED if len(self.local) == 4 else b""
+        return _ENDPOINTS.pack(*self[:2], prefix + self.local, prefix + self.remote)
+
+
+def decode(records: bytes) -> Iterator[TcpEndpoints]:
+    """Decode concatenated records. One that is truncated or mixes address families is skipped."""
+    whole = records[: len(records) - len(records) % _ENDPOINTS.size]
+    for local_port, remote_port, *addresses in _ENDPOINTS.iter_unpack(whole):
+        local, remote = (address.removeprefix(_V4_MAPPED) for address in addresses)
+        if len(local) == len(remote):
+            yield TcpEndpoints(local_port, remote_port, local, remote)
+
+
+def open_connections(addresses: Collection[bytes]) -> Iterator[TcpEndpoints]:
+    """Yield the connections with one of these local addresses. Raises OSError.
+
+    The kernel walks all its sockets, so do not call this from an event loop.
+    """
+    for family, size in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
+        for socket_id in _dump(family):
+            local_port, remote_port, local, remote = _ENDPOINTS.unpack_from(socket_id)
+            local = local[:size].removeprefix(_V4_MAPPED)
+            if local in addresses:
+                remote = remote[:size].removeprefix(_V4_MAPPED)
+                yield TcpEndpoints(local_port, remote_port, local, remote)
+
+
+def abort(connection: TcpEndpoints, interface: int) -> None:
+    """Make the local socket fail with ECONNABORTED. Raises OSError.
+
+    Without CAP_NET_ADMIN or CONFIG_INET_DIAG_DESTROY nothing happens.
+    """
+    with _open_netlink() as kernel:
+        if found := _find(kernel, connection, interface, OPEN_STATES):
+            kernel.send(_request(SOCK_DESTROY, 0, *found))
+
+
+def abort_half_open_clients(connections: Iterable[TcpEndpoints], interface: int) -> None:
+    """Abort the remote end of each connection if only that end exists here. Raises OSError."""
+    with _open_netlink() as kernel:
+        for server in connections:
+            ends = TcpEndpoints(server.remote_port, server.local_port, server.remote, server.local)
+            client = _find(kernel, ends, interface, OPEN_STATES)
+            if client and not _find(kernel, server, interface, ~_LISTENING):
+                kernel.send(_request(SOCK_DESTROY, netlink.NLM_F_ACK, *client))
+                kernel.recv(netlink.RECEIVE_SIZE, socket.MSG_DONTWAIT)
+
+
+def _find(
+    kernel: socket.socket, connection: TcpEndpoints, interface: int, states: int
+) -> tuple[int, bytes] | None:
+    """Return the family and the ID of a socket. The cookie in the ID matches no other socket."""
+    wanted = _ENDPOINTS.pack(*connection) + struct.pack("=I", interface) + _ANY_COOKIE
+    kernel.send(_request(SOCK_DIAG_BY_FAMILY, 0, connection.family, wanted))
+    for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE, socket.MSG_DONTWAIT)):
+        if message.kind == SOCK_DIAG_BY_FAMILY:
+            family, state, socket_id = _REPLY.unpack_from(message.body)
+            # If the connection is gone, the kernel returns the port's listener instead.
+            if states >> state & 1:
+                return family, socket_id
+    return None
+
+
+def _dump(family: int) -> Iterator[bytes]:
+    with _open_netlink() as kernel:
+        kernel.send(_request(SOCK_DIAG_BY_FAMILY, netlink.NLM_F_DUMP, family, b""))
+        while True:
+            for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE)):
+                if message.kind == SOCK_DIAG_BY_FAMILY:
+                    yield _REPLY.unpack_from(message.body)[2]
+                elif code := netlink.error_of(message.body):
+                    raise OSError(code, os.strerror(code))
+                else:
+                    return
+
+
+def _open_netlink() -> socket.socket:
+    return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_SOCK_DIAG)
+
+
+def _request(kind: int, flags: int, family: int, socket_id: bytes) -> bytes:
+    body = _REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, socket_id)
+    return netlink.request(kind, flags, 1, body)

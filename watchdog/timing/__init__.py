@@ -1,0 +1,1 @@
+"""Clocks, durations and the intervals of the election."""

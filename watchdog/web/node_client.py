@@ -1,0 +1,113 @@
+"""Requests the status of the node over the control socket, once for all waiting clients.
+
+Rule: an answer or an error is reused until FRESH_S after its request. So many health checks, or a
+dead node, cause at most ten requests per second. Each request ends within TIMEOUT_S, even if this
+process was stopped meanwhile.
+"""
+
+import asyncio
+import socket
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from ipc.framing import REPLY_SIZE_MAX, Frame, FrameReader, FramingError, pack_request, parse_body
+from ipc.words import AUTH_KEY_FIELD, NATIVE, OK
+from watchdog.timing import clock
+from watchdog.web.status import TEXT_SIZE_MAX, HealthStatus, StatusError, parse
+
+FRESH_S: Final = 0.1
+TIMEOUT_S: Final = 1.0
+CHUNK: Final = 64 * 1024
+SILENT: Final = "the node process does not answer"
+
+
+@dataclass(frozen=True, slots=True)
+class StatusResult:
+    """The result of one request: a status, or the reason why there is none."""
+
+    asked_s: float
+    status: HealthStatus | None
+    why: str = ""
+
+    def age_s(self, now_s: float) -> float:
+        """Return the maximum age of the status: the time since it was requested."""
+        return now_s - self.asked_s
+
+
+class NodeClient:
+    """The client of the node process whose control socket is at `path`."""
+
+    def __init__(
+        self,
+        path: Path,
+        key: str | None,
+        tasks: asyncio.TaskGroup,
+        now_s: Callable[[], float] = clock.boot_s,
+    ) -> None:
+        """`key`: the IPCAuthKey that every request must contain; None if there is none."""
+        self._path = path
+        self.use_key(key)
+        self._tasks = tasks
+        self._now_s = now_s
+        self._last: StatusResult | None = None
+        self._question: asyncio.Task[StatusResult] | None = None
+        self.questions = 0
+
+    def use_key(self, key: str | None) -> None:
+        """Send this key with the next requests."""
+        body: dict[str, object] = {"verb": "status"}
+        if key is not None:
+            body[AUTH_KEY_FIELD] = key
+        self._request = pack_request(NATIVE, body)
+
+    async def latest(self) -> StatusResult:
+        """Return a result that was requested at most FRESH_S ago, or that of a new request."""
+        last = self._last
+        if last is not None and 0 <= last.age_s(self._now_s()) < FRESH_S:
+            return last
+        if self._question is None:
+            self._question = self._tasks.create_task(self._ask())
+        # shield: if one caller is cancelled, the others still get the answer.
+        latest = await asyncio.shield(self._question)
+        if latest.age_s(self._now_s()) > TIMEOUT_S:
+            return StatusResult(latest.asked_s, None, f"{SILENT} within {TIMEOUT_S:g} s")
+        return latest
+
+    async def _ask(self) -> StatusResult:
+        self.questions += 1
+        asked_s = self._now_s()
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                frame = await exchange(self._path, self._request)
+            latest = StatusResult(asked_s, _status_in(frame))
+        except TimeoutError:
+            latest = StatusResult(asked_s, None, f"{SILENT} within {TIMEOUT_S:g} s")
+        except (FramingError, StatusError) as error:
+            latest = StatusResult(asked_s, None, f"{SILENT} as it should: {error}")
+        except OSError as error:
+            latest = StatusResult(asked_s, None, f"{SILENT}: {error.strerror or error}")
+        self._last, self._question = latest, None
+        return latest
+
+
+async def exchange(path: Path, request: bytes) -> Frame:
+    """Return the reply of the node process to one request. Raises OSError, FramingError."""
+    loop, reader = asyncio.get_running_loop(), FrameReader(REPLY_SIZE_MAX)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
+        await loop.sock_connect(connection, str(path))
+        with suppress(BrokenPipeError):  # the daemon refused us; its reason can still be read
+            await loop.sock_sendall(connection, request)
+        while data := await loop.sock_recv(connection, CHUNK):
+            if (frame := reader.feed(data)) is not None:
+                return frame
+    raise FramingError("the connection was closed before a full answer")
+
+
+def _status_in(frame: Frame) -> HealthStatus:
+    body: Mapping[str, Any] = parse_body(frame.data)
+    if frame.kind != OK:
+        raise StatusError(f"it refused: {str(body.get('MESSAGE', 'no reason'))[:TEXT_SIZE_MAX]}")
+    return parse(body)

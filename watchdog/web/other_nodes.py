@@ -1,0 +1,108 @@
+"""Requests the status of the other nodes from their health ports, while a browser shows the page.
+
+Rule: `/v1/cluster` is all that is requested, because every released version answers it. An answer
+is text from another machine: its size, its time and its fields are checked. A node that did not
+answer is left alone for PAUSE_S.
+"""
+
+import asyncio
+import ipaddress
+import json
+import os
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from watchdog.plan.model import HttpPlan, MemberPlan
+from watchdog.timing import clock
+from watchdog.web.overview import NodeReport
+from watchdog.web.status import HealthStatus, StatusError, parse, rows, text
+
+TIMEOUT_S: Final = 0.5
+PAUSE_S: Final = 5.0
+SIZE_MAX: Final = 1 << 20
+CHUNK: Final = 64 * 1024
+REQUEST: Final = b"GET /v1/cluster HTTP/1.0\r\nHost: quorumdog\r\n\r\n"
+"""With HTTP/1.0 the answer ends with the connection."""
+
+
+class OtherNodes:
+    """The health ports of `peers`, which all listen on the port of this node's own one."""
+
+    def __init__(
+        self, http: HttpPlan, peers: Sequence[MemberPlan], now_s: Callable[[], float] = clock.boot_s
+    ) -> None:
+        """Nothing is requested before `latest` is called."""
+        self.http = http
+        self._peers = {peer.name: peer.address for peer in peers}
+        self._now_s = now_s
+        self._failed: dict[str, tuple[float, NodeReport]] = {}
+
+    def follow(self, status: HealthStatus) -> tuple[str, ...]:
+        """Ask the members in this node's status from now on. Returns the names of all."""
+        found = {text(r.get("name")): text(r.get("address")) for r in rows(status.body["nodes"])}
+        peers = {name: at for name, at in found.items() if name != status.local}
+        if peers != self._peers:
+            self._peers, self._failed = peers, {}
+        return tuple(found)
+
+    async def latest(self) -> list[NodeReport]:
+        """Ask all of them at once. Takes at most TIMEOUT_S."""
+        async with asyncio.TaskGroup() as tasks:
+            asked = [tasks.create_task(self._view(*peer)) for peer in self._peers.items()]
+        return [task.result() for task in asked]
+
+    async def _view(self, name: str, address: str) -> NodeReport:
+        if ipaddress.ip_address(self.http.address).is_loopback:
+            why = "the health ports listen only on their own machines ([http] listen)"
+            return NodeReport(name, None, why)
+        until_s, failed = self._failed.get(name, (0.0, NodeReport(name, None)))
+        if self._now_s() < until_s:
+            return failed
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                answer = await _get(address, self.http.port)
+            return NodeReport(name, parse(_body(answer, name)))
+        except TimeoutError:
+            why = f"its health port does not answer within {TIMEOUT_S:g} s"
+        except OSError as error:
+            why = os.strerror(error.errno) if error.errno else str(error)
+            why = f"its health port does not answer: {why}"
+        except StatusError as error:
+            why = f"its health port answers something else: {error}"
+        failed = NodeReport(name, None, why)
+        self._failed[name] = self._now_s() + PAUSE_S, failed
+        return failed
+
+
+async def _get(address: str, port: int) -> bytes:
+    """Return the whole answer. Raises OSError."""
+    reader, writer = await asyncio.open_connection(address, port)
+    try:
+        writer.write(REQUEST)
+        answer = bytearray()
+        while data := await reader.read(CHUNK):
+            answer += data
+            if len(answer) > SIZE_MAX:
+                raise OSError(0, "its answer is too long")
+        return bytes(answer)
+    finally:
+        writer.close()
+        with suppress(OSError):
+            await writer.wait_closed()
+
+
+def _body(answer: bytes, name: str) -> dict[str, object]:
+    """Return the status of node `name` in an HTTP response. Raises StatusError."""
+    head, _, data = answer.partition(b"\r\n\r\n")
+    try:
+        body = json.loads(data)
+    except (ValueError, RecursionError) as error:
+        raise StatusError("no JSON") from error
+    if not isinstance(body, dict):
+        raise StatusError("no status")
+    if head.split(b" ", 2)[1:2] != [b"200"]:
+        raise StatusError(str(body.get("error", "no status")))
+    if body.get("local") != name:
+        raise StatusError("it is the port of another node")
+    return body
