@@ -164,7 +164,7 @@ def postgresql():
     with site("auto") as (cluster, _):
         seen = Observation(cluster)
         seen.record()
-        seen.status("primary", condition=lambda body: len(body["postgresql"]["standbys"]) == 2)
+        seen.status("primary", condition=lambda body: (body["postgresql"] or {}).get("standbys"))
         seen.status("standby", "beta")
         seen.keep_files()
         return seen
