@@ -35,6 +35,10 @@ PLACES: Final = {
     "proc-files": "kernel:proc_files",
     "postgresql": "keeper:server_messages",
     "keeper-notes": "keeper:notes",
+    "postgresql-texts": "keeper:server_texts",
+    "service-notes": "services:notes",
+    "meta-data": "services:agent_meta_data",
+    "agent-output": "services:agent_output",
     "echoes": "kernel:echoes",
 }
 """By name: the module below tests.fuzz.targets, and the function that creates the target."""

@@ -9,10 +9,19 @@ from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, Sample, damaged
 from tests.fuzz.texts import JsonMutator, pieces_sample
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample
+from tests.unit.watchdog.resources.postgresql.rules.test_control import HISTORY, pg_control
 from tests.unit.watchdog.resources.postgresql.speech import LET_IN, READY, error, message, row_of
 from watchdog.resources.postgresql.client import protocol
 from watchdog.resources.postgresql.client.protocol import PgMessageSplitter, PgProtocolError
-from watchdog.resources.postgresql.rules import payload, stats
+from watchdog.resources.postgresql.rules import (
+    command_line,
+    conninfo,
+    control,
+    payload,
+    stats,
+    synchronous,
+    timelines,
+)
 from watchdog.resources.postgresql.rules.readiness import ReadinessRules, ServerSettings
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 from watchdog.status import postgresql
@@ -107,3 +116,46 @@ def _use_published(state: ClusterState) -> None:
         )
         assert len(json.dumps(postgresql.encode(found))) < 8000
         assert all(text.isprintable() for text in rules.advice(settings))
+
+
+def server_texts() -> Target:
+    """Settings, files and `pg_controldata` output raise only ValueError, and survive a rewrite."""
+
+    def connection(text: str) -> None:
+        options = conninfo.read(text)
+        assert conninfo.read(conninfo.write(options)) == options
+
+    def standby_names(text: str) -> None:
+        before = synchronous.read(text)
+        after = synchronous.read(synchronous.turned(text, "a", "b"))
+        assert (after.need, len(after.names)) == (before.need, len(before.names))
+
+    readers = (
+        (connection, rb"host=10.0.0.1 port = 5432 password='a\'b c' application_name=b"),
+        (connection, b"postgresql://user:p%40ss@[::1]:5432,db/postgres?sslmode=require&ssl=true"),
+        (standby_names, b'ANY 2 (b, "c""d", *)'),
+        (standby_names, b"b, c"),
+        (control.read, pg_control()),
+        (lambda text: timelines.lineage(3, text), HISTORY.encode()),
+        (
+            lambda text: command_line.options_of(command_line.split(text)[1:]),
+            b'/usr/bin/postgres "-D" "/data" "-c" "config_file=/etc/pg.conf" "--port=5433"\n',
+        ),
+    )
+    pool = (b"0", b"-1", b"9" * 30, b"F" * 17, b"'", b'"', b"\\", b"%20", b"(", b" " * 500, b"")
+    mutators = [Mutator([pieces_sample(text, rb"\w+")], pool) for _, text in readers]
+
+    def make(rng: Random) -> bytes:
+        index = rng.randrange(len(readers))
+        return bytes([index]) + mutators[index](rng)
+
+    def judge(data: bytes) -> int:
+        if not data or data[0] >= len(readers):
+            return REFUSED
+        try:
+            readers[data[0]][0](data[1:].decode(errors="replace"))
+        except ValueError:
+            return PAST
+        return VALID
+
+    return Target("postgresql-texts", make, judge, past_min=90, valid_min=40)

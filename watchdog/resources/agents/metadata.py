@@ -8,6 +8,8 @@ from xml.etree import ElementTree as ET
 from watchdog.plan.services import MonitorPlan
 
 UNITS_MS: Final = {"ms": 1, "msec": 1, "m": 60_000, "min": 60_000, "h": 3_600_000, "hr": 3_600_000}
+TIME_MAX_MS: Final = 86_400_000
+"""The longest time that the configuration file accepts."""
 END: Final = "</resource-agent>"
 _time: Final = re.compile(r"\s*(\d{1,9})\s*([a-z]*)").match
 
@@ -49,7 +51,7 @@ def read(output: str) -> AgentMetadata:
     return AgentMetadata(
         {row.get("name", ""): _parameter(row) for row in root.findall("parameters/parameter")},
         {row.get("name", ""): _ms(row, "timeout") for row in actions},
-        {monitor.level: monitor for monitor in monitors},
+        {monitor.level: monitor for monitor in monitors if monitor.level >= 0},
     )
 
 
@@ -64,4 +66,4 @@ def _parameter(row: ET.Element) -> AgentParameter:
 
 def _ms(row: ET.Element, key: str) -> int:
     found = _time(row.get(key, ""))
-    return int(found[1]) * UNITS_MS.get(found[2], 1000) if found else 0
+    return min(int(found[1]) * UNITS_MS.get(found[2], 1000), TIME_MAX_MS) if found else 0

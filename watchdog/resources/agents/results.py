@@ -84,7 +84,9 @@ def result_of(service: ServicePlan, action: Action, ended: CallExit) -> AgentRes
     elif code == 0:
         facts = unit_facts(ended.output)
         state = UNIT_STATES.get(facts.get("ActiveState", ""), state)
-        text = f"{service.target} is {facts.get('ActiveState')} ({facts.get('SubState')})"
+        text = messages.clean(
+            f"{service.target} is {facts.get('ActiveState')} ({facts.get('SubState')})"
+        )
     is_hard = is_ocf and code in HARD_CODES
     return AgentResult(state in {"running", "promoted"}, state, text, ended.took_ms, is_hard)
 
@@ -111,7 +113,7 @@ def unit_facts(output: str) -> dict[str, str]:
 
 def unit_cgroup(facts: dict[str, str]) -> str:
     """Return the cgroup in which a unit runs, or will run; "" if it has none."""
-    if facts.get("ControlGroup") or not facts.get("Slice"):
+    if facts.get("ControlGroup") or not facts.get("Slice") or "Id" not in facts:
         return facts.get("ControlGroup", "")
     names = [name for name in facts["Slice"].removesuffix(".slice").split("-") if name]
     slices = ["-".join(names[: depth + 1]) + ".slice" for depth in range(len(names))]

@@ -64,6 +64,8 @@ def _read_uri(uri: re.Match[str]) -> dict[str, str]:
     }
     if found.get("ssl") == "true":  # as JDBC writes it
         found |= {"ssl": "", "sslmode": "require"}
+    if not all(re.fullmatch(r"\w+", unquote(name), re.ASCII) for name in found):
+        raise ValueError("primary_conninfo is a URI with an invalid parameter name")
     return {unquote(name): unquote(value) for name, value in found.items() if value}
 
 

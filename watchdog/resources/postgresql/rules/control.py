@@ -80,6 +80,8 @@ def read(output: str) -> ControlData:
         )
     except KeyError as label:
         raise ValueError(f"pg_controldata did not print {label}") from None
+    except ZeroDivisionError:
+        raise ValueError("pg_controldata printed a WAL block or segment size of 0") from None
 
 
 def _end_of(checkpoint: int, page: int, file: int) -> int:

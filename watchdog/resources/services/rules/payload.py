@@ -140,10 +140,7 @@ def read(text: str) -> ServicesPayload | None:
             return None
         return ServicesPayload(
             {name: ServiceRow(*_like(ServiceRow(), row)) for name, row in found["rows"].items()},
-            {
-                name: OperatorCommand(*_like(OperatorCommand(), row))
-                for name, row in found["orders"].items()
-            },
+            {name: _command(row) for name, row in found["orders"].items()},
             {
                 name: StorageHolder(*_like(StorageHolder(), row))
                 for name, row in found["holders"].items()
@@ -155,10 +152,17 @@ def read(text: str) -> ServicesPayload | None:
         return None
 
 
+def _command(row: list[Any]) -> OperatorCommand:
+    """Limit the texts: every runner stores the command in a slot of fixed size."""
+    stamp, *texts = _like(OperatorCommand(), row)
+    return OperatorCommand(stamp, *map(cut, texts))
+
+
 def _like(sample: tuple[object, ...], row: list[Any]) -> list[Any]:
     known = row[: len(sample)]
     if [type(item) for item in known] != [type(item) for item in sample]:
         raise TypeError(row)
+    json.dumps(known, ensure_ascii=False).encode()  # the node process refuses lone surrogates
     return known
 
 

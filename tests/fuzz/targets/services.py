@@ -1,0 +1,143 @@
+"""What the service runner reads as root: the notes of its peers, and the output of agents."""
+
+import zlib
+
+from ipc.framing import pack_request, parse_body
+from ipc.requests import NOTE_MAX
+from tests.fuzz.engine import PAST, REFUSED, VALID, Target, brief
+from tests.fuzz.mutate import Mutator
+from tests.fuzz.texts import JsonMutator, pieces_sample
+from tests.unit.watchdog.resources.services.rules.cluster import service
+from watchdog.resources.agents import metadata, results
+from watchdog.resources.agents.status_text import StatusText
+from watchdog.resources.services.rules import payload, view
+from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.state import ServiceState
+from watchdog.system import slot_format
+
+NOTE = {
+    "rows": {"app": ["running", 1, 2, "exit 1", 1_800_000_000_000, "7.1.1", "6.1.1"]},
+    "orders": {"stop app": [5, "yes", "root", "upgrade"], "restart app": [6, "a", "root", ""]},
+    "holders": {"b@10.0.0.2": [6, False], "c@fd00::3": [5, True]},
+    "stored": 7,
+    "is_barred": False,
+    "waiting": "waiting until app has started",
+    "machine": "b@10.0.0.2",
+}
+OCF_META_DATA = b"""<?xml version="1.0"?>
+<!DOCTYPE resource-agent SYSTEM "ra-api-1.dtd">
+<resource-agent name="db" version="1.0">
+<parameters>
+<parameter name="pid" required="1"><shortdesc lang="en">PID file</shortdesc>
+<content type="string" default="/run/db.pid"/></parameter>
+</parameters>
+<actions>
+<action name="start" timeout="20s"/>
+<action name="promote" timeout="2m"/>
+<action name="monitor" depth="0" interval="10s" timeout="20"/>
+<action name="monitor" depth="10" interval="1h" timeout="500ms" role="Promoted"/>
+</actions>
+</resource-agent>
+"""
+FENCE_META_DATA = b"""<?xml version="1.0" ?>
+<resource-agent name="fence_ipmilan" shortdesc="Fence agent for IPMI">
+<symlink name="fence_ilo3" shortdesc="Fence agent for HP iLO3"/>
+<parameters>
+<parameter name="action" unique="0" required="1">
+<getopt mixed="-o, --action=[action]"/>
+<content type="select" default="reboot"><option value="off"/></content>
+<shortdesc lang="en">Fencing action</shortdesc>
+</parameter>
+</parameters>
+<actions>
+<action name="on" automatic="0"/>
+<action name="monitor"/>
+</actions>
+</resource-agent>
+"""
+AGENT_OUTPUTS = (
+    b"app is running.\n",
+    b"app is not running\nERROR: login with password=hunter2 failed\n",
+    b"ocf-exit-reason:cannot use hunter2\n",
+    b"Id=app.service\nActiveState=active\nSubState=running\nSlice=a-b.slice\nControlGroup=\n",
+)
+
+
+def notes():
+    """Whatever a peer sends, the runner can decide, store its record and report to the node."""
+    mutate = JsonMutator(NOTE)
+
+    def make(rng):
+        text = mutate(rng)
+        if rng.random() < 0.1:  # text that does not compress
+            text = text.replace(b"upgrade", rng.randbytes(rng.randrange(5000)).hex().encode())
+        return rng.choice((b"", b"holders 0123456789abcdef 7 ")) + text
+
+    def judge(data):
+        found = payload.read(data.decode(errors="replace"))
+        if found is None:
+            return PAST if b"{" in data else REFUSED
+        assert payload.read(found.text) == found
+        for epoch, coordinator in ((7, "a"), (0, "b")):
+            planner = ServicePlanner(
+                "a",
+                "10.0.0.1",
+                [ServiceState(service("app"), 0)],
+                payload.ServicesPayload(),
+                has_fence=True,
+            )
+            peers = (payload.RunnerPeer("b", 1, found),)
+            planner.observe(payload.ElectionState(epoch, coordinator, peers, missing=1), 1000)
+            planner.decide()
+            own = view.note_of(planner, 0)
+            assert len(own.text) < NOTE_MAX
+            parse_body(pack_request("q", view.status_of(planner, own, 0, {}))[5:])
+            record = payload.ServicesPayload(orders=own.orders, holders=own.holders).text.encode()
+            if len(record) > 1000:
+                slot_format.encode(1, zlib.compress(record), bytes(32), "a")
+        return VALID
+
+    return Target("service-notes", make, judge, 60, 10, memory_max=512 << 10, share=0.25)
+
+
+def agent_meta_data():
+    """Only ValueError is raised, and the times and levels are ones that the file could set."""
+    times = (b"0", b"-1", b"1ms", b"0.5s", b"999999999h", b"9" * 5000, b"1us", b"\xd9\xa3", b"")
+    markup = (b"&amp;", b"&x;", b"&#0;", b"<![CDATA[", b"<a>" * 300, b"<a/>" * 100, b"\xff")
+    pattern = rb'(?<=")[\w./]*(?=")|(?<=>)[\w ]+(?=<)'
+    samples = [pieces_sample(text, pattern) for text in (OCF_META_DATA, FENCE_META_DATA)]
+
+    def judge(data):
+        try:
+            found = metadata.read(data.decode(errors="replace"))
+        except ValueError as error:
+            brief(str(error), 300)
+            return PAST if b"</resource-agent>" in data else REFUSED
+        assert all(0 <= ms <= metadata.TIME_MAX_MS for ms in found.timeouts_ms.values())
+        assert all(level >= 0 for level in found.monitors)
+        return VALID
+
+    return Target("meta-data", Mutator(samples, times + markup), judge, 70, 30, share=0.5)
+
+
+def agent_output():
+    """A result is one short line without the agent's secrets."""
+    pool = (b"not ", b"OK", b"\x1b[2J", b"\r", b"\xff", b"\0", b"=", b" " * 4000, b"not." * 1000)
+    mutate = Mutator([pieces_sample(text, rb"\w+") for text in AGENT_OUTPUTS], pool)
+    secret = {"params": {"password": "hunter2"}, "secrets": ("password",)}
+    plans = [service("app", kind=kind, **secret) for kind in ("ocf", "lsb", "systemd")]
+
+    def make(rng):
+        return bytes([rng.choice((0, 0, 1, 3, 7, 8, 190, 255))]) + mutate(rng)
+
+    def judge(data):
+        ended = results.CallExit(data[0] if data else 0, data[1:].decode(errors="replace"), 1)
+        for plan in plans:
+            result = results.result_of(plan, "monitor", ended)
+            text = brief(StatusText("auto", "").read(ended, result).text, 600)
+            assert text.isprintable()
+            assert plan.kind == "systemd" or "hunter2" not in text
+        results.unit_cgroup(results.unit_facts(ended.output))
+        return VALID
+
+    return Target("agent-output", make, judge, 90, 90, time_max_ns=20_000_000, share=0.5)
