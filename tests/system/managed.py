@@ -223,7 +223,9 @@ def _is_settled(body: dict[str, Any]) -> bool:
 
 
 @contextmanager
-def managed(tables: str, cluster: str = "", spare: int = 0) -> Iterator[Managed]:
+def managed(
+    tables: str, cluster: str = "", spare: int = 0, before_start=lambda lab: None
+) -> Iterator[Managed]:
     """Three nodes, and spare machines. At the end no service has run twice, and none is left."""
     with (
         run_cluster(3 + spare, start=False, tables=tables, cluster=cluster) as made,
@@ -244,6 +246,7 @@ def managed(tables: str, cluster: str = "", spare: int = 0) -> Iterator[Managed]
             file = home(made, name) / "quorumdog.conf"
             file.write_text(file.read_text().replace("{shared}", str(lab.shared)))
         made.cluster.names = made.names[:3]
+        before_start(lab)
         made.cluster.start_all()
         try:
             with guarded(lab.events):

@@ -1,0 +1,206 @@
+"""The package is upgraded under running daemons of the last release, and nothing is restarted.
+
+The old processes must keep working, although the files that they open later are new. The old
+guardian must be able to start each new child by its old module path, with its old plan.
+"""
+
+import json
+import os
+import re
+import signal
+
+import pytest
+
+from tests.support import REPOSITORY
+from tests.system import health
+from tests.system.cluster import run_cluster
+from tests.system.databases import Databases
+from tests.system.managed import managed, table
+from tests.system.operating import quorumdog
+from tests.system.programs import put_script
+from tests.system.releases import V0_2_0, ReleasedNodes
+from tests.system.safety import guarded
+from watchdog.cli.demo.lab import VIP
+
+pytestmark = pytest.mark.root
+TIMEOUT_S = 120.0
+POSTGRESQL = """
+[postgresql]
+data = "{home}/pg"
+[http]
+listen = "0.0.0.0:8780"
+[check.file]
+file = "{home}/quorumdog.conf"
+"""
+MORE_CHECKS = """
+[check.tcp]
+tcp = "127.0.0.1:8780"
+[check.http]
+http = "http://127.0.0.1:8780/livez"
+[check.command]
+command = ["/bin/true"]
+[check.ping]
+ping = ["127.0.0.1"]
+[check.load]
+load = 10000
+[check.log_match]
+log_match = "{home}/quorumdog.conf"
+pattern = "never"
+[check.log_growth]
+log_growth = "{home}/quorumdog.conf"
+within = "1h"
+"""
+"""Lifecheck imports each kind of probe when it is first used, so the old one loads new code."""
+OCF_SERVICE = '[service.ocf]\nagent = "ocf:{shared}/ocf"\nwhere = "everywhere"\nevery = "300ms"\n'
+OCF_AGENT = """
+state=$(dirname "$0")/$QUORUMDOG_NODE.ocf
+case $1 in
+meta-data) echo '<resource-agent name="ocf"></resource-agent>' ;;
+start) touch "$state" ;;
+stop) rm -f "$state" ;;
+monitor) [ -e "$state" ] || exit 7; crm_attribute -n test -v 1; echo >> "$state" ;;
+esac
+"""
+"""Its monitor calls a tool that is a symbolic link to a file of the package."""
+
+
+class UpgradedInPlace:
+    """A cluster that starts on the last release."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self._released = ReleasedNodes(cluster.cluster, V0_2_0)
+        self._guardians = {}
+        self._killed = 0
+
+    def install(self):
+        """Replace the files on all nodes."""
+        for name in self.cluster.names:
+            self._released.upgrade(name)
+            self._guardians[name] = self.cluster.guardian_pid(name)
+        assert self._released.installed(name) == REPOSITORY
+
+    def wait(self, what, condition):
+        """Wait until `condition` returns true."""
+        self.cluster.cluster.interrupt.wait(what, condition, TIMEOUT_S)
+
+    def reload(self, name, more=""):
+        """Append to the configuration file and reload it. Nothing may need a restart."""
+        file = self.cluster.cluster.config(name)
+        file.write_text(file.read_text() + more.replace("{home}", str(file.parent)))
+        done = quorumdog(self.cluster, name, "reload", "--json")
+        assert done.returncode == 0, done.stdout + done.stderr
+        report = json.loads(done.stdout)
+        assert (bool(report["changes"]), report["restart"]) == (bool(more), []), report
+
+    def replace(self, name, module):
+        """Kill a child, and wait until its successor works. Returns the coordinator."""
+        old = self.cluster.helper_pid(name, module)
+        started = "node_started" if module == b"watchdog.shell" else "helper_started"
+        count = self.cluster.log(name).count(f"event={started} ")
+        os.kill(old, signal.SIGKILL)
+        self._killed += 1
+        self.wait(started, lambda: self.cluster.log(name).count(f"event={started} ") > count)
+        self.cluster.pause(2.0)
+        return self.cluster.wait_healthy(TIMEOUT_S)
+
+    def expect_no_other_exits(self):
+        """Only the killed processes have exited, and the guardians are still the old ones."""
+        logs = "".join(map(self.cluster.log, self.cluster.names))
+        assert not re.findall(r".*(?:event=crashed|Traceback|No module named).*", logs)
+        exits = re.findall(r"event=(?:helper|node)_exited.*", logs)
+        assert len(exits) == self._killed, exits
+        for name, pid in self._guardians.items():
+            running = self.cluster.cluster.running[name]
+            assert (running.pid, running.exit_code) == (pid, None)
+
+
+def test_an_old_guardian_runs_new_children_with_postgresql_and_checks():
+    with run_cluster(3, start=False, tables=POSTGRESQL) as cluster:
+        daemons, databases = UpgradedInPlace(cluster), Databases(cluster)
+
+        def checks_are_up(name):
+            rows = (cluster.cluster.status(name) or {}).get("lifecheck", {}).get("checks", [])
+            return [row["verdict"] for row in rows] == ["up"] * 8
+
+        try:
+            databases.create()
+            cluster.cluster.start_all()
+            first = cluster.wait_healthy(TIMEOUT_S)
+            with guarded(databases.expect_one_primary):
+                daemons.install()
+
+                # The reader and the worker of a reload are new; all that take its plan are old.
+                daemons.reload(first)
+                for name in cluster.names:
+                    daemons.reload(name, MORE_CHECKS)
+                daemons.wait("the new checks", lambda: all(map(checks_are_up, cluster.names)))
+                assert health.ask(cluster, first, "/leader").code == 200
+
+                for module in (b"lifecheck", b"watchdog.web", b"watchdog.keeper"):
+                    assert daemons.replace(first, module) == first
+                daemons.wait("the new lifecheck", lambda: checks_are_up(first))
+                daemons.wait("the port", lambda: health.ask(cluster, first, "/leader").code == 200)
+                daemons.reload(first)
+
+                # A new node process with an old keeper, then all children new.
+                second = cluster.names[1]
+                daemons.replace(second, b"watchdog.shell")
+                daemons.replace(first, b"watchdog.shell")
+
+                # The keeper, new on one node and old on another, has its server started again.
+                for name in (first, second):
+                    done = quorumdog(cluster, name, "switchover", "--to", name, "--wait")
+                    cluster.wait_healthy(TIMEOUT_S)
+                    assert databases.name_at(VIP) == name, done.stdout + done.stderr
+                    pid = (databases.data(name) / "postmaster.pid").read_text().split()[0]
+                    os.kill(int(pid), signal.SIGKILL)
+                    databases.fleet.kill(name)  # reap it, if it is the one that the test started
+                    cluster.wait_coordinator(name, TIMEOUT_S)
+                    daemons.wait("the rejoin", lambda name=name: is_standby(databases, name))
+                    cluster.wait_healthy(TIMEOUT_S)
+                daemons.expect_no_other_exits()
+        finally:
+            databases.fleet.end()
+
+
+def is_standby(databases, name):
+    sql = "select status from pg_stat_wal_receiver"
+    return databases.try_query(databases.address(name), sql) == "streaming"
+
+
+def test_an_old_guardian_runs_new_children_with_services_and_a_fence():
+    made = []
+
+    def use_release(lab):
+        put_script(lab.shared / "ocf", OCF_AGENT)
+        made.append(UpgradedInPlace(lab.cluster))
+
+    tables = table("app", "shared_storage = true") + OCF_SERVICE
+    with managed(tables, 'fence = ["{shared}/fence"]', before_start=use_release) as lab:
+        (daemons,), first = made, lab.settled()
+        pid, monitors = lab.pid(first), lab.shared / f"{first}.ocf"
+        daemons.install()
+        count = monitors.stat().st_size
+        daemons.wait(
+            "three monitors by the old runner",
+            lambda: lab.row(first, "ocf").get("fail_count") or monitors.stat().st_size > count + 2,
+        )
+        assert lab.row(first, "ocf")["fail_count"] == 0, lab.row(first, "ocf")
+        daemons.reload(first)
+
+        assert daemons.replace(first, b"watchdog.runner") == first
+        assert (lab.events(), lab.pid(first)) == ([], pid), "the service was restarted"
+        daemons.reload(first)
+
+        # One node gets a new node process with an old runner; the first has all children new.
+        second = next(name for name in lab.cluster.names if name != first)
+        daemons.replace(second, b"watchdog.shell")
+        daemons.replace(first, b"watchdog.shell")
+        for name in (second, first):
+            if lab.settled() != name:
+                lab.command(name, "switchover", "--to", name, "--wait")
+            assert lab.settled() == name
+        lab.order(second, "restart", "app")
+        daemons.wait("the restart", lambda: f"{first} app starts" in lab.events())
+        daemons.expect_no_other_exits()
