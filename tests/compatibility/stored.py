@@ -27,15 +27,15 @@ from tests.compatibility.surface import MINIMAL_CONFIG
 from tests.conventions.sources import none
 from watchdog.cli import main
 from watchdog.config.local.membership import read_addresses
-from watchdog.guardian.programs import run_record as predecessor
+from watchdog.guardian.programs import run_record
 from watchdog.guardian.storage import stored_vips
 from watchdog.guardian.storage.ledger import LedgerFile
 from watchdog.history import entry
 from watchdog.plan.model import parse_plan
-from watchdog.resources.postgresql.admin.state import AdoptionFile as StateFile
-from watchdog.resources.postgresql.state_file import KeeperStateFile as MemoryFile
-from watchdog.resources.services.rules import payload as note
-from watchdog.system import slot_format as slots
+from watchdog.resources.postgresql.admin.state import AdoptionFile
+from watchdog.resources.postgresql.state_file import KeeperStateFile
+from watchdog.resources.services.rules import payload
+from watchdog.system import slot_format
 from watchdog.web import metrics
 from watchdog.web.status import parse
 from watchdog.wire import keyring
@@ -113,7 +113,7 @@ def _cluster_id(file):
 
 
 def _payload(file):
-    loaded = slots.choose(file.read_bytes(), _cluster_id(file), NODE)
+    loaded = slot_format.choose(file.read_bytes(), _cluster_id(file), NODE)
     assert loaded.fault is None, loaded
     return loaded.payload
 
@@ -125,7 +125,7 @@ def _key_ring(file):
 
 def _postgresql_record(file):
     with file.open("r+b") as opened:
-        store, before = MemoryFile(opened.fileno(), _cluster_id(file), NODE), _payload(file)
+        store, before = KeeperStateFile(opened.fileno(), _cluster_id(file), NODE), _payload(file)
         record, error = store.load()
         store.save(record)  # several fields have equal values, so compare them by key too
     none(lost(json.loads(before), json.loads(_payload(file)), file.name))
@@ -134,12 +134,12 @@ def _postgresql_record(file):
 
 def _server_changes(file):
     with file.open("r+b") as opened:
-        return StateFile(str(file), opened.fileno()).changes
+        return AdoptionFile(str(file), opened.fileno()).changes
 
 
 def _guardian_note(file):
-    Path(predecessor.file_of(str(file.parent), str(file.parent))).write_bytes(file.read_bytes())
-    return predecessor.read(str(file.parent), str(file.parent))
+    Path(run_record.file_of(str(file.parent), str(file.parent))).write_bytes(file.read_bytes())
+    return run_record.read(str(file.parent), str(file.parent))
 
 
 def _vips(file):
@@ -156,7 +156,7 @@ READERS = {
     "guardian.ledger": lambda file: LedgerFile(str(file.parent), _cluster_id(file), NODE).load(),
     "guardian.note": _guardian_note,
     "guardian.server": _server_changes,
-    "guardian.services": lambda file: note.read(zlib.decompress(_payload(file)).decode()),
+    "guardian.services": lambda file: payload.read(zlib.decompress(_payload(file)).decode()),
     "guardian.vips": _vips,
     "history": lambda file: entry.read(file.read_bytes()),
     "keys": _key_ring,
@@ -229,7 +229,7 @@ def rendered(status):
             names = re.findall(r'"(?:name|state|verdict)": "([^"]+)"', json.dumps(status))
             words = set(names) & set(text.stdout.split())
             found[command] = {"exit code": text.exit_code, "prints": dict.fromkeys(sorted(words))}
-    page = metrics.page(parse(status), 0.0, metrics.Counts({}, 0, {}, 0, 0)).decode()
+    page = metrics.page(parse(status), 0.0, metrics.WebCounters({}, 0, {}, 0, 0)).decode()
     samples = (line.rsplit(" ", 1) for line in page.splitlines() if not line.startswith("#"))
     found["metrics"] = {name: value for name, value in samples if "build_info" not in name}
     return found

@@ -37,7 +37,9 @@ def test_a_running_guardian_finds_its_children_after_a_package_upgrade(version):
                 spec = importlib.util.find_spec(f"{module}.__main__")
         except ModuleNotFoundError:
             return False
-        return spec and '__name__ == "__main__"' in spec.loader.get_source(spec.name)
+        source = spec.loader.get_source(spec.name) if spec else ""
+        forwarded = re.search(r'run_module\(\s*"([\w.]+)"', source)
+        return is_runnable(forwarded[1]) if forwarded else '__name__ == "__main__"' in source
 
     modules = {*released(version, "entry_points"), *STARTED_BY_0_1_0}
     none(f"`python -m {module}` does not run" for module in modules if not is_runnable(module))

@@ -70,7 +70,7 @@ def test_a_cluster_of_the_last_release_upgrades_without_losing_a_row() -> None:
         settle(stage)
         stage.released.upgrade(first)
         logged = len(stage.cluster.log(first))
-        os.kill(stage.cluster.helper_pid(first, b"watchdog.resources.postgresql"), signal.SIGKILL)
+        os.kill(stage.cluster.helper_pid(first, b"watchdog.keeper"), signal.SIGKILL)
         stage.wait(
             "the new keeper",
             lambda: "event=keeper_started" in stage.cluster.log(first)[logged:],
