@@ -127,7 +127,7 @@ def plan_for(node: str, names: Sequence[str], port: int) -> Plan:
 
 
 def changed(plan: Plan, **changes: Any) -> Plan:
-    """The plan with other values for fields of its node or of its group."""
+    """The plan with other values for fields of its own or of its node."""
     of_node = {name: value for name, value in changes.items() if name in NodePlan.__slots__}
-    of_group = {name: value for name, value in changes.items() if name not in of_node}
-    return Plan(replace(plan.node, **of_node), (replace(plan.group, **of_group),))
+    own = {name: value for name, value in changes.items() if name not in of_node}
+    return replace(plan, node=replace(plan.node, **of_node), **own)

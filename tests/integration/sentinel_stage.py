@@ -52,7 +52,7 @@ def plan(folder: str, *, escalation: bool, de_escalation: bool, scheduling: str)
         scheduling=scheduling,
         vips=VIPS,
         hooks=HookPlan(("/bin/true",) * escalation, ("/bin/true",) * de_escalation),
-        timing=replace(made.group.timing, **{f"{n}_ns": ms * MS for n, ms in numbers.items()}),
+        timing=replace(made.timing, **{f"{n}_ns": ms * MS for n, ms in numbers.items()}),
     )
 
 

@@ -1,7 +1,7 @@
 """Packets between the guardian and its children: one struct per packet, over a socketpair.
 
 The layouts are fixed, so the guardian needs no parser for data that comes from a network. A packet
-is a byte for its kind, one for the group of VIPs that it is about, and the fields of one NamedTuple
+is a byte for its kind, a reserved zero byte (except for helpers), and the fields of one NamedTuple
 below, big-endian. Texts are cut to the size of their field and padded with NUL. `n` numbers the
 commands that change what the guardian holds; its answers carry the `n` of the last command that it
 has obeyed (docs/election.md, "The guardian").
@@ -16,8 +16,6 @@ from watchdog.timing.instant import Instant
 VERSION: Final = 2
 """Version of the packets between the guardian and the node process. The plan carries the
 guardian's: after an upgrade of the package a guardian still runs that speaks the old one."""
-GROUP: Final = 0
-"""The number of the only group of VIPs. Packets of helpers carry none."""
 WILL_SIZE_MAX: Final = 256
 WILL_ADDRESSES_MAX: Final = 127
 PACKET_SIZE_MAX: Final = 8192
@@ -379,7 +377,7 @@ _DIRECTION: Final = 0b1110_0000
 """The bits of a kind that are the direction."""
 _BY_NODE, _BY_LIFECHECK, _TO_NODE, _TO_LIFECHECK, _BY_KEEPER, _TO_KEEPER = 0, 32, 64, 96, 160, 224
 _OF_HELPER: Final = 32
-"""This bit is set in all packets to and from helpers. They carry no group of VIPs."""
+"""This bit is set in all packets to and from helpers. They have no reserved byte."""
 
 
 class _Kind(NamedTuple):
@@ -406,7 +404,7 @@ def pack(packet: Packet) -> bytes:
     kind = _BY_PACKET[type(packet)]
     values: list[int | bytes] = [kind.number]
     if not kind.number & _OF_HELPER:
-        values.append(GROUP)
+        values.append(0)
     for letter, value in zip(kind.letters, packet, strict=True):
         values += _flatten(letter, value)
     return kind.layout.pack(*values)
@@ -451,8 +449,8 @@ def _unpack(data: bytes, direction: int, receiver: str) -> Packet:
     if len(data) != kind.layout.size:
         raise PacketError(f"{kind.packet.__name__} of {len(data)} bytes, not {kind.layout.size}")
     values = iter(kind.layout.unpack(data)[1:])
-    if not kind.number & _OF_HELPER and (group := next(values)) != GROUP:
-        raise PacketError(f"{kind.packet.__name__} for group {group}, which is not in the plan")
+    if not kind.number & _OF_HELPER and (reserved := next(values)):
+        raise PacketError(f"{kind.packet.__name__} has {reserved} in its reserved byte")
     make = cast("Callable[..., Packet]", kind.packet)
     return make(*[_restore(letter, values) for letter in kind.letters])
 

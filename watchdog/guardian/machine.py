@@ -107,7 +107,7 @@ class Machine:
             plan, loop, self._reaper, log, feed, starter, self._is_no_hook, tag
         )
         self._restarts = RestartRunner(plan, loop, self._reaper, log, self._hooks, starter, tag)
-        self._repetition = HookRepeater(plan.group.hooks.escalation, loop, self._hooks, feed)
+        self._repetition = HookRepeater(plan.hooks.escalation, loop, self._hooks, feed)
         self._server = PostgresTerminator(loop, log, feed)
         self._server_work = AdminLauncher(plan, self._reaper, log, tag)
         desk = self._desk = KeeperHandler(self._server.name, self._server_work)
@@ -392,7 +392,7 @@ class Machine:
         self._plan = plan
         self._starter.follow(plan, hook_user)
         self._hooks.follow(plan)
-        self._repetition.follow(plan.group.hooks.escalation)
+        self._repetition.follow(plan.hooks.escalation)
         self._cover.follow(plan)
         if self.needs_subreaper:
             libc.become_subreaper()

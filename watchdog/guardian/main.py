@@ -70,7 +70,7 @@ class Guardian:
         self._signals = self._take_signals()
         self.tag = directories.group_tag_of(plan.node.data_dir)
         self.machine = Machine(plan, self._loop, log, self._inputs.append, self.tag)
-        self._meter = cpu_steal.StealMeter(plan.group.timing.slack_ns // 2, clock.now().boot_ns)
+        self._meter = cpu_steal.StealMeter(plan.timing.slack_ns // 2, clock.now().boot_ns)
         self._log = log
 
     def run(self, deadline: Deadline, prepared: StartupState) -> act.ExitGuardian:

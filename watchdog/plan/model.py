@@ -283,10 +283,10 @@ class NodePlan:
 
 
 @dataclass(frozen=True, slots=True)
-class GroupPlan:
-    """VIPs that are held together, with their hooks and the rules of their election."""
+class Plan:
+    """The whole plan of a node: its own settings, the VIPs, and the rules for holding them."""
 
-    number: int
+    node: NodePlan
     vips: tuple[VipPlan, ...]
     hooks: HookPlan
     timing: Timing
@@ -294,24 +294,10 @@ class GroupPlan:
     takeover: bool
     """Escalate even if another machine answers for a VIP (on_conflict = "takeover")."""
 
-
-@dataclass(frozen=True, slots=True)
-class Plan:
-    """The whole plan of a node."""
-
-    node: NodePlan
-    groups: tuple[GroupPlan, ...]
-
-    @property
-    def group(self) -> GroupPlan:
-        """The only group: the configuration file cannot describe more than one."""
-        (group,) = self.groups
-        return group
-
     @property
     def held_vips(self) -> tuple[VipPlan, ...]:
         """The VIPs that this node may hold: none on a witness."""
-        return () if self.node.is_witness else self.group.vips
+        return () if self.node.is_witness else self.vips
 
 
 def parse_plan(document: str | bytes) -> Plan:
@@ -319,8 +305,8 @@ def parse_plan(document: str | bytes) -> Plan:
     plan = json.loads(document)
     if plan["schema"] != SCHEMA:
         raise ValueError(f"plan schema {plan['schema']!r} is not {SCHEMA}: restart the service")
-    group = GroupPlan(
-        number=0,
+    return Plan(
+        node=_node(plan),
         vips=tuple(
             VipPlan(row["name"], row["address"], row["prefix"], row["family"], row["interface"])
             for row in plan["vips"]
@@ -330,7 +316,6 @@ def parse_plan(document: str | bytes) -> Plan:
         failback=plan["node_process"]["failback"],
         takeover=plan["on_conflict"] == "takeover",
     )
-    return Plan(_node(plan), (group,))
 
 
 def check_from(row: Mapping[str, Any]) -> CheckPlan:

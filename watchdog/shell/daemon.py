@@ -1,4 +1,4 @@
-"""Creates all parts of the node process, runs the elections, and stops.
+"""Creates all parts of the node process, runs the election, and stops.
 
 All tasks are in one TaskGroup. So a crash of any part ends the process, and then the guardian
 removes the VIPs. It makes no decisions.
@@ -145,7 +145,7 @@ class NodeDaemon:
         self._datagrams = Datagrams(
             plan, inputs.authkey, self._inbox, self._refusals, self._paths, _boot_ns
         )
-        vip_interfaces = {vip.name: vip.interface for vip in plan.group.vips}
+        vip_interfaces = {vip.name: vip.interface for vip in plan.vips}
         self._uplink = InterfaceWatch(plan.node.address, self._inbox, vip_interfaces)
         self._distances = RttMonitor(plan, self._peers.stats, log)
         self._hook_marks = HookDigests(hooks_of(plan), dict(plan.node.hook_marks), self._inbox)
@@ -203,11 +203,9 @@ class NodeDaemon:
             MaintenanceLoaded(self._work_file.load())
         )  # before any message of a peer
         self._ticks = LoopLagMonitor(
-            StealMeter(plan.group.timing.slack_ns // 2, _boot_ns()), log, _boot_ns
+            StealMeter(plan.timing.slack_ns // 2, _boot_ns()), log, _boot_ns
         )
         self._election = ElectionLoop(self._start, self._inbox, self._ticks)
-        self._elections = (self._election,)
-        """One for each group of VIPs. There is one group."""
         self._recorder = None if plan.node.record is None else self._record(Path(plan.node.record))
         self._performer = EffectExecutor(
             peers=routes,
@@ -297,13 +295,13 @@ class NodeDaemon:
         self._control.take_plan(plan)
         self._lifecheck.take_plan(plan)
         self._inbox.put_local(reconfigured(plan))
-        self._uplink.change({vip.name: vip.interface for vip in plan.group.vips})
+        self._uplink.change({vip.name: vip.interface for vip in plan.vips})
         self._hook_marks.change(hooks_of(plan), dict(plan.node.hook_marks))
 
     def status(self) -> dict[str, object]:
         """The body of a `status` reply."""
         self._look_for_a_move()
-        vips, uplink = self._plan.group.vips, self._uplink
+        vips, uplink = self._plan.vips, self._uplink
         key = self._keys.status(self._plan.node.name)
         around = ProcessState(
             absent=frozenset(v.name for v in vips if uplink.lacks(v.interface, v.address)),
@@ -357,10 +355,9 @@ class NodeDaemon:
         while True:
             if self._fault is not None:
                 raise self._fault
-            for election in self._elections:
-                if (code := election.turn()) is not None:
-                    return code
-            deadline_ns = min(election.deadline_ns for election in self._elections)
+            if (code := self._election.turn()) is not None:
+                return code
+            deadline_ns = self._election.deadline_ns
             left_s = (deadline_ns - clock.now().boot_ns) / SECOND
             await self._inbox.wait(min(max(left_s, SLEEP_MIN_S), SLEEP_MAX_S), deadline_ns)
 

@@ -1,7 +1,7 @@
 """Runs the core: one inbox, one timer, one step at a time.
 
 Each step reads the clock once. All effects of a step are performed, in order, before the next
-event. It makes no decisions. There is one election for each group of VIPs.
+event. It makes no decisions.
 """
 
 from collections.abc import Callable

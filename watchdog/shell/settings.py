@@ -77,7 +77,7 @@ def _obeying(plan: Plan, record: HardState) -> Settings:
 
 
 def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
-    node, group = plan.node, plan.group
+    node = plan.node
     lifecheck = node.lifecheck
     return Settings(
         name=node.name,
@@ -88,11 +88,11 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
         ),
         file_seats=seats_of(in_file(plan)),
         digest=node.digest,
-        timing=group.timing,
+        timing=plan.timing,
         config_digests=node.config_digests,
-        failback=group.failback,
-        has_vip=bool(group.vips),
-        takeover=group.takeover,
+        failback=plan.failback,
+        has_vip=bool(plan.vips),
+        takeover=plan.takeover,
         follows_service=lifecheck.follows,
         has_keeper=(node.postgresql is not None or node.has_runner) and not node.is_witness,
         has_services=bool(node.services),

@@ -18,7 +18,7 @@ from watchdog.wire.layouts import LAYOUTS, REQUIRED, MessageLayout
 from watchdog.wire.limits import SHORT_SIZE, check_limits
 
 GROUP: Final = 0
-"""The only coordinator group there is. The field leaves room for several over one connection."""
+"""A reserved field of every message. Released versions refuse any other value."""
 KEYS_MAX: Final = 64
 STRING_SIZE_MAX: Final = 1024
 """In bytes: the longest text is 256 characters of up to four bytes."""

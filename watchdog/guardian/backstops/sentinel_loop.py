@@ -187,7 +187,7 @@ class SentinelLoop:
     @property
     def _due(self) -> Due:
         watched = self._watched
-        return Due(watched.s, watched.hard_ns - self._plan.group.timing.slack_ns)
+        return Due(watched.s, watched.hard_ns - self._plan.timing.slack_ns)
 
     def _check(self) -> None:
         """Act if the time for what is on has passed."""

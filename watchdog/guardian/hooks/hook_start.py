@@ -68,13 +68,13 @@ def in_group(group: HookGroup, oom_score: int, argv: list[str]) -> list[str]:
 
 def user_of(plan: Plan) -> users.Account | None:
     """The user who runs the hooks, if not the guardian's own. It may take long."""
-    return users.find(plan.group.hooks.user) if plan.group.hooks.user else None
+    return users.find(plan.hooks.user) if plan.hooks.user else None
 
 
 def fault(plan: Plan, argv: tuple[str, ...], account: users.Account | None) -> str:
     """Why a hook would not be started, with what to do; empty when it would."""
-    if plan.group.hooks.user and not account:
-        return f"hooks.user: there is no user {plan.group.hooks.user}"
+    if plan.hooks.user and not account:
+        return f"hooks.user: there is no user {plan.hooks.user}"
     owners = {0, os.geteuid()} | ({account.uid} if account else set())
     return hook_files.fault(argv, owners, account)
 

@@ -75,7 +75,7 @@ class HookRunner:
         )
         self._group.watch(loop.watch, self.look)
         self._notify_group = HookGroup(
-            f"quorumdog-notify-{tag}", self._is_no_hook, is_used=bool(plan.group.hooks.state_change)
+            f"quorumdog-notify-{tag}", self._is_no_hook, is_used=bool(plan.hooks.state_change)
         )
 
     @property
@@ -89,14 +89,14 @@ class HookRunner:
         if policy_of(plan).has_hooks:
             self._group.use()
             self._group.watch(self._loop.watch, self.look)
-        if plan.group.hooks.state_change:
+        if plan.hooks.state_change:
             self._notify_group.use()
         else:
             self._notifies.clear()
 
     def fault(self) -> str:
         """Why an escalation or de-escalation hook would fail; empty if the files are in order."""
-        plan = self._plan.group.hooks
+        plan = self._plan.hooks
         for argv in (plan.escalation, plan.de_escalation):
             text = self._starter.fault(argv) if argv else ""
             if text:
@@ -110,7 +110,7 @@ class HookRunner:
             for pid in self._guests:
                 kill_session(pid)
             return
-        plan = self._plan.group.hooks
+        plan = self._plan.hooks
         is_up = order.kind is HookKind.ESCALATION
         argv = plan.escalation if is_up else plan.de_escalation
         facts = HookData(order.kind.value, order.epoch, order.bound_ns // MS, order.reason)
@@ -136,7 +136,7 @@ class HookRunner:
 
     def warn(self) -> None:
         """Log at the start which hooks could not be run."""
-        plan = self._plan.group.hooks
+        plan = self._plan.hooks
         for argv in (plan.escalation, plan.de_escalation, plan.state_change):
             text = self._starter.fault(argv) if argv else ""
             if text:
@@ -181,7 +181,7 @@ class HookRunner:
 
     def notify(self, packet: Notify, event: str) -> None:
         """Run the state_change hook, one run at a time. If too many wait, the oldest is skipped."""
-        if not self._plan.group.hooks.state_change:
+        if not self._plan.hooks.state_change:
             return
         if len(self._notifies) == NOTIFIES_MAX:
             self._log.warning("state_change_skipped", event_left_out=self._notifies[0][0])
@@ -240,7 +240,7 @@ class HookRunner:
             return
         event, packet = self._notifies.popleft()
         old, new, old_coordinator, new_coordinator, epoch, reason = packet
-        bound_ns = self._plan.group.timing.escalation_timeout_ns
+        bound_ns = self._plan.timing.escalation_timeout_ns
         facts = HookData(
             event,
             epoch,
@@ -252,9 +252,7 @@ class HookRunner:
             new_coordinator,
         )
         try:
-            started = self._starter.begin(
-                self._plan.group.hooks.state_change, facts, self._notify_group
-            )
+            started = self._starter.begin(self._plan.hooks.state_change, facts, self._notify_group)
         except OSError as error:
             self._log.warning("hook_failed", hook="state_change", why=str(error))
             self._next_notify()

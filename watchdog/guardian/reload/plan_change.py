@@ -47,9 +47,7 @@ class PlanChange:
         """Ask the deadline for the change."""
         added, removed = _in_words(self._difference.added), _in_words(self._difference.removed)
         new = self._new
-        self._means.feed(
-            act.PlanChangeRequested(policy_of(new), added, removed, new.group.takeover)
-        )
+        self._means.feed(act.PlanChangeRequested(policy_of(new), added, removed, new.takeover))
 
     def try_out(self) -> None:
         """Only look for what this machine has against the change. The network is not asked."""
@@ -82,8 +80,8 @@ class PlanChange:
 
     def _examine(self) -> str:
         self._account = hook_start.user_of(self._new)
-        user = self._new.group.hooks.user
-        if user != self._valid.group.hooks.user and user and not self._account:
+        user = self._new.hooks.user
+        if user != self._valid.hooks.user and user and not self._account:
             return f"hooks.user: there is no user {user}; create it, or name another one"
         if why := self._hook_fault():
             return why
@@ -96,7 +94,7 @@ class PlanChange:
         """Why a changed hook cannot run. The node could not take or give up the lead with it."""
         if self._new.node.is_witness:
             return ""
-        old, new = self._valid.group.hooks, self._new.group.hooks
+        old, new = self._valid.hooks, self._new.hooks
         for was, argv in ((old.escalation, new.escalation), (old.de_escalation, new.de_escalation)):
             is_changed = (was, old.user) != (argv, new.user)
             if argv and is_changed and (why := hook_start.fault(self._new, argv, self._account)):
@@ -113,7 +111,7 @@ class PlanChange:
         self._means.feed(act.VipsProtected(why, has_gate=self._means.cover.gate is not None))
 
     def _probe(self) -> str:
-        return added_vips.conflict(self._difference.added, self._new.group.timing.probe_ns)
+        return added_vips.conflict(self._difference.added, self._new.timing.probe_ns)
 
     def _uncover(self, _: str) -> None:
         self._means.cover.change(self._valid.held_vips, self._on_uncovered)

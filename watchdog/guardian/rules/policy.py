@@ -64,7 +64,7 @@ class Policy:
 
 def policy_of(plan: Plan) -> Policy:
     """The policy from the plan. `main` adds whether there are a gate and a sentinel."""
-    node, timing, hooks = plan.node, plan.group.timing, plan.group.hooks
+    node, timing, hooks = plan.node, plan.timing, plan.hooks
     return Policy(
         soft_ns=timing.soft_ns,
         hard_ns=timing.hard_ns,

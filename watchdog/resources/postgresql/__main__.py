@@ -116,7 +116,7 @@ async def _run(
         saved_wal = DivergedWalLog(Path(data), log)
         errands = AdminRequests(guard, node.run_dir, servers.for_guardian, saved_wal.update)
         replication = Replication(node.name, servers.addresses, state)
-        vips = [vip.address for vip in plan.group.vips]
+        vips = [vip.address for vip in plan.vips]
         finder = RouteFinder(replication, node.postgresql.hosts or {}, vips)
         background = [
             SettingsReconciler(data, user, replication, node.postgresql.wal_keep_mib, errands, log),
@@ -146,7 +146,7 @@ async def _run(
 def _surveyor(
     plan: Plan, user: str, servers: ServerMembers, state: ClusterState, log: LogWriter
 ) -> ReplicationStats:
-    timing, server = plan.group.timing, plan.node.postgresql
+    timing, server = plan.timing, plan.node.postgresql
     assert server is not None, "a server without [postgresql]"
     limits = LeaseTimes(timing.soft_ns // MS, timing.slack_ns // MS, timing.hard_ms)
     return ReplicationStats(server, user, plan.node.name, servers.addresses, limits, state, log)

@@ -166,7 +166,7 @@ def _address(name: str, text: str, rows: Mapping[str, MemberEntry], plan: Plan) 
     if is_of_link or is_of_many or address.is_loopback != own.is_loopback:
         raise EditError(f"the members cannot dial {text}: write the address of {name}'s interface")
     short = address.compressed
-    if any(vip.address == short for vip in plan.group.vips):
+    if any(vip.address == short for vip in plan.vips):
         raise EditError(f"{short} is a VIP, which moves: write the machine's own address")
     for row in rows.values():
         if row.address == short and row.name != name:

@@ -22,10 +22,10 @@ HOOK: Final = "hook."
 
 def hooks_of(plan: Plan) -> dict[str, tuple[str, ...]]:
     """The command of each hook that this node may run. On a witness that is only `state_change`."""
-    hooks = {"state_change": plan.group.hooks.state_change}
+    hooks = {"state_change": plan.hooks.state_change}
     if not plan.node.is_witness:
-        hooks["escalation"] = plan.group.hooks.escalation
-        hooks["de_escalation"] = plan.group.hooks.de_escalation
+        hooks["escalation"] = plan.hooks.escalation
+        hooks["de_escalation"] = plan.hooks.de_escalation
     return {name: argv for name, argv in hooks.items() if argv}
 
 

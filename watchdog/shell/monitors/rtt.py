@@ -22,7 +22,7 @@ class RttMonitor:
     def __init__(
         self, plan: Plan, links: Callable[[], Mapping[str, Mapping[str, Any]]], log: LogWriter
     ) -> None:
-        self._rtt_max_ms = plan.group.timing.rtt_max_ns // MS
+        self._rtt_max_ms = plan.timing.rtt_max_ns // MS
         self._links = links
         self._log = log
         self._last_ms: dict[str, float | None] = {}

@@ -93,7 +93,7 @@ class DatagramPaths:
         self._authkeys: tuple[Secret, ...] = (authkey,)
         self._inc = inc
         self._now_ns = now_ns
-        self._timing = plan.group.timing
+        self._timing = plan.timing
         self._paths = {peer.name: DatagramPath(peer, self._timing) for peer in plan.node.peers}
         self._sent_to_former = 0
         """A process that is removed and added again has the same keys: no number may repeat."""

@@ -81,7 +81,7 @@ class Peers:
         self._rng = rng
         self._now_ns = now_ns
         self._paths = paths
-        self._user_timeout_ms = max(plan.group.timing.soft_ns // MS, USER_TIMEOUT_MIN_MS)
+        self._user_timeout_ms = max(plan.timing.soft_ns // MS, USER_TIMEOUT_MIN_MS)
         self._links = {peer.name: self._link_to(peer) for peer in plan.node.peers}
         self._changed = asyncio.Event()
         self._is_outside = False

@@ -139,7 +139,7 @@ def _node(
         "NodeName": member.name,
         "HostName": member.address,
         "StateName": STATE_NAMES[state],
-        "DelegateIP": plan.group.vips[0].address if plan.group.vips else NOT_SET,
+        "DelegateIP": plan.vips[0].address if plan.vips else NOT_SET,
         "WdPort": member.port,
         "PgpoolPort": member.pgpool_port,
         "Priority": row["priority"],

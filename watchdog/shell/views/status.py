@@ -80,8 +80,7 @@ def view(
         "escalated": is_on,
         "coordinator_ready": core["coordinator_ready"],
         "hook_runs_s": None if hook_ms is None else round(hook_ms / 1000, 1),
-        "hook_timeout_s": plan.group.timing.escalation_timeout_ns / SECOND
-        + plan.node.start_ms / 1000,
+        "hook_timeout_s": plan.timing.escalation_timeout_ns / SECOND + plan.node.start_ms / 1000,
         "handover_timeout_s": plan.node.handover_ms / 1000,
         "memory": core["memory"],
         "sitout_left_ms": core["sitout_left_ms"],
@@ -108,7 +107,7 @@ def view(
                 "address": f"{vip.address}/{vip.prefix}",
                 "held": is_on and vip.name not in around.absent,
             }
-            for vip in plan.group.vips
+            for vip in plan.vips
         ],
         "last_move": None if move is None else _move(move),
         "last_reload": around.last_reload,

@@ -80,9 +80,7 @@ class Stage:
 
 def lonely_plan(folder: Path, port: int) -> Plan:
     """The plan of a cluster of one node, with short times so that tests are fast."""
-    timing = replace(
-        samples.plan().group.timing, soft_ns=420 * MS, hard_ns=550 * MS, promise_ns=585 * MS
-    )
+    timing = replace(samples.plan().timing, soft_ns=420 * MS, hard_ns=550 * MS, promise_ns=585 * MS)
     return samples.plan(
         data_dir=str(folder),
         scheduling="normal",

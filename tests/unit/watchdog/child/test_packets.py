@@ -158,7 +158,7 @@ def test_packets_of_the_keeper_read_back_and_only_at_its_own_socket() -> None:
             "128 addresses",
         ),
         (pack(Deescalate(1, ""))[:-1] + b"\xff", "not UTF-8"),
-        (b"\x02\x03" + pack(OpenRound(1, 2))[2:], "for group 3, which is not in the plan"),
+        (b"\x02\x03" + pack(OpenRound(1, 2))[2:], "has 3 in its reserved byte"),
     ],
 )
 def test_an_impossible_packet_is_refused(data: bytes, words: str) -> None:

@@ -31,7 +31,7 @@ def test_plan_is_json_that_the_node_can_parse(tmp_path: Path) -> None:
     parsed = parse_plan(json.dumps(plan))
     assert parsed.node.name == "gamma"
     assert [member.name for member in parsed.node.members if member.is_witness] == ["gamma"]
-    assert parsed.group.timing == timing_for("default", hook=True)
+    assert parsed.timing == timing_for("default", hook=True)
     assert [member.name for member in parsed.node.peers] == ["alpha", "beta"]
     assert parsed.node.record == "/tmp/r"
     assert parsed.node.ipc.group == "adm"

@@ -20,7 +20,7 @@ def parsed(**changes: Any) -> Plan:
 
 def test_timing_is_taken_number_by_number() -> None:
     """A number that lands in another field would be a lease of another length."""
-    timing = parsed().group.timing
+    timing = parsed().timing
     retry = TIMING_MS["retry"]
     assert isinstance(retry, list)
     assert [timing.retry_min_ns, timing.retry_max_ns] == [ms * MS for ms in retry]
@@ -45,20 +45,20 @@ def test_vips_and_hooks_are_read() -> None:
         "order": "hook-first",
         "user": None,
     }
-    group = parsed(hooks=hooks).group
-    assert group.vips == (VipPlan("db", "10.0.0.100", 24, 4, "lo"),)
-    assert group.hooks.escalation == ("/etc/hook", "a b")
-    assert group.hooks.de_escalation == ()
-    assert group.hooks.user == ""
-    assert group.hooks.is_first
+    plan = parsed(hooks=hooks)
+    assert plan.vips == (VipPlan("db", "10.0.0.100", 24, 4, "lo"),)
+    assert plan.hooks.escalation == ("/etc/hook", "a b")
+    assert plan.hooks.de_escalation == ()
+    assert plan.hooks.user == ""
+    assert plan.hooks.is_first
 
 
 def test_a_witness_shows_the_vips_and_holds_none() -> None:
     """Its guardian needs no privileges; `status` names them on every node."""
     plan = parsed(witness=True)
-    assert plan.group.vips
+    assert plan.vips
     assert plan.held_vips == ()
-    assert parsed().held_vips == plan.group.vips
+    assert parsed().held_vips == plan.vips
 
 
 def test_optional_parts_are_read_when_they_are_there() -> None:
@@ -75,7 +75,7 @@ def test_optional_parts_are_read_when_they_are_there() -> None:
     assert parse_plan(json.dumps(table)).node.http == HttpPlan(
         "127.0.0.1", 8780, Listen("::", 8781)
     )
-    assert plan.group.takeover
+    assert plan.takeover
     assert plan.node.record == "/tmp/alpha.rec"
 
 
@@ -112,5 +112,5 @@ def test_the_plan_of_the_first_release_is_read() -> None:
     assert check.on_fail == OnFail("restart", 0, ("/bin/true",), 3, 600_000, 30_000)
     assert check.probes[0].options["port"] == 80
     assert plan.node.lifecheck.is_expected
-    assert plan.group.hooks.de_escalation == ("/etc/quorumdog/hooks/de_escalation", "fast")
+    assert plan.hooks.de_escalation == ("/etc/quorumdog/hooks/de_escalation", "fast")
     assert plan.node.stored_term == 0

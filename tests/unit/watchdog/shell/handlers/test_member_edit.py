@@ -78,7 +78,7 @@ def test_a_node_that_was_left_out_gets_no_vote_by_another_change() -> None:
         ({"add": {"D": "10.0.0.14"}}, "'D' is not valid"),
         ({"add": {"d": "10.0.0.12"}}, "the address of beta already"),
         ({"add": {"d": "10.0.0.14", "e": "10.0.0.14"}}, "the address of d already"),
-        ({"add": {"d": PLAN.group.vips[0].address}}, "is a VIP"),
+        ({"add": {"d": PLAN.vips[0].address}}, "is a VIP"),
         ({"add": {"d": "fd00::14"}}, "no IPv4 address"),
         ({"add": {"d": "db4"}}, "names are not resolved"),
         ({"add": {"d": "127.0.0.1"}}, "cannot dial"),
