@@ -11,7 +11,7 @@ from typing import Final
 
 from tests.conventions.sources import Module, parse, product
 from tests.support import REPOSITORY
-from watchdog.core import services
+from watchdog.core import resources
 from watchdog.core.states import Trigger
 from watchdog.shell.transport.refusals import RefusalKind
 
@@ -108,7 +108,7 @@ def test_the_page_of_the_log_is_equal_to_the_code() -> None:
     wanted = (
         _names() | {trigger.value for trigger in Trigger} | {kind.value for kind in RefusalKind}
     )
-    wanted |= set(services.ALARMS)
+    wanted |= set(resources.ALARMS)
     wanted -= {"alarm"}  # this line carries the alarms of the node; the page explains it above them
     explained = set(_explained())
     assert not wanted - explained, f"docs/log.md does not explain {sorted(wanted - explained)}"

@@ -107,7 +107,7 @@ class Keeper:
         )
         said: tuple[events.Event, ...] = (
             events.StandingReported(KEEPER, 0, "", f"follows {leader}" if waits else ""),
-            events.KeeperReported(self._note, self._consent),
+            events.ResourceReported(self._note, self._consent),
             events.PreparationReported(
                 is_needed=0 < council.epoch == self._consent,
                 is_heir=waits,

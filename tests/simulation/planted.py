@@ -32,11 +32,11 @@ from watchdog.core.members.roster import Roster
 from watchdog.core.members.vote_removal import VoteRemoval
 from watchdog.core.messages import Release
 from watchdog.core.node import Node
-from watchdog.core.quorum import Weights
 from watchdog.core.states import Transition, Trigger
 from watchdog.guardian.rules.claim import ClaimState
 from watchdog.guardian.rules.gating import GateState, PreopenedTicket, Rounds
 from watchdog.guardian.rules.teardown import Teardown
+from watchdog.quorum import Weights
 from watchdog.timing.instant import elapsed_hi
 
 Function = Callable[..., Any]

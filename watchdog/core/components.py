@@ -25,7 +25,7 @@ from watchdog.core.health.vip_conflicts import VipConflicts
 from watchdog.core.health.vip_probe import VipProbe
 from watchdog.core.members.roster import Roster
 from watchdog.core.messages import Release, Tenure
-from watchdog.core.services import ServiceSummary
+from watchdog.core.resources import ResourceManagers
 from watchdog.core.settings import Settings
 from watchdog.core.states import NodeState
 from watchdog.timing.instant import Instant
@@ -84,7 +84,7 @@ class NodeComponents:
         self.probe = VipProbe(self.ctx, self.claimants)
         self.handover = Handover(self.ctx, self.fitness)
         self.preparation = HandoverPreparation(self.ctx)
-        self.services = ServiceSummary(self.out, is_used=settings.has_services)
+        self.services = ResourceManagers(self.out, is_used=settings.has_services)
 
     # --- moves
 

@@ -8,7 +8,7 @@ from watchdog.core.health.sources import NOT_HERE
 from watchdog.core.maintenance import DRAIN, FOREVER_MS
 from watchdog.core.members.membership import FILE_OUTDATED, votes_of
 from watchdog.core.messages import MaintenanceEntry
-from watchdog.core.services import whole_note
+from watchdog.core.resources import whole_note
 from watchdog.core.states import State
 from watchdog.timing.instant import MS, Instant
 

@@ -36,6 +36,7 @@ _RECORDED_AS: Final = {
     "MemberRole": "Standing",
     "RecordedStart": "Start",
     "RecordedStep": "Step",
+    "ResourceReported": "KeeperReported",
     "SaveMaintenance": "KeepWork",
     "SealExitRelease": "SealWill",
 }

@@ -170,7 +170,7 @@ class ControlConnection:
         own, said = report.own, report.own.preparation
         self._machine.keeper.agreed.add(own.consent)
         node.post(events.StandingReported(KEEPER, own.handicap, own.veto, own.elsewhere))
-        node.post(events.KeeperReported(own.note, own.consent))
+        node.post(events.ResourceReported(own.note, own.consent))
         result = said.done, said.successor, said.failure
         node.post(events.PreparationReported(said.needed, said.heir, *result))
 

@@ -13,7 +13,7 @@ from watchdog.core.context import NodeContext
 from watchdog.core.effects import BLOCKED
 from watchdog.core.members.membership import Seats, are_same
 from watchdog.core.messages import StateReply, StateRequest
-from watchdog.core.quorum import Weights
+from watchdog.quorum import Weights
 from watchdog.timing.instant import MS, Instant, elapsed_lo
 
 WALL_SPREAD_MAX_MS: Final = 2000

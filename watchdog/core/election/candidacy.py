@@ -15,7 +15,7 @@ from watchdog.core.context import NodeContext
 from watchdog.core.election.lease import Lease
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.messages import Grant, PreVote, PreVoteReply, Release, Tenure, Vote
-from watchdog.core.quorum import VoteResult
+from watchdog.quorum import VoteResult
 from watchdog.timing.instant import MS, Instant, elapsed_hi
 
 RID_BITS: Final = 40

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from watchdog.core.components import NodeComponents
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry
-from watchdog.core.services import SHORT_NOTE_SIZE, rest_of
+from watchdog.core.resources import SHORT_NOTE_SIZE, rest_of
 from watchdog.timing.instant import Instant
 
 ALWAYS_EVERY: Final = 5

@@ -17,9 +17,9 @@ from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.events import (
     KEEPER,
     LIFECHECK,
-    KeeperReported,
     LifecheckLost,
     LifecheckReported,
+    ResourceReported,
     StandingReported,
     VipLinksChanged,
 )
@@ -82,7 +82,7 @@ class LocalHealth:
         self._sources.standing_reported(event)
         self._update_fitness(now)
 
-    def keeper_reported(self, event: KeeperReported, now: Instant) -> None:
+    def keeper_reported(self, event: ResourceReported, now: Instant) -> None:
         """Pass the keeper's text on, and escalate if only its consent was missing."""
         parts, is_new = self._parts, event.consent != self._parts.fitness.consent
         parts.note, parts.fitness.consent = event.note, event.consent

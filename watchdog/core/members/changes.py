@@ -22,7 +22,7 @@ from watchdog.core.members.membership import (
     votes_of,
 )
 from watchdog.core.messages import MembersRequest, ResignReply
-from watchdog.core.quorum import Weights
+from watchdog.quorum import Weights
 from watchdog.timing.instant import SECOND, Instant
 
 WAIT_NS: Final = 4 * SECOND

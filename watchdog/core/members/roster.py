@@ -13,8 +13,8 @@ from typing import Final
 
 from watchdog.core.members.membership import MemberRole, Membership, votes_of
 from watchdog.core.messages import PROTOCOL, Hello
-from watchdog.core.quorum import Weights
 from watchdog.core.settings import Member, Settings, promise_covers
+from watchdog.quorum import Weights
 from watchdog.timing.instant import Instant
 
 INCARNATIONS_MAX: Final = 16

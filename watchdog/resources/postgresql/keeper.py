@@ -13,6 +13,7 @@ from watchdog.child.node_link import NodeLink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanFeed, PlanUpdate
 from watchdog.plan.model import IpcPlan
+from watchdog.resources.api import ClusterView, PeerView
 from watchdog.resources.postgresql.client.protocol import PgProtocolError
 from watchdog.resources.postgresql.client.session import PgRefusedError
 from watchdog.resources.postgresql.members import ServerMembers
@@ -29,7 +30,6 @@ from watchdog.resources.postgresql.rules.actions import (
     StartStandby,
 )
 from watchdog.resources.postgresql.rules.actions import words as words_of
-from watchdog.resources.postgresql.rules.cluster_view import ClusterView, PeerView
 from watchdog.resources.postgresql.rules.record import KeeperRecord, words
 from watchdog.resources.postgresql.rules.server import ServerState
 from watchdog.resources.postgresql.rules.validator import EligibilityReport, PrimaryValidator

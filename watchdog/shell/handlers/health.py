@@ -32,10 +32,10 @@ from watchdog.core.events import (
     KEEPER,
     LIFECHECK,
     Event,
-    KeeperReported,
     LifecheckLost,
     LifecheckReported,
     PreparationReported,
+    ResourceReported,
     ServicesReported,
     StandingReported,
     Verdict,
@@ -120,7 +120,7 @@ class HealthRegistry:
         self.problems: list[NodeProblem] = []
         """What would prevent a PostgreSQL failover, as found on this node."""
         self._advice: object = None
-        self._keeper_report = KeeperReported("", 0)
+        self._keeper_report = ResourceReported("", 0)
         self._keeper_timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
@@ -199,7 +199,7 @@ class HealthRegistry:
             self.server, self.services, self._advice = {}, None, None
             self._expect_keeper(KEEPER_RESTART_S)
             if self._plan.node.has_runner:  # the other runners must not wait for its answers
-                self._inbox.put_local(KeeperReported("", 0))
+                self._inbox.put_local(ResourceReported("", 0))
         if source.is_current:
             source.is_current = False
             source.said.clear()
@@ -220,10 +220,10 @@ class HealthRegistry:
         remedy = "see quorumdog's log on that node, or restart quorumdog there"
         self.problems = [NodeProblem(self._plan.node.name, "keeper_down", cause, remedy)]
         note = postgresql.replace_in_note(self._keeper_report.note, self.problems)
-        self._inbox.put_local(KeeperReported(note, self._keeper_report.consent))
+        self._inbox.put_local(ResourceReported(note, self._keeper_report.consent))
 
     def _keeper_reported(self, report: Report) -> None:
-        self._keeper_report = KeeperReported(report.own.note, report.own.consent)
+        self._keeper_report = ResourceReported(report.own.note, report.own.consent)
         if self._keeper_timer is not None:
             self._keeper_timer.cancel()
             self._keeper_timer, self.problems = None, []
@@ -301,7 +301,7 @@ class HealthRegistry:
         ]
         if source.id == KEEPER:
             said = own.preparation
-            events.append(KeeperReported(own.note, own.consent))
+            events.append(ResourceReported(own.note, own.consent))
             events.append(
                 PreparationReported(said.needed, said.heir, said.done, said.successor, said.failure)
             )

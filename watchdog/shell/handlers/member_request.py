@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 from ipc.messages import ChangeMembers
 from watchdog.core.members.membership import MemberChange, MemberEntry, Seats, votes_of
-from watchdog.core.quorum import Weights
 from watchdog.plan.model import Plan
+from watchdog.quorum import Weights
 from watchdog.shell.handlers.member_edit import EditError, edited, lines, remarks, table_of
 
 

@@ -13,6 +13,7 @@ would promote a standby.
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
+from watchdog.resources.api import ClusterView
 from watchdog.resources.postgresql.rules.actions import (
     Order,
     ReleaseServer,
@@ -20,7 +21,6 @@ from watchdog.resources.postgresql.rules.actions import (
     ShutDown,
 )
 from watchdog.resources.postgresql.rules.choice import Drawback
-from watchdog.resources.postgresql.rules.cluster_view import ClusterView
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalPosition
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState

@@ -11,8 +11,8 @@ are lost later.
 
 from typing import Final
 
+from watchdog.resources.api import NOT_TOLD, ClusterView
 from watchdog.resources.postgresql.rules.actions import Order, Rejoin, StartStandby
-from watchdog.resources.postgresql.rules.cluster_view import NOT_TOLD, ClusterView
 from watchdog.resources.postgresql.rules.record import KeeperRecord
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
 

@@ -7,6 +7,7 @@ planned switchover nobody is asked: the successor has proved that it lacks nothi
 
 from collections.abc import Collection
 
+from watchdog.resources.api import NOT_TOLD
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.actions import (
     Detach,
@@ -25,7 +26,6 @@ from watchdog.resources.postgresql.rules.choice import (
     LastPrimary,
     choose,
 )
-from watchdog.resources.postgresql.rules.cluster_view import NOT_TOLD
 from watchdog.resources.postgresql.rules.payload import DetachedState, KeeperPayload
 from watchdog.resources.postgresql.rules.promotion import Promotion
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord, is_same

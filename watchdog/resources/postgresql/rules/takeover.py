@@ -8,6 +8,7 @@ server that is down or cannot follow.
 from collections.abc import Collection
 from typing import Final
 
+from watchdog.resources.api import NOT_TOLD
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.actions import (
     Detach,
@@ -20,7 +21,6 @@ from watchdog.resources.postgresql.rules.actions import (
     StartStandby,
     StopServer,
 )
-from watchdog.resources.postgresql.rules.cluster_view import NOT_TOLD
 from watchdog.resources.postgresql.rules.handover import HandoverProgress, PrimaryHandover
 from watchdog.resources.postgresql.rules.payload import WalPosition
 from watchdog.resources.postgresql.rules.promotion import Promotion

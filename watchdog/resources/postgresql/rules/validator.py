@@ -8,10 +8,10 @@ voters of quorum weight repeat the claim. So every later claim meets a voter tha
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from watchdog.resources.api import NOT_TOLD, ClusterView
 from watchdog.resources.postgresql.rules import payload as notes
 from watchdog.resources.postgresql.rules.actions import DetachResult, Order, Promote, Rejoin
 from watchdog.resources.postgresql.rules.choice import Drawback
-from watchdog.resources.postgresql.rules.cluster_view import NOT_TOLD, ClusterView
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
 from watchdog.resources.postgresql.rules.handover import HandoverProgress
 from watchdog.resources.postgresql.rules.payload import KeeperPayload

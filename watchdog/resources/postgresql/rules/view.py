@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from watchdog.resources.postgresql.rules.cluster_view import ClusterView
+from watchdog.resources.api import ClusterView
 from watchdog.resources.postgresql.rules.durability import CommitPolicy
 from watchdog.resources.postgresql.rules.payload import NO_LINE, KeeperPayload
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord, newest

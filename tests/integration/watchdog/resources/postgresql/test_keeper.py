@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from watchdog.log.writer import LogWriter
+from watchdog.resources.api import ClusterView, PeerView
 from watchdog.resources.postgresql.keeper import VALID_MS, Keeper, body_of, council_of
 from watchdog.resources.postgresql.rules.actions import Order, Rejoin, StartStandby
-from watchdog.resources.postgresql.rules.cluster_view import ClusterView, PeerView
 from watchdog.resources.postgresql.rules.payload import NO_LINE, KeeperPayload, WalPosition, write
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState

@@ -322,11 +322,11 @@ def test_the_note_and_the_consent_of_the_keeper_reach_the_core() -> None:
         own = NodeHealth("alive", "", 0, "", 0, "", "line 2", 7, ended)
         said = Report(own, {}, 1000)
         stage.desk.report(stage.join("mine", 1), said)
-        assert not [event for event in stage.events() if isinstance(event, ev.KeeperReported)]
+        assert not [event for event in stage.events() if isinstance(event, ev.ResourceReported)]
         stage.desk.report(stage.join("keeper", 2, uid=26), said)
         assert stage.events()[1:] == [
             StandingReported("keeper", 0, "", elsewhere=""),
-            ev.KeeperReported("line 2", 7),
+            ev.ResourceReported("line 2", 7),
             ev.PreparationReported(is_needed=True, done=3, successor="beta"),
         ]
 
@@ -388,11 +388,11 @@ def test_a_keeper_that_never_starts_is_published(monkeypatch: pytest.MonkeyPatch
         stage.desk.start()
         await asyncio.sleep(0.01)
         (event,) = stage.events()
-        assert isinstance(event, ev.KeeperReported)
+        assert isinstance(event, ev.ResourceReported)
         assert "keeper_down" in event.note
         assert [problem.code for problem in stage.desk.problems] == ["keeper_down"]
         stage.desk.report(stage.join("keeper", 1, uid=26), report())
-        assert ev.KeeperReported("", 0) in stage.events()
+        assert ev.ResourceReported("", 0) in stage.events()
         assert stage.desk.problems == []
 
     play(story, postgresql=SERVER)

@@ -111,7 +111,7 @@ def test_the_note_of_the_keeper_is_sent_at_once() -> None:
     """The keepers of the other nodes wait for it."""
     rig = standby()
     start = len(rig.log)
-    rig.step(ev.KeeperReported("line 2", 0))
+    rig.step(ev.ResourceReported("line 2", 0))
     assert [(peer, said.note) for peer, said in hellos(rig, start)] == [
         ("b", "line 2"),
         ("c", "line 2"),

@@ -660,7 +660,7 @@ def test_in_a_pause_a_node_with_a_failed_check_leads_if_no_better_one_can() -> N
     """With a keeper it needs its server all the same."""
     for has_keeper, unfit in ((False, ""), (True, "not here: on b")):
         rig = standby(settings(has_keeper=has_keeper))
-        rig.step(ev.KeeperReported("", 0))
+        rig.step(ev.ResourceReported("", 0))
         rig.parts.planned.learn(order(PAUSE, None), rig.now)
         rig.step(ev.StandingReported("keeper", 0, "", elsewhere="on b"))
         rig.said_by = {name: {"vetoed": True} for name in "bc"}

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.unit.watchdog.core.cluster import Cluster
-from watchdog.core.events import KeeperReported, MessageReceived
+from watchdog.core.events import MessageReceived, ResourceReported
 from watchdog.core.members.changes import BUSY, LINE_WORDS, NO_LEADER, OUTDATED, UNCONFIRMED
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, write
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
@@ -116,7 +116,7 @@ def remember(cluster: Cluster, names: str, epoch: int = 9) -> None:
     assert len(write(KeeperPayload(line)).split()) == LINE_WORDS
     for name in names:
         cluster.story.machine(name).post(
-            KeeperReported(write(KeeperPayload(line, reached=ord(name))), 0)
+            ResourceReported(write(KeeperPayload(line, reached=ord(name))), 0)
         )
     cluster.do("tick 100ms")
 
@@ -164,13 +164,13 @@ def test_the_voters_that_stay_must_have_all_holders_of_the_services() -> None:
     cluster = Cluster()
     epoch = cluster.node("a").council().epoch
     for own, digest, voters in ((0, "f1", "a b c"), (epoch, "e0", "a b c"), (epoch, "f1", "a b")):
-        cluster.story.machine("a").post(KeeperReported(f"holders f1 {own} {{}}", 0))
-        cluster.story.machine("b").post(KeeperReported(f"holders {digest} 0 {{}}", 0))
+        cluster.story.machine("a").post(ResourceReported(f"holders f1 {own} {{}}", 0))
+        cluster.story.machine("b").post(ResourceReported(f"holders {digest} 0 {{}}", 0))
         cluster.do(f"tick 100ms; members a a b; tick 9s; expect-voters a {voters}")
 
 
 def test_services_without_a_fence_do_not_delay_a_change() -> None:
     """The words in their notes are no line."""
     cluster = Cluster()
-    cluster.story.machine("a").post(KeeperReported('{"waiting":"until the app has started"}', 0))
+    cluster.story.machine("a").post(ResourceReported('{"waiting":"until the app has started"}', 0))
     cluster.do("tick 100ms; members a a b; tick 1s; expect-voters a a b")

@@ -8,6 +8,7 @@ after all time limits of the keepers.
 from dataclasses import dataclass, field
 from itertools import count
 
+from watchdog.resources.api import ClusterView, PeerView
 from watchdog.resources.postgresql.rules.actions import (
     AwaitLease,
     Detach,
@@ -27,7 +28,6 @@ from watchdog.resources.postgresql.rules.actions import (
     StopServer,
     TerminateQueries,
 )
-from watchdog.resources.postgresql.rules.cluster_view import ClusterView, PeerView
 from watchdog.resources.postgresql.rules.record import KeeperRecord
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
 from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys

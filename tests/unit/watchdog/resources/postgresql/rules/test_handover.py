@@ -1,9 +1,9 @@
 """Planned switchovers: the primary ends in order, and the successor lacks nothing."""
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster
+from watchdog.resources.api import ClusterView, PeerView
 from watchdog.resources.postgresql.rules import payload as notes
 from watchdog.resources.postgresql.rules.choice import Candidate
-from watchdog.resources.postgresql.rules.cluster_view import ClusterView, PeerView
 from watchdog.resources.postgresql.rules.payload import DetachedState, KeeperPayload, WalPosition
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 

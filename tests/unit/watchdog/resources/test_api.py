@@ -1,7 +1,7 @@
 """The facts of the election, as the keeper knows them."""
 
 from watchdog.core import status
-from watchdog.resources.postgresql.rules.cluster_view import ClusterView, PeerView
+from watchdog.resources.api import ClusterView, PeerView
 
 
 def test_the_keeper_reads_the_fields_that_the_node_process_sends() -> None:

@@ -4,7 +4,7 @@ from itertools import combinations
 
 import pytest
 
-from watchdog.core.quorum import VoteResult, Weights
+from watchdog.quorum import VoteResult, Weights
 
 CLUSTERS = {
     "one": {"a": 1},

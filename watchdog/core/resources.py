@@ -16,7 +16,7 @@ PIECE_SIZE: Final = 1024
 PIECES_MAX: Final = 16
 
 
-class ServiceSummary:
+class ResourceManagers:
     """`is_used`: this node has services."""
 
     def __init__(self, out: EffectBuffer, *, is_used: bool) -> None:
