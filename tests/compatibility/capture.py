@@ -51,7 +51,7 @@ def examples(kind, found):
 def recordable():
     """An example of each class that a recording can contain, and the bytes of each packet."""
     found, rows = {}, {}
-    for kind in (recording.Start, recording.Step, packets.Packet):
+    for kind in (recording.RecordedStart, recording.RecordedStep, packets.Packet):
         examples(kind, found)
     for name, value in sorted(found.items()):
         rows[name] = {"value": recording.encode(value)}
@@ -65,13 +65,15 @@ def scenario_recordings():
     recordings = {}
 
     def recorded_node(settings, record, amnesiac, _rng, now, wall_ms, inc):
-        start = recording.Start(settings, record, amnesiac, len(recordings), now, wall_ms, inc)
+        start = recording.RecordedStart(
+            settings, record, amnesiac, len(recordings), now, wall_ms, inc
+        )
         lines = recordings[f"{story.stem}-{len(recordings)}"] = [recording.first_line(start)]
 
         class RecordedNode(Node):
             def step(self, now, event):
                 effects = super().step(now, event)
-                lines.append(recording.line({"step": recording.Step(now, event, effects)}))
+                lines.append(recording.line({"step": recording.RecordedStep(now, event, effects)}))
                 return effects
 
         return RecordedNode(settings, record, amnesiac, Random(start.seed), now, wall_ms, inc)

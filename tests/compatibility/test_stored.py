@@ -95,3 +95,12 @@ def test_ipc_requests_keep_their_meaning(version):
         for request, parsed in stored.expected(version)["requests"]
         for fault in stored.lost(parsed, stored.parsed_request(request), request["verb"])
     )
+
+
+@pytest.mark.slow
+def test_the_next_release_can_be_captured():
+    """The parts of `capture` that need root run in tests/system/test_json_fields.py."""
+    from tests.compatibility import capture
+
+    assert capture.recordable()
+    assert next(capture.scenario_recordings())

@@ -1,12 +1,14 @@
 """Every public name of every release still exists (docs/compatibility.md)."""
 
 import importlib.util
+import os
 import re
 
 import pytest
 
 from tests.compatibility import stored, surface
 from tests.conventions.sources import none
+from tests.support import REPOSITORY
 
 STARTED_BY_0_1_0 = ("watchdog.shell", "watchdog.web", "watchdog.guardian.privileged", "lifecheck")
 pytestmark = [pytest.mark.parametrize("version", stored.VERSIONS), pytest.mark.xdist_group("house")]
@@ -54,3 +56,8 @@ def test_the_source_still_mentions_every_json_field(version):
         for path in sorted(paths)
         if (key := re.search(r"\.(\w+)$", path)) and key[1] not in surface.possible_keys()
     )
+
+
+def test_a_running_service_runner_keeps_its_pacemaker_tools_after_a_package_upgrade(version):
+    """Release 0.2.0 links `crm_attribute` and the other tools of OCF agents to this path."""
+    assert os.access(REPOSITORY / "watchdog/agents/pacemaker_tools.sh", os.X_OK)

@@ -58,7 +58,9 @@ case $1 in
 meta-data) echo '<resource-agent name="ocf"></resource-agent>' ;;
 start) touch "$state" ;;
 stop) rm -f "$state" ;;
-monitor) [ -e "$state" ] || exit 7; crm_attribute -n test -v 1; echo >> "$state" ;;
+monitor)
+    [ -e "$state" ] || exit 7
+    "$HA_SBIN_DIR/crm_attribute" -n test -v 1 && echo >> "$state" ;;
 esac
 """
 """Its monitor calls a tool that is a symbolic link to a file of the package."""
@@ -103,6 +105,17 @@ class UpgradedInPlace:
         self.wait(started, lambda: self.cluster.log(name).count(f"event={started} ") > count)
         self.cluster.pause(2.0)
         return self.cluster.wait_healthy(TIMEOUT_S)
+
+    def move_to(self, name):
+        """Switch over as soon as the node may lead."""
+
+        def leads():
+            if self.cluster.wait_healthy(TIMEOUT_S) == name:
+                return True
+            print(quorumdog(self.cluster, name, "switchover", "--to", name, "--wait").stderr)
+            return False
+
+        self.wait(f"a switchover to {name}", leads)
 
     def expect_no_other_exits(self):
         """Only the killed processes have exited, and the guardians are still the old ones."""
@@ -150,9 +163,8 @@ def test_an_old_guardian_runs_new_children_with_postgresql_and_checks():
 
                 # The keeper, new on one node and old on another, has its server started again.
                 for name in (first, second):
-                    done = quorumdog(cluster, name, "switchover", "--to", name, "--wait")
-                    cluster.wait_healthy(TIMEOUT_S)
-                    assert databases.name_at(VIP) == name, done.stdout + done.stderr
+                    daemons.move_to(name)
+                    assert databases.name_at(VIP) == name
                     pid = (databases.data(name) / "postmaster.pid").read_text().split()[0]
                     os.kill(int(pid), signal.SIGKILL)
                     databases.fleet.kill(name)  # reap it, if it is the one that the test started
@@ -198,8 +210,7 @@ def test_an_old_guardian_runs_new_children_with_services_and_a_fence():
         daemons.replace(second, b"watchdog.shell")
         daemons.replace(first, b"watchdog.shell")
         for name in (second, first):
-            if lab.settled() != name:
-                lab.command(name, "switchover", "--to", name, "--wait")
+            daemons.move_to(name)
             assert lab.settled() == name
         lab.order(second, "restart", "app")
         daemons.wait("the restart", lambda: f"{first} app starts" in lab.events())

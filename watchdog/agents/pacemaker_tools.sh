@@ -1,0 +1,1 @@
+../resources/agents/pacemaker_tools.sh
