@@ -73,7 +73,6 @@ SPAWNS = (
 )
 
 FILE_WRITERS = {
-    "watchdog/shell/storage/state_file.py": "the node's state",
     "watchdog/shell/recorder.py": "`run --record`",
     "watchdog/shell/transport/identity.py": "a memfd, because OpenSSL loads a key only from a file",
 }

@@ -6,13 +6,13 @@ import stat
 from dataclasses import dataclass, field
 
 from watchdog.core.events import Event, MessageReceived
-from watchdog.shell.storage.disk import FileStat
+from watchdog.system.slot_file import FileStat
 from watchdog.system.slot_format import SECTOR_SIZE
 
 
 @dataclass
 class FakeDisk:
-    """One directory with at most one file; implements `watchdog.shell.storage.disk.Disk`.
+    """One directory with at most one file; implements `watchdog.system.slot_file.Disk`.
 
     `seen` is what a reader gets (the page cache), `durable` what survives a power cut. `fail_at`
     names the call (counted from 1) that fails with `failure`. If `failure` is 0, a write only takes
@@ -26,7 +26,7 @@ class FakeDisk:
     calls: list[str] = field(default_factory=list)
     unsynced: list[tuple[int, bytes]] = field(default_factory=list)
 
-    def open(self, name: str, *, create: bool) -> int:
+    def open(self, path: str, *, create: bool) -> int:
         """A new descriptor number."""
         self._call("create" if create else "open")
         if create:
@@ -35,9 +35,9 @@ class FakeDisk:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
         return len(self.calls)
 
-    def facts(self, descriptor: int) -> FileStat:
+    def stat(self, descriptor: int) -> FileStat:
         """A regular file of our user."""
-        self._call("facts")
+        self._call("stat")
         assert self.seen is not None
         return FileStat(stat.S_IFREG | 0o600, os.geteuid(), len(self.seen))
 
@@ -62,9 +62,9 @@ class FakeDisk:
             assert copy is not None
             copy.extend(bytes(size - len(copy)))
 
-    def cut(self, descriptor: int, size: int) -> None:
+    def truncate(self, descriptor: int, size: int) -> None:
         """Shorten it."""
-        self._call("cut")
+        self._call("truncate")
         for copy in (self.seen, self.durable):
             assert copy is not None
             del copy[size:]
@@ -80,7 +80,7 @@ class FakeDisk:
         self.durable = bytearray(self.seen)
         self.unsynced.clear()
 
-    def sync_directory(self) -> None:
+    def sync_directory(self, path: str) -> None:
         """The name is durable at once here."""
         self._call("sync_directory")
 

@@ -15,6 +15,7 @@ from watchdog.core.key_rotation import KeyRing
 from watchdog.guardian.rules.actions import LedgerRecord
 from watchdog.guardian.storage.ledger import LedgerError, LedgerFile
 from watchdog.system import slot_format
+from watchdog.system.slot_file import SlotFile
 from watchdog.system.slot_format import SlotDamage
 from watchdog.wire import keyring
 from watchdog.wire.maintenance import MaintenanceRecordError, pack_work, unpack_work
@@ -172,7 +173,7 @@ def ledger() -> Target:
         os.ftruncate(fd, 0)
         os.pwrite(fd, data if data[-1:] == b"\1" else _whole(data), 0)
         file = LedgerFile("/nowhere", CLUSTER_ID, NAME)
-        file._fd = fd
+        file._file = SlotFile(fd, CLUSTER_ID, NAME)
         try:
             found, note = file.load()
         except LedgerError:

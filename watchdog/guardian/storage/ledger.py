@@ -1,9 +1,5 @@
 """The guardian's own file: the last epoch, and whether a de-escalation hook still has to run.
 
-It has two slots (watchdog.system.slot_format). After a failed write or sync, the kernel may have
-dropped the data without a further error. So the next save opens the file again and writes both
-slots.
-
 Which database server must be ended is in a file of its own. It counts only until the machine starts
 again, so it need not survive a power cut.
 """
@@ -20,6 +16,7 @@ from typing import Final
 from watchdog.guardian import scheduling
 from watchdog.guardian.rules.actions import LedgerRecord, LedgerSaved
 from watchdog.system import file_errors, slot_format
+from watchdog.system.slot_file import SlotFile
 
 FILE: Final = "guardian.ledger"
 SERVER: Final = "guardian.primary"
@@ -41,12 +38,8 @@ class LedgerFile:
         self._server_path = os.path.join(data_dir, SERVER)
         self._server: str | None = None
         """What that file has; None: not known."""
-        self._cluster_id = cluster_id
         self._node = node
-        self._seq = 0
-        self._slot = 0
-        self._is_sound = False
-        self._fd = -1
+        self._file = SlotFile(lambda: open_own(self.path), cluster_id, node)
 
     def load(self) -> tuple[LedgerRecord, str]:
         """The record, and a note for the operator if the file was damaged. Raises LedgerError."""
@@ -56,14 +49,12 @@ class LedgerFile:
 
     def _load(self) -> tuple[LedgerRecord, str]:
         try:
-            self._open()
-            # Read before _allocate(): a file that was cut off must be seen as damaged.
-            raw = os.pread(self._fd, slot_format.FILE_SIZE, 0)
-            self._allocate()
+            loaded = self._file.load()
         except OSError as error:
-            self._close()
+            self._file.close()
             raise LedgerError(f"cannot use {self.path}: {_explain(error)}") from None
-        loaded = slot_format.choose(raw, self._cluster_id, self._node)
+        with contextlib.suppress(OSError):  # so that a later save does not find the disk full
+            os.posix_fallocate(self._file.descriptor(), 0, slot_format.FILE_SIZE)
         if loaded.fault is slot_format.SlotDamage.FOREIGN:
             raise LedgerError(
                 f"{self.path}: {loaded.detail}; this node is {self._node}: give it its own "
@@ -75,8 +66,6 @@ class LedgerFile:
                 "another version of quorumdog wrote it; run that one, or remove the file if "
                 "its VIPs are off and no hook is owed"
             )
-        self._seq, self._slot = loaded.seq, loaded.next_slot
-        self._is_sound = loaded.fault is None
         if loaded.fault is slot_format.SlotDamage.DAMAGED:
             # The newest record may be the lost one. So the epoch found is only a lower limit, and
             # a de-escalation hook may still have to run.
@@ -91,40 +80,7 @@ class LedgerFile:
             self._server = None
             write_server(self._server_path, ledger.server)
             self._server = ledger.server
-        try:
-            self._open()
-            copies = 1 if self._is_sound else slot_format.SLOTS
-            self._is_sound = False
-            for _ in range(copies):
-                self._write(_RECORD.pack(ledger.last_epoch, ledger.dirty))
-            self._is_sound = True
-        except OSError:
-            self._close()
-            raise
-
-    def _write(self, payload: bytes) -> None:
-        self._seq += 1
-        data = slot_format.encode(self._seq, payload, self._cluster_id, self._node)
-        written = os.pwrite(self._fd, data, slot_format.offset(self._slot))
-        if written != len(data):
-            raise OSError(0, "short write")
-        os.fdatasync(self._fd)
-        self._slot = 1 - self._slot
-
-    def _open(self) -> None:
-        if self._fd < 0:
-            self._fd = open_own(self.path)
-
-    def _allocate(self) -> None:
-        """Reserve all blocks now, so that a later save does not find the disk full."""
-        with contextlib.suppress(OSError):
-            os.posix_fallocate(self._fd, 0, slot_format.FILE_SIZE)
-
-    def _close(self) -> None:
-        if self._fd >= 0:
-            with contextlib.suppress(OSError):
-                os.close(self._fd)
-        self._fd = -1
+        self._file.write(_RECORD.pack(ledger.last_epoch, ledger.dirty))
 
 
 class LedgerWriter:

@@ -4,47 +4,11 @@ The guardian has opened it, because the keeper may not enter the data directory 
 """
 
 import json
-import os
-from typing import Any, Final
+from typing import Any
 
 from watchdog.resources.postgresql.rules.durability import policy_of
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
-from watchdog.system import slot_format
-
-BOTH: Final = slot_format.SLOTS
-
-
-class SlotFile:
-    """Call `read` first, then `write` from one thread at a time."""
-
-    def __init__(self, descriptor: int, cluster_id: bytes, node: str) -> None:
-        """`descriptor` is open for reading and writing."""
-        self._fd = descriptor
-        self._cluster_id = cluster_id
-        self._node = node
-        self._seq = self._slot = 0
-        self._is_sound = False
-
-    def read(self) -> tuple[bytes | None, str]:
-        """Return what was stored, and what is wrong with the file. Raises OSError."""
-        raw = os.pread(self._fd, slot_format.FILE_SIZE, 0)
-        loaded = slot_format.choose(raw, self._cluster_id, self._node)
-        self._seq, self._slot = loaded.seq, loaded.next_slot
-        self._is_sound = loaded.fault is None
-        is_odd = loaded.fault not in (None, slot_format.SlotDamage.BLANK)
-        return loaded.payload, loaded.detail if is_odd else ""
-
-    def write(self, payload: bytes) -> None:
-        """Make it durable. Raises OSError; then the next call writes both slots."""
-        copies, self._is_sound = 1 if self._is_sound else BOTH, False
-        for _ in range(copies):
-            self._seq += 1
-            data = slot_format.encode(self._seq, payload, self._cluster_id, self._node)
-            if os.pwrite(self._fd, data, slot_format.offset(self._slot)) != len(data):
-                raise OSError(0, "short write")
-            os.fdatasync(self._fd)
-            self._slot = 1 - self._slot
-        self._is_sound = True
+from watchdog.system.slot_file import SlotFile
 
 
 class KeeperStateFile:

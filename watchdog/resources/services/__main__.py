@@ -21,10 +21,10 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanUpdate, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
 from watchdog.resources.agents.running import reap_orphans
-from watchdog.resources.postgresql.state_file import SlotFile
 from watchdog.resources.services import launcher
 from watchdog.resources.services.runner import ServiceRunner
 from watchdog.system.libc import become_subreaper
+from watchdog.system.slot_file import SlotFile
 
 NAME: Final = "runner"
 DESCRIPTORS: Final = ("plan", "guard", "memory", "history", "reload")

@@ -18,7 +18,6 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.fencing import fence
-from watchdog.resources.postgresql.state_file import SlotFile
 from watchdog.resources.services.rules import commands, view
 from watchdog.resources.services.rules import payload as note
 from watchdog.resources.services.rules.payload import (
@@ -30,6 +29,7 @@ from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import AgentJob, ServiceState
 from watchdog.resources.services.units import UnitDropIns
 from watchdog.resources.services.worker import ServiceWorker
+from watchdog.system.slot_file import SlotFile
 from watchdog.timing import clock
 
 SOURCE: Final = "keeper"

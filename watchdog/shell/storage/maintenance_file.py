@@ -12,9 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.core.messages import MaintenanceEntry
-from watchdog.shell.storage.disk import Disk
-from watchdog.shell.storage.state_file import RealDisk
 from watchdog.system import slot_format
+from watchdog.system.slot_file import DISK, Disk, SlotFile
 from watchdog.timing import clock
 from watchdog.wire.maintenance import MaintenanceRecordError, pack_work, unpack_work
 
@@ -26,13 +25,11 @@ QUEUE_MAX: Final = 4
 class MaintenanceFile:
     """The file in `directory`. Call `load` first. `save` never waits."""
 
-    def __init__(
-        self, directory: Path, cluster_id: bytes, node: str, disk: Disk | None = None
-    ) -> None:
+    def __init__(self, directory: Path, cluster_id: bytes, node: str, disk: Disk = DISK) -> None:
         self._path = directory / FILE_NAME
-        self._owner = cluster_id, node
-        self._disk = RealDisk(directory) if disk is None else disk
-        self._seq, self._slot, self._heals = 1, 0, True
+        self._disk = disk
+        self._file = SlotFile(self._open, cluster_id, node, disk)
+        self._may_create = False
         self._queue: queue.Queue[tuple[MaintenanceEntry, ...] | None] = queue.Queue(QUEUE_MAX)
         self._worker: threading.Thread | None = None
         self.fault = ""
@@ -41,25 +38,19 @@ class MaintenanceFile:
     def load(self) -> tuple[MaintenanceEntry, ...]:
         """The stored orders, with their present ages. Empty if there is no readable file."""
         try:
-            descriptor = self._disk.open(FILE_NAME, create=False)
-            try:
-                raw = self._disk.read(descriptor, slot_format.FILE_SIZE + 1)
-            finally:
-                self._disk.close(descriptor)
+            payload, damage = self._file.read()
         except FileNotFoundError:
             return ()
         except OSError as error:
             self._failed(error)
             return ()
-        found = slot_format.choose(raw, *self._owner)
-        self._seq, self._slot = found.seq + 1, found.next_slot
-        self._heals = found.fault is not None
-        if found.payload is None:
-            if found.fault is not slot_format.SlotDamage.BLANK:
-                self.fault = f"{self._path}: {found.detail}"
+        finally:
+            self._file.close()
+        if payload is None:
+            self.fault = damage and f"{self._path}: {damage}"
             return ()
         try:
-            return unpack_work(found.payload, clock.wall_ms())
+            return unpack_work(payload, clock.wall_ms())
         except MaintenanceRecordError as error:
             self.fault = f"{self._path}: {error}"
             return ()
@@ -99,30 +90,21 @@ class MaintenanceFile:
 
     def write(self, work: tuple[MaintenanceEntry, ...]) -> None:
         """Make the orders durable now. Raises OSError."""
-        descriptor = self._opened()
-        try:
-            payload = pack_work(work, clock.wall_ms())
-            self._write(descriptor, payload)
-            if self._heals:
-                self._disk.cut(descriptor, slot_format.FILE_SIZE)
-                self._write(descriptor, payload)
-                self._heals = False
-        finally:
-            self._disk.close(descriptor)
+        self._may_create = True
+        self._file.write(pack_work(work, clock.wall_ms()))
+        self._file.close()
 
-    def _opened(self) -> int:
+    def _open(self) -> int:
         try:
-            return self._disk.open(FILE_NAME, create=False)
+            return self._disk.open(str(self._path), create=False)
         except FileNotFoundError:
-            descriptor = self._disk.open(FILE_NAME, create=True)
-        self._disk.allocate(descriptor, slot_format.FILE_SIZE)
-        self._disk.sync_directory()
+            if not self._may_create:
+                raise
+        descriptor = self._disk.open(str(self._path), create=True)
+        try:
+            self._disk.allocate(descriptor, slot_format.FILE_SIZE)
+            self._disk.sync_directory(str(self._path.parent))
+        except OSError:
+            self._disk.close(descriptor)
+            raise
         return descriptor
-
-    def _write(self, descriptor: int, payload: bytes) -> None:
-        """Write the next slot. After an error the same slot is written again."""
-        data = slot_format.encode(self._seq, payload, *self._owner)
-        if self._disk.write(descriptor, data, slot_format.offset(self._slot)) != len(data):
-            raise OSError("the disk took only a part")
-        self._disk.sync(descriptor)
-        self._seq, self._slot = self._seq + 1, 1 - self._slot

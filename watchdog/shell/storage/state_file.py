@@ -1,9 +1,7 @@
 """The state file of this node, with two slots that are written in turn.
 
-A record counts as saved only after fdatasync has succeeded. After any failure the descriptor is not
-used again, because the kernel may report success for lost data; the next record opens the file
-anew. The slot with the newest record is never overwritten. A damaged file is treated as lost state
-and repaired. A file of another user or cluster is refused (docs/election.md, "Persistent state").
+A damaged file is treated as lost state and repaired. A file of another user or cluster is refused
+(docs/election.md, "Persistent state").
 """
 
 import asyncio
@@ -20,8 +18,8 @@ from typing import Final
 from watchdog.core.effects import HardState
 from watchdog.core.events import Saved, SaveFailed
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.storage.disk import Disk, FileStat, kind_of
 from watchdog.system import slot_format
+from watchdog.system.slot_file import DISK, Disk, FileStat, SlotFile
 from watchdog.wire.record import RecordError, pack_record, unpack_record
 
 FILE_NAME: Final = "state"
@@ -47,16 +45,6 @@ class LoadedState:
     """True if there was something unreadable: an operator should check the disk."""
 
 
-@dataclass(slots=True)
-class _Place:
-    """Where the next record goes."""
-
-    seq: int
-    slot: int
-    heals: bool
-    """True if the other slot must be overwritten too, because it was damaged."""
-
-
 class Storage:
     """The state file in `directory`. Call `load` first. `save` never waits."""
 
@@ -66,15 +54,13 @@ class Storage:
         cluster_id: bytes,
         node: str,
         inbox: Inbox,
-        disk: Disk | None = None,
+        disk: Disk = DISK,
     ) -> None:
         self._path = directory / FILE_NAME
-        self._cluster_id = cluster_id
-        self._node = node
         self._inbox = inbox
-        self._disk = RealDisk(directory) if disk is None else disk
-        self._descriptor: int | None = None
-        self._place: _Place | None = None
+        self._disk = disk
+        self._file = SlotFile(self._open, cluster_id, node, disk)
+        self._is_loaded = False
         self._queue: queue.Queue[tuple[int, HardState] | None] = queue.Queue(QUEUE_MAX)
         self._worker: threading.Thread | None = None
 
@@ -83,17 +69,11 @@ class Storage:
     def load(self) -> LoadedState:
         """Read the file, or create an empty one. Raises StateFileError."""
         try:
-            descriptor = self._open()
-            # Read before `_fill_up`: a file that was cut off must be seen as damaged.
-            raw = self._disk.read(descriptor, slot_format.FILE_SIZE + 1)
-            self._fill_up(descriptor)
+            loaded = self._file.load()
+            self._fill_up(self._file.descriptor())
         except OSError as error:
-            self._give_up_descriptor()
+            self._file.close()
             raise StateFileError(self._open_fault(error)) from error
-        except StateFileError:
-            self._give_up_descriptor()
-            raise
-        loaded = slot_format.choose(raw, self._cluster_id, self._node)
         if loaded.fault is slot_format.SlotDamage.FOREIGN:
             raise StateFileError(
                 f"{self._path} is not this node's: {loaded.detail}; if this machine now belongs "
@@ -101,7 +81,7 @@ class Storage:
                 f"else correct [cluster] name, data_dir or --node"
             )
         record = self._unpack(loaded.payload)
-        self._place = _Place(loaded.seq + 1, loaded.next_slot, loaded.fault is not None)
+        self._is_loaded = True
         return self._judge(loaded, record)
 
     def _judge(self, loaded: slot_format.SlotContents, record: HardState | None) -> LoadedState:
@@ -117,20 +97,24 @@ class Storage:
 
     def _open(self) -> int:
         try:
-            descriptor = self._disk.open(FILE_NAME, create=False)
+            descriptor = self._disk.open(str(self._path), create=False)
         except FileNotFoundError:
-            descriptor = self._disk.open(FILE_NAME, create=True)
-        self._descriptor = descriptor
-        self._check(self._disk.facts(descriptor))
+            descriptor = self._disk.open(str(self._path), create=True)
+        try:
+            self._check(self._disk.stat(descriptor))
+        except (OSError, StateFileError):
+            with contextlib.suppress(OSError):
+                self._disk.close(descriptor)
+            raise
         return descriptor
 
     def _fill_up(self, descriptor: int) -> None:
         """Reserve all blocks now, so that a later save does not find the disk full."""
-        if self._disk.facts(descriptor).size >= slot_format.FILE_SIZE:
+        if self._disk.stat(descriptor).size >= slot_format.FILE_SIZE:
             return
         self._disk.allocate(descriptor, slot_format.FILE_SIZE)
         self._disk.sync(descriptor)
-        self._disk.sync_directory()
+        self._disk.sync_directory(str(self._path.parent))
 
     def _check(self, facts: FileStat) -> None:
         if not stat.S_ISREG(facts.mode):
@@ -214,94 +198,16 @@ class Storage:
 
     def write(self, record: HardState) -> None:
         """Make `record` durable now. After an OSError or StateFileError it may not be."""
-        place = self._place
-        assert place is not None, "load comes first"
-        payload = pack_record(record)
-        try:
-            descriptor = self._reopened()
-            self._write_slot(descriptor, place.slot, place.seq, payload)
-            if place.heals:
-                self._disk.cut(descriptor, slot_format.FILE_SIZE)
-                # Otherwise the next start would find the damage, and treat the state as lost again.
-                self._write_slot(descriptor, 1 - place.slot, place.seq + 1, payload)
-        except (OSError, StateFileError):
-            self._give_up_descriptor()
-            raise
-        if place.heals:
-            self._place = _Place(place.seq + 2, place.slot, heals=False)
-        else:
-            self._place = _Place(place.seq + 1, 1 - place.slot, heals=False)
-
-    def _reopened(self) -> int:
-        if self._descriptor is None:
-            self._open()
-        assert self._descriptor is not None
-        return self._descriptor
-
-    def _write_slot(self, descriptor: int, slot: int, seq: int, payload: bytes) -> None:
-        data = slot_format.encode(seq, payload, self._cluster_id, self._node)
-        written = self._disk.write(descriptor, data, slot_format.offset(slot))
-        if written != len(data):
-            raise OSError(errno.EIO, f"only {written} of {len(data)} bytes were written")
-        self._disk.sync(descriptor)
-
-    def _give_up_descriptor(self) -> None:
-        descriptor, self._descriptor = self._descriptor, None
-        if descriptor is not None:
-            with contextlib.suppress(OSError):  # it is closed in any case
-                self._disk.close(descriptor)
+        assert self._is_loaded, "load comes first"
+        self._file.write(pack_record(record))
 
 
-class RealDisk:
-    """The directory `path` on the real disk. See `Disk` for the methods."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-
-    def open(self, name: str, *, create: bool) -> int:
-        """Open to read and write, without following a link or blocking on a fifo."""
-        flags = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY
-        flags |= os.O_CREAT | os.O_EXCL if create else 0
-        return os.open(self._path / name, flags, 0o600)
-
-    def facts(self, descriptor: int) -> FileStat:
-        """Mode, owner and size of the file."""
-        status = os.fstat(descriptor)
-        return FileStat(status.st_mode, status.st_uid, status.st_size)
-
-    def read(self, descriptor: int, size: int) -> bytes:
-        """The first `size` bytes of the file, or fewer if it is shorter."""
-        parts: list[bytes] = []
-        offset = 0
-        while offset < size and (part := os.pread(descriptor, size - offset, offset)):
-            parts.append(part)
-            offset += len(part)
-        return b"".join(parts)
-
-    def write(self, descriptor: int, data: bytes, offset: int) -> int:
-        """Write at `offset`. Returns how many bytes were written."""
-        return os.pwrite(descriptor, data, offset)
-
-    def allocate(self, descriptor: int, size: int) -> None:
-        """Reserve the blocks of the file, so that no later write finds the disk full."""
-        os.posix_fallocate(descriptor, 0, size)
-
-    def cut(self, descriptor: int, size: int) -> None:
-        """Cut the file to `size` bytes."""
-        os.ftruncate(descriptor, size)
-
-    def sync(self, descriptor: int) -> None:
-        """Return when the data of the file are durable."""
-        os.fdatasync(descriptor)
-
-    def sync_directory(self) -> None:
-        """Return when the name of a new file is durable."""
-        descriptor = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
-
-    def close(self, descriptor: int) -> None:
-        """Close the descriptor."""
-        os.close(descriptor)
+def kind_of(mode: int) -> str:
+    """Describe the file type of `mode` for an error message."""
+    kinds = {
+        stat.S_IFDIR: "a directory",
+        stat.S_IFIFO: "a fifo",
+        stat.S_IFSOCK: "a socket",
+        stat.S_IFREG: "a file",
+    }
+    return kinds.get(stat.S_IFMT(mode), "a device")

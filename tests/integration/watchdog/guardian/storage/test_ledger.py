@@ -95,7 +95,7 @@ def test_after_a_failed_save_both_slots_are_written(tmp_path: Path) -> None:
     file.save(LedgerRecord(1, dirty=False))
     import os
 
-    os.close(file._fd)
+    os.close(file._file.descriptor())
     with pytest.raises(OSError, match="Bad file descriptor"):
         file.save(LedgerRecord(2, dirty=False))
     file.save(LedgerRecord(3, dirty=True))

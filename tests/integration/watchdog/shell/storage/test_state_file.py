@@ -104,7 +104,8 @@ def test_a_failed_save_is_answered_and_the_next_one_uses_a_new_descriptor() -> N
     assert failed.ticket == 7
     assert "input/output error" in failed.why
     assert saved == Saved(8)
-    assert disk.calls == ["write", "sync", "close", "open", "facts", "write", "sync"]
+    both_slots = ["write", "sync", "truncate", "write", "sync"]
+    assert disk.calls == ["write", "sync", "close", "open", "stat", *both_slots]
     assert storage(disk).load().record == record(3)
 
 
@@ -363,7 +364,7 @@ def test_a_file_replaced_while_running_fails_the_save_and_not_the_node(tmp_path:
     inbox = FakeInbox()
     store = Storage(tmp_path, CLUSTER_ID, "alpha", inbox)
     store.load()
-    store._give_up_descriptor()
+    store._file.close()
     (tmp_path / FILE_NAME).unlink()
     (tmp_path / FILE_NAME).mkdir()
 
