@@ -118,7 +118,7 @@ databases: $(STAMP) ## the PostgreSQL tests on VERSIONS="13 15 17 18" (as root; 
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system)
 	@set -e; for version in $(VERSIONS); do \
 		echo "PostgreSQL $$version"; export POSTGRESQL=$(CACHE)/postgresql-$$version; \
-		sh tests/system/postgresql.sh $$POSTGRESQL $$version; \
+		sh tests/system/install_postgresql.sh $$POSTGRESQL $$version; \
 		$(PY) -m tests.system -m $(MARKER) $(ARGS); \
 	done
 

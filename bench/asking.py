@@ -20,7 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from bench import pgwire
+from harness import pgwire
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.observer_loop import NICE
 

@@ -19,10 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from bench import machine
-from lifecheck.processes import procfs
-from lifecheck.processes.accelerators import NAMES
-from lifecheck.processes.matching import Matcher, ProcessRule
-from tests.integration.process_lab import (
+from harness.process_lab import (
     Watching,
     nursery,
     prefix,
@@ -33,6 +30,9 @@ from tests.integration.process_lab import (
     title,
     watching,
 )
+from lifecheck.processes import procfs
+from lifecheck.processes.accelerators import NAMES
+from lifecheck.processes.matching import Matcher, ProcessRule
 from watchdog.timing import clock
 
 COUNTS: Final = (1, 1_000, 10_000)

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from bench.lab import running
 from bench.outage import Outage, outages
-from tests.system.cluster import SystemCluster
+from harness.cluster import SystemCluster
 from watchdog.cli.demo.lab import run
 from watchdog.config.timing import outage_ms, timing_for
 

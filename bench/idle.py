@@ -8,12 +8,12 @@ import resource
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from bench.lab import running
-from tests.system.cluster import SystemCluster
+from harness.cluster import SystemCluster
 
 ASK_EVERY_MS: Final = 10_000
 """Nobody uses the service: this measures the daemon, not its clients."""
@@ -49,7 +49,7 @@ def measure(seconds: float) -> dict[str, Any]:
 
 def _watch(cluster: SystemCluster, coordinator: str, seconds: float) -> Costs:
     standby = next(name for name in cluster.names if name != coordinator)
-    processes = {
+    processes: dict[str, Callable[[str], int]] = {
         "guardian": cluster.guardian_pid,
         "sentinel": cluster.sentinel_pid,
         "node": cluster.node_pid,

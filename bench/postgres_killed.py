@@ -11,7 +11,7 @@ from typing import Any, Final
 from bench import postgres
 from bench.asking import Asker, Found, Wanted
 from bench.lab import NODES, QUIET_MS, Plan, running
-from tests.system.cluster import SystemCluster
+from harness.cluster import SystemCluster
 from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.timeline import HolderChange
 

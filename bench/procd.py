@@ -20,7 +20,7 @@ from bench import postgres
 from bench.asking import PORT, USER, Asker, Wanted
 from bench.lab import NODES, QUIET_MS, Plan, running
 from bench.postgres_killed import kill
-from tests.system.cluster import SystemCluster
+from harness.cluster import SystemCluster
 from watchdog.cli.demo.lab import VIP, run
 
 THEN_S: Final = {"30 s monitor": 26.0, "1 s polling": 10.2}

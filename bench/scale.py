@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from bench.idle import Spent, spent
-from tests.system.cluster import SystemCluster, run_cluster
+from harness.cluster import SystemCluster, run_cluster
 from watchdog.cli.demo.lab import INTERFACE, run
 
 COUNTS: Final = (3, 5, 9, 31)

@@ -18,8 +18,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from bench import pgwire
 from bench.asking import USER, Attempt
+from harness import pgwire
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.observer_loop import NICE
 

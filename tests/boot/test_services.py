@@ -9,7 +9,7 @@ import pytest
 
 from tests.boot.machines import CONFIGURATION, configure, connected
 from tests.system.manager import Manager
-from tests.system.test_real_agents import disk
+from tests.system.services.test_agents import disk
 
 __all__ = ["disk"]
 pytestmark = pytest.mark.root

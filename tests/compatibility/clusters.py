@@ -10,12 +10,12 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+from harness.cluster import run_cluster
 from ipc import client
-from tests.system import health
-from tests.system.cluster import run_cluster
-from tests.system.managed import managed, table
+from tests.system.interfaces import health
+from tests.system.postgresql.test_cluster import site
 from tests.system.programs import put_script
-from tests.system.test_keeper import site
+from tests.system.services.managed import managed, table
 from watchdog.guardian.programs import run_record as predecessor
 
 TIMEOUT_S = 120

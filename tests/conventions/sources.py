@@ -11,7 +11,7 @@ from typing import Final
 from tests.support import REPOSITORY
 
 PRODUCT: Final = ("watchdog", "ipc", "lifecheck")
-PYTHON: Final = (*PRODUCT, "tests", "bench", "scripts", "packaging")
+PYTHON: Final = (*PRODUCT, "tests", "bench", "harness", "scripts", "packaging")
 FunctionNode = ast.FunctionDef | ast.AsyncFunctionDef
 
 

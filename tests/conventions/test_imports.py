@@ -413,10 +413,10 @@ def _is_there(target: str) -> bool:
 
 def test_what_tests_and_benchmarks_import_exists() -> None:
     """No type checker reads them, and some run only in the long tests."""
-    ours = tuple(f"{layer}." for layer in (*PRODUCT, "tests", "bench"))
+    ours = tuple(f"{layer}." for layer in (*PRODUCT, "tests", "bench", "harness"))
     none(
         f"{module.path}: there is no {target}"
-        for module in modules("tests", "bench")
+        for module in modules("tests", "bench", "harness")
         for target in sorted(set(aliases(module).values()))
         if target.startswith(ours) and not _is_there(target)
     )

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from tests.system.gated import VIP, VIP6, Ears
+from tests.system.network.gated import VIP, VIP6, Ears
 
 RESULT: Final = "RESULT"
 STEP: Final = "STEP"

@@ -15,13 +15,13 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from harness.safety import UNSAFE, SafetyViolation
 from tests.nemesis import plan, report
 from tests.nemesis.engine import Result, Run
 from tests.nemesis.faults import FAULTS
 from tests.nemesis.production_faults import IN_PRODUCTION
 from tests.nemesis.server_faults import WITH_SERVERS
 from tests.nemesis.stage import Shape
-from tests.system.safety import UNSAFE, SafetyViolation
 from watchdog.config.timing import PROFILES
 
 BOTH: Final = {fault.name: None for fault in (*FAULTS, *WITH_SERVERS, *IN_PRODUCTION)}

@@ -11,13 +11,13 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from harness.deadlines import TIMEOUTS, is_timeout
+from harness.safety import expect_safe, is_broken
 from tests.nemesis import verdict
 from tests.nemesis.faults import Fault, Injection
 from tests.nemesis.plan import Step
 from tests.nemesis.stage import SETTLE_S, START_S, Shape, Stage, opened
 from tests.nemesis.victims import NotInjectedError
-from tests.system.deadlines import TIMEOUTS, is_timeout
-from tests.system.safety import expect_safe, is_broken
 from tests.system.stolen import Sampler
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError

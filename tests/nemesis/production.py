@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from tests.system.databases import Databases
+from harness.databases import Databases
 from tests.system.programs import postgresql
 from watchdog.cli.demo.lab import SUBNET, VIP, run
 

@@ -14,12 +14,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from harness.cluster import SystemCluster
+from harness.databases import Databases
 from tests.nemesis import rows
 from tests.nemesis.production import ProductionDatabases
 from tests.nemesis.writer import CREATE, SELECT, Target, Writer
-from tests.system.cluster import SystemCluster
-from tests.system.databases import Databases
-from tests.system.services import home
+from tests.system.fleet import home
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import VIP, run

@@ -17,6 +17,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from harness.cluster import NAMES, VIPS, SystemCluster
+from harness.deadlines import daemon_logs
+from harness.safety import expect_safe, guarded, is_broken
 from tests.nemesis.disks import Disk
 from tests.nemesis.judge import Spec
 from tests.nemesis.production import KEEP_MIB
@@ -24,14 +27,7 @@ from tests.nemesis.servers import TABLE, Site
 from tests.nemesis.verdict import Edge, Record, Span, holding, overlaps
 from tests.nemesis.wires import Wires
 from tests.support import REPOSITORY
-from tests.system.cluster import NAMES, VIPS, SystemCluster
-from tests.system.deadlines import daemon_logs
 from tests.system.releases import ReleasedNodes
-from tests.system.safety import (
-    expect_safe,
-    guarded,
-    is_broken,
-)
 from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.journal import Journal, now_ns

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from harness.safety import SafetyViolation
 from tests.nemesis import engine, plan, report
 from tests.nemesis.__main__ import _parser, repeat
 from tests.nemesis.engine import (
@@ -18,7 +19,6 @@ from tests.nemesis.engine import (
 from tests.nemesis.faults import BY_NAME, FAULTS
 from tests.nemesis.plan import PlanError
 from tests.nemesis.stage import Shape
-from tests.system.safety import SafetyViolation
 
 GOOD = Result(
     "silent-cut@leader",

@@ -13,8 +13,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from harness.deadlines import expect_in_time
 from tests.nemesis.stage import Stage
-from tests.system.deadlines import expect_in_time
 from watchdog.cli.demo.processes import children, runs
 
 UNIFIED: Final = "/sys/fs/cgroup/unified"

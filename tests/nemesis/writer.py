@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from bench import pgwire
+from harness import pgwire
 from tests.nemesis.rows import Outcome, Place, Write
 from tests.support import REPOSITORY
 from watchdog.cli.demo.journal import now_ns

@@ -17,8 +17,8 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from harness.cluster import SystemCluster, run_cluster
 from tests.soak.load import LEAST, Load
-from tests.system.cluster import SystemCluster, run_cluster
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.timeline import HolderChange
 

@@ -17,38 +17,38 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import IO, Final
 
-from tests.system.safety import UNSAFE
+from harness.safety import UNSAFE
 from tests.system.stolen import STOOD_STILL_MS, Sampler
 
 FOLDER: Final = Path(__file__).parent
 NEMESIS: Final = FOLDER.parent / "nemesis"
 """The tests of its parts. Its short run is test_nemesis.py."""
 FIRST: Final = (
+    "checks/test_lifecheck_process.py",
+    "checks/test_ping_targets.py",
+    "checks/test_probes_hang.py",
+    "checks/test_probes_real.py",
+    "checks/test_verdicts.py",
     "guardian",
-    "test_bad_input_config.py",
-    "test_bad_input_start.py",
-    "test_check_probes_hang.py",
-    "test_check_probes_real.py",
-    "test_cli.py",
-    "test_demo.py",
-    "test_install.py",
-    "test_keeper.py",
-    "test_keeper_readiness.py",
-    "test_keeper_replay.py",
-    "test_lifecheck_process.py",
-    "test_scripts.py",
-    "test_service.py",
-    "test_wd_cli_bytes.py",
-    "test_bad_input_hooks.py",
-    "test_bad_input_state.py",
-    "test_conflict.py",
-    "test_loss.py",
-    "test_key_rotation.py",
-    "test_members.py",
-    "test_ping_targets.py",
-    "test_reload.py",
-    "test_rolling.py",
-    "test_verdicts.py",
+    "install/test_install.py",
+    "install/test_notify.py",
+    "interfaces/test_wd_cli_bytes.py",
+    "network/test_conflict.py",
+    "network/test_loss.py",
+    "operations/test_cli.py",
+    "operations/test_demo.py",
+    "operations/test_key_rotation.py",
+    "operations/test_members.py",
+    "operations/test_reload.py",
+    "operations/test_rolling.py",
+    "operations/test_scripts.py",
+    "postgresql/test_cluster.py",
+    "postgresql/test_readiness.py",
+    "postgresql/test_replay.py",
+    "security/test_bad_input_config.py",
+    "security/test_bad_input_hooks.py",
+    "security/test_bad_input_start.py",
+    "security/test_bad_input_state.py",
 )
 """The first lane: tests in this machine's own network, and more, so that both lanes take equally
 long."""
@@ -63,9 +63,10 @@ NONE_SELECTED: Final = 5
 
 def lanes() -> tuple[list[str], list[str]]:
     """The test files of both lanes."""
-    everything = [*sorted(FOLDER.glob("test_*.py")), FOLDER / "guardian", NEMESIS]
-    first = [str(FOLDER / name) for name in FIRST]
-    return first, [str(path) for path in everything if str(path) not in first]
+    first = [FOLDER / name for name in FIRST]
+    files = sorted(FOLDER.rglob("test_*.py"))
+    second = [file for file in files if not any(map(file.is_relative_to, first))]
+    return list(map(str, first)), list(map(str, [*second, NEMESIS]))
 
 
 def start(arguments: Sequence[str], output: IO[str] | None) -> subprocess.Popen[bytes]:

@@ -13,8 +13,8 @@ from typing import Final
 import pytest
 from _pytest.runner import runtestprotocol
 
-from tests.system.deadlines import daemon_logs, is_timeout
-from tests.system.safety import UNSAFE, broken_now, is_broken
+from harness.deadlines import daemon_logs, is_timeout
+from harness.safety import UNSAFE, broken_now, is_broken
 from tests.system.stolen import STOOD_STILL_MS, Sampler
 
 LINE_MAX: Final = 300

@@ -3,7 +3,7 @@
 import subprocess
 from dataclasses import replace
 
-from tests.system.cluster import SystemCluster
+from harness.cluster import SystemCluster
 from watchdog.cli.demo.cluster import ClusterLayout
 
 VERB_S = 40.0

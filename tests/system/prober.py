@@ -17,8 +17,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
-from tests.system.cluster import LOG_LINES, SystemCluster
-from tests.system.safety import SafetyViolation, check_too
+from harness.cluster import LOG_LINES, SystemCluster
+from harness.safety import SafetyViolation, check_too
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import INTERFACE, VIP
 from watchdog.cli.demo.observer_loop import inside

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from tests.system.cluster import SystemCluster
-from tests.system.services import PATIENCE_S, Fleet, Mend, binary, home, say
+from harness.cluster import SystemCluster
+from tests.system.fleet import PATIENCE_S, Fleet, Mend, binary, home, say
 from watchdog.cli.demo.lab import SUBNET
 
 HTTP_PORT: Final = 80

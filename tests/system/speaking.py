@@ -16,8 +16,8 @@ from contextlib import contextmanager, suppress
 from itertools import pairwise
 from typing import Any, Final, NamedTuple, Self
 
+from harness.cluster import LOG_LINES, SystemCluster
 from ipc.client import Subscription, subscribe
-from tests.system.cluster import LOG_LINES, SystemCluster
 from tests.system.prober import PATIENCE_S, Seen
 from watchdog.cli.demo.lab import INTERFACE, run
 from watchdog.cli.demo.observer_loop import inside

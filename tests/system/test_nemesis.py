@@ -14,7 +14,7 @@ from tests.nemesis.__main__ import main
 from tests.nemesis.engine import Result, judge
 from tests.nemesis.stage import SETTLE_S, Shape, opened
 from tests.nemesis.wires import both_ways
-from tests.system.test_split_brain import LIAR, start_with_the_bug
+from tests.system.failover.test_split_brain import LIAR, start_with_the_bug
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.journal import now_ns
 

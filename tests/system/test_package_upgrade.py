@@ -11,15 +11,15 @@ import signal
 
 import pytest
 
+from harness.cluster import run_cluster
+from harness.databases import Databases
+from harness.safety import guarded
 from tests.support import REPOSITORY
-from tests.system import health
-from tests.system.cluster import run_cluster
-from tests.system.databases import Databases
-from tests.system.managed import managed, table
+from tests.system.interfaces import health
 from tests.system.operating import quorumdog
 from tests.system.programs import put_script
 from tests.system.releases import V0_2_0, ReleasedNodes
-from tests.system.safety import guarded
+from tests.system.services.managed import managed, table
 from watchdog.cli.demo.lab import VIP
 
 pytestmark = pytest.mark.root

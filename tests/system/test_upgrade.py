@@ -5,11 +5,11 @@ import signal
 
 import pytest
 
+from harness.deadlines import expect_in_time
 from tests.nemesis.faults import Injection
 from tests.nemesis.server_faults import signalled
 from tests.nemesis.stage import Shape, Stage, opened
 from tests.support import REPOSITORY
-from tests.system.deadlines import expect_in_time
 from tests.system.operating import quorumdog
 from tests.system.releases import V0_2_0
 

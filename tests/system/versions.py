@@ -9,7 +9,7 @@ import pytest
 
 from tests.system.programs import postgresql
 
-FILES: Final = ("system/test_keeper*.py", "system/test_*postgresql*.py")
+FILES: Final = ("system/postgresql/test_*.py", "system/*/test_*postgresql*.py")
 """Their tests get the marker `postgresql` without declaring it."""
 
 

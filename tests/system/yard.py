@@ -18,9 +18,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from harness.deadlines import daemon_logs, expect_in_time
+from harness.safety import SafetyViolation, check_too, watched
 from ipc.client import RefusedError, UnreachableError, call
-from tests.system.deadlines import daemon_logs, expect_in_time
-from tests.system.safety import SafetyViolation, check_too, watched
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.lab import INTERFACE, VIP, Lab
 from watchdog.cli.demo.processes import RunningNode, stop_all

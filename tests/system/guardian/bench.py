@@ -19,8 +19,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from harness.deadlines import expect_in_time
 from tests.integration.plans import TIMING_MS, plan_json
-from tests.system.deadlines import expect_in_time
 from watchdog.child.packets import (
     ArmExitRelease,
     Escalate,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.deadlines import daemon_logs
+from harness.deadlines import daemon_logs
 from tests.system.guardian.bench import Bench
 
 

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from tests.system.deadlines import expect_in_time
+from harness.deadlines import expect_in_time
 from tests.system.guardian.bench import HERE, PATIENCE_S, Bench, Node, wait_for
 from watchdog.child.packets import RestartEnded, RestartWanted, pack, unpack_to_lifecheck
 

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tests.system.deadlines import expect_in_time
+from harness.deadlines import expect_in_time
 from tests.system.guardian.bench import HARD_MS, PATIENCE_S, SOFT_MS, Bench, is_alive, wait_for
 from watchdog.child.packets import Deescalate, Escalate, Extend, Off
 from watchdog.timing.clock import now

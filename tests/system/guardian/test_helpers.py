@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.deadlines import expect_in_time
+from harness.deadlines import expect_in_time
 from tests.system.guardian.bench import HARD_MS, SOFT_MS, Bench, is_alive, wait_for
 from tests.system.guardian.scripted import TIMING, Relayed, check, lifecheck, pids_of, start
 from tests.system.guardian.test_hooks import deescalate, hook

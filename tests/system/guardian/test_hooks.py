@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.deadlines import expect_in_time
+from harness.deadlines import expect_in_time
 from tests.system.guardian.bench import HARD_MS, VIP, Bench, Node, ip, is_alive, wait_for
 from watchdog.child.packets import (
     CheckReady,

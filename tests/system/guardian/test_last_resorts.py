@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from tests.system.deadlines import expect_in_time
+from harness.deadlines import expect_in_time
 from tests.system.guardian import launcher
 from tests.system.guardian.bench import HARD_MS, Bench, Node, wait_for
 from watchdog.child.packets import Deescalate, Off

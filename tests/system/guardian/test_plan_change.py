@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from tests.system.gated import Ears
 from tests.system.guardian.bench import VIP, VIP6, Bench, in_namespace, ip, is_alive, wait_for
 from tests.system.guardian.test_hooks import deescalate, hook
+from tests.system.network.gated import Ears
 from watchdog.child.packets import HookEnded, Off
 from watchdog.guardian.storage import locks, stored_vips
 from watchdog.plan.model import VipPlan

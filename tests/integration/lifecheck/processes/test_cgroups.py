@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.process_lab import control_group, sleeper, title
 from lifecheck.processes import cgroups
-from tests.integration.process_lab import control_group, sleeper, title
 
 
 def test_there_is_a_hierarchy() -> None:

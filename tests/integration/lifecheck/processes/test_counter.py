@@ -4,12 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from lifecheck.detector import DETAIL_MAX
-from lifecheck.processes import counter as module
-from lifecheck.processes import procfs
-from lifecheck.processes.counter import ProcessCounter
-from lifecheck.processes.matching import ProcessRule
-from tests.integration.process_lab import (
+from harness.process_lab import (
     nursery,
     prefix,
     read_line,
@@ -19,6 +14,11 @@ from tests.integration.process_lab import (
     tell,
     title,
 )
+from lifecheck.detector import DETAIL_MAX
+from lifecheck.processes import counter as module
+from lifecheck.processes import procfs
+from lifecheck.processes.counter import ProcessCounter
+from lifecheck.processes.matching import ProcessRule
 
 RETITLES = """
 import ctypes, os

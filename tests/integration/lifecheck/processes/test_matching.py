@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from lifecheck.processes.matching import Matcher, ProcessRule, has_ended, look_once
-from tests.integration.process_lab import (
+from harness.process_lab import (
     ACCELERATED,
     control_group,
     prefix,
@@ -20,6 +19,7 @@ from tests.integration.process_lab import (
     until,
     watching,
 )
+from lifecheck.processes.matching import Matcher, ProcessRule, has_ended, look_once
 from tests.support import REPOSITORY
 
 Names = tuple[str, ...]

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from harness.process_lab import sleeper, title
 from lifecheck.processes import pidfds
 from lifecheck.processes.pidfds import (
     UNHELD,
@@ -17,7 +18,6 @@ from lifecheck.processes.pidfds import (
     how_ended,
     raise_limit,
 )
-from tests.integration.process_lab import sleeper, title
 
 HERE = frozenset({0})
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.process_lab import sleeper, title
 from lifecheck.processes import procfs
-from tests.integration.process_lab import sleeper, title
 from tests.support import REPOSITORY
 
 NOBODY = 1 << 22

@@ -7,10 +7,7 @@ import sys
 
 import pytest
 
-from lifecheck.processes import new_pids, procfs, watch
-from lifecheck.processes.accelerators import NAMES
-from lifecheck.processes.matching import ProcessRule
-from tests.integration.process_lab import (
+from harness.process_lab import (
     ACCELERATED,
     children,
     nursery,
@@ -26,6 +23,9 @@ from tests.integration.process_lab import (
     until,
     watching,
 )
+from lifecheck.processes import new_pids, procfs, watch
+from lifecheck.processes.accelerators import NAMES
+from lifecheck.processes.matching import ProcessRule
 
 Names = tuple[str, ...]
 

@@ -9,10 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from lifecheck.processes import procfs
-from lifecheck.processes.accelerators import EXITING_POLL, NAMES, exiting
-from lifecheck.processes.matching import ProcessRule
-from tests.integration.process_lab import (
+from harness.process_lab import (
     ACCELERATED,
     Stopped,
     prefix,
@@ -25,6 +22,9 @@ from tests.integration.process_lab import (
     until,
     watching,
 )
+from lifecheck.processes import procfs
+from lifecheck.processes.accelerators import EXITING_POLL, NAMES, exiting
+from lifecheck.processes.matching import ProcessRule
 
 BIG = """
 held = bytearray(b"x") * (256 << 20)

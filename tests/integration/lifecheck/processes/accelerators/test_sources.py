@@ -6,6 +6,7 @@ import socket
 
 import pytest
 
+from harness.process_lab import accelerators, prefix, sleeper, title, watching
 from lifecheck.processes.accelerators import (
     EXIT_TRACEPOINT,
     EXITING_POLL,
@@ -13,7 +14,6 @@ from lifecheck.processes.accelerators import (
     PROCESS_CONNECTOR,
     Accelerators,
 )
-from tests.integration.process_lab import accelerators, prefix, sleeper, title, watching
 
 
 def test_an_accelerator_that_cannot_be_had_is_named_with_its_reason() -> None:

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.process_lab import sleeper, title
 from lifecheck.processes.accelerators.tracepoint import PAGES, PerfRingBuffer
-from tests.integration.process_lab import sleeper, title
 from tests.support import readable
 from watchdog.guardian.programs.privileged import open_exit_tracepoint
 

@@ -1,0 +1,167 @@
+"""PostgreSQL servers on this machine, one for each address of its loopback interface.
+
+The work that the keeper orders is done to them as on a node: with the program of the guardian.
+"""
+
+import shutil
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from harness.deadlines import expect_in_time
+from tests.system.fleet import binary
+from tests.system.programs import postgresql
+from tests.system.versions import major_version
+from watchdog.resources.postgresql import postmaster
+
+PATIENCE_S: Final = 60.0
+KILLED: Final = "killed"
+SETTINGS: Final = """
+listen_addresses = '{address}'
+port = {port}
+unix_socket_directories = '{folder}'
+fsync = off
+max_connections = 20
+shared_buffers = 8MB
+min_wal_size = 32MB
+cluster_name = '{name}'
+{more}
+"""
+
+
+class Servers:
+    """The servers `a` and `b`. Only `a` exists at first, and is a primary."""
+
+    def __init__(self, folder: Path, more: str = "", options: tuple[str, ...] = ()) -> None:
+        self.folder = folder
+        self.port = _free_port()
+        self._more = more
+        folder.chmod(0o755)
+        for parent in folder.parents:
+            if parent.is_relative_to("/tmp") and parent != Path("/tmp"):
+                parent.chmod(parent.stat().st_mode | 0o011)
+        for name in ("a", "b"):
+            self._home(name).mkdir()
+            shutil.chown(self._home(name), "postgres", "postgres")
+        if major_version() >= 18 and "-k" not in options:
+            options += ("--no-data-checksums",)  # as by default in earlier versions
+        words = "-D", str(self.data("a")), "-A", "trust", "--no-sync", *options
+        self.run("initdb", *words)
+        self.configure("a")
+        self.start("a")
+
+    def _home(self, name: str) -> Path:
+        return self.folder / name
+
+    def data(self, name: str) -> Path:
+        """The data directory of a server."""
+        return self._home(name) / "pg"
+
+    def address(self, name: str) -> str:
+        """Where it listens."""
+        return f"127.0.0.{ord(name) - ord('a') + 2}"
+
+    def configure(self, name: str) -> None:
+        """Add the settings of a server."""
+        with (self.data(name) / "postgresql.conf").open("a") as file:
+            values = {"folder": self._home(name), "address": self.address(name), "port": self.port}
+            file.write(SETTINGS.format(name=name, more=self._more, **values))
+
+    def run(self, program: str, *words: str) -> str:
+        """Run one of PostgreSQL's programs as the owner of the data."""
+        user = "--reuid=postgres", "--regid=postgres", "--init-groups", "--reset-env"
+        done = subprocess.run(
+            [binary("setpriv"), *user, postgresql(program), *words],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE_S,
+            check=False,
+            cwd="/",
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def start(self, name: str) -> None:
+        """Start it as an operator would."""
+        log = str(self._home(name) / "log")
+        self.run("pg_ctl", "-D", str(self.data(name)), "-w", "-s", "-l", log, "start")
+
+    def stop(self, name: str, how: str = "fast") -> None:
+        """Stop it; `immediate` is like a kill."""
+        self.run("pg_ctl", "-D", str(self.data(name)), "-w", "-s", "-m", how, "stop")
+
+    def copy(self) -> None:
+        """Make `b` a standby of `a`."""
+        place = f"host={self.address('a')} port={self.port} user=postgres"
+        self.run("pg_basebackup", "-D", str(self.data("b")), "-R", "-c", "fast", "-d", place)
+        self.configure("b")
+        self.start("b")
+
+    def ask(self, name: str, question: str) -> str:
+        """The answer of a server."""
+        place = "-h", str(self._home(name)), "-p", str(self.port), "-U", "postgres"
+        return self.run("psql", "-XAtq", "-c", question, *place).strip()
+
+    def wait(self, name: str, question: str, answer: str) -> None:
+        """Wait for an answer."""
+        wait(f"{answer!r} to {question!r}", lambda: self.ask(name, question) == answer)
+
+    def work(
+        self, work: str, name: str, source: str = "", rejoin: str = "copy", prelude: str = ""
+    ) -> str:
+        """Order work on a server. Returns "" or the reason why it was not done.
+
+        `prelude`: Python code that runs first in that process, to shorten a timeout or to crash it.
+        """
+        report = self._home(name) / "report"
+        words = {
+            "data": str(self.data(name)),
+            "node": name,
+            "primary": source and self.address(source),
+            "rejoin": rejoin,
+            "state": f"{self.folder}/guardian.{name}",
+            "report": str(report),
+        }
+        argv = [sys.executable, "-I", "-m", "watchdog.resources.postgresql.admin", work]
+        if prelude:
+            argv[2:4] = (
+                "-c",
+                (
+                    f"{prelude}\nfrom watchdog.resources.postgresql.admin.__main__ import main\n"
+                    "exit(main())"
+                ),
+            )
+        argv += [word for key, value in words.items() for word in (f"--{key}", value)]
+        done = subprocess.run(
+            argv, capture_output=True, text=True, timeout=2 * PATIENCE_S, check=False, cwd="/"
+        )
+        if done.returncode < 0:
+            return KILLED
+        assert report.exists(), done.stderr
+        said = report.read_text(encoding="utf-8")
+        assert (done.returncode == 0) == (not said), done.stderr
+        return said
+
+    def end(self) -> None:
+        """Stop all of them."""
+        for name in ("a", "b"):
+            if self.data(name).exists() and postmaster.find(self.data(name)):
+                self.stop(name, "immediate")
+
+
+def _free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return int(server.getsockname()[1])
+
+
+def wait(what: str, fact: Callable[[], bool]) -> None:
+    """Wait until it is so."""
+    end = time.monotonic() + PATIENCE_S
+    while not fact():
+        expect_in_time(time.monotonic() < end, f"not within {PATIENCE_S} s: {what}")
+        time.sleep(0.05)

@@ -1,0 +1,92 @@
+"""A gateway that only one node cannot reach moves the VIP; one that no node can reach does not.
+
+The client's machine is the gateway. Its answers are dropped in the namespace of a node, so the
+nodes hear each other all the time.
+"""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import Final
+
+import pytest
+
+from harness.cluster import SystemCluster, run_cluster
+from tests.system.fleet import PATIENCE_S, comes_back, moved_once, nothing_moves, row
+from tests.system.prober import Story, story
+from watchdog.cli.demo.lab import CLIENT_ADDRESS, run
+
+pytestmark = pytest.mark.root
+TABLES: Final = f"""
+[check.gateway]
+ping = ["{CLIENT_ADDRESS}"]
+"""
+DEAF: Final = """
+table inet deaf {
+    chain input {
+        type filter hook input priority 0; policy accept;
+        icmp type echo-reply drop
+    }
+}
+"""
+ALARM: Final = "TARGETS_SILENT"
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[SystemCluster]:
+    """Three nodes that ping the client's machine."""
+    with run_cluster(3, tables=TABLES) as made:
+        yield made
+        made.expect_one_holder()
+
+
+@contextmanager
+def deaf(cluster: SystemCluster, name: str) -> Iterator[None]:
+    """Drop all answers to pings at this node."""
+    nft = ["ip", "netns", "exec", cluster.lab.places[name].namespace, "nft"]
+    run([*nft, "-f", "-"], DEAF)
+    try:
+        yield
+    finally:
+        run([*nft, "delete", "table", "inet", "deaf"])
+
+
+def test_a_coordinator_leaves_that_alone_does_not_reach_the_gateway(
+    cluster: SystemCluster,
+) -> None:
+    """It gives the lead to a node with a working gateway, and still votes."""
+    with story(cluster) as told:
+        with deaf(cluster, told.leader):
+            following = cluster.wait_coordinator(other_than=told.leader)
+            reason = cluster.status(following)["last_move"]["reason"]
+            assert reason.startswith("unhealthy: gateway: ")
+            assert row(cluster, following, told.leader)["reachable"]
+            assert cluster.status(told.leader)["unfit"].startswith("gateway: ")
+        comes_back(told, told.leader, following)
+        moved_once(told, told.leader, following)
+
+
+def test_a_gateway_that_no_node_can_reach_is_an_alarm_and_moves_nothing(
+    cluster: SystemCluster,
+) -> None:
+    """Here the coordinator loses it first and gets it back last. This is no reason to move."""
+    with story(cluster) as told:
+        with ExitStack() as all_deaf:
+            for name in (told.leader, *told.others):
+                all_deaf.enter_context(deaf(cluster, name))
+            for name in cluster.names:
+                told.wait(f"{name} is vetoed", partial(_is_vetoed, told, name), PATIENCE_S)
+            told.wait("the alarm", lambda: _alarms(told, told.leader) == [ALARM])
+            nothing_moves(told)
+        assert cluster.wait_healthy() == told.leader
+        told.wait("no veto", lambda: not any(_is_vetoed(told, name) for name in cluster.names))
+        told.wait("no alarm", lambda: not any(_alarms(told, name) for name in cluster.names))
+        nothing_moves(told)
+
+
+def _is_vetoed(told: Story, name: str) -> bool:
+    return bool(row(told.cluster, name, name)["vetoed"])
+
+
+def _alarms(told: Story, name: str) -> list[str]:
+    return [alarm["name"] for alarm in told.cluster.status(name)["alarms"]]

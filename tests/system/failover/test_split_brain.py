@@ -1,0 +1,78 @@
+"""Two coordinators, caused by a planted bug, find each other: both give up and raise an alarm.
+
+This detection is not what excludes a second coordinator (docs/election.md, 5). Here their common
+voter has a bug, so both really hold the VIP until the network between them is healed.
+"""
+
+import json
+import subprocess
+import sys
+from contextlib import ExitStack
+from typing import Any
+
+import pytest
+
+from harness.cluster import SystemCluster, run_cluster
+from tests.system.failover import planted
+from tests.system.network.test_loss import UDP, weather
+from tests.system.prober import story
+from watchdog.cli.demo.processes import RunningNode
+
+pytestmark = pytest.mark.root
+LEADERS = ("alpha", "beta")
+LIAR = "gamma"
+
+
+def start_with_the_bug(cluster: SystemCluster, name: str) -> None:
+    """Start the product with this bug in the voter."""
+    run = ["run", "--config", str(cluster.cluster.config(name)), "--node", name]
+    command = cluster.lab.command(name, [sys.executable, "-I", planted.THIS, *run])
+    cluster.cluster.running[name] = RunningNode(command, cluster.cluster.log(name), {})
+
+
+def _are_both_on(cluster: SystemCluster) -> bool:
+    said = [cluster.status(name) for name in LEADERS]
+    return all(body["state"] == "COORDINATOR" and body["escalated"] for body in said)
+
+
+def _status_json(cluster: SystemCluster, name: str) -> dict[str, Any]:
+    words = ["status", "--json", "--config", str(cluster.cluster.config(name))]
+    done = subprocess.run(
+        cluster.cluster.command(name, *words), capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 1, "degraded: somebody should look at it"
+    found: dict[str, Any] = json.loads(done.stdout)
+    return found
+
+
+@pytest.mark.promise
+@pytest.mark.parametrize("has_udp", [True, False], ids=["udp and tcp", "tcp alone"])
+def test_two_coordinators_that_meet_both_give_up_and_one_comes_back(has_udp: bool) -> None:
+    """The alarm is in the log and in the status of every node. No operator is needed."""
+    with ExitStack() as stack:
+        cluster = stack.enter_context(run_cluster(3, nodes={LIAR: 'role = "witness"'}))
+        cluster.wait_healthy()
+        if not has_udp:
+            stack.enter_context(weather({"all": cluster}, "firewall", UDP))
+        assert cluster.stop(LIAR) == 0
+        start_with_the_bug(cluster, LIAR)
+        with story(cluster, most=None) as told:
+            cluster.block(*LEADERS)
+            cluster.block(*reversed(LEADERS))
+            told.wait("two coordinators at once", lambda: _are_both_on(cluster))
+            cluster.pause(0.1)
+            assert told.holding() == set(LEADERS), "the bug is what it is said to be"
+            cluster.unblock(*LEADERS)
+            cluster.unblock(*reversed(LEADERS))
+            told.wait(
+                "both alarm",
+                lambda: all("name=SPLIT_BRAIN" in told.log(name) for name in LEADERS),
+            )
+            for name in LEADERS:
+                assert "why=split_brain" in told.log(name), "the guardian was told to go off"
+            following = cluster.wait_coordinator()
+            told.wait("one holder", lambda: told.holding() == {following})
+            told.wait("the witness has heard", lambda: "SPLIT_BRAIN" in told.log(LIAR))
+            for name in cluster.names:
+                assert "SPLIT_BRAIN" in " ".join(_status_json(cluster, name)["warnings"])
+            told.stays_calm(following)

@@ -1,0 +1,207 @@
+"""A real HAProxy sends its clients to the coordinator: by GET /leader, and by its agent check."""
+
+import csv
+import json
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from harness.cluster import SystemCluster, run_cluster
+from harness.deadlines import expect_in_time
+from tests.system.interfaces.health import PORT, TABLES, get, leaders
+from tests.system.operating import quorumdog
+from tests.system.prober import SECOND, Story, story
+from watchdog.cli.demo.interrupt import TooLateError
+from watchdog.cli.demo.journal import now_ns
+
+pytestmark = pytest.mark.root
+FRONT: int = 5000
+FRONT_BY_AGENT: int = 5001
+AGENT: int = 8781
+FOLLOWED_S: float = 5.0
+"""Two checks of 200 ms, the hand-over, and a busy machine."""
+CONFIG = """\
+global
+    stats socket {folder}/stats mode 600
+defaults
+    mode http
+    timeout connect 1s
+    timeout client 5s
+    timeout server 5s
+    timeout check 2s
+frontend clients
+    bind 127.0.0.1:{front}
+    default_backend coordinator
+backend coordinator
+    option httpchk GET /leader
+    http-check expect status 200
+    default-server inter 200ms fall 1 rise 1 on-marked-down shutdown-sessions
+{servers}
+frontend clients_by_agent
+    bind 127.0.0.1:{front_by_agent}
+    default_backend by_agent
+backend by_agent
+    option httpchk GET /readyz
+    http-check expect status 200
+    default-server inter 200ms fall 1 rise 1 on-marked-down shutdown-sessions
+    default-server agent-check agent-port {agent} agent-inter 200ms
+{servers}
+"""
+
+
+class Proxy:
+    """A running HAProxy in the network of a cluster. It forwards to the nodes' /v1/cluster."""
+
+    def __init__(self, cluster: SystemCluster, folder: Path) -> None:
+        self._cluster = cluster
+        self._folder = folder
+        servers = "\n".join(
+            f"    server {name} {cluster.lab.places[name].address}:{PORT} check"
+            for name in cluster.names
+        )
+        self.config = folder / "haproxy.cfg"
+        ports = {"front": FRONT, "front_by_agent": FRONT_BY_AGENT, "agent": AGENT}
+        self.config.write_text(CONFIG.format(folder=folder, servers=servers, **ports))
+
+    def query(self, front: int = FRONT) -> str:
+        """The node that answers a client of the proxy; "" if none does."""
+        found = get(self._cluster.lab.network, ("127.0.0.1", front), "/v1/cluster")
+        return str(json.loads(found.body)["local"]) if found.code == 200 else ""
+
+    def up(self, backend: str = "coordinator") -> set[str]:
+        """The servers that the proxy itself reports as up."""
+        return {name for name, row in self.servers(backend).items() if row["status"] == "UP"}
+
+    def servers(self, backend: str) -> dict[str, dict[str, str]]:
+        """What the proxy says of each server."""
+        with socket.socket(socket.AF_UNIX) as control:
+            control.connect(str(self._folder / "stats"))
+            control.sendall(b"show stat\n")
+            text = b"".join(iter(lambda: control.recv(65536), b"")).decode()
+        rows = csv.DictReader(text.removeprefix("# ").splitlines())
+        own = (row for row in rows if row["pxname"] == backend)
+        return {row["svname"]: row for row in own if row["svname"] in self._cluster.names}
+
+
+@contextmanager
+def running(cluster: SystemCluster, folder: Path) -> Iterator[Proxy]:
+    """HAProxy in the foreground, killed by its pid."""
+    haproxy = shutil.which("haproxy") or "/usr/sbin/haproxy"
+    assert Path(haproxy).exists(), "haproxy is missing: apt install haproxy"
+    proxy = Proxy(cluster, folder)
+    command = ["ip", "netns", "exec", cluster.lab.network, haproxy, "-db", "-q", "-f"]
+    with (folder / "log").open("wb") as log:
+        process = subprocess.Popen([*command, str(proxy.config)], stdout=log, stderr=log)
+    try:
+        yield proxy
+        assert process.poll() is None, (folder / "log").read_text()
+    finally:
+        process.kill()
+        process.wait()
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[SystemCluster]:
+    """Three nodes, each with a health port."""
+    with run_cluster(3, tables=f'{TABLES}\nagent_check = "0.0.0.0:{AGENT}"') as made:
+        yield made
+
+
+def followed(proxy: Proxy, to: str) -> tuple[float, list[str]]:
+    """Ask until `to` answers. Returns the time that it took, and all nodes that answered."""
+    begin, answers = now_ns(), [proxy.query()]
+    while answers[-1] != to:
+        if now_ns() - begin >= 20 * SECOND:
+            raise TooLateError((proxy.up(), answers[-20:]))
+        answers.append(proxy.query())
+    return (now_ns() - begin) / SECOND, answers
+
+
+def test_clients_reach_the_new_coordinator_after_a_switchover(
+    cluster: SystemCluster, tmp_path: Path
+) -> None:
+    """And back. One server is up, and no client reaches the third node or the old one again."""
+    with story(cluster) as told, running(cluster, tmp_path) as proxy:
+        # Until its first checks have failed, it treats every server as up.
+        told.wait("the proxy runs", lambda: proxy.query() != "")
+        told.wait("the proxy knows the coordinator", lambda: proxy.up() == {told.leader})
+        taker = _moves(told, proxy, told.leader)
+        cluster.wait_healthy()
+        _moves(told, proxy, taker)
+
+
+def _moves(told: Story, proxy: Proxy, giver: str) -> str:
+    """Switch over, and check that the proxy follows. Returns the new coordinator."""
+    told.cluster.mark(f"{giver}: switchover asked")
+    told.wait(
+        "switchover accepted",
+        lambda: quorumdog(told.cluster, giver, "switchover").returncode == 0,
+    )
+    taker = told.cluster.wait_coordinator(other_than=giver)
+    seconds, answers = followed(proxy, taker)
+    expect_in_time(seconds < FOLLOWED_S)
+    assert set(answers) <= {giver, "", taker}
+    told.wait("one server is up", lambda: proxy.up() == {taker})
+    assert {proxy.query() for _ in range(20)} == {taker}
+    return taker
+
+
+def test_clients_reach_the_next_coordinator_after_a_death(
+    cluster: SystemCluster, tmp_path: Path
+) -> None:
+    """The node process is killed. Its health port reports at once that it does not answer."""
+    with story(cluster) as told, running(cluster, tmp_path) as proxy:
+        told.wait("the proxy knows the coordinator", lambda: proxy.query() == told.leader)
+        cluster.kill(told.leader)
+        taker = cluster.wait_coordinator(other_than=told.leader)
+        seconds, answers = followed(proxy, taker)
+        expect_in_time(seconds < FOLLOWED_S)
+        assert set(answers) <= {told.leader, "", taker}
+        cluster.wait_healthy()
+        assert leaders(cluster) == {taker}
+
+
+def test_the_agent_check_follows_a_switchover(cluster: SystemCluster, tmp_path: Path) -> None:
+    """The proxy shows why the others are down."""
+    with story(cluster) as told, running(cluster, tmp_path) as proxy:
+        told.wait("the proxy runs", lambda: proxy.query(FRONT_BY_AGENT) != "")
+        told.wait("the proxy knows the coordinator", lambda: proxy.up("by_agent") == {told.leader})
+        told.wait(
+            "switchover accepted",
+            lambda: quorumdog(cluster, told.leader, "switchover").returncode == 0,
+        )
+        taker = cluster.wait_coordinator(other_than=told.leader)
+        told.wait("the proxy has followed", lambda: proxy.up("by_agent") == {taker})
+        assert {proxy.query(FRONT_BY_AGENT) for _ in range(20)} == {taker}
+        said = proxy.servers("by_agent")[told.leader]["last_agt"]
+        assert f"the coordinator is {taker}" in said
+        cluster.wait_healthy()
+
+
+def test_a_drained_node_keeps_its_connections(cluster: SystemCluster, tmp_path: Path) -> None:
+    """The proxy calls this state DRAIN. Afterwards the node can be used as before."""
+    with story(cluster) as told, running(cluster, tmp_path) as proxy:
+
+        def status() -> str:
+            return proxy.servers("by_agent")[told.leader]["status"]
+
+        told.wait("the proxy runs", lambda: proxy.query(FRONT_BY_AGENT) != "")
+        told.wait("the proxy knows the coordinator", lambda: proxy.up("by_agent") == {told.leader})
+        drained = quorumdog(cluster, told.leader, "drain", told.leader, "--for", "10m")
+        assert drained.returncode == 0, drained.stderr
+        taker = cluster.wait_coordinator(other_than=told.leader)
+        told.wait("the proxy has followed", lambda: proxy.up("by_agent") == {taker})
+        told.wait("the drained node keeps its connections", lambda: status().startswith("DRAIN"))
+        assert quorumdog(cluster, taker, "drain", told.leader, "--off").returncode == 0
+        told.wait("it is a standby as before", lambda: status().startswith("DOWN"))
+        told.wait(
+            "switchover accepted",
+            lambda: quorumdog(cluster, taker, "switchover", "--to", told.leader).returncode == 0,
+        )
+        told.wait("it is used again", lambda: proxy.up("by_agent") == {told.leader})
+        cluster.wait_healthy()

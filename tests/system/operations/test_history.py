@@ -1,0 +1,167 @@
+"""A disk that hangs or is full costs entries of the history, and nothing that the lease needs."""
+
+import json
+import os
+import signal
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from harness.cluster import SystemCluster, run_cluster
+from harness.deadlines import expect_in_time
+from tests.system.operating import quorumdog
+from tests.system.prober import story
+from watchdog.cli.demo.lab import run
+from watchdog.history.file import HistoryFile
+from watchdog.history.page import HistoryQuery
+
+pytestmark = pytest.mark.root
+OUTAGE_S = 1.0
+"""Far above what a killed node process costs, and far below the end of its lease."""
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[SystemCluster]:
+    """The data of each node is on a small disk of its own."""
+    with run_cluster(3, has_service=True, start=False) as made:
+        disks = [made.cluster.folder / name / "data" for name in made.names]
+        try:
+            for disk in disks:
+                disk.mkdir(exist_ok=True)
+                run(["mount", "-t", "tmpfs", "-o", "size=512k", "quorumdog-test", str(disk)])
+            made.cluster.start_all()
+            yield made
+        finally:
+            for disk in disks:
+                run(["umount", "--lazy", str(disk)])
+
+
+def data(cluster: SystemCluster, name: str) -> Path:
+    """The data directory of a node."""
+    return cluster.cluster.folder / name / "data"
+
+
+def stored(cluster: SystemCluster, name: str) -> str:
+    """The newest part of the history of a node, as it is on the disk."""
+    return HistoryFile(str(data(cluster, name))).page(HistoryQuery()).lines.decode()
+
+
+def explained(cluster: SystemCluster, at: str) -> dict[str, object]:
+    """What `why` says."""
+    found: dict[str, object] = json.loads(quorumdog(cluster, at, "why", "--json").stdout)
+    return found
+
+
+@contextmanager
+def hanging(cluster: SystemCluster, name: str) -> Iterator[None]:
+    """Stop the history of a node. It goes on after a failure too: all tests share the cluster."""
+    writers = cluster.history_pids(name)
+    assert len(writers) == 2
+    try:
+        for pid in writers:
+            os.kill(pid, signal.SIGSTOP)
+        yield
+    finally:
+        for pid in writers:
+            os.kill(pid, signal.SIGCONT)
+
+
+def test_a_hanging_disk_does_not_hold_up_the_end_of_a_node_process(cluster: SystemCluster) -> None:
+    """The stopped history process stands for one that waits for its disk in the kernel."""
+    with story(cluster) as told:
+        with hanging(cluster, told.leader):
+            began = time.monotonic()
+            cluster.kill(told.leader)
+            cluster.wait_coordinator(other_than=told.leader)
+            expect_in_time(time.monotonic() - began < OUTAGE_S)
+            cluster.wait_healthy()  # only the next node process can say that its disk is slow
+            found = explained(cluster, told.others[0])
+            assert any("its disk is too slow" in text for text in found["unknown"]), found
+        cluster.wait_healthy()
+        found = explained(cluster, told.others[0])
+        assert found["cause"] == f"on {told.leader}, the node process was killed by SIGKILL"
+
+
+@contextmanager
+def filled(folder: Path) -> Iterator[None]:
+    """A disk without room."""
+    filler = folder / "filler"
+    try:
+        with filler.open("wb", buffering=0) as file, suppress(OSError):
+            while True:
+                file.write(bytes(1024))
+        yield
+    finally:
+        filler.unlink()
+
+
+def test_a_full_disk_costs_entries_which_are_counted(cluster: SystemCluster) -> None:
+    """The node can lead all the time, `status` warns, and later the number is in the history."""
+    with story(cluster) as told:
+        with filled(data(cluster, told.leader)):
+            cluster.services.kill(told.leader)
+            taker = cluster.wait_coordinator(other_than=told.leader)
+            cluster.services.start(told.leader)
+            for number in range(25):  # the last block of the file may have had room
+                words = ("inform", taker, "alive", "--message", f"{number} " * 80)
+                assert quorumdog(cluster, told.leader, *words).returncode == 0
+            done = quorumdog(cluster, told.leader, "status")
+            assert "the history cannot be written: No space left on device" in done.stdout
+        quorumdog(cluster, told.leader, "inform", taker, "alive")
+        cluster.cluster.interrupt.wait(
+            "their number", lambda: '"history_lost"' in stored(cluster, told.leader), 10
+        )
+        cluster.wait_healthy()
+
+
+def test_a_killed_writer_is_started_again(cluster: SystemCluster) -> None:
+    """Nothing moves."""
+    with story(cluster) as told:
+        writer = cluster.history_pids(told.leader)[-1]
+        os.kill(writer, signal.SIGKILL)
+        cluster.cluster.interrupt.wait(
+            "another one",
+            lambda: (
+                len(cluster.history_pids(told.leader)) == 2
+                and writer not in cluster.history_pids(told.leader)
+            ),
+            10,
+        )
+        assert "event=history_interrupted" in cluster.log(told.leader)
+
+
+def test_the_last_entries_of_a_daemon_are_written(cluster: SystemCluster) -> None:
+    """They say that it has ended in order."""
+    with story(cluster) as told:
+        assert cluster.stop(told.leader) == 0
+        written = stored(cluster, told.leader)
+        cluster.start(told.leader)
+        cluster.wait_healthy()
+        assert '"guardian_ended"' in written
+
+
+def test_an_error_of_the_writer_is_logged_and_it_goes_on(cluster: SystemCluster) -> None:
+    """Its folder cannot be opened for a moment. Nothing moves."""
+    with story(cluster) as told:
+        folder = data(cluster, told.leader)
+        old = folder / "history"
+        old.rename(folder / "away")
+        old.mkdir()
+        writer = cluster.history_pids(told.leader)[-1]
+        os.kill(writer, signal.SIGKILL)
+        cluster.cluster.interrupt.wait(
+            "the warning",
+            lambda: (
+                "the history cannot be written" in quorumdog(cluster, told.leader, "status").stdout
+            ),
+            10,
+        )
+        old.rmdir()
+        (folder / "away").rename(old)
+        quorumdog(cluster, told.leader, "inform", told.others[0], "alive")
+        cluster.cluster.interrupt.wait(
+            "the entry", lambda: '"history_lost"' in stored(cluster, told.leader), 10
+        )

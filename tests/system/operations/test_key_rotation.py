@@ -1,0 +1,159 @@
+"""A new key for real nodes, each with a key file of its own. A client asks the VIP all the time."""
+
+import base64
+import json
+import shutil
+import subprocess
+from collections.abc import Iterator
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+from harness.cluster import SystemCluster, run_cluster
+from tests.system.operating import VERB_S, is_back, quorumdog, restart
+from tests.system.prober import MS, Story, story
+from watchdog.wire import authkey
+
+pytestmark = pytest.mark.root
+PATIENT = ("--timeout", "30")
+
+
+def key_file(cluster: SystemCluster, name: str) -> Path:
+    """The `authkey_file` of a node."""
+    return cluster.cluster.folder / name / "authkey"
+
+
+@pytest.fixture
+def three() -> Iterator[SystemCluster]:
+    """Three nodes that record their elections."""
+    with run_cluster(3, start=False) as cluster:
+        made = cluster.cluster
+        for name in cluster.names:
+            file = shutil.copy(made.folder / "authkey", key_file(cluster, name))
+            made.config(name).write_text(made.layout.text(file, made.folder / name))
+            cluster.start(name, "--record", str(made.folder / name / "data" / "recording"))
+        yield cluster
+
+
+def key(cluster: SystemCluster, name: str, *words: str, code: int = 0) -> str:
+    """Type `quorumdog key ...` on a node. Returns its output, or its error if one is expected."""
+    argv = cluster.cluster.command(
+        name, "key", *words, "--config", str(cluster.cluster.config(name))
+    )
+    done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=VERB_S)
+    print(f"{name}# key", *words, f"\n{done.stdout}{done.stderr}")
+    assert done.returncode == code
+    return done.stderr if code else done.stdout
+
+
+def wait_for_keys(told: Story, used: str, old: str | None) -> None:
+    """Wait until all nodes have these keys, and hear each other."""
+
+    def has_them(name: str) -> bool:
+        body = told.cluster.cluster.status(name)
+        return bool(body) and (body["key"]["used"], body["key"]["old"]) == (used, old)
+
+    told.wait("all have the keys", lambda: all(map(has_them, told.cluster.names)))
+    told.cluster.wait_healthy()
+
+
+def crash(told: Story, name: str) -> None:
+    """Kill a node process, and wait until the next one follows the coordinator."""
+    before = told.states(name).count("STANDBY")
+    told.cluster.kill(name)
+    told.wait("it is a standby again", lambda: told.states(name).count("STANDBY") > before)
+
+
+def expect_no_outage(told: Story) -> None:
+    """Check that the VIPs have stayed, and that the client got its answers from one node."""
+    told.stays_calm(told.leader)
+    assert told.changes() == []
+    assert told.states(told.leader) == []
+    seen = told.cluster.observations()
+    answers = [one for one in seen if one["kind"] == "answer" and one["t"] > told.begin]
+    assert {one["node"] for one in answers} == {told.leader}
+    gap_ns = max(later["t"] - one["t"] for one, later in pairwise(answers))
+    print(f"{len(answers)} answers, at most {gap_ns / MS:.0f} ms apart")
+
+
+def test_the_key_is_replaced_while_the_vip_stays(three: SystemCluster) -> None:
+    """Afterwards wills count, no file shows a key, and the old key file does not come back."""
+    with story(three) as told:
+        first, second = told.others
+        old = key_file(three, first).read_bytes()
+        used = json.loads(key(three, first, "rotate", "--json", *PATIENT))["used"]
+        wait_for_keys(told, used, authkey.fingerprint(old))
+        assert "`quorumdog key retire` ends it" in quorumdog(three, second, "status").stdout
+        assert "key save` on alpha, beta, gamma" in key(three, second, "retire", *PATIENT)
+        for name in three.names:
+            key(three, name, "save")
+        (new,) = {key_file(three, name).read_bytes() for name in three.names}
+        assert authkey.fingerprint(new) == used == three.status(first)["authkey_fingerprint"]
+        told.wait("all have saved", lambda: not three.status(first)["key"]["unsaved"])
+        reloaded = quorumdog(three, told.leader, "reload")
+        assert (reloaded.returncode, "restart" in reloaded.stdout) == (0, False), reloaded
+        assert not any("peer_refused" in told.log(name) for name in three.names)
+        expect_no_outage(told)
+
+        three.kill(told.leader)
+        told.wait("its will counts", lambda: three.status(first)["datagrams"]["wills"] > 0)
+        wait_for_keys(told, used, None)
+        restart(three, told.leader)
+        told.wait("it is back", partial(is_back, three, told.leader))
+        told.wait("it has read the file", lambda: not three.status(first)["key"]["unsaved"])
+        key_file(three, told.leader).write_bytes(old)
+        restart(three, told.leader)
+        told.wait("it refuses the file", lambda: "was retired; run" in told.log(told.leader))
+    for name in three.names:
+        three.stop(name)
+    forms = (new, new.hex().encode(), base64.b64encode(new), repr(new)[2:-1].encode())
+    for path in three.cluster.folder.rglob("*"):
+        if path.is_file() and path.name != "authkey":
+            assert not any(form in path.read_bytes() for form in forms), path
+
+
+def test_a_rotation_waits_for_a_member_and_survives_crashes(three: SystemCluster) -> None:
+    """The others crash while it waits. Then a standby crashes at each stage, and nothing moves."""
+    with story(three) as told:
+        away = told.others[0]
+        three.stop(away)
+        said = key(three, told.leader, "rotate", "--timeout", "1", code=1)
+        assert f"{away} is not reachable" in said
+        told.wait("the log says so", lambda: "key_rotation_waits" in told.log(told.leader))
+        keys = three.status(told.leader)["key"]
+        three.kill(told.others[1])
+        three.kill(told.leader)
+        three.start(away)
+        wait_for_keys(told, keys["new"], keys["used"])
+    with story(three) as told:
+        first, second = told.others
+        crash(told, first)
+        three.wait_healthy()
+        three.stop(second)
+        assert f"may lock out {second}" in key(three, first, "retire", code=1)
+        key(three, first, "retire", "--force", *PATIENT)
+        three.start(second)
+        wait_for_keys(told, keys["new"], None)
+        crash(told, first)
+        wait_for_keys(told, keys["new"], None)
+        expect_no_outage(told)
+
+
+def test_a_member_that_was_locked_out_joins_with_the_saved_file(three: SystemCluster) -> None:
+    """As a new machine does. It takes part in the next rotation."""
+    with story(three) as told:
+        away = told.others[0]
+        three.stop(away)
+        key(three, told.leader, "rotate", "--timeout", "0", code=1)
+        told.wait("one lacks it", lambda: three.status(told.leader)["key"]["locked_out"] == [away])
+        assert f"locked out: {away}" in key(three, told.leader, "retire", "--force", *PATIENT)
+        three.start(away)
+        told.wait("it is refused", lambda: "kind=wrong_key" in told.log(away))
+        key(three, told.leader, "save")
+        shutil.copy(key_file(three, told.leader), key_file(three, away))
+        restart(three, away)
+        three.wait_healthy()
+        assert "All members use the new key" in key(three, away, "rotate", *PATIENT)
+        expect_no_outage(told)

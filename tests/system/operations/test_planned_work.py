@@ -1,0 +1,132 @@
+"""Planned work on real nodes: drains, pauses and a later switchover. A client asks the VIP."""
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+from functools import partial
+
+import pytest
+
+from harness.cluster import SystemCluster, run_cluster
+from harness.deadlines import expect_in_time
+from tests.system.operating import is_back, quorumdog, restart
+from tests.system.prober import MS, SECOND, Story, story
+
+pytestmark = pytest.mark.root
+
+
+@pytest.fixture(scope="module")
+def served() -> Iterator[SystemCluster]:
+    """Three nodes, each with a service that a check looks at and that answers on the VIP."""
+    with run_cluster(3, has_service=True) as cluster:
+        yield cluster
+
+
+def typed(told: Story, at: str, *words: str) -> str:
+    """The answer to a command that must be accepted."""
+    done = quorumdog(told.cluster, at, *words)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def planned(told: Story, at: str) -> list[tuple[str, str | None]]:
+    """Kind and node of everything that is planned, as one node knows it."""
+    return [(row["kind"], row["node"]) for row in told.cluster.status(at)["planned_work"]]
+
+
+def expect_short_outage(told: Story, title: str, most_ns: int = SECOND) -> None:
+    """Check how long the client got no answer after the mark."""
+
+    def gap_ns() -> int:
+        return next(one.gap_ns or 0 for one in told.cluster.outages() if one.title == title)
+
+    told.wait("the service is back", lambda: gap_ns() > 0)
+    print(f"{title}: {gap_ns() / MS:.0f} ms without an answer")
+    expect_in_time(gap_ns() < most_ns)
+
+
+def test_a_drained_coordinator_hands_over_and_stays_away(served: SystemCluster) -> None:
+    """Typed on another node. It survives a restart of the daemon and ends with --off."""
+    with story(served) as told:
+        first, second = told.others
+        served.mark("drain")
+        answer = typed(told, first, "drain", told.leader, "--for", "10m", "--reason", "new disk")
+        assert "it hands over first" in answer
+        leader = served.wait_coordinator(other_than=told.leader)
+        assert answer.endswith(f"coordinator is {leader}\n")
+        expect_short_outage(told, "drain")
+        restart(served, told.leader)
+        told.wait("it is back", partial(is_back, served, told.leader))
+        shown = quorumdog(served, told.leader, "status")
+        assert shown.returncode == 0, shown.stdout
+        assert f"{told.leader} is drained until " in shown.stdout
+        assert "new disk" in shown.stdout
+        refused = quorumdog(served, leader, "switchover", told.leader)
+        assert refused.returncode == 1
+        assert "drained by" in refused.stderr
+        assert served.stop(leader) == 0
+        (left,) = {first, second} - {leader}
+        assert served.wait_coordinator(other_than=leader) == left
+        assert "COORDINATOR" not in told.states(told.leader)
+        refused = quorumdog(served, left, "drain", left, "--for", "10m")
+        assert refused.returncode == 1
+        assert "no other node could lead now" in refused.stderr
+        served.start(leader)
+        told.wait("it is back", partial(is_back, served, leader))
+        typed(told, second, "drain", told.leader, "--off")
+        for name in served.names:
+            assert planned(told, name) == []
+        assert served.wait_healthy() == left
+
+
+def test_a_drain_ends_by_itself(served: SystemCluster) -> None:
+    """Nothing moves because of it, and the node may lead again."""
+    with story(served) as told:
+        other = told.others[0]
+        typed(told, told.leader, "drain", other, "--for", "3s")
+        assert planned(told, other) == [("drain", other)]
+        told.wait("its end", lambda: not any(planned(told, name) for name in served.names))
+        told.stays_calm(told.leader)
+        typed(told, other, "switchover", other, "--wait")
+        assert served.wait_healthy() == other
+
+
+def test_in_a_pause_a_failed_check_moves_nothing(served: SystemCluster) -> None:
+    """A killed node is replaced all the same. After the pause, the check counts."""
+    with story(served) as told:
+        other = told.others[0]
+        answer = typed(told, other, "pause", "--for", "10m", "--reason", "new version")
+        assert "loses its lease still gives up the VIPs" in " ".join(answer.split())
+        served.services.kill(told.leader)
+        told.wait("the check", lambda: _is_sick(served, told.leader))
+        told.stays_calm(told.leader)
+        served.services.start(told.leader)
+        told.wait("the check", lambda: not _is_sick(served, told.leader))
+        served.kill(told.leader)
+        leader = served.wait_coordinator(other_than=told.leader)
+        expect_short_outage(told, f"{told.leader}: SIGKILL node", 5 * SECOND)
+        told.wait("it is back", partial(is_back, served, told.leader))
+        served.services.kill(leader)
+        told.wait("the check", lambda: _is_sick(served, leader))
+        told.stays_calm(leader)
+        assert "is over now" in typed(told, told.leader, "resume")
+        assert served.wait_coordinator(other_than=leader) != leader
+        served.services.start(leader)
+        served.wait_healthy()
+
+
+def _is_sick(cluster: SystemCluster, name: str) -> bool:
+    (row,) = [row for row in cluster.status(name)["nodes"] if row["name"] == name]
+    return row["healthy"] is False
+
+
+def test_a_switchover_comes_at_its_time(served: SystemCluster) -> None:
+    """The command has ended long before."""
+    with story(served) as told:
+        target, other = told.others
+        at = datetime.now() + timedelta(seconds=6)  # noqa: DTZ005 as an operator types it
+        typed(told, other, "switchover", target, "--at", f"{at:%H:%M:%S}")
+        assert planned(told, told.leader) == [("switchover", target)]
+        told.stays_calm(told.leader)
+        assert served.wait_coordinator(other_than=told.leader) == target
+        expect_in_time(abs(datetime.now() - at) < timedelta(seconds=3))  # noqa: DTZ005 as above
+        assert served.wait_healthy() == target

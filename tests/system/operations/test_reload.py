@@ -1,0 +1,226 @@
+"""Reloads of real nodes. A client asks the VIP all the time, and every question gets an answer."""
+
+import grp
+import json
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import pytest
+
+from harness.cluster import SystemCluster, run_cluster
+from ipc import client
+from tests.system.interfaces import health
+from tests.system.operating import configure, is_back, quorumdog
+from tests.system.prober import Story, story
+
+pytestmark = pytest.mark.root
+FLAG = '[check.flag]\nfile = "{home}/flag"\nevery = "1s"\nfails = 1\n'
+
+
+@pytest.fixture(scope="module")
+def three() -> Iterator[SystemCluster]:
+    """Three nodes without checks and health port, each started with a --set."""
+    with run_cluster(3, start=False) as cluster:
+        for name in cluster.names:
+            cluster.start(name, "--set", f"nodes.{name}.pgpool_port=9999")
+        yield cluster
+
+
+def edit(cluster: SystemCluster, name: str, /, **changes: Any) -> None:
+    """Give a node the file of its start, with these changes."""
+    configure(cluster, name, replace(cluster.cluster.layout, **changes))
+
+
+def reload(cluster: SystemCluster, name: str, /, **changes: Any) -> str:
+    """Edit and reload, which must succeed in all processes. Returns the output."""
+    edit(cluster, name, **changes)
+    done = quorumdog(cluster, name, "reload")
+    assert done.returncode == 0, done.stderr
+    assert "reload_incomplete" not in cluster.log(name)
+    return done.stdout
+
+
+def checks(cluster: SystemCluster, name: str) -> dict[str, Any]:
+    """The checks of a node by name."""
+    return {row["name"]: row for row in cluster.status(name)["lifecheck"]["checks"]}
+
+
+def wait_checks(told: Story, name: str, **wanted: str) -> None:
+    """Wait until the node has exactly these checks, with these verdicts."""
+
+    def verdicts() -> dict[str, str]:
+        return {check: row["verdict"] for check, row in checks(told.cluster, name).items()}
+
+    told.wait(f"the checks {wanted}", lambda: verdicts() == wanted)
+
+
+@contextmanager
+def undisturbed(cluster: SystemCluster) -> Iterator[Story]:
+    """A story in which no VIP moves and the client misses no answer."""
+    with story(cluster) as told:
+        before = len(cluster.observations())
+        yield told
+        assert told.changes() == []
+        assert told.states(told.leader) == []
+        seen = cluster.observations()[before:]
+        answers = sorted(one["seq"] for one in seen if one["kind"] == "answer")
+        assert answers == list(range(answers[0], answers[-1] + 1))
+        assert not any("crashed" in told.log(name) for name in cluster.names)
+
+
+def test_a_faulty_file_and_a_dry_run_change_nothing(three: SystemCluster) -> None:
+    """The faults are those of `check`, also if the file is no TOML any more."""
+    with undisturbed(three) as told:
+        name = told.leader
+        edit(three, name, nodes={name: "priority = 7"})
+        last = three.status(name)["last_reload"]
+        dry = quorumdog(three, name, "reload", "--dry-run")
+        assert f"nodes.{name}.priority: 1 -> 7" in dry.stdout
+        assert three.status(name)["last_reload"] == last
+        for fault in ('[check.x]\ntcp = "nowhere"', "[check.x"):
+            edit(three, name, nodes={name: "priority = 7"}, tables=fault)
+            refused, checked = quorumdog(three, name, "reload"), quorumdog(three, name, "check")
+            assert refused.returncode == checked.returncode == 2
+            assert refused.stderr == checked.stdout.rstrip() + "; nothing was changed\n"
+        ip = ["ip", "-n", three.lab.places[name].namespace, "link"]
+        subprocess.run([*ip, "add", "dead0", "type", "veth", "peer", "dead1"], check=True)
+        edit(three, name, tables='[vip.new]\naddress = "10.9.0.1/24"\ninterface = "dead0"')
+        assert "dead0 is down or has no carrier" in quorumdog(three, name, "reload").stderr
+        assert {row["priority"] for row in three.status(name)["nodes"]} == {1}
+        edit(three, name)
+        assert "last reload: failed at " in quorumdog(three, name, "status").stdout
+        three.signal(name, "guardian", signal.SIGHUP)
+        told.wait("the reload", lambda: three.status(name)["last_reload"]["ok"])
+        history = quorumdog(three, name, "history").stdout
+        assert "reload_failed" in history
+        assert "SIGHUP" in history
+
+
+def test_only_the_command_shows_the_value_of_a_faulty_option(three: SystemCluster) -> None:
+    """It may contain a password, and the health port serves status and history without one."""
+    with story(three) as told:
+        name = told.leader
+        edit(three, name, tables='[check.db]\ncommand = "mysql -pSECRET"')
+        assert "SECRET" in quorumdog(three, name, "reload").stderr
+        for shown in (json.dumps(three.status(name)), told.log(name)):
+            assert "has a fault; see `quorumdog reload --dry-run`" in shown
+            assert "SECRET" not in shown
+        reload(three, name)
+
+
+def test_the_coordinator_gets_and_loses_checks_and_a_health_port(three: SystemCluster) -> None:
+    """Lifecheck and web start, take a new plan without a restart, and end."""
+    with undisturbed(three) as told:
+        name, other = told.leader, told.others[0]
+        (three.cluster.folder / name / "flag").touch()
+        first = f'{health.TABLES}\n[lifecheck]\non_loss = "release"\n{FLAG}'
+        said = reload(three, name, tables=first)
+        assert f"{other} runs another configuration in: check, lifecheck" in said
+        wait_checks(told, name, flag="up")
+        assert quorumdog(three, name, "check", "set", "flag", "fails=9").returncode == 0
+        pids = three.lifecheck_pid(name), health.web_pid(three, name)
+        three.cluster.pidfile(name).write_text(str(os.getpid()))
+        more = f'[check.peer]\nping = "{three.lab.places[other].address}"\n'
+        more += '[check.here]\npidfile = "{home}/service.pid"\non_fail = "elsewhere"\n'
+        reload(three, name, tables=first + more, cluster='log_format = "json"')
+        wait_checks(told, name, flag="up", peer="up", here="up")
+        assert checks(three, name)["flag"]["changed"] == ""
+        assert (three.lifecheck_pid(name), health.web_pid(three, name)) == pids
+        lines = [json.loads(line) for line in told.log(name).splitlines() if line[0] == "{"]
+        assert {"reloaded", "check_up"} <= {line["event"] for line in lines}
+        os.kill(three.history_pids(name)[-1], signal.SIGKILL)
+        told.wait("a line in JSON", lambda: '"history_interrupted"' in told.log(name))
+        metrics = health.ask(three, name, "/metrics").body
+        assert "quorumdog_last_reload_successful 1.0" in metrics
+        assert f'quorumdog_peer_config_differs{{peer="{other}",table="check"}} 1.0' in metrics
+        reload(three, name, tables=first.replace(str(health.PORT), "8790"))
+        moved = three.lab.network, (three.lab.places[name].address, 8790), "/metrics"
+        told.wait("the new port", lambda: health.get(*moved).code == 200)
+        assert health.ask(three, name, "/metrics").code == 0
+        assert "another configuration" not in reload(three, name)
+        told.wait("the end of web", lambda: health.web_pid(three, name) is None)
+        wait_checks(told, name)
+
+
+def test_a_failing_check_stays_down_and_later_children_get_the_plan(three: SystemCluster) -> None:
+    """With `fails = 100`, a lifecheck that began anew would let the node lead for minutes."""
+    with undisturbed(three) as told:
+        name = told.others[0]
+        (three.cluster.folder / name / "flag").unlink(missing_ok=True)
+        reload(three, name, tables=FLAG)
+        wait_checks(told, name, flag="down")
+        patient = FLAG.replace("fails = 1", "fails = 100").replace("/flag", "/other")
+        reload(three, name, tables=patient, nodes={name: "priority = 0"})
+        assert checks(three, name)["flag"]["verdict"] == "down"
+        assert "event=healthy" not in told.log(name)
+        (three.cluster.folder / name / "other").touch()
+        last = three.status(name)["last_reload"]
+        os.kill(three.lifecheck_pid(name), signal.SIGKILL)
+        three.kill(name)
+        told.wait("a new node process", lambda: "event=node_started" in told.log(name))
+        told.wait("it is back", partial(is_back, three, name))
+        wait_checks(told, name, flag="up")
+        assert three.status(name)["last_reload"] == last
+        assert three.status(told.leader)["nodes"][three.names.index(name)]["priority"] == 0
+        reload(three, name)
+
+
+def test_what_cannot_change_is_named_and_the_rest_is_applied(three: SystemCluster) -> None:
+    """The command finds the daemon although the file has another port, and --set still counts."""
+    with undisturbed(three) as told:
+        name = told.leader
+        addresses = {**three.cluster.layout.addresses}
+        addresses["delta"] = addresses.pop(told.others[0])
+        nodes = {name: "priority = 4, pgpool_port = 5000"}
+        said = reload(three, name, port=9100, addresses=addresses, nodes=nodes)
+        assert "needs a restart:\n  cluster.port: 9000 -> 9100\n" in said
+        assert "only `quorumdog node add`" in said
+        assert "pgpool_port" not in said
+        priorities = {row["name"]: row["priority"] for row in three.status(name)["nodes"]}
+        assert priorities == dict.fromkeys(three.names, 1) | {name: 4}
+        assert "restart" not in reload(three, name)
+
+
+def test_the_control_socket_gets_a_key_and_a_group(three: SystemCluster) -> None:
+    """The helpers stay connected, and the key can be taken away again."""
+    with undisturbed(three) as told:
+        name, socket = told.leader, three.cluster.socket(told.leader)
+        gid = socket.stat().st_gid
+        for file in ("flag", "key"):
+            (three.cluster.folder / name / file).write_text("secret")
+        reload(three, name, tables=FLAG + health.TABLES)
+        ipc = '\n[ipc]\nauthkey_file = "{home}/key"\ngroup = "adm"'
+        reload(three, name, tables=FLAG + health.TABLES + ipc)
+        with pytest.raises(client.RefusedError, match="invalid KEY"):
+            client.call(socket, "status")
+        assert socket.stat().st_gid == grp.getgrnam("adm").gr_gid
+        up = 'quorumdog_check_up{check="flag"} 1.0'
+        told.wait("the metrics", lambda: up in health.ask(three, name, "/metrics").body)
+        reload(three, name)
+        assert socket.stat().st_gid == gid
+        assert "lifecheck_lost" not in told.log(name)
+
+
+def test_reloads_during_a_switchover_and_each_other_all_succeed(three: SystemCluster) -> None:
+    """Afterwards the new failback brings the VIPs to the node with the new priority."""
+    with story(three) as told, ThreadPoolExecutor(9) as pool:
+        first, best = told.others
+        sockets = [three.cluster.socket(name) for name in three.names] * 3
+        for name in three.names:
+            edit(three, name, nodes={best: "priority = 9"})
+        asked = [pool.submit(client.call, path, "reload", timeout_s=40) for path in sockets]
+        assert quorumdog(three, first, "switchover", first, "--wait").returncode == 0
+        assert all(answer.result()["ok"] for answer in asked)
+        assert three.wait_healthy() == first
+        failback = 'failback = "auto"\nfailback_delay = "1s"'
+        reload(three, first, nodes={best: "priority = 9"}, cluster=failback)
+        assert three.wait_coordinator(other_than=first) == best
+        for name in three.names:
+            reload(three, name)

@@ -1,0 +1,309 @@
+"""`quorumdog why`, typed on a node that was not involved, names the cause of each kind of failure.
+
+One cluster lives through all faults, one after the other. A fault that ends a daemon is repaired
+before the question, as an operator would do, because only then its own history can answer.
+"""
+
+import json
+import os
+import pwd
+import resource
+import signal
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from harness.cluster import SystemCluster, run_cluster
+from harness.deadlines import expect_in_time
+from tests.system.operating import is_back, quorumdog
+from tests.system.prober import story
+from watchdog.cli.demo.lab import VIP, LabError, run
+
+pytestmark = pytest.mark.root
+WHY_S: Final = 0.3
+"""How long `why` may take over three nodes on a quiet machine, with the start of the program. Here
+only its processor time is checked."""
+WHY_HANGING_S: Final = 1.0
+"""The same if one of the nodes hangs."""
+HOOK: Final = '#!/bin/sh\nif [ -e "$(dirname "$0")/bad" ]; then echo no disk; exit 3; fi\n'
+
+
+@contextmanager
+def opened() -> Iterator[SystemCluster]:
+    """Three nodes, each with a service and an escalation hook."""
+    tables = '[hooks]\nescalation = "{home}/up"\n'
+    with run_cluster(3, has_service=True, start=False, tables=tables) as made:
+        for name in made.names:
+            hook = home(made, name) / "up"
+            hook.write_text(HOOK, encoding="utf-8")
+            hook.chmod(0o755)
+        made.cluster.start_all()
+        yield made
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[SystemCluster]:
+    """For faults that can be repaired at once."""
+    with opened() as made:
+        yield made
+
+
+@pytest.fixture
+def fresh() -> Iterator[SystemCluster]:
+    """For faults whose alarm stands for minutes."""
+    with opened() as made:
+        yield made
+
+
+def home(cluster: SystemCluster, name: str) -> Path:
+    """The folder of a node."""
+    return cluster.cluster.folder / name
+
+
+def why(cluster: SystemCluster, at: str, *words: str) -> dict[str, Any]:
+    """The explanation, as a program gets it."""
+    done = quorumdog(cluster, at, "why", "--json", *words)
+    assert done.stdout, done.stderr
+    found: dict[str, Any] = json.loads(done.stdout)
+    return found
+
+
+def moved(cluster: SystemCluster, leader: str) -> tuple[str, str]:
+    """Wait for the next coordinator. Returns it, and the node that was not involved."""
+    taker = cluster.wait_coordinator(other_than=leader)
+    (other,) = set(cluster.names) - {leader, taker}
+    return taker, other
+
+
+def power_off(cluster: SystemCluster, name: str, *, is_cut: bool = False) -> None:
+    """Kill all processes of a node at once. The kernel may be faster with the last one.
+
+    `is_cut`: first cut it off, so that the others do not see its connections end.
+
+    The history is first, because no process could write a last word without power.
+    """
+    writers = cluster.history_pids(name)
+    if is_cut:
+        cluster.cut(name)
+    cluster.signal(name, "all", signal.SIGSTOP)  # so that none reacts to the death of another
+    for pid in writers:
+        os.kill(pid, signal.SIGKILL)
+    with suppress(ProcessLookupError):
+        cluster.signal(name, "all", signal.SIGKILL)
+
+
+def cpu_s() -> float:
+    """The processor time of all ended children."""
+    used = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return used.ru_utime + used.ru_stime
+
+
+def restarted(cluster: SystemCluster, name: str) -> None:
+    """Start a daemon that has ended, and wait until it takes part."""
+    cluster.stop(name)
+    cluster.start(name)
+    cluster.cluster.interrupt.wait("it takes part again", lambda: is_back(cluster, name), 30)
+
+
+def test_a_service_that_was_killed(cluster: SystemCluster) -> None:
+    """The check names it, and `why` answers in time."""
+    with story(cluster) as told:
+        cluster.services.kill(told.leader)
+        taker, other = moved(cluster, told.leader)
+        found = why(cluster, other)
+        assert (found["from"], found["to"]) == (told.leader, taker)
+        assert found["cause"].startswith(f"on {told.leader}, the check service went down: ")
+        expect_in_time(found["away_ms"] < 1000)
+        assert found["unknown"] == []
+        began, used_s = time.monotonic(), cpu_s()
+        assert quorumdog(cluster, other, "why").returncode == 0
+        took_s, used_s = time.monotonic() - began, cpu_s() - used_s
+        print(f"why over three nodes: {took_s * 1000:.0f} ms, {used_s * 1000:.0f} ms of them busy")
+        cluster.services.start(told.leader)
+        cluster.wait_healthy()
+        expect_in_time(used_s < WHY_S)
+
+
+def test_a_node_process_that_was_killed(cluster: SystemCluster) -> None:
+    """With the signal."""
+    with story(cluster) as told:
+        cluster.kill(told.leader)
+        _, other = moved(cluster, told.leader)
+        cluster.wait_healthy()
+        cause = f"on {told.leader}, the node process was killed by SIGKILL"
+        assert why(cluster, other)["cause"] == cause
+
+
+def test_a_guardian_that_was_killed(cluster: SystemCluster) -> None:
+    """First without its own history, then with it."""
+    with story(cluster) as told:
+        cluster.kill(told.leader, "guardian")
+        _, other = moved(cluster, told.leader)
+        found = why(cluster, other)
+        assert found["cause"].startswith(f"the daemon of {told.leader} died")
+        assert any(told.leader in text for text in found["unknown"])
+        restarted(cluster, told.leader)
+        cause = f"the guardian of {told.leader} was killed or crashed"
+        assert why(cluster, other)["cause"].startswith(cause)
+
+
+def test_a_machine_without_power(fresh: SystemCluster) -> None:
+    """All its processes end at once. Its kernel still runs here, and the gate blocks the VIP."""
+    with story(fresh, most=None) as told:
+        power_off(fresh, told.leader, is_cut=True)
+        _, other = moved(fresh, told.leader)
+        assert why(fresh, other)["cause"].startswith(f"{told.leader} fell silent")
+        fresh.heal(told.leader)
+        restarted(fresh, told.leader)
+        # The clock of its kernel has not begun again; the unit test has that case.
+        cause = f"all processes of the daemon on {told.leader} ended at once"
+        assert why(fresh, other)["cause"].startswith(cause)
+
+
+def test_a_cable_that_was_pulled(cluster: SystemCluster) -> None:
+    """The interface has no carrier."""
+    with story(cluster) as told:
+        cluster.mark("cable")
+        cluster.lab.set_carrier(told.leader, up=False)
+        _, other = moved(cluster, told.leader)
+        cluster.lab.set_carrier(told.leader, up=True)
+        cluster.wait_healthy()
+        cause = why(cluster, other)["cause"]
+        assert cause.startswith(f"on {told.leader}, the network was lost: ")
+        assert "carrier" in cause
+
+
+def test_a_leader_that_was_cut_from_its_peers(cluster: SystemCluster) -> None:
+    """Its own interface worked."""
+    with story(cluster) as told:
+        cluster.cut(told.leader)
+        _, other = moved(cluster, told.leader)
+        cluster.heal(told.leader)
+        cluster.wait_healthy()
+        cause = f"{told.leader} got no answers from a quorum any more, although its own interface"
+        assert why(cluster, other)["cause"].startswith(cause)
+
+
+def test_a_hook_that_fails(fresh: SystemCluster) -> None:
+    """The new coordinator cannot keep the lead."""
+    with story(fresh) as told:
+        first = max(told.others, key=lambda n: fresh.status(n)["nodes"][0]["priority"])
+        bad = home(fresh, first) / "bad"
+        bad.touch()
+        assert quorumdog(fresh, first, "switchover", "--to", first).returncode == 0
+        fresh.cluster.interrupt.wait("it gives up", lambda: "hook_failed" in fresh.log(first), 20)
+        fresh.wait_coordinator(other_than=first)
+        bad.unlink()
+        found = why(fresh, first)
+        cause = f"on {first}, the escalation hook failed: exit code 3; its last output: no disk"
+        assert found["cause"] == cause
+        assert why(fresh, first, "--last", "2")["to"] == first
+
+
+def test_a_switchover_by_an_operator(cluster: SystemCluster) -> None:
+    """The command was typed on a third node."""
+    cluster.wait_healthy(60)
+    with story(cluster) as told:
+        to, other = told.others
+        # An earlier test may have restarted its service less than a second ago.
+        cluster.cluster.interrupt.wait(to, lambda: not cluster.status(to)["unfit"], 30)
+        words = ("switchover", "--to", to, "--reason", "new disk", "--wait")
+        assert quorumdog(cluster, other, *words).returncode == 0
+        cause = f"on {other}, user {os.geteuid()} typed the command switchover to {to}, with the"
+        assert why(cluster, to)["cause"] == f'{cause} reason "new disk"'
+
+
+def test_a_node_that_was_drained(cluster: SystemCluster) -> None:
+    """It is planned work, and its order is not listed a second time beside it."""
+    with story(cluster) as told:
+        leader, other = told.leader, told.others[0]
+        words = ("drain", leader, "--for", "10m", "--reason", "new disk")
+        assert quorumdog(cluster, other, *words).returncode == 0
+        cluster.wait_coordinator(other_than=leader)
+        found = why(cluster, leader)
+        assert quorumdog(cluster, other, "drain", leader, "--off").returncode == 0
+        user = pwd.getpwuid(os.geteuid()).pw_name
+        assert found["cause"] == f"{leader} was drained by {user}: new disk"
+        # The fault of the test before may stand there, because it was only seconds ago.
+        assert [text for text in found["besides"] if "drain" in text] == []
+        cluster.wait_healthy()
+
+
+def test_an_orderly_stop(cluster: SystemCluster) -> None:
+    """Known even before the daemon is back."""
+    with story(cluster) as told:
+        assert cluster.stop(told.leader) == 0
+        _, other = moved(cluster, told.leader)
+        assert why(cluster, other)["cause"] == f"the daemon of {told.leader} was stopped"
+        restarted(cluster, told.leader)
+        cause = f"on {told.leader}, the daemon was told to stop (SIGTERM)"
+        assert why(cluster, other)["cause"] == cause
+
+
+def test_a_machine_that_got_no_processor(cluster: SystemCluster) -> None:
+    """The processes stood still for longer than the lease."""
+    with story(cluster) as told:
+        cluster.freeze(told.leader, "both")
+        _, other = moved(cluster, told.leader)
+        began = time.monotonic()
+        silent = why(cluster, other)
+        took_s = time.monotonic() - began
+        print(f"why over three nodes of which one hangs: {took_s * 1000:.0f} ms")
+        cluster.thaw(told.leader, "both")
+        cluster.wait_healthy()
+        assert any("did not answer" in text for text in silent["unknown"])
+        expect_in_time(took_s < 5 * WHY_HANGING_S, "this machine is busy, but not that much")
+        assert "did not run for" in why(cluster, other)["cause"]
+
+
+def test_another_machine_that_answers_for_the_vip(fresh: SystemCluster) -> None:
+    """It has the VIP when the next coordinator looks for it."""
+    with story(fresh) as told:
+        address = [f"{VIP}/32", "dev", "br0"]
+        fresh.cut(told.leader)
+        run(["ip", "-n", fresh.lab.network, "addr", "add", *address])
+        try:
+            fresh.cluster.interrupt.wait(
+                "the alarm", lambda: any("VIP_CONFLICT" in fresh.log(n) for n in told.others), 20
+            )
+        finally:
+            with suppress(LabError):
+                run(["ip", "-n", fresh.lab.network, "addr", "del", *address])
+            fresh.heal(told.leader)
+        fresh.wait_coordinator()
+        fresh.wait_healthy(60)
+        found = why(fresh, told.leader)
+        said = " ".join([found["cause"], *found["besides"]])
+        assert "another machine answers for the VIP" in said
+
+
+def test_two_faults_at_once(cluster: SystemCluster) -> None:
+    """One moves the VIP, the other one is listed beside it."""
+    with story(cluster) as told:
+        victim = told.others[0]
+        cluster.kill(victim)
+        cluster.services.kill(told.leader)
+        cluster.wait_coordinator(other_than=told.leader)
+        cluster.services.start(told.leader)
+        cluster.wait_healthy()
+        found = why(cluster, victim)
+        assert found["cause"].startswith(f"on {told.leader}, the check service went down: ")
+        assert f"on {victim}, the node process was killed by SIGKILL" in found["besides"]
+
+
+def test_what_the_histories_cannot_explain(fresh: SystemCluster) -> None:
+    """The history of the former coordinator is lost, and it is not there."""
+    with story(fresh, most=None) as told:
+        power_off(fresh, told.leader)
+        _, other = moved(fresh, told.leader)
+        for file in (home(fresh, told.leader) / "data").glob("history*"):
+            file.unlink()
+        restarted(fresh, told.leader)
+        found = why(fresh, other)
+        assert found["cause"].startswith(f"{told.leader} fell silent")
+        assert any("begins after the move" in text for text in found["unknown"])
+        assert quorumdog(fresh, other, "history", "--moves").stdout.count("\n") == 1

@@ -1,0 +1,153 @@
+"""The life of a real PostgreSQL server: started, rewound and copied as the keeper orders it."""
+
+import json
+import shutil
+from collections.abc import Callable
+
+import pytest
+
+from harness.servers import Servers
+from watchdog.resources.postgresql import monitor
+from watchdog.resources.postgresql.admin.rejoin import NEW, OLD
+from watchdog.resources.postgresql.admin.standby import SIGNAL
+from watchdog.resources.postgresql.files import control_of
+from watchdog.resources.postgresql.rules.durability import COMMITS_WAIT
+
+pytestmark = pytest.mark.root
+Make = Callable[..., Servers]
+ROWS = "select string_agg(n::text, ' ' order by n) from rows"
+
+
+def diverged(servers: Servers) -> None:
+    """Let `b` take over from `a`, which has a row that `b` lacks."""
+    servers.ask("a", "create table rows (n int); insert into rows values (1)")
+    servers.copy()
+    servers.wait("b", ROWS, "1")
+    servers.stop("b")
+    servers.ask("a", "insert into rows values (2)")
+    servers.stop("a", "immediate")
+    servers.start("b")
+    servers.ask("b", "select pg_promote()")
+    servers.ask("b", "insert into rows values (3); checkpoint")
+
+
+def test_a_killed_primary_becomes_a_standby_again(make_servers: Make) -> None:
+    """As soon as it is down, no start can make it a primary."""
+    servers = make_servers()
+    servers.copy()
+    assert servers.work("adopt", "a") == ""
+    assert not (servers.data("a") / SIGNAL).exists(), "it runs, and would be one after a crash"
+    servers.stop("a", "immediate")
+    assert servers.work("adopt", "a") == ""
+    assert (servers.data("a") / SIGNAL).exists()
+    servers.ask("b", "select pg_promote()")
+    servers.ask("b", "create table rows (n int); insert into rows values (1)")
+    assert servers.work("start", "a", "b") == ""
+    servers.wait("a", ROWS, "1")
+    assert servers.ask("a", "show cluster_name") == "a"
+
+
+@pytest.mark.parametrize("how", ["rewind", "copy"])
+def test_a_diverged_primary_follows_the_new_one(how: str, make_servers: Make) -> None:
+    """Its own settings stay, and the row that nobody else had is gone."""
+    servers = make_servers("", *(["-k"] if how == "rewind" else []))
+    diverged(servers)
+    if how == "copy":
+        assert "wal_log_hints" in servers.work("rejoin", "a", "b", rejoin="rewind")
+    assert servers.work("rejoin", "a", "b", rejoin=how) == ""
+    servers.wait("a", ROWS, "1 3")
+    assert servers.ask("a", "show cluster_name") == "a"
+    data = servers.data("a")
+    assert not [end for end in (OLD, NEW) if data.with_name(data.name + end).exists()]
+
+
+def test_a_server_on_a_timeline_of_the_same_number_is_copied(make_servers: Make) -> None:
+    """Both were promoted, and `pg_rewind` takes them for equal."""
+    servers = make_servers("", "-k")
+    servers.ask("a", "create table rows (n int); insert into rows values (1)")
+    servers.copy()
+    servers.wait("b", ROWS, "1")
+    servers.stop("a")
+    (servers.data("a") / SIGNAL).touch()
+    servers.data("a").joinpath(SIGNAL).chmod(0o644)
+    servers.start("a")
+    for name in ("a", "b"):
+        servers.ask(name, "select pg_promote()")
+    servers.ask("a", "insert into rows values (2); checkpoint")
+    servers.ask("b", "insert into rows values (3); checkpoint")
+    servers.stop("a", "immediate")
+    assert "have begun timeline 2" in servers.work("rejoin", "a", "b", rejoin="rewind")
+    assert servers.work("rejoin", "a", "b") == ""
+    servers.wait("a", ROWS, "1 3")
+
+
+def test_half_rewound_data_is_started_again_only_after_a_new_copy(make_servers: Make) -> None:
+    """An operator may make that copy by hand."""
+    servers = make_servers()
+    servers.copy()
+    assert servers.work("adopt", "b") == ""
+    state = servers.folder / "guardian.b"
+    state.write_text(json.dumps({**json.loads(state.read_text()), "half_done": "planted"}))
+    servers.stop("b")
+    assert "planted" in servers.work("start", "b")
+    assert "planted" in servers.work("start", "b", "a", rejoin="rewind")
+    shutil.rmtree(servers.data("b"))
+    servers.copy()
+    assert servers.work("adopt", "b") == ""
+    servers.stop("b")
+    assert servers.work("start", "b", "a") == ""
+
+
+def test_a_second_primary_is_ended_before_it_is_rewound(make_servers: Make) -> None:
+    """The system has started it at the boot."""
+    servers = make_servers("", "-k")
+    diverged(servers)
+    servers.start("a")
+    servers.ask("a", "insert into rows values (4)")
+    assert servers.work("rejoin", "a", "b") == ""
+    servers.wait("a", ROWS, "1 3")
+
+
+def test_another_database_cluster_is_never_replaced(make_servers: Make) -> None:
+    """Its data may exist nowhere else."""
+    servers = make_servers()
+    servers.copy()
+    assert servers.work("adopt", "b") == ""
+    servers.stop("b")
+    servers.data("b").rename(servers.data("b").with_name("away"))
+    servers.run("initdb", "-D", str(servers.data("b")), "-A", "trust", "--no-sync")
+    servers.configure("b")
+    assert "another database cluster" in servers.work("rejoin", "b", "a")
+    assert not (servers.data("b") / SIGNAL).exists()
+
+
+def test_a_link_to_a_folder_of_root_makes_no_program_run_as_root(make_servers: Make) -> None:
+    """The owner of the data may put it there, and choose the programs by its files."""
+    servers = make_servers()
+    servers.stop("a")
+    data = servers.data("a")
+    data.rename(data.with_name("away"))
+    data.symlink_to("/tmp")
+    assert "belongs to root" in servers.work("start", "a")
+
+
+def test_a_shut_down_server_knows_the_end_of_its_wal(make_servers: Make) -> None:
+    """A standby that was there until the end has exactly this position."""
+    servers = make_servers()
+    servers.copy()
+    servers.wait("a", "select count(*) from pg_stat_replication", "1")
+    servers.stop("a")
+    end = control_of(servers.data("a")).end
+    received = servers.ask("b", "select pg_last_wal_receive_lsn() - '0/0'")
+    assert int(received) == end
+
+
+def test_a_default_for_the_superuser_does_not_hide_a_weak_synchronous_commit(make_servers):
+    servers = make_servers()
+    servers.ask("a", "create user plain; alter role plain set synchronous_commit = on")
+    assert "flushed" in servers.ask("a", f"set session authorization plain; {monitor.QUESTION}")
+    assert servers.ask("a", f"set role plain; select {COMMITS_WAIT}") == "t"
+    servers.ask("a", "alter role postgres set synchronous_commit = on")
+    servers.ask("a", "alter system set synchronous_commit = local")
+    servers.ask("a", "select pg_reload_conf()")
+    assert servers.ask("a", f"select {COMMITS_WAIT}") == "f"

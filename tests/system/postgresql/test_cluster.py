@@ -1,0 +1,243 @@
+"""PostgreSQL with replication behind the VIP: real servers, real keepers, and a client that writes.
+
+The client inserts numbered rows through the VIP. What it has seen confirmed must be there later.
+"""
+
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from functools import partial
+
+import pytest
+
+from harness.cluster import SystemCluster, run_cluster
+from harness.databases import Databases
+from harness.safety import expect_rows, expect_safe, guarded
+from watchdog.cli.demo.lab import VIP
+
+pytestmark = pytest.mark.root
+TABLE = '[postgresql]\ndata = "{home}/pg"\nfailover = "%s"\n'
+
+
+@contextmanager
+def site(
+    failover: str, synchronous: str = "", witness: str = ""
+) -> Iterator[tuple[SystemCluster, Databases]]:
+    """Three nodes, the first with the primary."""
+    nodes = {witness: 'role = "witness"'} if witness else {}
+    with run_cluster(3, start=False, tables=TABLE % failover, nodes=nodes) as cluster:
+        databases = Databases(cluster, synchronous, witnesses=len(nodes))
+        try:
+            databases.create()
+            cluster.cluster.start_all()
+            # Two nodes can elect before the third has formed. A fault would then cost the quorum.
+            cluster.cluster.interrupt.wait("the votes of all", partial(all_follow, cluster), 30)
+            cluster.wait_coordinator()
+            create = "create table if not exists rows (n int); select 1"
+            cluster.cluster.interrupt.wait("a table", lambda: databases.ask(VIP, create) == "1", 30)
+            with guarded(databases.expect_safe) if failover == "auto" else nullcontext():
+                yield cluster, databases
+            cluster.expect_one_holder()
+        finally:
+            databases.fleet.end()
+
+
+def all_follow(cluster: SystemCluster) -> bool:
+    """True if every node has finished its start, and knows a coordinator."""
+    found = map(cluster.cluster.status, cluster.names)
+    return all(
+        one and one["coordinator"] and one["state"] in {"STANDBY", "COORDINATOR"} for one in found
+    )
+
+
+def insert(databases: Databases, row: int) -> bool:
+    """Write a row through the VIP. True if it was confirmed."""
+    if databases.ask(VIP, f"insert into rows select {row} returning n") != str(row):
+        return False
+    databases.acknowledged.add(row)
+    return True
+
+
+def wait_for_insert(cluster: SystemCluster, databases: Databases, row: int) -> None:
+    """Write a row as soon as it is possible."""
+    cluster.cluster.interrupt.wait("an insert", lambda: insert(databases, row), 30)
+
+
+def rows(databases: Databases) -> set[int]:
+    """The rows behind the VIP."""
+    found = databases.query(VIP, "select distinct n from rows")
+    return {int(line) for line in found.splitlines()}
+
+
+def test_the_vip_follows_the_primary_that_an_operator_promotes() -> None:
+    """And never leads to a standby, nor to the old primary."""
+    with site("off") as (cluster, databases):
+        first, second, _ = cluster.names
+        assert databases.name_at(VIP) == first
+        assert insert(databases, 1)
+        databases.fleet.kill(first)
+        cluster.pause(2)
+        assert cluster.holding() == set()
+        databases.ask(cluster.lab.places[second].address, "select pg_promote()")
+        wait_for_insert(cluster, databases, 2)
+        assert databases.name_at(VIP) == second
+        databases.fleet.start(first)
+        cluster.pause(2)
+        databases.fleet.kill(second)
+        cluster.pause(3)
+        expect_safe(first not in cluster.holding(), "the VIP leads to the old primary")
+        assert cluster.holding() == set()
+        assert "an old primary" in str(cluster.status(first)["unfit"])
+
+
+@pytest.mark.parametrize("synchronous", ["", "ANY 1 (alpha, beta, gamma)"], ids=["async", "sync"])
+def test_a_standby_takes_over_from_a_killed_primary(synchronous: str) -> None:
+    """With every row that was confirmed, and the other standby follows it."""
+    with site("auto", synchronous) as (cluster, databases):
+        first, *others = cluster.names
+        confirmed = {row for row in range(1, 20) if insert(databases, row)}
+        assert len(confirmed) == 19
+        cluster.mark("the primary is killed")
+        databases.fleet.kill(first)
+        wait_for_insert(cluster, databases, 100)
+        holder = databases.name_at(VIP)
+        assert holder in others
+        if synchronous:
+            expect_rows(confirmed, rows(databases))
+        (other,) = (name for name in others if name != holder)
+        address = cluster.lab.places[other].address
+        cluster.cluster.interrupt.wait(
+            "the other standby",
+            lambda: databases.ask(address, "select max(n) from rows") == "100",
+            30,
+        )
+        databases.fleet.start(first)
+        cluster.pause(2)
+        assert databases.name_at(VIP) == holder
+        assert databases.ask(cluster.lab.places[first].address, "select pg_is_in_recovery()") == "t"
+
+
+def test_a_restart_of_the_keeper_leaves_the_primary_alone() -> None:
+    """The new keeper knows nothing before its first look. That is no reason for a failover."""
+    with site("auto") as (cluster, databases):
+        first = cluster.names[0]
+        started = databases.ask(VIP, "select pg_postmaster_start_time()")
+        known = len(cluster.log(first))
+        os.kill(cluster.helper_pid(first, b"watchdog.resources.postgresql"), signal.SIGKILL)
+        cluster.cluster.interrupt.wait(
+            "the next keeper", lambda: "event=lifecheck_reports" in cluster.log(first)[known:], 30
+        )
+        wait_for_insert(cluster, databases, 1)
+        assert "event=resigns" not in cluster.log(first)[known:]
+        assert databases.ask(VIP, "select pg_postmaster_start_time()") == started
+
+
+def lose(cluster: SystemCluster, databases: Databases, name: str) -> None:
+    """Kill the daemon and the server of a node, as if its machine had lost power."""
+    cluster.kill(name, "guardian")
+    cluster.cluster.running[name].wait(5)
+    databases.fleet.kill(name)
+
+
+def test_a_witness_keeps_an_old_primary_out() -> None:
+    """It has no server, and is the only node that remembers the new primary.
+
+    The system has started the old one at the boot. It becomes a standby when it can follow.
+    """
+    with site("auto", witness="gamma") as (cluster, databases):
+        first, second = databases.names
+        assert insert(databases, 1)
+        cluster.cluster.interrupt.wait(
+            "the standby",
+            lambda: f"a standby of {first}" in str(cluster.status(second)["unfit"]),
+            30,
+        )
+        cluster.pause(1)
+        lose(cluster, databases, first)
+        wait_for_insert(cluster, databases, 2)
+        assert databases.name_at(VIP) == second
+        lose(cluster, databases, second)
+        databases.fleet.start(first)
+        cluster.start(first)
+        cluster.pause(5)
+        assert cluster.holding() == set()
+        cluster.start(second)
+        wait_for_insert(cluster, databases, 3)
+        assert databases.name_at(VIP) == second
+        expect_rows({1, 2, 3}, rows(databases))
+        address, question = cluster.lab.places[first].address, "select pg_is_in_recovery()"
+        cluster.cluster.interrupt.wait(
+            "the old primary", lambda: databases.ask(address, question) == "t", 40
+        )
+
+
+def is_back(cluster: SystemCluster, name: str) -> bool:
+    """True if the node is counted again, and its keeper has looked at its standby."""
+    status = cluster.cluster.status(name)
+    return (
+        status is not None and bool(status["coordinator"]) and "a standby" in str(status["unfit"])
+    )
+
+
+def test_failover_is_switched_off_without_a_restart_of_a_server() -> None:
+    """The daemon on the node of the primary is the last one that is restarted."""
+    with site("auto") as (cluster, databases):
+        first = cluster.names[0]
+        started = databases.ask(VIP, "select pg_postmaster_start_time()")
+        for name in reversed(cluster.names):
+            cluster.stop(name, 30)
+            cluster.start(name, "--set", "postgresql.failover=off")
+            if name != first:
+                cluster.cluster.interrupt.wait(name, partial(is_back, cluster, name), 30)
+                cluster.pause(1)
+        wait_for_insert(cluster, databases, 1)
+        assert databases.name_at(VIP) == first
+        assert databases.ask(VIP, "select pg_postmaster_start_time()") == started
+
+
+def test_a_restart_of_all_daemons_promotes_nothing() -> None:
+    """The primary ends with the last daemon. When it runs again, it gets the VIP again."""
+    with site("auto") as (cluster, databases):
+        for name in reversed(cluster.names):
+            cluster.stop(name)
+        databases.fleet.start(cluster.names[0])
+        for name in cluster.names:
+            cluster.start(name)
+        wait_for_insert(cluster, databases, 1)
+        assert databases.name_at(VIP) == cluster.names[0]
+        places = [cluster.lab.places[name].address for name in cluster.names]
+        recovering = [databases.ask(place, "select pg_is_in_recovery()") for place in places]
+        databases.expect_one_primary()
+        assert recovering == ["f", "t", "t"]
+
+
+def test_after_an_outage_of_everything_only_the_last_primary_leads() -> None:
+    """The standbys are back first, and cannot know whether they have every row."""
+    with site("auto") as (cluster, databases):
+        first, second, third = cluster.names
+        assert insert(databases, 1)
+        for name in cluster.names:
+            lose(cluster, databases, name)
+        for name in cluster.names:
+            cluster.start(name)
+        for name in (second, third):
+            databases.fleet.start(name)
+        cluster.pause(5)
+        assert cluster.holding() == set()
+        databases.fleet.start(first)
+        wait_for_insert(cluster, databases, 2)
+        assert databases.name_at(VIP) == first
+
+
+def test_an_old_primary_that_is_started_as_a_standby_follows_the_new_one() -> None:
+    """The keeper points it there. Here it had no rows that the new one lacks."""
+    with site("auto") as (cluster, databases):
+        first, *_ = cluster.names
+        databases.fleet.kill(first)
+        wait_for_insert(cluster, databases, 1)
+        databases.start_as_standby(first)
+        address = cluster.lab.places[first].address
+        cluster.cluster.interrupt.wait(
+            "the old primary", lambda: databases.ask(address, "select max(n) from rows") == "1", 30
+        )

@@ -1,0 +1,269 @@
+"""What would prevent a failover is found on real servers, and reaches `status` on every node."""
+
+import asyncio
+import json
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import pytest
+
+from harness.servers import Servers, wait
+from tests.system.operating import quorumdog
+from tests.system.postgresql.test_cluster import site
+from watchdog.cli.monitoring.status import exit_code
+from watchdog.log.writer import LogWriter
+from watchdog.plan.model import PostgresqlPlan
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.admin.owner import owner_of
+from watchdog.resources.postgresql.rules.requirements import rejoin_problems
+from watchdog.resources.postgresql.rules.stats import LeaseTimes
+from watchdog.resources.postgresql.tasks import sampler
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
+from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
+
+pytestmark = pytest.mark.root
+
+
+class SurveyedPair:
+    """A primary `a` and its standby `b`. Ten seconds pass for the surveys with each poll."""
+
+    def __init__(self, servers: Servers, runner: asyncio.Runner, log: LogWriter) -> None:
+        self.servers = servers
+        self.facts: dict[str, dict[str, Any]] = {}
+        self.surveys: dict[str, ReplicationStats] = {}
+        self._runner = runner
+        self._now_ms = 0
+        members = {name: servers.address(name) for name in "ab"}
+        states = {name: ClusterState() for name in members}
+        for name, state in states.items():
+            state.primary = "a"
+            state.peers = {other: states[other].published for other in states if other != name}
+            plan = PostgresqlPlan(str(servers.data(name)), None, takes_over=True, lag_max_mib=1)
+            limits = LeaseTimes(900, 100, 1200)
+            self.surveys[name] = ReplicationStats(plan, "keeper", name, members, limits, state, log)
+
+    def poll(self) -> set[str]:
+        """Return node and code of each problem."""
+        self._now_ms += 10_000
+        for name, survey in self.surveys.items():
+            self.facts[name] = self._runner.run(survey.look(self._now_ms))
+        rows = (row for facts in self.facts.values() for row in facts["problems"])
+        return {f"{row['node']} {row['code']}" for row in rows}
+
+    def expect(self, *problems: str) -> None:
+        """Wait until exactly these are reported, for longer than any grace period."""
+        wait(f"problems {problems}", lambda: all(self.poll() == set(problems) for _ in range(5)))
+
+    @contextmanager
+    def configured(self, name: str, line: str, how: str = "reload") -> Iterator[None]:
+        """Add a line to the configuration for a while."""
+        file = self.servers.data(name) / "postgresql.auto.conf"
+        before = file.read_text(encoding="utf-8")
+        apply = "pg_ctl", "-D", str(file.parent), "-l", str(file.parent.parent / "log"), how
+        try:
+            file.write_text(f"{before}{line}\n", encoding="utf-8")
+            self.servers.run(*apply)
+            yield
+        finally:
+            file.write_text(before, encoding="utf-8")
+            self.servers.run(*apply)
+
+
+@pytest.fixture(scope="module")
+def servers() -> Iterator[Servers]:
+    """Each test leaves them healthy."""
+    with TemporaryDirectory(prefix="quorumdog-test-") as directory:
+        made = Servers(Path(directory), "wal_log_hints = on\nwal_retrieve_retry_interval = 100")
+        try:
+            made.ask("a", "create role keeper login superuser; create table rows (n int)")
+            made.copy()
+            yield made
+        finally:
+            made.end()
+
+
+@pytest.fixture
+def pair(servers: Servers, tmp_path: Path) -> Iterator[SurveyedPair]:
+    """Also checks that every problem clears."""
+    with asyncio.Runner() as runner, (tmp_path / "log").open("w") as file:
+        log = LogWriter("a", "keeper", fd=file.fileno())
+        made = SurveyedPair(servers, runner, log)
+        try:
+            made.poll()
+            yield made
+            made.expect()
+        finally:
+            log.close()
+            for survey in made.surveys.values():
+                survey.close()
+
+
+@contextmanager
+def frozen(pid: int) -> Iterator[None]:
+    """Stop a process for a while."""
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+@pytest.mark.parametrize(
+    ("line", "problem"),
+    [
+        ("primary_slot_name = 'missing'", "b not_streaming"),
+        ("recovery_target_name = 'restore'", "b recovery_target_set"),
+        ("hot_standby = off", "a hot_standby_off"),
+        ("max_wal_senders = 1", "b too_few_wal_senders"),
+        ("no_such_setting = 1", "b configuration_invalid"),
+        ("work_mem = = 1", "b configuration_invalid"),
+        ("work_mem = lots", "b configuration_invalid"),
+        ("huge_pages = maybe", "a configuration_invalid"),
+        ("shared_preload_libraries = 'auto_explain, absent'", "a configuration_invalid"),
+        ("ssl = on", "b configuration_invalid"),
+        ("synchronous_standby_names = 'b'", "a synchronous_blocks_commits"),
+    ],
+)
+def test_a_harmful_setting_is_a_problem(pair: SurveyedPair, line: str, problem: str) -> None:
+    """Even if it takes effect only at the next start."""
+    with pair.configured(problem[0], line):
+        pair.expect(problem)
+
+
+@pytest.mark.postgresql_short
+def test_a_change_that_only_needs_a_restart_is_not_a_problem(pair: SurveyedPair) -> None:
+    """PostgreSQL reports a new value and a removed one as errors until then."""
+    libraries = """shared_preload_libraries = '"auto_explain", $libdir/pg_stat_statements'"""
+    with pair.configured("b", f"{libraries}\ndefault_text_search_config = elsewhere"):
+        pair.expect()
+    with pair.configured("b", f"{libraries}\npg_stat_statements.obsolete = 1", "restart"):
+        pair.expect()
+    with pair.configured("b", "max_files_per_process = 900", "restart"):
+        pair.servers.ask("b", "alter system reset max_files_per_process")
+        pair.expect()
+
+
+def test_an_error_in_pg_hba_conf_is_a_problem(pair: SurveyedPair) -> None:
+    """The running server ignores it, and the next one does not start."""
+    file = pair.servers.data("b") / "pg_hba.conf"
+    before = file.read_text()
+    file.write_text(f"{before}hostssl all all 192.0.2.0/24 reject\n")  # only a warning
+    pair.expect()
+    file.write_text(f"{before}host all all nonsense\n")
+    pair.expect("b configuration_invalid")
+    assert "pg_hba.conf has an error (line" in pair.facts["b"]["problems"][0]["cause"]
+    file.write_text(before)
+
+
+def test_a_file_of_root_in_the_data_directory_prevents_a_rejoin(pair: SurveyedPair) -> None:
+    stray = pair.servers.data("b") / "postgresql.conf.bak"
+    stray.touch(mode=0o600)
+    with owner_of(stray.parent).rights():
+        unreadable = files.unreadable_entries(stray.parent)
+    stray.unlink()
+    (problem,) = rejoin_problems("copy", unreadable, can_rewind=True, has_tablespaces=False)
+    assert stray.name in problem.cause
+
+
+def test_a_standby_without_hot_standby_is_recognized(pair: SurveyedPair) -> None:
+    """Although no query can tell."""
+    with pair.configured("b", "hot_standby = off", "restart"):
+        pair.expect("b hot_standby_off", "b server_starting")
+
+
+def test_a_limit_raised_on_the_primary_alone_is_reported(pair: SurveyedPair) -> None:
+    """As a warning before its restart. After it, PostgreSQL 13 exits and later versions pause."""
+    servers = pair.servers
+    servers.ask("a", "alter system set max_connections = 25")
+    pair.expect()
+    assert "max_connections (20 < 25)" in pair.facts["b"]["advice"][0]
+    servers.ask("b", "alter system set max_connections = 25")
+    servers.stop("a")
+    servers.start("a")
+    exits = postmaster.major_version(servers.data("b")) == 13
+    pair.expect("b settings_below_primary", "b server_down" if exits else "b replay_paused")
+    if not exits:
+        servers.stop("b")
+    servers.start("b")
+
+
+def test_an_open_session_does_not_hide_a_refused_login(pair: SurveyedPair) -> None:
+    """It still provides the figures."""
+    pair.servers.ask("a", "alter role keeper nologin")
+    pair.expect("a login_refused", "b login_refused")
+    assert pair.facts["a"]["role"] == "primary"
+    pair.servers.ask("a", "alter role keeper login nosuperuser")
+    pair.expect("a missing_privileges", "b missing_privileges")
+    pair.servers.ask("a", "alter role keeper superuser")
+
+
+def test_a_hung_postmaster_is_a_problem(pair: SurveyedPair) -> None:
+    """Its backends keep answering."""
+    server = postmaster.find(pair.servers.data("b"))
+    assert server is not None
+    with pytest.MonkeyPatch.context() as patch, frozen(server.pid):
+        patch.setattr(sampler, "TIMEOUT_S", 0.3)
+        wait("the problem", lambda: "b server_unresponsive" in pair.poll())
+
+
+@pytest.mark.postgresql_short
+def test_stalled_replay_is_a_problem_unless_it_is_delayed(pair: SurveyedPair) -> None:
+    """Both show as replay lag."""
+    with pair.configured("b", "recovery_min_apply_delay = '1h'", "restart"):
+        pair.servers.ask("a", "insert into rows values (1)")
+        wait("the delay", lambda: not pair.poll() and pair.facts["b"].get("replay_delayed", False))
+        pair.expect()
+        assert "delayed" in pair.facts["b"]["advice"][0]
+    pair.expect()
+    startup = "select pid from pg_stat_activity where backend_type = 'startup'"
+    with frozen(int(pair.servers.ask("b", startup))):
+        pair.servers.ask("a", "insert into rows values (2)")
+        pair.expect("b replay_blocked")
+        assert pair.facts["a"]["standbys"][0]["replay_behind_bytes"] > 0
+
+
+@pytest.mark.postgresql_short
+def test_commits_that_do_not_wait_count_as_loss(pair: SurveyedPair) -> None:
+    """Here only one role has that default, and it is not the keeper's."""
+    servers = pair.servers
+    servers.ask("a", "alter role postgres set synchronous_commit = local")
+    receiver = int(servers.ask("b", "select pid from pg_stat_wal_receiver"))
+    with pair.configured("a", "synchronous_standby_names = 'b'"), frozen(receiver):
+        servers.ask("a", "insert into rows select generate_series(1, 30000)")
+        pair.expect("a synchronous_blocks_commits", "b lag_exceeded")
+        assert pair.facts["a"]["loss_bytes"] > 1 << 20
+        assert "lowered for a role or database" in pair.facts["a"]["advice"][0]
+    servers.ask("a", "alter role postgres reset synchronous_commit")
+
+
+def test_every_node_reports_a_problem_until_its_node_is_drained() -> None:
+    """The witness too, and also if the problem is the keeper itself."""
+    with site("auto", witness="gamma") as (cluster, databases):
+
+        def all_report(*codes: str) -> bool:
+            return all(
+                tuple(row["code"] for row in body["postgresql_problems"]) == codes
+                and exit_code(body) == bool(codes)
+                for body in map(cluster.status, cluster.names)
+            )
+
+        wait("a healthy cluster", all_report)
+        with frozen(cluster.helper_pid("beta", b"watchdog.resources.postgresql")):
+            wait("the hung keeper", partial(all_report, "keeper_down"))
+        databases.ask(cluster.lab.places["beta"].address, "select pg_wal_replay_pause()")
+        wait("paused replay", partial(all_report, "replay_paused"))
+        status = quorumdog(cluster, "gamma", "status")
+        assert status.returncode == 1
+        assert "problem: PostgreSQL on beta: WAL replay is paused" in status.stdout
+        body = json.loads(quorumdog(cluster, "gamma", "status", "--json").stdout)
+        assert "pg_wal_replay_resume" in body["postgresql_problems"][0]["remedy"]
+        assert "replay_paused" in cluster.log("beta")
+        assert quorumdog(cluster, "gamma", "wait", "--ready").returncode == 0
+        assert quorumdog(cluster, "alpha", "drain", "beta", "--for", "1h").returncode == 0
+        wait("planned maintenance", all_report)

@@ -1,0 +1,392 @@
+"""Connections and slots of real servers across adoption, switchover and rejoin."""
+
+import asyncio
+import ctypes
+import shutil
+import signal
+import socket
+import subprocess
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from harness.safety import expect_safe
+from harness.servers import Servers
+from tests.system.postgresql.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
+from tests.system.programs import postgresql
+from watchdog.resources.postgresql import alter_system, shutdown
+from watchdog.resources.postgresql.client import host_lookup, upstream
+from watchdog.resources.postgresql.rules import archive, conninfo, slots, topology
+from watchdog.resources.postgresql.rules.server import position_of
+from watchdog.resources.postgresql.tasks import slot_maintainer
+from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
+
+pytestmark = pytest.mark.root
+SETTINGS = """
+wal_log_hints = on
+wal_level = logical
+hot_standby_feedback = on
+wal_receiver_status_interval = 1
+wal_retrieve_retry_interval = 100
+log_statement = ddl
+"""
+PASSWORD = "hush:'\\ hush"
+LOGIN = conninfo.write({"user": "repl", "password": PASSWORD})
+SLOTS = "SELECT slot_name, active FROM pg_replication_slots ORDER BY 1"
+
+
+@pytest.fixture
+def pair(make_servers, monkeypatch: pytest.MonkeyPatch) -> ReplicatingPair:
+    """`b` streams from `a`. The user `repl` needs a password, and no host name resolves."""
+    monkeypatch.setattr(host_lookup, "resolve", lambda host: [host] * topology.is_address(host))
+    monkeypatch.setattr(socket, "gethostbyaddr", lambda address: (address, [], [address]))
+    servers = make_servers(SETTINGS)
+    servers.ask("a", f"CREATE USER repl REPLICATION PASSWORD {conninfo.literal(PASSWORD)}")
+    allow(servers, "a", "host all,replication repl 127.0.0.0/8 md5")
+    servers.copy()
+    found = ReplicatingPair(servers)
+    found.receiver("b")
+    return found
+
+
+def allow(servers: Servers, name: str, line: str) -> None:
+    """Put a line at the top of `pg_hba.conf`."""
+    file = servers.data(name) / "pg_hba.conf"
+    file.write_text(f"{line}\n{file.read_text()}")
+    servers.ask(name, "SELECT pg_reload_conf()")
+
+
+def private(file: Path) -> Path:
+    """Give a file to the server."""
+    shutil.chown(file, "postgres", "postgres")
+    file.chmod(0o600)
+    return file
+
+
+def certificate(stem: Path, subject: str, protection: str = "-nodes") -> str:
+    """Write a key and a self-signed certificate, and return the latter."""
+    key, file = stem.with_suffix(".key"), stem.with_suffix(".crt")
+    command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 {protection}"
+    command += f" -subj /CN={subject} -keyout {key} -out {file}"
+    subprocess.run(command.split(), check=True, capture_output=True)
+    private(key)
+    return private(file).read_text()
+
+
+def test_names_and_a_separate_network_survive_adoption_failover_and_rejoin(pair) -> None:
+    servers, authority = pair.servers, pair.servers.folder / "ca.crt"
+    authority.write_text("".join(certificate(servers.data(n) / "server", f"db-{n}") for n in "ab"))
+    passfile = servers.folder / "pgpass"
+    secret = conninfo.passfile_with(PASSWORD).removeprefix("*:*:*:*:")
+    passfile.write_text("".join(f"db-{name}:*:replication:repl:{secret}" for name in "ab"))
+    pair.restart("a", ssl="on", listen_addresses="127.0.0.2,127.9.0.2")
+    tls = f"sslmode=verify-full sslrootcert={private(authority)} passfile={private(passfile)}"
+    options = f"host=db-a hostaddr=127.9.0.2 user=repl {tls}"
+    receiver = pair.connect(options, ssl="on", listen_addresses="127.0.0.3,127.9.0.3")
+    assert not pair.keepers["b"].follow("a")
+    pair.step(4)
+    assert pair.receiver("b") == receiver
+    assert pair.keepers["a"].codes == pair.keepers["b"].codes == []
+
+    pair.keepers["b"].disconnect()
+    servers.wait("b", RECEIVER, "")
+    pair.restart_keepers()
+    assert pair.keepers["b"].follow("a")
+    assert conninfo.read(options).items() <= pair.options("b").items()
+    pair.receiver("b")
+
+    pair.promote("b")
+    servers.ask("a", "CREATE TABLE diverged ()")
+    servers.stop("a")
+    assert servers.work("rejoin", "a", "b") == ""
+    pair.receiver("a")
+    assert conninfo.read(f"host=db-b hostaddr=127.9.0.3 {tls}").items() <= pair.options("a").items()
+
+
+def test_a_standby_of_the_vip_or_a_host_list_is_pinned_to_the_primary(pair) -> None:
+    pair.restart("a", listen_addresses=f"127.0.0.2,{VIP}")
+    for target in (VIP, "127.0.0.3,127.0.0.2 target_session_attrs=any"):
+        pair.set("b", primary_conninfo=f"host={target} port={pair.servers.port} {LOGIN}")
+        pair.until("the node's address", lambda: pair.options("b")["host"] == "127.0.0.2")
+        pair.until_answer("b", "SELECT sender_host FROM pg_stat_wal_receiver", "127.0.0.2")
+
+
+def test_a_route_that_cannot_be_derived_is_reported_until_it_is_configured(pair) -> None:
+    pair.restart("b", listen_addresses="127.9.0.3")
+    pair.until("a problem", lambda: pair.keepers["a"].codes == ["replication_login_failed"])
+    assert "hosts.b in [postgresql]" in pair.keepers["a"].state.problems[0].remedy
+    pair.restart_keepers(b="127.9.0.3")
+    pair.step(4)
+    assert pair.keepers["a"].codes == []
+    pair.switch_over()
+    assert pair.options("a")["host"] == "127.9.0.3"
+
+
+def test_logins_that_only_a_failover_would_need_are_tested(pair) -> None:
+    receiver = pair.connect(f"host=127.0.0.2 {LOGIN}")
+    primary, standby = pair.keepers.values()
+    pair.step(2)
+    assert primary.codes == [], "a single failure may be a restart"
+    pair.until("a missing password", lambda: "no password" in str(primary.state.problems))
+    pair.set("a", primary_conninfo=LOGIN)
+    pair.until("advice", lambda: "grant EXECUTE" in str(primary.state.advice))
+    assert primary.codes == standby.codes == []
+
+    pair.restart_keepers(rejoin="rewind")
+    primary, standby = pair.keepers.values()
+    pair.until("a problem", lambda: primary.codes == ["rewind_login_failed"])
+    allow(pair.servers, "a", "host replication repl 127.0.0.0/8 reject")
+    pair.until("a problem", lambda: standby.codes == ["replication_login_failed"])
+    (problem,) = standby.state.problems
+    assert "synchronous_standby_names is not copied" in problem.cause
+    assert "pg_hba.conf on a" in problem.remedy
+    assert pair.receiver("b") == receiver
+    standby.state.is_paused = True
+    pair.step()
+    assert standby.codes == []
+
+
+def test_commits_go_on_with_standby_names_that_are_not_node_names(pair) -> None:
+    pair.set("a", synchronous_standby_names="west")
+    pair.set("a", primary_conninfo="user=postgres application_name=east")
+    pair.restart("b", cluster_name="west")
+    for expected in ("east", "west"):
+        pair.receiver("b" if pair.primary == "a" else "a")
+        pair.step(2)
+        pair.switch_over()
+        senders = "SELECT application_name, sync_state FROM pg_stat_replication"
+        pair.servers.wait(pair.primary, senders, f"{expected}|sync")
+
+
+def test_a_running_server_gets_what_it_lacks(pair) -> None:
+    """A larger value stays. The limit of version 0.2.0 would invalidate foreign slots."""
+    pair.restart("b", cluster_name="15/main", wal_keep_size="4GB", max_slot_wal_keep_size="32MB")
+    pair.set("a", wal_keep_size=f"{KEEP_MIB}MB", max_slot_wal_keep_size=f"{KEEP_MIB}MB")
+    pair.until_answer("a", "SELECT application_name FROM pg_stat_replication", "b")
+    pair.set("a", wal_keep_size="0")
+    limits = "SELECT current_setting('wal_keep_size'), current_setting('max_slot_wal_keep_size')"
+    pair.until_answer("a", limits, "32MB|-1")
+    assert pair.servers.ask("b", limits) == "4GB|32MB"
+    assert pair.options("a")["user"] == "postgres"
+    assert pair.servers.ask("a", SLOTS) == ""
+
+
+def test_a_probe_that_ends_after_a_disconnect_does_not_reconnect(pair, monkeypatch) -> None:
+    pair.restart("b", cluster_name="15/main")  # so the probe wants to change primary_conninfo
+    pair.restart_keepers(rejoin="off")  # one login, so one disconnect
+    standby, query = pair.keepers["b"], upstream.query
+
+    async def overtaken(*arguments):
+        answer = await query(*arguments)
+        await standby.in_session(standby.replication.disconnect)
+        return answer
+
+    with monkeypatch.context() as patch:
+        patch.setattr(upstream, "query", overtaken)
+        standby.state.primary, standby.state.peers = "a", {"a": {}}
+        asyncio.run(standby.probe.probe())
+    pair.restart_keepers()
+    pair.step(2)
+    expect_safe(pair.options("b")["host"] == conninfo.STOPPED, "the standby was reconnected")
+
+    pair.servers.ask("b", "ALTER SYSTEM SET primary_conninfo = 'host=127.0.0.2'")  # not loaded yet
+    pair.keepers["b"].disconnect()
+    pair.restart("b")
+    expect_safe(pair.options("b")["host"] == conninfo.STOPPED, "a reload has reconnected it")
+
+
+def test_no_secret_reaches_the_server_log(pair) -> None:
+    log, standby = pair.servers.folder / "b/log", pair.keepers["b"]
+    for secrets in (LOGIN, f"{LOGIN} sslpassword=hush"):
+        pair.connect(f"host=127.0.0.2 {secrets}", log_min_messages="notice")
+        before = len(log.read_text())
+        standby.disconnect()
+        pair.servers.wait("b", RECEIVER, "")
+        standby.follow("a")
+        pair.receiver("b")
+        pair.step(3)
+        assert standby.codes == []
+        assert "hush" not in log.read_text()[before:]
+        assert pair.servers.ask("b", "SHOW log_min_messages") == "notice"
+
+
+def test_a_change_that_the_server_does_not_load_fails(pair, monkeypatch) -> None:
+    monkeypatch.setattr(alter_system, "RELOAD_S", 0.2)
+    with (pair.servers.data("b") / "postgresql.conf").open("a") as file:
+        file.write("no_such_setting = 1\n")
+    with pytest.raises(ValueError, match="pg_file_settings"):
+        pair.keepers["b"].disconnect()
+
+
+def use_slot(pair: ReplicatingPair, **values: str) -> None:
+    """Let `b` stream through the slot `mine`, and adopt both servers."""
+    pair.servers.ask("a", "SELECT pg_create_physical_replication_slot('mine')")
+    pair.connect("host=127.0.0.2 user=postgres", primary_slot_name="mine", **values)
+    pair.step(3)
+
+
+def test_member_slots_move_with_the_primary_and_foreign_ones_stay(pair) -> None:
+    pair.servers.ask("a", "SELECT pg_create_physical_replication_slot('barman', true)")
+    use_slot(pair)
+    pair.switch_over()
+    assert pair.servers.ask("b", SLOTS) == "quorumdog_a|t"
+    pair.until_answer("a", SLOTS, "barman|f")
+    pair.switch_over()
+    assert pair.servers.ask("a", SLOTS) == "barman|f\nmine|t"
+    pair.until_answer("b", SLOTS, "")
+
+
+def test_a_slot_name_that_a_base_backup_has_copied_from_the_primary_is_replaced(pair) -> None:
+    use_slot(pair)
+    pair.set("b", primary_slot_name="quorumdog_a")
+    pair.until_answer("a", "SELECT slot_name FROM pg_replication_slots WHERE active", "quorumdog_b")
+
+
+@pytest.mark.postgresql_short
+def test_a_slow_archive_is_a_problem_until_it_responds(pair, monkeypatch) -> None:
+    monkeypatch.setattr(archive, "SLOW_S", 1.0)
+    slow, keeper = pair.servers.folder / "slow", pair.keepers["a"]
+    pair.restart("a", restore_command=f"test -e '{slow}' && sleep 1.1; cp /absent/%f %p")
+    probe = ArchiveProbe(str(pair.servers.data("a")), "postgres", keeper.replication)
+    slow.touch()
+    for expected in ([], ["archive_unresponsive"]):
+        asyncio.run(probe.probe(keeper.server))
+        assert keeper.codes == expected
+    slow.unlink()
+    pair.until(
+        "a quick answer", lambda: asyncio.run(probe.probe(keeper.server)) or not keeper.codes
+    )
+
+
+def test_a_stalled_logical_client_does_not_hold_up_a_shutdown(pair) -> None:
+    servers = pair.servers
+    servers.ask("a", "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
+    place = f"host={servers.address('a')} port={servers.port} user=postgres dbname=postgres"
+    argv = [postgresql("pg_recvlogical"), "-S", "cdc", "--start", "-f", "-", "-d", place]
+    with subprocess.Popen(argv, stdout=subprocess.DEVNULL) as client:
+        try:
+            servers.wait("a", SLOTS, "cdc|t")
+            client.send_signal(signal.SIGSTOP)
+            servers.ask("a", "CREATE TABLE unconfirmed AS SELECT 1")
+            stop = shutdown.shut_down(servers.data("a"), "postgres", 0, len, lambda: True)
+            end = asyncio.run(asyncio.wait_for(stop, 20)).end
+        finally:
+            client.kill()
+    assert position_of(servers.ask("b", "SELECT pg_last_wal_receive_lsn()")) >= end
+
+
+def test_only_the_slot_of_an_absent_member_is_released(pair, monkeypatch) -> None:
+    monkeypatch.setattr(slots, "ABANDONED_S", 0.1)
+    servers = pair.servers
+    servers.ask("a", "SELECT pg_create_physical_replication_slot('barman', true)")
+    use_slot(pair)
+    servers.stop("b")
+    for _ in range(4):
+        servers.ask("a", "SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal()")
+    servers.ask("a", "CHECKPOINT")
+    holding = "SELECT slot_name FROM pg_replication_slots WHERE NOT (restart_lsn, xmin) IS NULL"
+    pair.until_answer("a", holding, "barman")
+    pair.until("a problem", lambda: pair.keepers["a"].codes == ["slot_abandoned"])
+    servers.start("b")
+    servers.wait("a", SLOTS, "barman|f\nmine|t")
+
+
+def test_a_standby_streams_without_a_slot_that_cannot_be_created(pair, monkeypatch) -> None:
+    monkeypatch.setattr(slot_maintainer, "SUSPEND_S", 0.1)
+    servers = pair.servers
+    use_slot(pair, max_replication_slots="1")
+    servers.ask("b", "SELECT pg_create_physical_replication_slot('barman')")
+    servers.stop("a")
+    pair.promote("b")
+    assert servers.work("start", "a", "b") == ""
+    pair.until("streaming", lambda: servers.ask("a", RECEIVER))
+    assert pair.keepers["b"].codes == ["slot_missing"]
+    servers.ask("b", "SELECT pg_drop_replication_slot('barman')")
+    pair.until_answer("b", SLOTS, "quorumdog_a|t")
+
+
+@pytest.mark.postgresql_min(17)
+def test_logical_decoding_goes_on_after_a_failover_without_alter_system(pair) -> None:
+    servers = pair.servers
+    create = "pg_create_logical_replication_slot('cdc', 'test_decoding', failover => true)"
+    servers.ask("a", f"SELECT {create}")
+    servers.ask("a", "CREATE TABLE events (n int)")
+    pair.set("a", sync_replication_slots="on")
+    use_slot(pair, sync_replication_slots="on")
+    pair.set("a", synchronized_standby_slots="mine")
+    for name in "ab":
+        with (servers.data(name) / "postgresql.conf").open("a") as file:
+            file.write("allow_alter_system = off\n")
+        pair.set(name)
+
+    def changes() -> str:
+        return servers.ask(pair.primary, "SELECT pg_logical_slot_get_changes('cdc', NULL, NULL)")
+
+    def is_synced(name: str) -> bool:
+        servers.ask(pair.primary, "SELECT pg_current_xact_id(), pg_log_standby_snapshot()")
+        changes()
+        return servers.ask(name, "SELECT synced AND NOT temporary FROM pg_replication_slots") == "t"
+
+    pair.restart("b")  # PostgreSQL restarts a failed synchronization worker only after 10 s
+    pair.until("a copy of the slot", lambda: is_synced("b"))
+    pair.keepers["b"].follow("a")
+    servers.ask("a", "INSERT INTO events VALUES (4711)")
+    servers.stop("a")
+    pair.promote("b")
+    assert "4711" in changes(), "it must not wait for the lost primary"
+    assert servers.work("start", "a", "b") == ""
+    pair.until_answer("b", "SHOW synchronized_standby_slots", "quorumdog_a")
+    pair.restart("a")
+    pair.until("a new copy on the former primary", lambda: is_synced("a"))
+    for value, shown in (("1h", "1h"), (None, "0")):
+        pair.keepers["a"].configure(recovery_min_apply_delay=value)
+        assert servers.ask("a", "SHOW recovery_min_apply_delay") == shown
+
+
+class LibpqOption(ctypes.Structure):
+    """PQconninfoOption."""
+
+    _fields_ = (
+        *((name, ctypes.c_char_p) for name in ("key", "env", "default", "value", "label", "shown")),
+        ("size", ctypes.c_int),
+    )
+
+
+def test_every_connection_string_that_libpq_accepts_is_read_alike() -> None:
+    libpq = ctypes.CDLL("libpq.so.5")
+    libpq.PQconninfoParse.restype = ctypes.POINTER(LibpqOption)
+    words = [" user=", "password =", "'", "\\", " ", "\n", "a", "=", "\xa0", '"']
+    uri = ["a", "1", ":", "@", "/", ",", "[::1]", "%27", "?user=", "?password=", "&host=", "+"]
+    random, accepted = Random(1), 0
+    for start, pieces in (("password=", words), ("postgresql://", uri)) * 5000:
+        text = start + "".join(random.choices(pieces, k=random.randrange(8)))
+        if not (options := libpq.PQconninfoParse(text.encode(), None)):
+            continue
+        expected = {}
+        for option in options:
+            if option.key is None:
+                break
+            if option.value:
+                expected[option.key.decode()] = option.value.decode()
+        libpq.PQconninfoFree(options)
+        ports = expected.pop("port", "")
+        if ports.strip(",1"):
+            continue  # libpq rejects such a port only when it connects
+        found = conninfo.read(text)
+        assert found.pop("port", "").strip(",") == ports.strip(","), text
+        assert {key: value for key, value in found.items() if value} == expected, text
+        accepted += 1
+    assert accepted > 3000
+
+
+def test_a_delay_that_an_operator_changes_while_it_is_suspended_is_not_restored(pair) -> None:
+    keeper = pair.keepers["b"]
+
+    def set_delay(value):
+        asyncio.run(keeper.in_session(lambda at, _: keeper.replication.set_apply_delay(at, value)))
+        return pair.servers.ask("b", "SHOW recovery_min_apply_delay")
+
+    assert [set_delay(value) for value in ("0", "1h", "0")] == ["0", "1h", "0"]
+    keeper.configure(recovery_min_apply_delay="0")
+    assert set_delay("1h") == "0"

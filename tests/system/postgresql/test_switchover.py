@@ -1,0 +1,59 @@
+"""Planned switchovers of a real PostgreSQL server: no row is lost, and the way back works.
+
+The standbys are asynchronous, so only the order of the steps protects the last rows.
+"""
+
+import pytest
+
+from harness.safety import expect_rows
+from tests.system.operating import quorumdog
+from tests.system.postgresql.test_cluster import insert, rows, site, wait_for_insert
+from watchdog.cli.demo.lab import VIP
+
+pytestmark = pytest.mark.root
+
+
+@pytest.mark.postgresql_short
+def test_a_switchover_and_an_orderly_stop_lose_no_row() -> None:
+    """The old primary follows the new one, without an operator."""
+    with site("auto") as (cluster, databases):
+        databases.is_lossless = True
+        first, second, third = cluster.names
+        confirmed = {row for row in range(1, 20) if insert(databases, row)}
+        assert quorumdog(cluster, first, "reload").returncode == 0
+        assert "reload_incomplete" not in cluster.log(first), "the keeper takes the plan"
+        done = quorumdog(cluster, first, "switchover", "--to", second, "--wait")
+        assert done.returncode == 0, done.stdout + done.stderr
+        wait_for_insert(cluster, databases, 100)
+        assert databases.name_at(VIP) == second
+        expect_rows(confirmed, rows(databases))
+        address = cluster.lab.places[first].address
+        cluster.cluster.interrupt.wait(
+            "the old primary as a standby",
+            lambda: databases.ask(address, "select max(n) from rows") == "100",
+            30,
+        )
+        assert insert(databases, 101)
+        cluster.stop(second, 60)
+        wait_for_insert(cluster, databases, 102)
+        assert databases.name_at(VIP) in (first, third)
+        expect_rows(confirmed | {100, 101}, rows(databases))
+
+
+def test_during_a_pause_a_restart_of_the_primary_moves_nothing() -> None:
+    """It comes back as the primary that it was, and no daemon starts it before its operator."""
+    with site("auto") as (cluster, databases):
+        first = cluster.names[0]
+        assert insert(databases, 1)
+        assert quorumdog(cluster, first, "pause", "--for", "10m").returncode == 0
+        databases.fleet.kill(first)
+        cluster.pause(2)
+        assert cluster.holding() == {first}
+        assert databases.name_at(VIP) == "", "nothing has started it"
+        databases.fleet.start(first)
+        wait_for_insert(cluster, databases, 2)
+        assert databases.name_at(VIP) == first
+        assert quorumdog(cluster, first, "resume").returncode == 0
+        cluster.pause(2)
+        assert insert(databases, 3)
+        assert databases.name_at(VIP) == first

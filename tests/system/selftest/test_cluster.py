@@ -1,0 +1,136 @@
+"""The laboratory itself: a fault without effect, or a blind observer, would prove nothing.
+
+These tests judge no failover, but all other system tests rely on them.
+"""
+
+import itertools
+import socket
+from contextlib import closing, suppress
+from functools import partial
+from typing import Final
+
+import pytest
+
+from harness.cluster import VIPS, SystemCluster, run_cluster
+from harness.safety import SafetyViolation
+from tests.system.prober import story
+from watchdog.cli.demo.interrupt import TooLateError
+from watchdog.cli.demo.lab import LabError
+from watchdog.cli.demo.observer_loop import inside
+
+pytestmark = pytest.mark.root
+PORT: Final = 7000
+WAIT_S: Final = 0.3
+LATE: Final = TooLateError("waited 20 s")
+
+
+class Ears:
+    """A UDP socket in the namespace of every node."""
+
+    def __init__(self, cluster: SystemCluster) -> None:
+        self._places = cluster.lab.places
+        self._sockets = {
+            name: inside(place.namespace, partial(_bound, place.address))
+            for name, place in self._places.items()
+        }
+
+    def hears(self, source: str, target: str) -> bool:
+        """True if a datagram from `source` arrives at `target`."""
+        sending, receiving = self._sockets[source], self._sockets[target]
+        sending.sendto(b"?", (self._places[target].address, PORT))
+        try:
+            return receiving.recv(8) == b"?"
+        except TimeoutError:
+            return False
+
+    def close(self) -> None:
+        """Close all sockets."""
+        for one in self._sockets.values():
+            one.close()
+
+
+def _bound(address: str) -> socket.socket:
+    made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    made.settimeout(WAIT_S)
+    made.bind((address, PORT))
+    return made
+
+
+def test_each_cut_affects_only_its_nodes_and_can_be_undone() -> None:
+    """Both directions for a cut, one for a block. Other nodes are not affected."""
+    with run_cluster(3, start=False) as cluster, closing(Ears(cluster)) as ears:
+        pairs = list(itertools.permutations(cluster.names, 2))
+        assert all(ears.hears(*pair) for pair in pairs)
+        cluster.cut("alpha")
+        assert {pair for pair in pairs if ears.hears(*pair)} == {
+            ("beta", "gamma"),
+            ("gamma", "beta"),
+        }
+        cluster.heal("alpha")
+        assert all(ears.hears(*pair) for pair in pairs)
+        cluster.block("alpha", "beta")
+        assert {pair for pair in pairs if not ears.hears(*pair)} == {("alpha", "beta")}
+        cluster.unblock("alpha", "beta")
+        assert all(ears.hears(*pair) for pair in pairs)
+
+
+def test_an_overlap_is_seen_however_short() -> None:
+    """The tolerance is 0. A hand-over without an overlap has one holder."""
+    vip = VIPS[0]
+    with run_cluster(2, start=False) as cluster:
+        cluster.may_hold = None
+        cluster.lab.add_address("alpha", vip)
+        cluster.lab.remove_address("alpha", vip)
+        cluster.lab.add_address("beta", vip)
+        cluster.pause(0.1)
+        cluster.expect_one_holder()
+        assert cluster.holding() == {"beta"}
+        cluster.lab.add_address("alpha", vip)
+        cluster.lab.remove_address("beta", vip)
+        cluster.pause(0.1)
+        assert cluster.holders().nodes == ("alpha", "beta")
+        assert cluster.holding() == {"alpha"}
+
+
+def test_two_holders_are_reported_also_after_another_failure() -> None:
+    """Otherwise a failure that is excused, because the machine stood still, would hide them."""
+
+    def fail() -> None:
+        with run_cluster(2, start=False) as cluster:
+            for name in cluster.names:
+                cluster.lab.add_address(name, VIPS[0])
+            raise LATE
+
+    with pytest.raises(SafetyViolation) as found:
+        fail()
+    assert found.value.__cause__ is LATE
+
+
+def test_a_story_that_failed_is_counted_too() -> None:
+    """By the kernels' events since it began, however short the overlap was."""
+
+    def fail(cluster: SystemCluster) -> None:
+        with story(cluster) as told:
+            cluster.lab.add_address(told.others[0], VIPS[0])
+            with suppress(LabError):  # the daemon there may have been quicker
+                cluster.lab.remove_address(told.others[0], VIPS[0])
+            raise LATE
+
+    with run_cluster(3) as cluster:
+        with pytest.raises(SafetyViolation) as found:
+            fail(cluster)
+        assert found.value.__cause__ is LATE
+
+
+def test_a_cluster_forms_and_its_processes_are_found_and_frozen() -> None:
+    """Guardian and node process are distinguished. A frozen node must not delay the end."""
+    with run_cluster(3) as cluster:
+        leader = cluster.wait_healthy()
+        assert cluster.holding() == {leader}
+        assert cluster.guardian_pid(leader) != cluster.node_pid(leader)
+        other = next(name for name in cluster.names if name != leader)
+        cluster.freeze(other, "both")
+        assert cluster.cluster.status(other) is None
+        cluster.thaw(other, "both")
+        assert cluster.wait_healthy() == leader
+        cluster.expect_one_holder()
