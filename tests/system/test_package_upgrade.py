@@ -50,7 +50,6 @@ pattern = "never"
 log_growth = "{home}/quorumdog.conf"
 within = "1h"
 """
-"""Lifecheck imports each kind of probe when it is first used, so the old one loads new code."""
 OCF_SERVICE = '[service.ocf]\nagent = "ocf:{shared}/ocf"\nwhere = "everywhere"\nevery = "300ms"\n'
 OCF_AGENT = """
 state=$(dirname "$0")/$QUORUMDOG_NODE.ocf
@@ -74,6 +73,7 @@ class UpgradedInPlace:
         self._released = ReleasedNodes(cluster.cluster, V0_2_0)
         self._guardians = {}
         self._killed = 0
+        self._checked = dict.fromkeys(cluster.names, 0)
 
     def install(self):
         """Replace the files on all nodes."""
@@ -117,10 +117,15 @@ class UpgradedInPlace:
 
         self.wait(f"a switchover to {name}", leads)
 
+    def forget_exits(self):
+        """Make `expect_no_other_exits` ignore what has been logged so far."""
+        self._killed = 0
+        self._checked = {name: len(self.cluster.log(name)) for name in self.cluster.names}
+
     def expect_no_other_exits(self):
         """Only the killed processes have exited, and the guardians are still the old ones."""
-        logs = "".join(map(self.cluster.log, self.cluster.names))
-        assert not re.findall(r".*(?:event=crashed|Traceback|No module named).*", logs)
+        logs = "".join(self.cluster.log(name)[self._checked[name] :] for name in self._guardians)
+        assert not re.search("event=crashed|Traceback", logs), logs
         exits = re.findall(r"event=(?:helper|node)_exited.*", logs)
         assert len(exits) == self._killed, exits
         for name, pid in self._guardians.items():
@@ -136,19 +141,32 @@ def test_an_old_guardian_runs_new_children_with_postgresql_and_checks():
             rows = (cluster.cluster.status(name) or {}).get("lifecheck", {}).get("checks", [])
             return [row["verdict"] for row in rows] == ["up"] * 8
 
+        def has_started(name):
+            """A process that is importing while the files change fails, and is started again."""
+            log = cluster.log(name)
+            is_idle = 0 < log.count("=server_work_started") == log.count("=server_work_ended")
+            return is_idle and health.ask(cluster, name, "/livez").code == 200
+
         try:
             databases.create()
             cluster.cluster.start_all()
             first = cluster.wait_healthy(TIMEOUT_S)
+            daemons.wait("all processes", lambda: all(map(has_started, cluster.names)))
             with guarded(databases.expect_one_primary):
                 daemons.install()
 
                 # The reader and the worker of a reload are new; all that take its plan are old.
                 daemons.reload(first)
+                daemons.expect_no_other_exits()
+
+                # The old lifecheck cannot import a new kind of probe. It may exit, and its
+                # successor must take the plan without a move of the VIP.
+                epoch = cluster.status(first)["epoch"]
                 for name in cluster.names:
                     daemons.reload(name, MORE_CHECKS)
                 daemons.wait("the new checks", lambda: all(map(checks_are_up, cluster.names)))
-                assert health.ask(cluster, first, "/leader").code == 200
+                assert cluster.status(first)["epoch"] == epoch
+                daemons.forget_exits()
 
                 for module in (b"lifecheck", b"watchdog.web", b"watchdog.keeper"):
                     assert daemons.replace(first, module) == first
