@@ -27,7 +27,7 @@ from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import Policy
 from watchdog.system import slot_format
 from watchdog.timing.instant import MS, SECOND
-from watchdog.wire.maintenance import pack_work, unpack_work
+from watchdog.wire.maintenance import pack_commands, unpack_commands
 from watchdog.wire.record import unpack_record
 
 PIDFD_NS: Final = MS
@@ -254,12 +254,12 @@ class Machine:
         loaded = slot_format.choose(raw, CLUSTER_ID, self.name)
         record = unpack_record(loaded.payload) if loaded.payload is not None else None
         self.durable = record if loaded.fault is None else None
-        work = () if self.work is None else unpack_work(self.work, self.wall_ms())
+        work = () if self.work is None else unpack_commands(self.work, self.wall_ms())
         return LoadedState(record, loaded.fault is not None, loaded.next_slot, loaded.seq, work)
 
     def keep_work(self, work: tuple[MaintenanceEntry, ...]) -> None:
         """Store planned work."""
-        self.work = pack_work(work, self.wall_ms())
+        self.work = pack_commands(work, self.wall_ms())
 
     def _kill_node_process(self) -> None:
         node = self.node

@@ -3,7 +3,9 @@
 The full ones are frozen in tests/compatibility: never change one, add another.
 """
 
+import string
 from dataclasses import replace
+from random import Random
 from typing import Final, cast
 
 from watchdog.core.effects import HardState
@@ -52,6 +54,30 @@ SENT: Final = Instant(123_456_789_012_345, 123_456_700_000_000)
 DRAIN: Final = MaintenanceEntry(
     "drain", "beta", TERM, "alpha", 7_200_000, 60_000, "root", "new disk"
 )
+
+
+def largest_store():
+    """Entries for 31 members and 16 services, with the longest names and incompressible texts."""
+    rng = Random(1)
+
+    def word(size):
+        return "".join(rng.choices(string.ascii_lowercase + string.digits, k=size))
+
+    def entry(kind, node, author, for_ms):
+        by, reason = (
+            "".join(chr(rng.randrange(0x20000, 0x2A000)) for _ in range(n)) for n in (64, 200)
+        )
+        return MaintenanceEntry(kind, node, rng.randrange(2**41), author, for_ms, 0, by, reason)
+
+    nodes, services = [word(63) for _ in range(31)], [word(32) for _ in range(16)]
+    subjects = [("pause", None), ("switchover", nodes[0]), *(("drain", node) for node in nodes)]
+    entries = [entry(kind, node, rng.choice(nodes), 2**62) for kind, node in subjects]
+    for name in services:
+        entries.append(entry("stop", name, "", 2**62))
+        entries.append(entry("restart", name, rng.choice(nodes), 0))
+        entries.append(entry("reset", name, "", 0))
+    return tuple(entries)
+
 
 SEATS: Final = (
     MemberEntry("alpha", "10.0.0.11", 9000, 3),

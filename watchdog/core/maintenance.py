@@ -1,61 +1,73 @@
-"""The drains, pauses and planned switchovers of operators, on every node alike.
+"""The replicated store of operator commands: maintenance and `quorumdog service`.
 
-Every order has a stamp that rises. For each subject the newest order counts, on a tie that of the
-higher author, and an end counts more than the order that it ends. HELLO carries all orders, so a
-node that was away learns them before it can lead. An order ends by its age, which every node counts
-by BOOTTIME: a wall clock that is wrong or set anew changes nothing while the nodes run. An order
-that has ended is remembered, so that no node can bring it back.
+The store is a last-writer-wins map with one entry per subject (see `supersedes`). Every member,
+including a witness, stores all entries and sends them in HELLO, so a returning node has them before
+it can be elected. A cancelled or expired entry stays as a tombstone, so that no peer can bring it
+back. Entries expire by their age, which each node measures by BOOTTIME: changing the wall clock of
+a running node has no effect.
 """
 
-from collections.abc import Collection
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from watchdog.core.messages import MaintenanceEntry
+from watchdog.core.messages import Hello, MaintenanceEntry
 from watchdog.timing.instant import MS, SECOND, Instant
 
 DRAIN: Final = "drain"
-"""`MaintenanceEntry.node` votes but does not lead."""
+"""`MaintenanceEntry.node` votes, but is ineligible to lead."""
 PAUSE: Final = "pause"
 """Checks, verdicts, priorities and failback do not move the VIPs."""
 SWITCHOVER: Final = "switchover"
-"""When the time is over, `MaintenanceEntry.node` shall lead; None: the best other node."""
-KINDS: Final = (DRAIN, PAUSE, SWITCHOVER)
+"""When the entry expires, `MaintenanceEntry.node` takes over; None: the best other node."""
+STOP: Final = "stop"
+"""The service `MaintenanceEntry.node` stays stopped. `service start` writes the tombstone."""
+RESTART: Final = "restart"
+"""Restart the service once, on the node `MaintenanceEntry.author`."""
+RESET: Final = "reset"
+"""Clear the fail counts of the service once, on every node."""
+SERVICE_KINDS: Final = (STOP, RESTART, RESET)
+CAPACITY: Final = {DRAIN: 40, PAUSE: 1, SWITCHOVER: 1, STOP: 32, RESTART: 16, RESET: 16}
+"""Entries kept of each kind: enough for 31 members and 16 services, and for some removed ones."""
 FOREVER_MS: Final = 2**62
-"""`MaintenanceEntry.for_ms` of an order without an end."""
+"""`MaintenanceEntry.for_ms` of an entry that does not expire."""
 STAMP_MAX: Final = 2**62
-"""A higher stamp is a bug of the peer. Counting on from it would exceed 64 bits."""
+"""Entries with a higher stamp are ignored, so that later stamps still fit into 64 bits."""
 WORK_MAX: Final = 16
-"""As many orders fit into HELLO. Old ones that have ended are forgotten first."""
+"""The most maintenance entries that can be active, and that version 0.2.0 can read."""
 REFRESH_NS: Final = 60 * SECOND
-"""How often the ages are sent and stored anew. A restart counts on from the stored age."""
+"""How often the ages are sent and stored again. After a restart, the stored age counts."""
 NEVER_NS: Final = 2**63
 CONFIRMED_NS: Final = 10 * SECOND
-"""So long after the start, a peer can still correct the age of a stored order. That age relies on
-the wall clock, which may be wrong after a boot: it must not end the order on all nodes."""
+"""For this long after startup, a peer can correct the age of a stored entry. That age relies on the
+wall clock, which may be wrong after a boot and must not expire the entry on all nodes."""
 
 Subject = tuple[str, str | None]
+Entries = tuple[MaintenanceEntry, ...]
 
 
 class MaintenanceChange(NamedTuple):
-    """An order has begun or ended. `before`: the one that was valid until now, or None."""
+    """Maintenance has begun or ended. `before` is the entry that was active until now, if any."""
 
     before: MaintenanceEntry | None
     after: MaintenanceEntry
 
     @property
     def is_due(self) -> bool:
-        """True if the time of the order is over; False if an operator has ended it."""
-        return self.before is not None and has_ended(self.after) and _is_same(*self)
+        """True if the entry has expired; False if an operator has cancelled or replaced it."""
+        return self.before is not None and self.after.for_ms == 0 and _is_same(*self)
 
 
 @dataclass(slots=True)
 class _Known:
     work: MaintenanceEntry
     since_ns: int
-    """BOOTTIME at which it was ordered. Negative if the machine has started since."""
+    """BOOTTIME at which the command was given. Negative if the machine has rebooted since."""
     doubt_ns: int = 0
-    """Until this BOOTTIME the age relies on the wall clock. It ends nothing, and is not sent."""
+    """Until this BOOTTIME the age is unconfirmed: the entry neither expires nor is sent."""
+    needed_ns: int = 0
+    """When a peer last sent the entry that this tombstone cancels (see `split_for_0_2`)."""
 
     @property
     def end_ns(self) -> int:
@@ -65,80 +77,109 @@ class _Known:
 
 
 class Maintenance:
-    """All orders that this node knows."""
+    """This node's replica of the store."""
 
     def __init__(self, me: str, members: Collection[str] = ()) -> None:
-        """`members`: orders about other nodes are forgotten: no command could end them. (): all."""
+        """With empty `members`, every node counts as a member."""
         self._me = me
         self._members = members
         self._known: dict[Subject, _Known] = {}
         self._changes: list[MaintenanceChange] = []
         self._next_ns = NEVER_NS
-        self.stored: tuple[MaintenanceEntry, ...] = ()
-        """What is stored: all orders, with their ages at the last refresh. The same object as long
-        as nothing has changed."""
-        self.told: tuple[MaintenanceEntry, ...] = ()
-        """What HELLO carries: the same, without orders whose age is in doubt."""
+        self.stored: Entries = ()
+        """All entries, most important first, with their ages at the last refresh. The object stays
+        the same until something changes."""
+        self.told: Entries = ()
+        """The entries for HELLO: `stored` without those whose age is unconfirmed."""
+        self.services: Entries = ()
+        """The entries for the service runner."""
         self.is_paused = False
-        """Checks, verdicts, priorities and failback move nothing now."""
         self.drain: MaintenanceEntry | None = None
-        """The order that keeps this node from leading; None if there is none."""
+        """The active drain of this node."""
 
     def learn(self, work: MaintenanceEntry, now: Instant, *, is_from_disk: bool = False) -> None:
-        """Store an order of an operator, a peer or the disk, if it is newer than the known one."""
-        if work.kind not in KINDS or work.stamp > STAMP_MAX:
+        """Merge an entry from an operator, a peer, the service runner or the disk."""
+        if work.kind not in CAPACITY or work.stamp > STAMP_MAX:
             return
-        if self._members and work.node is not None and work.node not in self._members:
-            return
-        subject = _subject(work)
+        if not has_ended(work) and not self._applies(work):
+            return  # no command could cancel it
+        subject, is_service = subject_of(work), work.kind in SERVICE_KINDS
         known, fresh = self._known.get(subject), _Known(work, now.boot_ns - work.age_ms * MS)
-        if is_from_disk and not has_ended(work):
-            fresh.doubt_ns = now.boot_ns + CONFIRMED_NS
-        if known is not None and _rank(work) <= _rank(known.work):
-            if _rank(work) == _rank(known.work):
-                if known.doubt_ns:
-                    known.since_ns, known.doubt_ns = fresh.since_ns, 0
-                    self._refresh(now)
-                known.since_ns = min(known.since_ns, fresh.since_ns)
-                self._next_ns = min(self._next_ns, known.end_ns)
+        if known is not None and not supersedes(work, known.work):
+            if not is_from_disk and not is_service:
+                self._compare(known, fresh, now)
             return
+        if is_from_disk and not has_ended(work) and not is_service:
+            fresh.doubt_ns = now.boot_ns + CONFIRMED_NS
         if fresh.end_ns <= now.boot_ns:
             fresh.work = _ended(work)
         before = known.work if known is not None and not has_ended(known.work) else None
         if known is not None and known.doubt_ns and work.kind == SWITCHOVER:
-            before = None  # it was over before this process began, and does not follow now
+            before = None  # it expired before this process started, and is not executed late
         self._known[subject] = fresh
-        if before is not None or not has_ended(fresh.work):
+        if not is_service and (before is not None or not has_ended(fresh.work)):
             self._changes.append(MaintenanceChange(before, fresh.work))
         self._refresh(now)
 
+    def _compare(self, known: _Known, sent: _Known, now: Instant) -> None:
+        """Handle an entry of a peer that is not newer: it may still correct the age."""
+        if not supersedes(known.work, sent.work):
+            if known.doubt_ns:
+                known.since_ns, known.doubt_ns = sent.since_ns, 0
+                self._refresh(now)
+            known.since_ns = min(known.since_ns, sent.since_ns)
+            self._next_ns = min(self._next_ns, known.end_ns)
+        elif not has_ended(sent.work) and known.work in split_for_0_2(self.told)[1]:
+            known.needed_ns = now.boot_ns
+            self._refresh(now)
+
+    def _applies(self, work: MaintenanceEntry) -> bool:
+        """Return False if the entry is about a node that is not a member."""
+        is_about_node = work.node is not None and work.kind not in SERVICE_KINDS
+        return not (is_about_node and self._members) or work.node in self._members
+
     def members_changed(self, members: Collection[str], now: Instant) -> None:
-        """Forget the orders about nodes that are no members any more."""
+        """Drop the active entries about removed members, but keep their tombstones.
+
+        A dropped entry leaves a tombstone just below its own stamp. That keeps earlier entries
+        cancelled if the node is added again, and cancels nothing on peers with a newer member list.
+        """
         self._members = members
-        kept = (None, *members)
-        self._known = {key: known for key, known in self._known.items() if known.work.node in kept}
+        for known in self._known.values():
+            if not has_ended(known.work) and not self._applies(known.work):
+                known.work = _ended(known.work)._replace(stamp=max(0, known.work.stamp - 1))
+                known.doubt_ns = 0
         self._refresh(now)
 
     def expire(self, now: Instant) -> None:
-        """End the orders whose time is over. Once a minute, bring the ages up to date."""
+        """Expire the entries that are due, and refresh the ages once a minute."""
         if now.boot_ns < self._next_ns:
             return
         for known in self._known.values():
-            if 0 < known.doubt_ns <= now.boot_ns:  # no peer knows better
+            if 0 < known.doubt_ns <= now.boot_ns:  # no peer has corrected the age
                 start_ns, known.doubt_ns = known.doubt_ns - CONFIRMED_NS, 0
-                if known.end_ns <= start_ns:  # a switchover that was missed is not made up for
+                if known.end_ns <= start_ns:  # a missed switchover is not executed late
                     known.work = _ended(known.work)
             if known.end_ns <= now.boot_ns:
                 before, known.work = known.work, _ended(known.work)
                 self._changes.append(MaintenanceChange(before, known.work))
         self._refresh(now)
 
+    def _importance(self, known: _Known) -> tuple[bool, bool, int, int]:
+        work = known.work
+        return self._applies(work), not has_ended(work), known.needed_ns, work.stamp
+
     def _refresh(self, now: Instant) -> None:
-        ranked = sorted(self._known.items(), key=lambda item: _worth(item[1].work), reverse=True)
-        self._known = dict(ranked[:WORK_MAX])
+        ranked = sorted(self._known.values(), key=self._importance, reverse=True)
+        self._known, room = {}, Counter(CAPACITY)
+        for known in ranked:
+            room[known.work.kind] -= 1
+            if room[known.work.kind] >= 0:
+                self._known[subject_of(known.work)] = known
         self.stored = tuple(_aged(known, now) for known in self._known.values())
         sure = [_aged(known, now) for known in self._known.values() if not known.doubt_ns]
         self.told = self.stored if len(sure) == len(self.stored) else tuple(sure)
+        self.services = tuple(work for work in self.stored if work.kind in SERVICE_KINDS)
         valid = self.valid(now)
         self.is_paused = any(work.kind == PAUSE for work in valid)
         self.drain = next((w for w in valid if (w.kind, w.node) == (DRAIN, self._me)), None)
@@ -146,47 +187,77 @@ class Maintenance:
         self._next_ns = min([*ends, now.boot_ns + REFRESH_NS]) if valid else NEVER_NS
 
     def take_changes(self) -> list[MaintenanceChange]:
-        """What has changed since the last call."""
+        """Return the maintenance that has begun or ended since the last call."""
         if not self._changes:
             return []
         changes, self._changes = self._changes, []
         return changes
 
     def valid(self, now: Instant) -> list[MaintenanceEntry]:
-        """The orders that are valid, with their ages."""
-        return [_aged(known, now) for known in self._known.values() if not has_ended(known.work)]
+        """Return the active drains, pause and scheduled switchover, with their current ages."""
+        active = (known for known in self._known.values() if not has_ended(known.work))
+        return [_aged(known, now) for known in active if known.work.kind not in SERVICE_KINDS]
 
     def find(self, kind: str, node: str | None = None) -> MaintenanceEntry | None:
-        """The valid order of this kind, for a drain that of `node`; None if there is none."""
+        """Return the active entry of this kind, if any; for a drain, that of `node`."""
         known = self._known.get((kind, node if kind == DRAIN else None))
         return None if known is None or has_ended(known.work) else known.work
 
     def next_stamp(self, wall_ms: int) -> int:
-        """The stamp of a new order: the time of day, or more if a newer order is known."""
+        """Return the stamp for a new entry: the wall clock, or above the highest known stamp."""
         return max([wall_ms, *(known.work.stamp + 1 for known in self._known.values())])
 
     def next_ns(self) -> int | None:
-        """BOOTTIME at which this part needs the next step; None if it needs none."""
+        """Return the BOOTTIME at which `expire` must run next, if any."""
         return None if self._next_ns == NEVER_NS else self._next_ns
 
 
+def subject_of(work: MaintenanceEntry) -> Subject:
+    """Return the key of an entry in the store. A cluster has one pause and one switchover."""
+    return work.kind, None if work.kind in (PAUSE, SWITCHOVER) else work.node
+
+
+def supersedes(work: MaintenanceEntry, other: MaintenanceEntry | None) -> bool:
+    """Return True if `work` replaces `other`, an entry with the same subject.
+
+    The higher stamp wins, then the higher author. On a tie, a tombstone wins over the maintenance
+    that it ends, but `service stop` wins over `service start`.
+    """
+    return other is None or _rank(work) > _rank(other)
+
+
+def includes(entries: Iterable[MaintenanceEntry], wanted: Iterable[MaintenanceEntry]) -> bool:
+    """Return True if merging `wanted` into `entries` would change nothing."""
+    known = {subject_of(work): work for work in entries}
+    return not any(supersedes(work, known.get(subject_of(work))) for work in wanted)
+
+
 def has_ended(work: MaintenanceEntry) -> bool:
-    """True if the order only says that earlier ones about its subject are over."""
+    """Return True for a tombstone, and for a restart or reset, which have no duration."""
     return work.for_ms == 0
 
 
-def is_known(work: MaintenanceEntry, told: tuple[MaintenanceEntry, ...] | None) -> bool:
-    """True if a node whose HELLO has `told` knows this order, or a newer one about the same."""
-    return any(_subject(one) == _subject(work) and _rank(one) >= _rank(work) for one in told or ())
+def entries_of(hello: Hello) -> Entries:
+    """Return all entries that a peer has sent."""
+    return (hello.work or ()) + (hello.commands or ())
+
+
+def split_for_0_2(entries: Sequence[MaintenanceEntry]) -> tuple[Entries, Entries]:
+    """Return the entries that version 0.2.0 can read, and the others.
+
+    It rejects a HELLO or a file with more than WORK_MAX entries, and knows no service commands.
+    """
+    readable = [work for work in entries if work.kind not in SERVICE_KINDS][:WORK_MAX]
+    return tuple(readable), tuple(work for work in entries if work not in readable)
 
 
 def told_by(work: MaintenanceEntry) -> str:
-    """Who has given the order, and why."""
+    """Describe who gave a command and why, such as `by root: new disk`."""
     return f"by {work.by}: {work.reason}" if work.reason else f"by {work.by}"
 
 
 def lasting(work: MaintenanceEntry) -> str:
-    """How long the order lasts in all, as `for 1 h 30 min`."""
+    """Describe the total duration of an entry, such as `for 1 h 30 min`."""
     if work.for_ms >= FOREVER_MS:
         return "without an end"
     minutes, seconds = divmod(-(-work.for_ms // 1000), 60)
@@ -196,20 +267,12 @@ def lasting(work: MaintenanceEntry) -> str:
     return "for " + " ".join(f"{number} {unit}" for number, unit in units if number)
 
 
-def _subject(work: MaintenanceEntry) -> Subject:
-    return work.kind, work.node if work.kind == DRAIN else None
-
-
 def _rank(work: MaintenanceEntry) -> tuple[int, str, bool]:
-    return work.stamp, work.author, has_ended(work)
+    return work.stamp, work.author, has_ended(work) != (work.kind == STOP)
 
 
 def _is_same(one: MaintenanceEntry | None, other: MaintenanceEntry) -> bool:
     return one is not None and (one.stamp, one.author) == (other.stamp, other.author)
-
-
-def _worth(work: MaintenanceEntry) -> tuple[bool, int]:
-    return not has_ended(work), work.stamp
 
 
 def _ended(work: MaintenanceEntry) -> MaintenanceEntry:
@@ -217,6 +280,6 @@ def _ended(work: MaintenanceEntry) -> MaintenanceEntry:
 
 
 def _aged(known: _Known, now: Instant) -> MaintenanceEntry:
-    if has_ended(known.work):
+    if has_ended(known.work) or known.work.kind == STOP:
         return known.work
     return known.work._replace(age_ms=max(0, now.boot_ns - known.since_ns) // MS)

@@ -26,20 +26,21 @@ class Tenure(NamedTuple):
 
 
 class MaintenanceEntry(NamedTuple):
-    """An order of an operator about planned work. `core.maintenance` explains it."""
+    """An operator command in the replicated store (`core.maintenance`)."""
 
     kind: str
-    """drain, pause or switchover. Others, of a later version, are ignored."""
+    """drain, pause, switchover, stop, restart or reset. Unknown kinds are ignored."""
     node: str | None
+    """The node or the service that the command is about."""
     stamp: int
     author: str
-    """The node on which it was typed."""
+    """The node on which the command was given. For a service: the node of a restart, else ""."""
     for_ms: int
-    """How long it lasts; 0: earlier orders about the same are over."""
+    """The duration; 0 makes the entry a tombstone, which cancels earlier ones of its subject."""
     age_ms: int
-    """How old it was when it was sent or stored."""
+    """The age of the entry when it was sent or stored."""
     by: str
-    """The user who typed it, as text for people."""
+    """The user who gave the command, for display only."""
     reason: str
 
 
@@ -104,6 +105,8 @@ class Hello:
     """The node answers CHECK_REQUEST. Others would close the link."""
     tickles: bool = False
     """The node knows TICKLE_REQUEST and TICKLE_REPLY. Others would close the link."""
+    commands: tuple[MaintenanceEntry, ...] | None = None
+    """The operator commands that do not fit into `work`; None before version 0.3.0."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -493,8 +493,8 @@ class NodeDaemon:
             found.append(f"{lost} lines of the log were lost: nobody reads it")
         if self._history.state:
             found.append(f"the history cannot be written: {self._history.state}")
-        if self._work_file.fault:
-            found.append(f"planned work is not stored on this node: {self._work_file.fault}")
+        if self._work_file.error:
+            found.append(f"planned work is not stored on this node: {self._work_file.error}")
         if self._inbox.dropped:
             found.append(f"messages dropped: {dict(self._inbox.dropped)}")
         return found

@@ -83,12 +83,13 @@ def pack(message: Message) -> Packed:
 
 def _packed(message: Message, layout: MessageLayout) -> Packed:
     body = {}
-    for key, read, default in layout.readers:
+    for key, kind, default in layout.fields:
         value = getattr(message, key)
         if key in layout.added and value == default:
             continue
         try:
-            read(value)
+            value = kind.write(value) if kind.write else value
+            kind.read(value)
         except ValueError as error:
             raise ValueError(_fault(layout, key, error, value)) from None
         body[key] = value

@@ -8,8 +8,9 @@ again. A bool is not an int, and no value is ever converted.
 import ipaddress
 import re
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from watchdog.core.maintenance import SERVICE_KINDS
 from watchdog.core.members.membership import SEATS_MAX, MemberEntry, Membership, Seats
 from watchdog.core.messages import INC_SIZE, MaintenanceEntry, Tenure
 from watchdog.timing.instant import Instant
@@ -42,6 +43,8 @@ class FieldKind(NamedTuple):
     read: Callable[[object], object]
     is_added: bool = False
     """The field is left out of the bytes while it has its default."""
+    write: Callable[[Any], object] | None = None
+    """Converts the value for msgpack, if `read` does more than check it."""
 
 
 def read_u64(value: object) -> int:
@@ -133,7 +136,7 @@ def read_work(value: object) -> MaintenanceEntry:
             read_name(kind),
             None if node is None else read_name(node),
             read_u64(stamp),
-            read_name(author),
+            "" if author == "" and kind in SERVICE_KINDS else read_name(author),
             read_u64(for_ms),
             read_u64(age_ms),
             read_text(by),
@@ -192,7 +195,9 @@ def read_instant(value: object) -> Instant:
 def maybe(kind: FieldKind) -> FieldKind:
     """The kind, or nil."""
     read = kind.read
-    return FieldKind(f"{kind.word}, nil", lambda value: None if value is None else read(value))
+    return kind._replace(
+        word=f"{kind.word}, nil", read=lambda value: None if value is None else read(value)
+    )
 
 
 def added(kind: FieldKind) -> FieldKind:

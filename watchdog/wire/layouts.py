@@ -35,6 +35,7 @@ from watchdog.wire.fields import (
     maybe,
     pair,
 )
+from watchdog.wire.maintenance import COMMANDS
 
 REQUIRED: Final = object()
 """Takes the place of the default for a field that must be present."""
@@ -105,6 +106,7 @@ LAYOUTS: Final = (
         note_rest=added(many(PIECE)),
         sets_checks=added(FLAG),
         tickles=added(FLAG),
+        commands=added(maybe(COMMANDS)),
     ),
     _layout(
         2,

@@ -1,57 +1,104 @@
-"""Planned work as bytes, for the payload of a slot (`watchdog.system.slot_format`).
+"""Encodes the store of operator commands, for a slot of its file and for HELLO.
 
-It is the msgpack array [version, wall clock in ms, [work, ...]]. The wall clock bridges the time in
-which no process of this node ran: the orders are as much older as it has advanced. A clock that was
-set back makes no order younger than it was when it was stored.
+The encoding is the msgpack array [version, wall clock in ms, [entry, ...]], compressed with zlib.
+The wall clock covers the time in which this node was down: entries age by as much as it advanced,
+and never become younger. Version 0.2.0 reads only the uncompressed form, with fewer entries.
 """
 
+import zlib
+from collections.abc import Callable
 from typing import Final
 
 import msgpack
 
-from watchdog.core.maintenance import WORK_MAX
+from watchdog.core.maintenance import CAPACITY, SERVICE_KINDS, Entries, split_for_0_2
 from watchdog.core.messages import MaintenanceEntry
-from watchdog.wire.fields import describe, read_u64, read_work
+from watchdog.wire.fields import (
+    PIECE_SIZE_MAX,
+    FieldKind,
+    describe,
+    read_piece,
+    read_u64,
+    read_work,
+)
+from watchdog.wire.limits import check_limits
 
 VERSION: Final = 1
 SIZE_MAX: Final = 3_900
-"""Bytes that fit into a slot beside its head, the name of the node and the checksum."""
-SHORTER: Final = (256, 64, 16, 0)
-"""To how many characters long texts are cut, one after the other, until everything fits."""
+"""Bytes that fit into a slot beside its header, the node name and the checksum."""
+UNCOMPRESSED_SIZE_MAX: Final = 32 * 1024
+TEXT_SIZES: Final = (256, 64, 16, 0)
+"""Texts are truncated to each of these lengths in turn until the entries fit."""
 _ARRAY_SIZE: Final = 3
 
 
-class MaintenanceRecordError(Exception):
-    """No valid planned work, although the checksum of the slot is valid: another version."""
+class MaintenanceRecordError(ValueError):
+    """The bytes are not a valid list of operator commands."""
 
 
-def pack_work(work: tuple[MaintenanceEntry, ...], wall_ms: int) -> bytes:
-    """Encode the orders."""
-    found = [_cut(work, max(0, wall_ms), most) for most in SHORTER]
-    return max((packed for packed in found if len(packed) <= SIZE_MAX), key=len)
+def pack_commands(entries: Entries, wall_ms: int) -> bytes:
+    """Encode all entries in at most SIZE_MAX bytes."""
+    return _fit(entries, wall_ms, zlib.compress)
 
 
-def _cut(work: tuple[MaintenanceEntry, ...], wall_ms: int, most: int) -> bytes:
-    """The orders with texts of at most so many characters."""
-    rows = [one._replace(by=one.by[:most], reason=one.reason[:most]) for one in work]
-    packed: bytes = msgpack.packb((VERSION, wall_ms, rows))
-    return packed
-
-
-def unpack_work(packed: bytes, wall_ms: int) -> tuple[MaintenanceEntry, ...]:
-    """Decode the orders, with their ages at `wall_ms`. Anything else raises WorkError."""
+def unpack_commands(packed: bytes, wall_ms: int) -> Entries:
+    """Decode the result of `pack_commands`, or raise MaintenanceRecordError."""
     try:
-        array = msgpack.unpackb(packed, use_list=False, max_array_len=WORK_MAX, max_map_len=0)
+        plain = zlib.decompressobj().decompress(packed, UNCOMPRESSED_SIZE_MAX)
+    except zlib.error as error:
+        raise MaintenanceRecordError(f"operator commands: {error}") from None
+    return unpack_work(plain, wall_ms)
+
+
+def pack_work(entries: Entries, wall_ms: int) -> bytes:
+    """Encode the entries that version 0.2.0 can read, in its format."""
+    return _fit(split_for_0_2(entries)[0], wall_ms, bytes)
+
+
+def unpack_work(packed: bytes, wall_ms: int) -> Entries:
+    """Decode uncompressed entries, aged to `wall_ms`, or raise MaintenanceRecordError."""
+    try:
+        check_limits(packed)
+        array = msgpack.unpackb(
+            packed, use_list=False, max_array_len=sum(CAPACITY.values()), max_map_len=0
+        )
         if not isinstance(array, tuple) or len(array) != _ARRAY_SIZE or array[0] != VERSION:
-            raise MaintenanceRecordError(f"planned work of another version: {describe(array)}")
+            raise MaintenanceRecordError(f"the format of another version: {describe(array)}")
         _, stored_ms, rows = array
         passed_ms = max(0, wall_ms - read_u64(stored_ms))
         if not isinstance(rows, tuple):
-            raise MaintenanceRecordError(f"planned work: {describe(rows)} instead of a list")
+            raise MaintenanceRecordError(f"{describe(rows)} instead of a list")
         return tuple(_older(read_work(row), passed_ms) for row in rows)
     except (ValueError, msgpack.UnpackException) as error:
-        raise MaintenanceRecordError(f"planned work: {error}") from None
+        raise MaintenanceRecordError(f"operator commands: {error}") from None
+
+
+def _fit(entries: Entries, wall_ms: int, compress: Callable[[bytes], bytes]) -> bytes:
+    """Truncate the texts until the entries fit; as a last resort, omit the least important."""
+    for size in TEXT_SIZES:
+        rows = [one._replace(by=one.by[:size], reason=one.reason[:size]) for one in entries]
+        plain = msgpack.packb((VERSION, max(0, wall_ms), rows))
+        if len(plain) <= UNCOMPRESSED_SIZE_MAX and len(packed := compress(plain)) <= SIZE_MAX:
+            return packed
+    return _fit(entries[:-1], wall_ms, compress)
 
 
 def _older(work: MaintenanceEntry, ms: int) -> MaintenanceEntry:
-    return work._replace(age_ms=work.age_ms + ms) if work.for_ms else work
+    is_aging = work.for_ms and work.kind not in SERVICE_KINDS
+    return work._replace(age_ms=work.age_ms + ms) if is_aging else work
+
+
+def _write_pieces(entries: Entries) -> tuple[bytes, ...]:
+    packed = pack_commands(entries, 0) if entries else b""
+    return tuple(packed[at : at + PIECE_SIZE_MAX] for at in range(0, len(packed), PIECE_SIZE_MAX))
+
+
+def _read_pieces(value: object) -> Entries:
+    if not isinstance(value, tuple):
+        raise ValueError("an array of pieces")  # noqa: TRY004 every reader raises ValueError
+    return unpack_commands(b"".join(map(read_piece, value)), 0) if value else ()
+
+
+COMMANDS: Final = FieldKind("commands", _read_pieces, write=_write_pieces)
+"""Entries in HELLO. As plain arrays they would exceed the limits that older decoders enforce even
+on unknown fields."""

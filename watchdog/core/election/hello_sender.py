@@ -8,6 +8,7 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from watchdog.core.components import NodeComponents
+from watchdog.core.maintenance import split_for_0_2
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry
 from watchdog.core.resources import SHORT_NOTE_SIZE, rest_of
@@ -123,6 +124,7 @@ class HelloSender:
 
     def _make(self, announced: Announced, seq: int, unfit: str) -> Hello:
         ctx, membership = self._parts.ctx, announced.membership
+        work, commands = split_for_0_2(announced.work)
         return Hello(
             inc=ctx.inc,
             cluster_id=ctx.settings.cluster_id,
@@ -158,7 +160,8 @@ class HelloSender:
             rotates=True,
             note=announced.note[:SHORT_NOTE_SIZE],
             note_rest=rest_of(announced.note),
-            work=announced.work,
+            work=work,
+            commands=commands,
             heir=announced.heir,
             address=ctx.roster.me.endpoint,
             membership=membership if membership and membership.is_stored else None,

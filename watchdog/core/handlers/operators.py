@@ -21,8 +21,9 @@ from watchdog.core.maintenance import (
     SWITCHOVER,
     WORK_MAX,
     MaintenanceChange,
+    entries_of,
     has_ended,
-    is_known,
+    includes,
     lasting,
     told_by,
 )
@@ -244,7 +245,7 @@ class OperatorHandler:
 
     def _knows(self, name: str, order: _PendingReplication) -> bool:
         hello = self._parts.roster.peers[name].hello
-        return hello is not None and is_known(order.work, hello.work)
+        return hello is not None and includes(entries_of(hello), [order.work])
 
     def _newer_versions(self, now: Instant) -> list[str]:
         """The reachable peers that know planned work."""

@@ -13,6 +13,7 @@ from watchdog.core.election.handover import TransferOffer
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.handlers.operators import OperatorHandler
 from watchdog.core.health.local import LocalHealth
+from watchdog.core.maintenance import entries_of
 from watchdog.core.members.changes import MemberChanges
 from watchdog.core.members.lists import MemberLists
 from watchdog.core.members.vote_removal import VoteRemoval
@@ -152,7 +153,7 @@ class PeerHandler:
         if hello.alarms and (before is None or before.alarms != hello.alarms):
             self._ctx.out.note("peer_alarms", peer=peer, alarms=",".join(hello.alarms))
         if hello is not before:
-            for work in hello.work or ():
+            for work in entries_of(hello):
                 self._parts.planned.learn(work, now)
         self._parts.claimants.hello_received(peer, hello, now)
         if not hello.eligible:

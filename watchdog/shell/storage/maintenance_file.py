@@ -1,71 +1,75 @@
-"""The planned work of operators on disk, so that a restart of the machine keeps it.
+"""Keeps the operator commands on disk, so that they survive a reboot.
 
-Two slots are written in turn, as for the state, by a thread of its own. No decision waits for this
-file: the other nodes know the orders too. So a fault is only a warning, and an unreadable file is
-replaced by the next order. The file does not exist before the first order.
+A thread writes them to a two-slot file, which does not exist before the first command. No decision
+waits for the file, because the other nodes store the commands too. An error is therefore only a
+warning, and the next command replaces an unreadable file.
 """
 
 import contextlib
 import queue
 import threading
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from watchdog.core.messages import MaintenanceEntry
+from watchdog.core.maintenance import Entries
 from watchdog.system import slot_format
 from watchdog.system.slot_file import DISK, Disk, SlotFile
 from watchdog.timing import clock
-from watchdog.wire.maintenance import MaintenanceRecordError, pack_work, unpack_work
+from watchdog.wire import maintenance
 
-FILE_NAME: Final = "planned-work"
+FILE_NAME: Final = "operator-commands"
+FILE_NAME_0_2: Final = "planned-work"
+"""The file of version 0.2.0. It is read after an upgrade, and kept current for a downgrade."""
+FORMATS: Final = {
+    FILE_NAME_0_2: (maintenance.pack_work, maintenance.unpack_work),
+    FILE_NAME: (maintenance.pack_commands, maintenance.unpack_commands),
+}
 QUEUE_MAX: Final = 4
-"""With a hanging disk only the newest orders wait."""
+"""If the disk hangs, only the newest snapshots are kept."""
 
 
 class MaintenanceFile:
-    """The file in `directory`. Call `load` first. `save` never waits."""
+    """The stored operator commands in `directory`. Call `load` first."""
 
     def __init__(self, directory: Path, cluster_id: bytes, node: str, disk: Disk = DISK) -> None:
-        self._path = directory / FILE_NAME
+        self._directory = directory
         self._disk = disk
-        self._file = SlotFile(self._open, cluster_id, node, disk)
+        self._files = {
+            name: SlotFile(partial(self._open, name), cluster_id, node, disk) for name in FORMATS
+        }
         self._may_create = False
-        self._queue: queue.Queue[tuple[MaintenanceEntry, ...] | None] = queue.Queue(QUEUE_MAX)
+        self._queue: queue.Queue[Entries | None] = queue.Queue(QUEUE_MAX)
         self._worker: threading.Thread | None = None
-        self.fault = ""
-        """Why the last order could not be read or written; "" if it could."""
+        self.error = ""
+        """Why the last read or write failed; "" if it succeeded."""
 
-    def load(self) -> tuple[MaintenanceEntry, ...]:
-        """The stored orders, with their present ages. Empty if there is no readable file."""
-        try:
-            payload, damage = self._file.read()
-        except FileNotFoundError:
-            return ()
-        except OSError as error:
-            self._failed(error)
-            return ()
-        finally:
-            self._file.close()
-        if payload is None:
-            self.fault = damage and f"{self._path}: {damage}"
-            return ()
-        try:
-            return unpack_work(payload, clock.wall_ms())
-        except MaintenanceRecordError as error:
-            self.fault = f"{self._path}: {error}"
-            return ()
+    def load(self) -> Entries:
+        """Return the entries of all readable files with their current ages, not yet merged."""
+        entries: Entries = ()
+        for name, (_, unpack) in FORMATS.items():
+            try:
+                payload, damage = self._files[name].read()
+                if payload is not None:
+                    entries += unpack(payload, clock.wall_ms())
+                elif damage:
+                    self.error = f"{self._directory / name}: {damage}"
+            except FileNotFoundError:
+                pass
+            except (OSError, maintenance.MaintenanceRecordError) as error:
+                self.error = self._describe(name, error)
+            finally:
+                self._files[name].close()
+        return entries
 
-    def _failed(self, error: OSError) -> None:
-        self.fault = f"{self._path}: {(error.strerror or str(error)).lower()}"
-
-    def save(self, work: tuple[MaintenanceEntry, ...]) -> None:
-        """Make the orders durable in a thread."""
+    def save(self, entries: Entries) -> None:
+        """Queue the entries for the writer thread, without blocking."""
         if self._worker is None:
-            self._worker = threading.Thread(target=self._work, name="planned work", daemon=True)
+            self._worker = threading.Thread(target=self._run, name="commands", daemon=True)
             self._worker.start()
         while True:
             try:
-                self._queue.put_nowait(work)
+                self._queue.put_nowait(entries)
             except queue.Full:
                 with contextlib.suppress(queue.Empty):
                     self._queue.get_nowait()
@@ -73,37 +77,42 @@ class MaintenanceFile:
                 return
 
     def stop(self, timeout_s: float) -> None:
-        """Write the orders that wait, for at most `timeout_s` seconds."""
+        """Wait at most `timeout_s` seconds for the queued writes."""
         if self._worker is not None:
             with contextlib.suppress(queue.Full):
                 self._queue.put_nowait(None)
                 self._worker.join(timeout_s)
 
-    def _work(self) -> None:
-        while (work := self._queue.get()) is not None:
+    def _run(self) -> None:
+        while (entries := self._queue.get()) is not None:
+            self.write(entries)
+
+    def write(self, entries: Entries) -> None:
+        """Write the entries durably, and set `error`."""
+        self._may_create, failure = True, ""
+        for name, (pack, _) in reversed(FORMATS.items()):
             try:
-                self.write(work)
+                self._files[name].write(pack(entries, clock.wall_ms()))
             except OSError as error:
-                self._failed(error)
-            else:
-                self.fault = ""
+                failure = self._describe(name, error)
+            self._files[name].close()
+        self.error = failure
 
-    def write(self, work: tuple[MaintenanceEntry, ...]) -> None:
-        """Make the orders durable now. Raises OSError."""
-        self._may_create = True
-        self._file.write(pack_work(work, clock.wall_ms()))
-        self._file.close()
+    def _describe(self, name: str, error: Exception) -> str:
+        text = error.strerror if isinstance(error, OSError) else None
+        return f"{self._directory / name}: {text.lower() if text else error}"
 
-    def _open(self) -> int:
+    def _open(self, name: str) -> int:
+        path = str(self._directory / name)
         try:
-            return self._disk.open(str(self._path), create=False)
+            return self._disk.open(path, create=False)
         except FileNotFoundError:
             if not self._may_create:
                 raise
-        descriptor = self._disk.open(str(self._path), create=True)
+        descriptor = self._disk.open(path, create=True)
         try:
             self._disk.allocate(descriptor, slot_format.FILE_SIZE)
-            self._disk.sync_directory(str(self._path.parent))
+            self._disk.sync_directory(str(self._directory))
         except OSError:
             self._disk.close(descriptor)
             raise

@@ -6,18 +6,21 @@ import pytest
 
 from tests.unit.watchdog.core.support import START, after
 from watchdog.core.maintenance import (
+    CAPACITY,
     CONFIRMED_NS,
     DRAIN,
     FOREVER_MS,
     PAUSE,
     REFRESH_NS,
     STAMP_MAX,
+    STOP,
     SWITCHOVER,
     WORK_MAX,
     Maintenance,
     has_ended,
-    is_known,
+    includes,
     lasting,
+    split_for_0_2,
     told_by,
 )
 from watchdog.core.messages import MaintenanceEntry
@@ -188,22 +191,22 @@ def test_a_new_order_is_newer_than_all_that_are_known() -> None:
     assert knowing(order(stamp=50), order(PAUSE, None, 70)).next_stamp(9) == 71
 
 
-def test_there_is_a_limit_and_valid_orders_are_kept_first() -> None:
-    """HELLO has room for so many."""
-    ended = [order(node=f"x{number}", stamp=100 + number, for_ms=0) for number in range(WORK_MAX)]
-    planned = knowing(order(), *ended)
-    assert len(planned.told) == WORK_MAX
-    assert planned.drain is not None
-    assert order(node="x0", stamp=100, for_ms=0) not in planned.told
+def test_only_tombstones_of_former_members_are_evicted():
+    planned = Maintenance("a", ["a", "b"])
+    planned.learn(order(), START)
+    planned.learn(order(node="b", for_ms=0), START)
+    for number in range(100):
+        planned.learn(order(node=f"x{number}", stamp=100 + number, for_ms=0), START)
+    assert len(planned.told) == CAPACITY[DRAIN]
+    assert [work.node for work in planned.told[:3]] == ["a", "b", "x99"]
 
 
-def test_whether_a_peer_knows_an_order() -> None:
-    """By what its HELLO has."""
-    assert not is_known(order(), None)
-    assert not is_known(order(), (order(stamp=4), order(PAUSE, None, 9)))
-    assert is_known(order(), (order(PAUSE, None), order(age_ms=7)))
-    assert is_known(order(), (order(stamp=6, for_ms=0),))
-    assert is_known(order(SWITCHOVER, "a"), (order(SWITCHOVER, "b", 6),))
+def test_whether_a_peer_has_an_entry():
+    assert not includes((), [order()])
+    assert not includes((order(stamp=4), order(PAUSE, None, 9)), [order()])
+    assert includes((order(PAUSE, None), order(age_ms=7)), [order()])
+    assert includes((order(stamp=6, for_ms=0),), [order()])
+    assert includes((order(SWITCHOVER, "b", 6),), [order(SWITCHOVER, "a")])
 
 
 @pytest.mark.parametrize(
@@ -225,3 +228,68 @@ def test_who_and_why() -> None:
     """The reason may be missing."""
     assert told_by(order()) == "by root: new disk"
     assert told_by(order(reason="")) == "by root"
+
+
+NODES = [f"n{number}" for number in range(31)]
+
+
+def test_a_cancelled_drain_stays_cancelled_in_the_largest_cluster():
+    planned = Maintenance("n0", NODES)
+    for stamp, node in enumerate(NODES, 10):
+        planned.learn(order(node=node, stamp=stamp, for_ms=0), START)
+    for node in NODES:
+        planned.learn(order(node=node), START)
+    assert planned.valid(START) == []
+
+
+@pytest.mark.parametrize("is_drained_again", [False, True])
+def test_a_cancelled_drain_stays_cancelled_when_its_node_is_removed_and_added(is_drained_again):
+    planned = Maintenance("a", ["a", "b", "c"])
+    planned.learn(order(node="c", stamp=6, for_ms=0), START)
+    if is_drained_again:
+        planned.learn(order(node="c", stamp=7), START)
+    planned.members_changed(["a", "b"], START)
+    planned.members_changed(["a", "b", "c"], START)
+    planned.learn(order(node="c", stamp=5), START)
+    assert planned.valid(START) == []
+
+
+def test_a_lagging_member_list_does_not_cancel_a_drain_on_other_nodes():
+    lagging, current = knowing(order(node="c")), knowing(order(node="c"))
+    lagging.members_changed(["a", "b"], START)
+    assert lagging.valid(START) == []
+    for work in lagging.told:
+        current.learn(work, START)
+    assert current.find(DRAIN, "c")
+
+
+def test_a_peer_of_0_2_is_sent_the_tombstone_of_a_drain_that_it_still_has():
+    tombstones = [order(node=node, stamp=stamp, for_ms=0) for stamp, node in enumerate(NODES, 10)]
+    planned = knowing(*tombstones)
+    assert tombstones[0] not in split_for_0_2(planned.told)[0]
+    planned.learn(order(node="n0"), after(1))
+    readable, _ = split_for_0_2(planned.told)
+    assert tombstones[0] in readable
+    assert len(readable) == WORK_MAX
+
+
+def test_a_stored_service_stop_is_sent_immediately_and_is_not_maintenance():
+    stop = order(STOP, "app", author="", for_ms=FOREVER_MS)
+    planned = Maintenance("a", ["a", "b"])
+    planned.learn(stop, START, is_from_disk=True)
+    planned.members_changed(["a"], after(5))
+    assert planned.told == planned.services == (stop,)
+    assert (planned.valid(START), planned.take_changes(), planned.next_ns()) == ([], [], None)
+
+
+def test_a_service_stop_wins_over_a_start_with_the_same_stamp_as_in_0_2():
+    stop = order(STOP, "app", author="", for_ms=FOREVER_MS)
+    for arrived in permutations((stop, stop._replace(for_ms=0))):
+        assert knowing(*arrived).services == (stop,)
+
+
+def test_the_second_file_does_not_confirm_the_age_in_the_first():
+    planned = Maintenance("a")
+    for _ in range(2):
+        planned.learn(order(), START, is_from_disk=True)
+    assert planned.told == ()

@@ -44,6 +44,7 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "claimants"): (),
         ("Hello", "foreign"): (),
         ("Hello", "work"): None,
+        ("Hello", "commands"): None,
         ("Hello", "hook_runs"): False,
         ("Hello", "left_out"): (),
         ("Hello", "history"): False,

@@ -1,13 +1,22 @@
 """Planned work as bytes."""
 
+import zlib
+
 import msgpack
 import pytest
 
-from tests.wire.samples import DRAIN
-from watchdog.core.maintenance import WORK_MAX
+from tests.wire.samples import DRAIN, largest_store
+from watchdog.core.maintenance import CAPACITY, WORK_MAX
 from watchdog.system import slot_format
 from watchdog.wire.fields import read_work
-from watchdog.wire.maintenance import MaintenanceRecordError, pack_work, unpack_work
+from watchdog.wire.maintenance import (
+    COMMANDS,
+    MaintenanceRecordError,
+    pack_commands,
+    pack_work,
+    unpack_commands,
+    unpack_work,
+)
 
 NOW_MS = 1_770_000_000_000
 
@@ -61,3 +70,23 @@ def test_anything_else_is_refused(packed: bytes) -> None:
     """With one kind of error."""
     with pytest.raises(MaintenanceRecordError):
         unpack_work(packed, NOW_MS)
+    for data in (packed, zlib.compress(packed)):
+        with pytest.raises(MaintenanceRecordError):
+            unpack_commands(data, NOW_MS)
+
+
+def test_the_store_of_the_largest_cluster_fits_into_a_slot():
+    entries = largest_store()
+    packed = pack_commands(entries, NOW_MS)
+    slot_format.encode(2**63, packed, b"c" * 32, "n" * 63)
+    assert [one[:6] for one in unpack_commands(packed, NOW_MS)] == [one[:6] for one in entries]
+
+
+def test_a_full_store_passes_the_limits_of_the_decoder():
+    entries = (DRAIN,) * sum(CAPACITY.values())
+    assert COMMANDS.read(COMMANDS.write(entries)) == entries
+
+
+def test_data_that_expands_beyond_the_limit_is_refused():
+    with pytest.raises(MaintenanceRecordError):
+        unpack_commands(zlib.compress(msgpack.packb("x" * 3_000_000)), NOW_MS)

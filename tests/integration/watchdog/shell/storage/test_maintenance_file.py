@@ -1,13 +1,12 @@
 """The file of planned work: a restart finds the orders, and no fault stops the node."""
 
-import contextlib
 import os
 from pathlib import Path
 
 from tests.integration.disks import FakeDisk
 from tests.wire.samples import DRAIN
 from watchdog.core.messages import MaintenanceEntry
-from watchdog.shell.storage.maintenance_file import FILE_NAME, MaintenanceFile
+from watchdog.shell.storage.maintenance_file import FILE_NAME, FILE_NAME_0_2, MaintenanceFile
 from watchdog.system import slot_format
 
 CLUSTER_ID = b"c" * 32
@@ -21,7 +20,7 @@ def at(directory: Path, node: str = "alpha") -> MaintenanceFile:
 
 def found(directory: Path) -> list[int]:
     """The stamps that the next process finds."""
-    return [work.stamp for work in at(directory).load()]
+    return sorted({work.stamp for work in at(directory).load()})
 
 
 def test_the_newest_orders_are_found_again(tmp_path: Path) -> None:
@@ -33,24 +32,23 @@ def test_the_newest_orders_are_found_again(tmp_path: Path) -> None:
     file.save((NEWER,))
     file.stop(5)
     assert found(tmp_path) == [NEWER.stamp]
-    assert file.fault == ""
+    assert file.error == ""
     status = (tmp_path / FILE_NAME).stat()
     assert (status.st_size, status.st_mode & 0o777) == (slot_format.FILE_SIZE, 0o600)
 
 
 def test_a_power_cut_loses_at_most_the_last_order() -> None:
     """Whichever call it interrupts."""
-    for call in range(1, 12):
+    for call in range(1, 24):
         disk = FakeDisk()
         file = MaintenanceFile(Path("/d"), CLUSTER_ID, "alpha", disk)
         file.load()
         file.write((DRAIN,))
         disk.fail_at, disk.calls = call, []
-        with contextlib.suppress(OSError):
-            file.write((NEWER,))
+        file.write((NEWER,))
         disk.fail_at = 0
         again = MaintenanceFile(Path("/d"), CLUSTER_ID, "alpha", disk)
-        assert [work.stamp for work in again.load()] in ([DRAIN.stamp], [NEWER.stamp]), call
+        assert max(work.stamp for work in again.load()) in (DRAIN.stamp, NEWER.stamp), call
         again.write((NEWER,))
         assert again.load()[0].stamp == NEWER.stamp
 
@@ -60,7 +58,7 @@ def test_a_damaged_file_is_reported_and_replaced(tmp_path: Path) -> None:
     (tmp_path / FILE_NAME).write_bytes(os.urandom(slot_format.FILE_SIZE))
     file = at(tmp_path)
     assert file.load() == ()
-    assert FILE_NAME in file.fault
+    assert FILE_NAME in file.error
     file.write((DRAIN,))
     assert found(tmp_path) == [DRAIN.stamp]
 
@@ -70,7 +68,7 @@ def test_the_file_of_another_node_is_not_obeyed(tmp_path: Path) -> None:
     at(tmp_path, "beta").write((DRAIN,))
     file = at(tmp_path)
     assert file.load() == ()
-    assert "beta" in file.fault
+    assert "beta" in file.error
 
 
 def test_a_path_that_is_no_file_is_a_warning(tmp_path: Path) -> None:
@@ -80,7 +78,7 @@ def test_a_path_that_is_no_file_is_a_warning(tmp_path: Path) -> None:
     assert file.load() == ()
     file.save((DRAIN,))
     file.stop(5)
-    assert "directory" in file.fault
+    assert "directory" in file.error
 
 
 def test_with_a_hanging_disk_only_the_newest_orders_wait(tmp_path: Path) -> None:
@@ -95,3 +93,12 @@ def test_with_a_hanging_disk_only_the_newest_orders_wait(tmp_path: Path) -> None
     file.save(orders[-1])
     while found(tmp_path) != [99]:
         pass
+
+
+def test_the_file_of_0_2_alone_has_the_maintenance(tmp_path):
+    stop = MaintenanceEntry("stop", "app", 5, "", 2**62, 0, "root", "")
+    at(tmp_path).write((stop, DRAIN))
+    assert stop in at(tmp_path).load()
+    (tmp_path / FILE_NAME).unlink()
+    assert [path.name for path in tmp_path.iterdir()] == [FILE_NAME_0_2]
+    assert found(tmp_path) == [DRAIN.stamp]

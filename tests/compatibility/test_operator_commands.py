@@ -1,0 +1,58 @@
+"""Released versions can read what the store of operator commands sends and writes."""
+
+import subprocess
+import sys
+from dataclasses import replace
+
+import pytest
+
+from tests.system.releases import V0_2_0, export
+from tests.wire.samples import FULL, largest_store
+from watchdog.core.maintenance import WORK_MAX, entries_of, split_for_0_2
+from watchdog.core.members.membership import SEATS_MAX, MemberEntry, Membership
+from watchdog.wire import codec
+from watchdog.wire.frames import FRAME_SIZE_MAX
+from watchdog.wire.maintenance import pack_work
+
+V0_1_0 = "1cc84ef"
+READ_HELLO = (
+    "from watchdog.wire.codec import decode; print(len(getattr(decode(data, 'a'), 'work', ())))"
+)
+READ_FILE = "from watchdog.wire.work import unpack_work; print(len(unpack_work(data, 0)))"
+
+
+def count_entries(commit, code, data, directory):
+    """Run `code` with the modules of a release, and return the number that it prints."""
+    export(commit, directory)
+    argv = [sys.executable, "-c", f"import sys; data = sys.stdin.buffer.read(); {code}"]
+    return int(subprocess.check_output(argv, input=data, cwd=directory))
+
+
+@pytest.mark.parametrize(("commit", "count"), [(V0_1_0, 0), (V0_2_0, WORK_MAX)])
+def test_a_release_accepts_the_largest_hello(commit, count, tmp_path):
+    seats = tuple(MemberEntry(f"{n:063}", "fd00::1", 9000, 1) for n in range(SEATS_MAX))
+    names = tuple(seat.name for seat in seats)
+    work, commands = split_for_0_2(largest_store())
+    hello = replace(
+        FULL[0],
+        verdicts=names,
+        alarms=names,
+        left_out=names,
+        config_digests=tuple((name, bytes(32)) for name in names),
+        claimants=(bytes(22),) * 16,
+        foreign=(bytes(22),) * 16,
+        membership=Membership(1, 1, 1, seats, seats),
+        note="x" * 256,
+        note_rest=(bytes(1024),) * 16,
+        work=work,
+        commands=commands,
+    )
+    payload = codec.encode(hello)
+    assert len(payload) <= FRAME_SIZE_MAX
+    assert len(entries_of(codec.decode(payload, "a"))) == len(largest_store())
+    assert count_entries(commit, READ_HELLO, payload, tmp_path / "release") == count
+
+
+def test_0_2_reads_its_file_after_a_downgrade(tmp_path):
+    payload = pack_work(largest_store(), 0)
+    assert count_entries(V0_2_0, READ_FILE, payload, tmp_path / "release") == WORK_MAX
