@@ -223,7 +223,7 @@ def clear_stored(config: dict[str, object]) -> str | None:
 
 
 def end_database(folder: str) -> str:
-    """Kill the primary or the services that had the VIPs. Return the error text, or "".
+    """Kill the primary and the services that had the VIPs. Return the error text, or "".
 
     The guardian has stored which process it is, so a server that was started later is spared.
     """
@@ -231,22 +231,28 @@ def end_database(folder: str) -> str:
         # Imported here, because removing a VIP must work without these modules.
         from watchdog.guardian.resources.database import ProcessKiller  # noqa: PLC0415
         from watchdog.guardian.resources.service_groups import ServiceGroups  # noqa: PLC0415
-        from watchdog.guardian.storage.ledger import SERVER, read_server  # noqa: PLC0415
+        from watchdog.guardian.storage.ledger import (  # noqa: PLC0415
+            SERVER,
+            read_server,
+            split_targets,
+        )
     except ImportError as error:
         return str(error)
     file = Path(folder) / SERVER
-    stored = read_server(str(file)) if file.exists() else ""
-    ender = ServiceGroups.of(stored) or ProcessKiller.of(stored)
-    if ender is None:
-        return ""
-    left = ender.end()
+    server, services = split_targets(read_server(str(file)))
+    targets = (ProcessKiller.of(server), ServiceGroups(services) if services else None)
+
+    def kill_all() -> str:
+        return " and ".join(filter(None, [target.end() for target in targets if target]))
+
+    left = kill_all()
     if left:
         say(f"killed {left}")
     for _ in range(SERVER_LOOKS_MAX):
         if not left:
             return ""
         time.sleep(SERVER_PAUSE_S)
-        left = ender.end()
+        left = kill_all()
     return left
 
 

@@ -29,7 +29,7 @@ from watchdog.cli import main
 from watchdog.config.local.membership import read_addresses
 from watchdog.guardian.programs import run_record
 from watchdog.guardian.storage import stored_vips
-from watchdog.guardian.storage.ledger import LedgerFile
+from watchdog.guardian.storage.ledger import SERVER, LedgerFile, read_server, split_targets
 from watchdog.history import entry
 from watchdog.plan.model import parse_plan
 from watchdog.resources.postgresql.admin.state import AdoptionFile
@@ -150,10 +150,18 @@ def _vips(file):
     return stored_vips.read(str(file.parent))
 
 
+def _ledger(file):
+    """What the next guardian loads, and what the clean-up of the service manager kills."""
+    record, note = LedgerFile(str(file.parent), _cluster_id(file), NODE).load()
+    server, services = split_targets(read_server(str(file.parent / SERVER)))
+    assert (record.server, record.has_services) == (server, bool(services))
+    return record, note, services
+
+
 READERS = {
     "addresses.json": lambda file: read_addresses(str(file.parent), _cluster_id(file).hex()),
     "guardian.keeper": _postgresql_record,
-    "guardian.ledger": lambda file: LedgerFile(str(file.parent), _cluster_id(file), NODE).load(),
+    "guardian.ledger": _ledger,
     "guardian.note": _guardian_note,
     "guardian.server": _server_changes,
     "guardian.services": lambda file: payload.read(zlib.decompress(_payload(file)).decode()),

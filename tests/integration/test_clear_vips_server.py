@@ -7,6 +7,7 @@ import pytest
 
 from tests.integration.watchdog.guardian.resources.test_database import running
 from watchdog.guardian.resources.database import identify
+from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.guardian.storage.ledger import SERVER, write_server
 
 FILE = Path(__file__).parents[2] / "packaging" / "clear_vips.py"
@@ -52,3 +53,14 @@ def test_the_vips_do_not_wait_for_the_end_of_the_server(
     monkeypatch.setattr(clear_vips, "clear_gate", lambda _: done.append("gate") or "")
     assert clear_vips.main(str(file)) == 0
     assert done == ["192.0.2.1", "server", "gate"]
+
+
+def test_the_stored_server_and_the_services_are_both_killed(tmp_path, monkeypatch):
+    killed = []
+    monkeypatch.setattr(ServiceGroups, "end", lambda groups: killed.append(groups.name) or "")
+    with running(tmp_path) as server:
+        known = identify(server.pids[0], 0, is_alone=False)
+        write_server(str(tmp_path / SERVER), f"{known.text}\n{PREFIX}test")
+        assert clear_vips.end_database(str(tmp_path)) == ""
+        assert server.alive == []
+    assert set(killed) == {f"{PREFIX}test"}

@@ -21,7 +21,7 @@ from watchdog.core.members.membership import MemberChange
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.settings import Member
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.actions import VipsAllowed
+from watchdog.guardian.rules.actions import PromotionAnnounced, ServicesReady, VipsAllowed
 from watchdog.timing.instant import MS, SECOND
 
 DURATION: Final = re.compile(r"(\d+(?:\.\d+)?)(ms|s)$")
@@ -240,14 +240,23 @@ class Story:
 
     def do_services(self, ending: str) -> None:
         """`services 60ms`: every node has services. To end them takes this long."""
-        self.do_database(ending)
         for machine in self.world.machines.values():
-            machine.has_services = True
+            machine.services_ns = duration_ns(ending)
 
     def do_services_ready(self, name: str) -> None:
         """`services-ready a`: its service runner asks for the VIPs."""
         machine = self.machine(name)
         assert machine.guardian is not None
+        machine.to_guardian(ServicesReady(machine.guardian.last_epoch))
+
+    def do_promotion_begins(self, name: str) -> None:
+        """`promotion-begins a`: its keeper asks the guardian to hold the VIPs back."""
+        machine = self.machine(name)
+        machine.to_guardian(PromotionAnnounced(machine.guardian.last_epoch))
+
+    def do_promotion_confirmed(self, name: str) -> None:
+        """`promotion-confirmed a`: its keeper asks for the VIPs."""
+        machine = self.machine(name)
         machine.to_guardian(VipsAllowed(machine.guardian.last_epoch))
 
     def do_guardian_says_off(self, name: str, number: str) -> None:

@@ -24,7 +24,6 @@ from watchdog.guardian.rules.policy import Policy
 from watchdog.system import slot_format
 from watchdog.timing.instant import MS
 
-SERVICES: Final = "services"
 LEDGER: Final = struct.Struct(">Q?")
 
 
@@ -38,6 +37,7 @@ class GuardianHost(Host, Protocol):
     is_gated: bool
     has_server: bool
     stored_server: str
+    stored_services: bool
 
     def running_server(self) -> str:
         """The database server, started again if it has ended."""
@@ -91,7 +91,7 @@ class GuardianProcess:
         ledger = act.LedgerRecord(0, False)
         if loaded.payload is not None:
             ledger = act.LedgerRecord(*LEDGER.unpack(loaded.payload))
-        ledger = ledger._replace(server=machine.stored_server)
+        ledger = ledger._replace(server=machine.stored_server, has_services=machine.stored_services)
         if not self._is_sound:
             ledger = ledger._replace(dirty=True)
         now = machine.clock.read(self.stage.heap.now)
@@ -109,11 +109,9 @@ class GuardianProcess:
     def begin(self) -> None:
         """Start. Until it has cleaned up, only what the machine serves counts."""
         self.machine.kernel.exempt = True
-        if self._policy.has_services:
-            self.post(act.ServerRegistered(SERVICES))
         self.post(act.GuardianStarted())
         self.machine.kernel.exempt &= self.is_on
-        if self.machine.has_server and not self._policy.has_services:
+        if self.machine.has_server:
             self._look_at_server()
 
     def _look_at_server(self) -> None:
@@ -314,6 +312,9 @@ class GuardianProcess:
                 self._kill_hooks(ticket)
             case act.PermitServices(epoch):
                 self._permit_services(epoch)
+            case act.KillServices():
+                machine.kernel.has_services = False
+                self._answer_after_kill(act.ServicesKilled())
             case act.KillServer(server):
                 self._end_server(server)
             case act.CheckHooks(rid):
@@ -405,10 +406,10 @@ class GuardianProcess:
     def _permit_services(self, epoch: int) -> None:
         """They start at once, and the runner asks for the VIPs a while later."""
         kernel, watch = self.machine.kernel, self.stage.watch
-        kernel.server, kernel.is_primary = SERVICES, True
+        kernel.has_services = True
         watch.tell(watch.held, self.machine)
         late_ns = self.machine.rng.randrange(MS, self._policy.soft_ns // 4)
-        self.stage.heap.after(late_ns, self.post, act.VipsAllowed(epoch))
+        self.stage.heap.after(late_ns, self.post, act.ServicesReady(epoch))
 
     def _add_vips(self) -> None:
         kernel, watch = self.machine.kernel, self.stage.watch
@@ -429,6 +430,7 @@ class GuardianProcess:
         copies = 1 if self._is_sound else slot_format.SLOTS
         self._is_sound = False
         self.machine.stored_server = ledger.server
+        self.machine.stored_services = ledger.has_services
         self._write(LEDGER.pack(ledger.last_epoch, ledger.dirty), copies)
 
     def _write(self, payload: bytes, copies: int) -> None:
@@ -466,12 +468,15 @@ class GuardianProcess:
         self._answer(act.HooksKilled(ticket), least=200_000)
 
     def _end_server(self, server: str) -> None:
-        """The kernel needs a while to free its memory: less than `hard` allows for (`survey`)."""
         if self.machine.kernel.server == server:
             self.machine.kernel.end_server()
+        self._answer_after_kill(act.ServerKilled(server))
+
+    def _answer_after_kill(self, event: act.Input) -> None:
+        """The kernel needs a while to free the memory: less than `hard` allows for (`survey`)."""
         policy = self._policy
         longest = max(2 * MS, (policy.hard_ns - policy.soft_ns - policy.slack_ns) // 2)
-        self._answer(act.ServerKilled(server), least=self.machine.rng.randrange(MS, longest))
+        self._answer(event, least=self.machine.rng.randrange(MS, longest))
 
     def _probed(self, rid: int) -> None:
         claims = self.machine.hears_vip()

@@ -41,6 +41,8 @@ class Kernel:
         """The database server that runs; empty: none."""
         self.is_primary = False
         """Whether that server takes writes because of a claim."""
+        self.has_services = False
+        """Whether exclusive services run."""
         self.exempt = False
         self.has_vip = False
         self.is_vip_stuck = False
@@ -87,6 +89,7 @@ class Kernel:
         self.has_vip = self.has_gate = False
         self.hook = self._lease = self._claim_s = None
         self.end_server()
+        self.has_services = False
         self._tickets.clear()
 
     def lose_power(self) -> None:

@@ -74,6 +74,7 @@ class Machine:
         self.has_server = False
         """Whether a database server runs here, which must end with the tenure as a primary."""
         self.has_services = False
+        self.stored_services = False
         self.stored_server = ""
         """What the guardian has stored of it. It is lost with the power, as the server is."""
         self._servers = 0
@@ -117,7 +118,7 @@ class Machine:
         self.node = self.guardian = None
         self._end_sentinel()
         self.kernel.lose_power()
-        self.stored_server = ""
+        self.stored_server, self.stored_services = "", False
         self.disk.lose_power()
 
     def _start_guardian(self, life: int) -> None:
@@ -415,11 +416,11 @@ class Machine:
 
     @property
     def has_guarded_primary(self) -> bool:
-        """Whether its server takes writes, and a process runs that must end it."""
+        """Whether its server accepts writes or its services run, and a process must kill them."""
         is_awake = self.guardian is not None and self.guardian.has_read_clock
         guards = (self.guardian if is_awake else None, self.sentinel)
         is_guarded = any(one is not None and one.alive and not one.frozen for one in guards)
-        return self.power and self.kernel.is_primary and is_guarded
+        return self.power and (self.kernel.is_primary or self.kernel.has_services) and is_guarded
 
     @property
     def is_serving(self) -> bool:

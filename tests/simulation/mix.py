@@ -132,7 +132,9 @@ class Mix:
     has_server: bool = False
     """Whether a primary database server ends with the tenure."""
     has_services: bool = False
-    """Whether that server stands for services, which start before the VIPs."""
+    """With `has_server`: the nodes run services instead, which start before the VIPs."""
+    has_both: bool = False
+    """With `has_services`: the nodes run the database server as well."""
     has_keeper: bool = False
     """Whether work must end in order before a planned resignation."""
 
@@ -194,6 +196,7 @@ def draw(seed: int, *, profile: str | None = None, topology: str | None = None) 
         is_gated=rng.random() < 0.7,
         has_server=Random(f"server/{seed}").random() < 0.4,
         has_services=Random(f"services/{seed}").random() < 0.4,
+        has_both=Random(f"both/{seed}").random() < 0.5,
         has_keeper=Random(f"keeper/{seed}").random() < 0.5,
     )
     if "membership edit" in kinds and mix.topology != "3":

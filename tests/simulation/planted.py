@@ -189,8 +189,15 @@ def _obeyed_at_once(right: Function) -> Function:
 
 
 def _server_forgotten(right: Function) -> Function:
-    def begin(going: Teardown, server: str) -> Any:
-        return right(going, "")
+    def begin(going: Teardown, server: str, *, has_services: bool) -> Any:
+        return right(going, "", has_services=has_services)
+
+    return begin
+
+
+def _services_forgotten(right: Function) -> Function:
+    def begin(going: Teardown, server: str, *, has_services: bool) -> Any:
+        return right(going, server, has_services=has_services and not server)
 
     return begin
 
@@ -495,6 +502,7 @@ PLANTS: Final = (
     Plant("stale OFF read as an answer", GuardianState, "went_off", _stale_off, "stale off"),
     Plant("the guardian has no deadline", ClaimState, "expire", _no_deadline),
     Plant("the end of the database server is forgotten", Teardown, "begin", _server_forgotten),
+    Plant("services beside a server are forgotten", Teardown, "begin", _services_forgotten),
     Plant(
         "a promise too short for `hard`",
         voter_module,

@@ -118,8 +118,8 @@ class World:
 
     def _new_machine(self, name: str) -> Machine:
         machine = Machine(self.stage, len(self.machines), name, self.file)
-        machine.has_server = self.mix.has_server
         machine.has_services = self.mix.has_server and self.mix.has_services
+        machine.has_server = self.mix.has_server and (self.mix.has_both or not machine.has_services)
         return machine
 
     def _watch_outcomes(self) -> None:

@@ -45,7 +45,6 @@ from watchdog.guardian.reload.protected_vips import ProtectedVips
 from watchdog.guardian.resources.admin_launcher import AdminLauncher
 from watchdog.guardian.resources.keeper_handler import KeeperHandler
 from watchdog.guardian.resources.postgres_terminator import PostgresTerminator
-from watchdog.guardian.resources.service_groups import PREFIX
 from watchdog.guardian.resources.service_terminator import ServiceTerminator
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
@@ -113,6 +112,7 @@ class Machine:
         desk = self._desk = KeeperHandler(self._server.name, self._server_work)
         desk.hold_vips = lambda epoch: feed(act.PromotionAnnounced(epoch))
         desk.allow_vips = lambda epoch: feed(act.VipsAllowed(epoch))
+        desk.services_ready = lambda epoch: feed(act.ServicesReady(epoch))
         self._services = ServiceTerminator(plan, loop, log, feed, tag)
         self._helpers = Helpers(
             helpers_of(plan), loop, self._reaper, log, self._restarts, desk, tag
@@ -193,9 +193,6 @@ class Machine:
         self._hooks.warn()
         self._restarts.warn()
         self._server_work.begin()
-        if node.services:
-            self._server.store(self._services.name)
-            self._feed(act.ServerRegistered(self._services.name))
 
     def reap(self) -> None:
         """A child has ended."""
@@ -251,7 +248,9 @@ class Machine:
             case act.KillHooks(ticket):
                 self._hooks.kill(ticket)
             case act.KillServer(server):
-                (self._services if server.startswith(PREFIX) else self._server).end(server)
+                self._server.end(server)
+            case act.KillServices():
+                self._services.end()
             case act.PermitServices(epoch):
                 self._services.permit(epoch)
             case act.OpenTicket() | act.ArmGate() | act.CloseGate():

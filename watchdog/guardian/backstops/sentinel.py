@@ -38,9 +38,9 @@ class SentinelError(Exception):
 
 
 def is_needed(plan: Plan) -> bool:
-    """True if there are VIPs, hooks or a database server that a sentinel would have to remove."""
+    """True if there are VIPs, hooks, a server or services that a sentinel would have to remove."""
     policy = policy_of(plan)
-    return policy.has_vips or policy.has_hooks or policy.has_server
+    return policy.has_vips or policy.has_hooks or policy.has_server or policy.has_services
 
 
 def start(

@@ -32,7 +32,7 @@ from watchdog.guardian.network.vip import VipSet
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.orphans import OrphanKiller
 from watchdog.guardian.resources.database import ProcessKiller
-from watchdog.guardian.resources.service_groups import ServiceGroups
+from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.guardian.rules.due import Due, wake_ns
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.storage import stored_vips
@@ -150,7 +150,9 @@ class SentinelLoop:
         self._watched = NEVER
         self._node = NOBODY
         self._server = ""
-        self._ender: ProcessKiller | ServiceGroups | None = None
+        self._ender: ProcessKiller | None = None
+        has_services = policy_of(given.plan).has_services
+        self._services = ServiceGroups(PREFIX + given.tag) if has_services else None
         self._is_off = False
         """What the page says is on was confirmed gone."""
         self._next_log_line: Due | None = None
@@ -218,17 +220,18 @@ class SentinelLoop:
                 self._leftovers.expect_hooks()
         server = self._page.read_server()
         if server is not None and server != self._server:
-            if isinstance(self._ender, ProcessKiller):
+            if self._ender:
                 self._ender.close()
-            self._server, self._ender = server, ServiceGroups.of(server) or ProcessKiller.of(server)
+            self._server, self._ender = server, ProcessKiller.of(server)
 
     def _take_off(self, node: int, *, is_again: bool) -> str:
-        """Remove the VIPs, kill hooks and server, and check all. Returns what is left."""
+        """Remove the VIPs, kill hooks, server and services. Return what is left."""
         vip = self._vips.remove()
         # While this node is off, a primary may run: it is taken over as it is.
         server = self._ender.end() if self._ender and self._watched.is_on else ""
+        services = self._services.end() if self._services and self._watched.is_on else ""
         rest = self._leftovers.kill(node, is_again=is_again)
-        return "; ".join(fault for fault in (vip, server, rest) if fault)
+        return "; ".join(fault for fault in (vip, server, services, rest) if fault)
 
     def _log_resisting(self, why: str) -> None:
         now = clock.now()
@@ -266,7 +269,7 @@ class SentinelLoop:
         return left
 
     def _send_will(self, node: NodeRecord) -> None:
-        if isinstance(self._ender, ServiceGroups) and self._ender.owed():
+        if self._services and self._services.owed():
             return  # shared storage is still in use, so the others must fence this node
         policy = policy_of(self._plan)
         if not node.will or not may_send_will(

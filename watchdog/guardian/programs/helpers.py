@@ -52,7 +52,7 @@ LIFECHECK: Final = "lifecheck"
 WEB: Final = "web"
 KEEPER: Final = "keeper"
 RUNNER: Final = "runner"
-"""The service runner. It takes the place of the keeper, and keeps the guardian's user."""
+"""The service runner. It runs as the guardian's user."""
 COMMANDS: Final[Mapping[str, Sequence[str]]] = {
     LIFECHECK: (sys.executable, "-I", "-m", "lifecheck"),
     WEB: (sys.executable, "-I", "-m", "watchdog.web"),
@@ -290,7 +290,8 @@ class Helper:
             return
         try:
             if self.name in (KEEPER, RUNNER):
-                self._desk.take(data, self._answer)
+                take = self._desk.take if self.name == KEEPER else self._desk.take_from_runner
+                take(data, self._answer)
                 return
             wanted = unpack_from_lifecheck(data)
         except PacketError as error:
@@ -329,7 +330,7 @@ class Helper:
         if self._link:
             if self.name == LIFECHECK:
                 self._restarts.forget_asker()
-            else:
+            elif self.name == KEEPER:
                 self._desk.forget_asker()
             self._loop.forget(self._link.fileno())
             self._link.close()

@@ -1,4 +1,4 @@
-"""Takes the requests of the keeper, which has the rights of the data's owner only.
+"""Handles the requests of the keeper and of the service runner.
 
 Each request has a ticket, and is answered once. Nothing here may wait.
 """
@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import assert_never
 
 from watchdog.child.packets import (
+    PacketError,
     PromotionWanted,
     RequestEnded,
     ServerFound,
@@ -26,11 +27,12 @@ class KeeperHandler:
         self._name_server = name_server
         self._work = work
         self.allow_vips: Callable[[int], None] = lambda _: None
+        self.services_ready: Callable[[int], None] = lambda _: None
         self.hold_vips: Callable[[int], None] = lambda _: None
         self.is_server_bound: Callable[[int], bool] = lambda _: False
 
     def take(self, data: bytes, answer: Answer) -> None:
-        """Carry out a request. Raises PacketError."""
+        """Handle a request of the keeper. Raises PacketError."""
         request = unpack_from_keeper(data)
         match request:
             case ServerFound():
@@ -46,6 +48,14 @@ class KeeperHandler:
                 answer(RequestEnded(ticket, ok=self.is_server_bound(epoch), detail=""))
             case _:
                 assert_never(request)
+
+    def take_from_runner(self, data: bytes, answer: Answer) -> None:
+        """Handle VipsWanted, the only request of the service runner. Raises PacketError."""
+        request = unpack_from_keeper(data)
+        if not isinstance(request, VipsWanted):
+            raise PacketError(f"the service runner may not send {type(request).__name__}")
+        self.services_ready(request.epoch)
+        answer(RequestEnded(request.ticket, ok=True, detail=""))
 
     def forget_asker(self) -> None:
         """The keeper has ended. The next one begins with the same tickets."""

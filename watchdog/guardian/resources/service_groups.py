@@ -12,7 +12,7 @@ Guardian, sentinel, the next guardian and the service runner share only this tre
 
 import contextlib
 import os
-from typing import Final, Self
+from typing import Final
 
 from watchdog.guardian.hooks.hook_group import find_mount
 from watchdog.guardian.programs import processes
@@ -79,11 +79,6 @@ class ServiceGroups:
         self.root = f"{self.mount}/{name}"
         self.has_killed = False
         self._empty_ns: dict[str, int] = {}
-
-    @classmethod
-    def of(cls, text: str) -> Self | None:
-        """For what the guardian has stored as its server; None if that is something else."""
-        return cls(text) if text.startswith(PREFIX) else None
 
     # --- for the guardian
 

@@ -28,7 +28,9 @@ class LedgerRecord(NamedTuple):
     last_epoch: int
     dirty: bool
     server: str = ""
-    """The database server that must be ended (`programs.database`); empty: none."""
+    """The PostgreSQL server that must be killed (`ServerIdentity.text`); empty if none."""
+    has_services: bool = False
+    """True if services may be running and must be killed."""
 
 
 # --- inputs
@@ -138,9 +140,19 @@ class PromotionAnnounced(NamedTuple):
 
 
 class VipsAllowed(NamedTuple):
-    """The service runner or the keeper has done all that comes before the VIPs in this epoch."""
+    """The keeper has finished the promotion of this epoch and releases its hold on the VIPs."""
 
     epoch: int
+
+
+class ServicesReady(NamedTuple):
+    """The service runner has done the work that precedes the VIPs, and releases its hold."""
+
+    epoch: int
+
+
+class ServicesKilled(NamedTuple):
+    """Reply to KillServices: no service process is alive, and no stop by an agent is pending."""
 
 
 class ServerKilled(NamedTuple):
@@ -290,6 +302,8 @@ Input = (
     | ServerKilled
     | PromotionAnnounced
     | VipsAllowed
+    | ServicesReady
+    | ServicesKilled
     | HooksChecked
     | VipsProbed
     | TicketOpened
@@ -423,9 +437,13 @@ class KillHooks(NamedTuple):
 
 
 class PermitServices(NamedTuple):
-    """Let the service runner start services in this epoch, until EndServer."""
+    """Let the service runner start services in this epoch, until KillServices."""
 
     epoch: int
+
+
+class KillServices(NamedTuple):
+    """Revoke the permit and SIGKILL all exclusive services. Idempotent."""
 
 
 class KillServer(NamedTuple):
@@ -554,6 +572,7 @@ Action = (
     | KillHooks
     | KillServer
     | PermitServices
+    | KillServices
     | CheckHooks
     | ProbeVips
     | RunNotify

@@ -55,6 +55,13 @@ class ClaimPhase(Enum):
     """Not off in time. It is tried again and again."""
 
 
+class VipHold(Enum):
+    """A resource manager for which the VIPs wait in ADDING."""
+
+    SERVICES = "service runner"
+    PROMOTION = "keeper"
+
+
 WAITING: Final = (ClaimPhase.SAVING, ClaimPhase.ARMING)
 CLAIMED: Final = (*WAITING, ClaimPhase.ADDING, ClaimPhase.ON)
 GOING: Final = (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
@@ -86,8 +93,8 @@ class ClaimState:
         """The routes that the hook made may have been deleted since it began."""
         self._no_will_before: Due | None = None
         self._presence = VipReconciler(policy, now)
-        self._are_vips_held = False
-        """In ADDING: the VIPs wait for VipsAllowed (G14, G15)."""
+        self._holds: set[VipHold] = set()
+        """The VIPs are added when the last of these is released (G14, G15). Empty unless ADDING."""
         self._promotion_epoch = 0
         self._server = ""
         """The primary that the keeper has named last; empty: a standby, or nothing yet."""
@@ -104,6 +111,12 @@ class ClaimState:
     def is_settled(self) -> bool:
         """True if this node is on and its escalation hook, if there is one, has succeeded."""
         return self.phase is ClaimPhase.ON and self._is_hook_ok
+
+    @property
+    def _is_lease_extended(self) -> bool:
+        """True once Escalated was sent. With services that precedes the VIPs, maybe by minutes."""
+        is_early = self.phase is ClaimPhase.ADDING and self.policy.has_services
+        return is_early or self.phase is ClaimPhase.ON
 
     @property
     def hard(self) -> Due | None:
@@ -154,13 +167,14 @@ class ClaimState:
         """The invariants; called after every step."""
         assert (self._claim is not None) == (self.phase in CLAIMED), self.phase
         assert (self._going is not None) == (self.phase in GOING), self.phase
+        assert not self._holds or self.phase is ClaimPhase.ADDING, self.phase
         assert len(self.gating.rounds) <= ROUNDS_MAX
         if self._claim:
             assert not self._claim.soft.is_past(self._now), "on past soft"
             assert self._claim.epoch == self.epochs.last, "a claim below the last epoch"
         durable = self.epochs.durable
         # The claim was durable before. A later save is only about the database server.
-        is_old = self.phase is ClaimPhase.ON and durable is None
+        is_old = self._is_lease_extended and durable is None
         if self.phase in (ClaimPhase.ADDING, ClaimPhase.ON) and not is_old:
             assert durable is not None
             assert durable.last_epoch == self.epochs.last, "on before its epoch was durable"
@@ -209,7 +223,7 @@ class ClaimState:
             return
         self._claim, self.phase = claim, ClaimPhase.SAVING
         self.epochs.claim(claim.epoch, claim.no, owes_hook=self.policy.has_de_escalation)
-        self.epochs.server = self._server
+        self.epochs.server, self.epochs.has_services = self._server, policy.has_services
         self.out += self.epochs.save()
         if self.epochs.is_durable:
             self._go_on()
@@ -239,8 +253,9 @@ class ClaimState:
             self.gating.close()
         self._claim, self.phase = None, ClaimPhase.OFF
         self.out += [act.WriteLog("escalate_refused", why), act.SendToNode(Off(self.n))]
-        if self.epochs.server:  # it had no clients under this claim, so it may go on
-            self.epochs.server = ""
+        if self.epochs.server or self.epochs.has_services:
+            # The server had no clients under this claim, and no service was permitted.
+            self.epochs.server, self.epochs.has_services = "", False
             self.out += self.epochs.save()
 
     # --- a new plan
@@ -272,7 +287,7 @@ class ClaimState:
     def on_server_named(self, server: str) -> None:
         """The keeper has found the server, or another one after a restart."""
         self._server = server
-        if self.phase is ClaimPhase.ON:
+        if self._is_lease_extended:
             self._store_server()
         elif self._going and not self._going.is_leftover and server:
             self.epochs.server = server
@@ -281,6 +296,9 @@ class ClaimState:
     def on_promotion_announced(self, epoch: int) -> None:
         """The claim of this epoch must cover a promotion before it adds the VIPs (G15)."""
         self._promotion_epoch = epoch
+        # With services, the promotion is announced while the VIPs already wait for the runner.
+        if self._holds and epoch == self.epochs.last:
+            self._holds.add(VipHold.PROMOTION)
 
     def is_server_bound(self, epoch: int) -> bool:
         """True if this process, the backstops and the next guardian would all kill the server."""
@@ -294,10 +312,15 @@ class ClaimState:
 
     def on_server_ended(self, server: str) -> None:
         """No process of this server is alive."""
-        if self._server == server and not self.policy.has_services:
+        if self._server == server:
             self._server = ""
         if self._going:
             self._going.on_server_ended(server)
+
+    def on_services_killed(self) -> None:
+        """Record that no service process is alive and no stop is pending."""
+        if self._going:
+            self._going.are_services_left = False
 
     def _store_server(self) -> None:
         """While on: if this process is killed, the next one must know which server to end."""
@@ -396,22 +419,33 @@ class ClaimState:
     def _add(self) -> None:
         assert self._claim, "adding without a claim"
         self.phase = ClaimPhase.ADDING
-        self._are_vips_held = self.policy.has_services or self._claim.epoch == self._promotion_epoch
+        if self._claim.epoch == self._promotion_epoch:
+            self._holds.add(VipHold.PROMOTION)
         if self.policy.has_services:  # that may take long, so the lease must be extended
+            self._holds.add(VipHold.SERVICES)
+            self._store_server()  # it may have been replaced while the gate was being armed
             self.out += [
                 act.PermitServices(self._claim.epoch),
                 act.SendToNode(Escalated(self._claim.n)),
             ]
-        if not self._are_vips_held:
+        if not self._holds:
             self._add_vips()
 
     def on_vips_allowed(self, epoch: int) -> None:
-        """Go on with the claim that waits for the service runner or the keeper."""
+        """Release the keeper's hold on the VIPs."""
         if epoch == self._promotion_epoch:
             self._promotion_epoch = 0
-        if self.phase is ClaimPhase.ADDING and self._are_vips_held and epoch == self.epochs.last:
-            self._are_vips_held = False
-            self._add_vips()
+        self._release(VipHold.PROMOTION, epoch)
+
+    def on_services_ready(self, epoch: int) -> None:
+        """Release the service runner's hold on the VIPs."""
+        self._release(VipHold.SERVICES, epoch)
+
+    def _release(self, hold: VipHold, epoch: int) -> None:
+        if hold in self._holds and epoch == self.epochs.last:
+            self._holds.remove(hold)
+            if not self._holds:
+                self._add_vips()
 
     def _add_vips(self) -> None:
         assert self._claim, "adding without a claim"
@@ -428,7 +462,7 @@ class ClaimState:
             self.out.append(act.RaiseAlarm("vip_failed", added.why))
             self.give_up("vip_failed")
             return
-        if self._are_vips_held:
+        if self._holds:
             return  # a late answer from the tenure before
         if self.phase is ClaimPhase.ADDING:
             self._is_on()
@@ -522,8 +556,7 @@ class ClaimState:
 
     def clean_leftovers(self) -> None:
         """At the start: remove what a previous guardian has left, and run the hook that it owes."""
-        if self.policy.has_services:
-            self.epochs.server = self.epochs.server or self._server
+        self.epochs.has_services |= self.policy.has_services
         policy = self.policy
         self._begin_going(
             s=self._now,
@@ -544,6 +577,7 @@ class ClaimState:
         self.out += self._presence.end()
         self.gating.close()
         self._claim = self._hook_by = None
+        self._holds.clear()
         self.phase = ClaimPhase.GOING_OFF
         self._going = Teardown(
             self.policy,
@@ -557,7 +591,7 @@ class ClaimState:
             ticket=self._kill_ticket + 1,
         )
         self.out.append(act.WriteLog("going_off", why))
-        self.out += self._going.begin(self.epochs.server)
+        self.out += self._going.begin(self.epochs.server, has_services=self.epochs.has_services)
 
     def on_vips_removed(self, *, ok: bool, why: str) -> None:
         """The VIPs were checked to be gone, or not."""
@@ -593,7 +627,7 @@ class ClaimState:
                 self.out.append(act.SendToNode(OffFailed(self.n, going.hook_fault)))
         else:
             self.epochs.is_dirty = False
-        self.epochs.server = ""
+        self.epochs.server, self.epochs.has_services = "", False
         self.out += self.backstops.stand_down(is_hook_failed=bool(going.hook_fault))
         self.out += [
             act.WriteLog("off", going.why),

@@ -160,6 +160,10 @@ class Deadline:
                 self._holding.on_promotion_announced(epoch)
             case act.VipsAllowed(epoch):
                 self._holding.on_vips_allowed(epoch)
+            case act.ServicesReady(epoch):
+                self._holding.on_services_ready(epoch)
+            case act.ServicesKilled():
+                self._holding.on_services_killed()
             case act.ServerKilled(server):
                 self._holding.on_server_ended(server)
             case act.HooksChecked(rid, ok, reason):

@@ -19,6 +19,8 @@ class Epochs:
         """A de-escalation hook still has to run."""
         self.server = ledger.server
         """The database server that must be ended before this machine is off; empty: none."""
+        self.has_services = ledger.has_services
+        """True if services must be killed before this machine is off."""
         self.durable: act.LedgerRecord | None = ledger
         """What the disk has; None after a failed save."""
         self.saving: act.LedgerRecord | None = None
@@ -38,7 +40,7 @@ class Epochs:
 
     @property
     def _wanted(self) -> act.LedgerRecord:
-        return act.LedgerRecord(self.last, self.is_dirty, self.server)
+        return act.LedgerRecord(self.last, self.is_dirty, self.server, self.has_services)
 
     @property
     def is_durable(self) -> bool:

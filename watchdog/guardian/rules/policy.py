@@ -39,7 +39,7 @@ class Policy:
     has_server: bool = False
     """True if a primary database server must end with the tenure."""
     has_services: bool = False
-    """True if that server stands for the services. The VIPs wait for their runner."""
+    """True if the service runner gets a permit for each tenure, and the VIPs wait for it."""
     has_gate: bool = False
     ticket_ns: int = 0
     """How long the ticket of a round can arm the gate."""
@@ -79,8 +79,8 @@ def policy_of(plan: Plan) -> Policy:
             check.when == "escalated" and check.on_fail.kind == "restart"
             for check in node.lifecheck.checks
         ),
-        has_server=bool(node.services or (node.postgresql and node.postgresql.takes_over)),
-        has_services=bool(node.services),
+        has_server=bool(node.postgresql and node.postgresql.takes_over),
+        has_services=node.has_runner and not node.is_witness,
         ticket_ns=timing.ticket_ns,
         lead_ns=timing.beacon_ns - timing.repeat_ns,
         watchdog_ns=node.watchdog_timeout_ms * MS if node.watchdog_device else 0,
@@ -96,6 +96,8 @@ def needs_restart(old: Plan, new: Plan) -> str:
     The other nodes have given their promises for the `hard` of the running plan.
     """
     was, now = policy_of(old), policy_of(new)
+    if was.has_services != now.has_services:  # the sentinel was forked with the old value
+        return "the service runner cannot be added or removed by a reload: restart the daemon"
     if was.has_de_escalation != now.has_de_escalation:
         what = "adding or removing hooks.de_escalation"
     elif was.deesc_ns != now.deesc_ns:

@@ -16,6 +16,7 @@ from watchdog.guardian.rules.actions import (
     HookKind,
     KillHooks,
     KillServer,
+    KillServices,
     RemoveVips,
     StartHook,
 )
@@ -63,6 +64,7 @@ class Teardown:
         self.vip_fault = "not removed yet"
         self.server = ""
         """The database server that must be ended; empty when it is."""
+        self.are_services_left = False
         self.off_by = Due(s, hard_ns - policy.slack_ns)
         self.hard = Due(s, hard_ns)
         self._report_from = Due(now, 2 * RETRY_NS)
@@ -97,15 +99,16 @@ class Teardown:
     @property
     def is_done(self) -> bool:
         """True when everything is confirmed off."""
-        return self._step is TeardownStep.DONE and not self.vip_fault and not self.server
+        is_any_left = self.vip_fault or self.server or self.are_services_left
+        return self._step is TeardownStep.DONE and not is_any_left
 
     @property
     def resisting(self) -> str:
         """What is not off yet, for the log."""
         parts = [self.vip_fault and f"vip: {self.vip_fault}"]
-        if self.server and self._policy.has_services:
+        if self.are_services_left:
             parts.append("services: not all have stopped")
-        elif self.server:
+        if self.server:
             parts.append("database server: it does not end")
         parts.append("" if self._step is TeardownStep.DONE else f"hooks: {self._step.value}")
         return "; ".join(part for part in parts if part)
@@ -120,15 +123,15 @@ class Teardown:
             dues.append(self._hook_by)
         return dues
 
-    def begin(self, server: str) -> list[Action]:
+    def begin(self, server: str, *, has_services: bool) -> list[Action]:
         """The first actions. `server`: the database server that must be ended; empty: none."""
-        self.server = server
+        self.server, self.are_services_left = server, has_services
         if not self._policy.has_vips:
             self.vip_fault = ""
         actions: list[Action] = []
         if not self._policy.is_hook_first:
             actions += self._remove_vips()
-        actions += self._end_server()
+        actions += self._kill_resources()
         if self._step is TeardownStep.KILL_ESCALATION:
             actions.append(KillHooks(self.ticket))
             return actions
@@ -141,7 +144,7 @@ class Teardown:
     def on_server_named(self, server: str) -> list[Action]:
         """A primary was started meanwhile, for example by the service manager: end it, too."""
         self.server = server
-        return self._end_server()
+        return [KillServer(server)]
 
     def on_server_ended(self, server: str) -> None:
         """No process of this server is alive."""
@@ -180,13 +183,14 @@ class Teardown:
         self._retry = Due(now, RETRY_NS)
         if self.vip_fault and self._is_removing:
             actions.append(RemoveVips())
-        actions += self._end_server()
+        actions += self._kill_resources()
         if self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.KILL_REST):
             actions.append(KillHooks(self.ticket))
         return actions
 
-    def _end_server(self) -> list[Action]:
-        return [KillServer(self.server)] if self.server else []
+    def _kill_resources(self) -> list[Action]:
+        actions: list[Action] = [KillServer(self.server)] if self.server else []
+        return [*actions, KillServices()] if self.are_services_left else actions
 
     def _remove_vips(self) -> list[Action]:
         if not self._policy.has_vips or self._is_removing:

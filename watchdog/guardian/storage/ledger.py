@@ -1,7 +1,7 @@
 """The guardian's own file: the last epoch, and whether a de-escalation hook still has to run.
 
-Which database server must be ended is in a file of its own. It counts only until the machine starts
-again, so it need not survive a power cut.
+A second file lists what must be killed, one line each: the identity of the PostgreSQL server, and
+the name of the services' cgroup tree. It is valid only until the next boot, so it is not synced.
 """
 
 import _thread
@@ -14,16 +14,19 @@ from collections.abc import Callable
 from typing import Final
 
 from watchdog.guardian import scheduling
+from watchdog.guardian.resources.service_groups import PREFIX
 from watchdog.guardian.rules.actions import LedgerRecord, LedgerSaved
+from watchdog.guardian.storage.directories import group_tag_of
 from watchdog.system import file_errors, slot_format
 from watchdog.system.slot_file import SlotFile
 
 FILE: Final = "guardian.ledger"
 SERVER: Final = "guardian.primary"
-SERVER_SIZE: Final = 1024
+SERVER_SIZE: Final = 2048
 STACK_SIZE: Final = 256 * 1024
 ANSWER_SIZE: Final = 512
 _RECORD: Final = struct.Struct(">QB")
+_REQUEST: Final = struct.Struct(">Q??")
 
 
 class LedgerError(Exception):
@@ -45,7 +48,8 @@ class LedgerFile:
         """The record, and a note for the operator if the file was damaged. Raises LedgerError."""
         ledger, note = self._load()
         self._server = read_server(self._server_path)
-        return ledger._replace(server=self._server), note
+        server, services = split_targets(self._server)
+        return ledger._replace(server=server, has_services=bool(services)), note
 
     def _load(self) -> tuple[LedgerRecord, str]:
         try:
@@ -76,10 +80,12 @@ class LedgerFile:
 
     def save(self, ledger: LedgerRecord) -> None:
         """Make the record durable. Raises OSError."""
-        if ledger.server != self._server:
+        services = PREFIX + group_tag_of(os.path.dirname(self.path)) if ledger.has_services else ""
+        targets = "\n".join(filter(None, (ledger.server, services)))
+        if targets != self._server:
             self._server = None
-            write_server(self._server_path, ledger.server)
-            self._server = ledger.server
+            write_server(self._server_path, targets)
+            self._server = targets
         self._file.write(_RECORD.pack(ledger.last_epoch, ledger.dirty))
 
 
@@ -101,7 +107,7 @@ class LedgerWriter:
 
     def save(self, ledger: LedgerRecord) -> None:
         """Begin to save. The answer comes through `fd`."""
-        record = _RECORD.pack(ledger.last_epoch, ledger.dirty)
+        record = _REQUEST.pack(ledger.last_epoch, ledger.dirty, ledger.has_services)
         os.write(self._ask, record + ledger.server.encode())
 
     def take_answer(self, feed: Callable[[LedgerSaved], None]) -> None:
@@ -112,12 +118,12 @@ class LedgerWriter:
     def _serve(self) -> None:
         scheduling.apply_to_self(self._class)
         while True:
-            data = os.read(self._work, _RECORD.size + SERVER_SIZE)  # one save is in progress
-            last_epoch, dirty = _RECORD.unpack_from(data)
+            data = os.read(self._work, _REQUEST.size + SERVER_SIZE)  # one save is in progress
+            last_epoch, dirty, has_services = _REQUEST.unpack_from(data)
             why = ""
             try:
                 self._file.save(
-                    LedgerRecord(last_epoch, bool(dirty), data[_RECORD.size :].decode())
+                    LedgerRecord(last_epoch, dirty, data[_REQUEST.size :].decode(), has_services)
                 )
             except OSError as error:
                 why = f"{self._file.path}: {error.strerror}"
@@ -125,8 +131,15 @@ class LedgerWriter:
 
 
 def read_server(path: str) -> str:
-    """The database server that must be ended; empty: none."""
-    return read_own(path, SERVER_SIZE)
+    """Return the stored list of what must be killed; see `split_targets`."""
+    return read_own(path, SERVER_SIZE).partition("\0")[0]
+
+
+def split_targets(stored: str) -> tuple[str, str]:
+    """Return the server's identity and the name of the services' cgroup tree. Each may be empty."""
+    lines = stored.split("\n")
+    server = next((line for line in lines if not line.startswith(PREFIX)), "")
+    return server, next((line for line in lines if line.startswith(PREFIX)), "")
 
 
 def read_own(path: str, size_max: int) -> str:

@@ -93,6 +93,8 @@ class Rig:
                 return [act.HooksKilled(ticket)]
             case act.KillServer(server):
                 return [act.ServerKilled(server)]
+            case act.KillServices():
+                return [act.ServicesKilled()]
             case act.StartHook(kind):
                 return [act.HookExited(kind, True, "exit code 0")]
             case act.CheckHooks(rid):
@@ -213,5 +215,6 @@ def names(actions: Iterable[act.Action]) -> list[str]:
         act.StartNode,
         act.SaveLedger, act.Announce, act.ArmGate, act.CloseGate, act.WatchClaim,
         act.UnwatchClaim, act.PetWatchdog, act.CloseWatchdog, act.Fence, act.KillServer,
+        act.KillServices,
     )  # fmt: skip
     return [type(action).__name__ for action in actions if isinstance(action, touching)]

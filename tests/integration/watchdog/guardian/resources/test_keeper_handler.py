@@ -8,6 +8,7 @@ from watchdog.child.packets import (
     RestartWanted,
     ServerFound,
     ServerWanted,
+    VipsWanted,
     pack,
 )
 from watchdog.guardian.resources.keeper_handler import KeeperHandler
@@ -58,3 +59,13 @@ def test_work_on_the_server_is_passed_on() -> None:
     assert (work.wanted, answers) == ([wanted], [RequestEnded(8, ok=True, detail="")])
     desk.forget_asker()
     assert work.is_forgotten
+
+
+def test_the_runner_may_only_release_its_own_hold_on_the_vips():
+    handler, released, answers = KeeperHandler(lambda _: "", Work()), [], []
+    handler.allow_vips = lambda epoch: released.append(("keeper", epoch))
+    handler.services_ready = lambda epoch: released.append(("runner", epoch))
+    handler.take_from_runner(pack(VipsWanted(1, 5)), answers.append)
+    assert (released, answers) == ([("runner", 5)], [RequestEnded(1, ok=True, detail="")])
+    with pytest.raises(PacketError):
+        handler.take_from_runner(pack(FOUND), answers.append)

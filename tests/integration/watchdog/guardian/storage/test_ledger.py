@@ -147,3 +147,17 @@ def test_the_server_that_must_be_ended_is_stored_beside_the_record(tmp_path: Pat
     assert read_server(str(tmp_path / SERVER)) == "boot\t70"
     file.save(LedgerRecord(3, False))
     assert load(tmp_path) == (LedgerRecord(3, False), "")
+
+
+@pytest.mark.parametrize("server", ["", "boot\t70"])
+def test_services_are_stored_beside_the_server(tmp_path, server):
+    file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
+    file.load()
+    file.save(LedgerRecord(3, False, server, has_services=True))
+    assert load(tmp_path) == (LedgerRecord(3, False, server, has_services=True), "")
+
+
+def test_services_that_release_0_2_0_stored_as_its_server_are_recognized(tmp_path):
+    (tmp_path / SERVER).touch(0o600)
+    (tmp_path / SERVER).write_bytes(b"quorumdog-services-0123456789ab".ljust(1024, b"\0"))
+    assert load(tmp_path) == (LedgerRecord(0, False, "", has_services=True), "")

@@ -1,7 +1,9 @@
 """A primary database server ends with the tenure, and only then (G12)."""
 
+import pytest
+
 from tests.unit.watchdog.guardian.rig import VIP_ONLY, Rig, names, only, policy, told
-from watchdog.child.packets import Off, OffFailed
+from watchdog.child.packets import Escalated, Off, OffFailed
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import ClaimPhase
 
@@ -127,8 +129,7 @@ def test_the_server_of_a_killed_guardian_is_ended_at_the_start() -> None:
 
 def _permitted() -> Rig:
     """A node with services that has the lease of epoch 5, and no VIP yet."""
-    rig = Rig(policy(**VIP_ONLY, has_server=True, has_services=True))
-    rig.feed(act.ServerRegistered(OLD))
+    rig = Rig(policy(**VIP_ONLY, has_services=True))
     rig.start()
     rig.open()
     got = rig.escalate()
@@ -140,17 +141,17 @@ def _permitted() -> Rig:
 def test_with_services_the_vips_wait_for_the_runner_of_this_epoch() -> None:
     """A new runner asks again, which changes nothing (G14)."""
     rig = _permitted()
-    assert names(rig.feed(act.VipsAllowed(4))) == []
-    assert "AddVips" in names(rig.feed(act.VipsAllowed(5)))
-    assert names(rig.feed(act.VipsAllowed(5))) == []
+    assert names(rig.feed(act.ServicesReady(4))) == []
+    assert "AddVips" in names(rig.feed(act.ServicesReady(5)))
+    assert names(rig.feed(act.ServicesReady(5))) == []
 
 
 def test_services_end_with_the_lease_also_before_the_vips_are_up() -> None:
     """While a stop is owed, the node is not off."""
     rig = _permitted()
-    rig.silent = {act.KillServer}
+    rig.silent = {act.KillServices}
     assert told(rig.wait(1800)) == [OffFailed(1, "services: not all have stopped")]
-    assert "AddVips" not in names(rig.feed(act.VipsAllowed(5)))
+    assert "AddVips" not in names(rig.feed(act.ServicesReady(5)))
 
 
 def promoting():
@@ -189,3 +190,70 @@ def test_a_restarted_server_is_bound_only_when_its_identity_is_durable():
     assert not rig.deadline.is_server_bound(5)
     rig.feed(act.LedgerSaved(True, ""))
     assert rig.deadline.is_server_bound(5)
+
+
+BOTH = policy(**VIP_ONLY, has_server=True, has_services=True)
+
+
+def with_both():
+    """Return a node with PostgreSQL and services that has the lease of epoch 5, and no VIP yet."""
+    rig = Rig(BOTH).start()
+    rig.feed(act.ServerRegistered(OLD))
+    rig.open()
+    got = rig.escalate()
+    assert only(act.PermitServices, got) == [act.PermitServices(5)]
+    assert told(got) == [Escalated(1)]
+    assert only(act.SaveLedger, got)[-1].ledger == act.LedgerRecord(5, False, OLD, True)
+    return rig
+
+
+def test_services_do_not_stand_in_for_a_registered_server():
+    rig = Rig(BOTH).start()
+    rig.open()
+    got = rig.escalate()
+    assert told(got) == [Off(1)]
+    assert only(act.PermitServices, got) == []
+
+
+def test_without_a_promotion_only_the_runner_releases_the_vips():
+    rig = with_both()
+    assert names(rig.feed(act.VipsAllowed(5))) == []
+    assert "AddVips" in names(rig.feed(act.ServicesReady(5)))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_the_vips_wait_for_both_the_promotion_and_the_runner(order):
+    first, last = [act.VipsAllowed(5), act.ServicesReady(5)][::order]
+    rig = with_both()
+    rig.feed(act.PromotionAnnounced(5))
+    assert rig.deadline.is_server_bound(5)
+    assert names(rig.feed(first, first)) == []
+    assert "AddVips" in names(rig.feed(last))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_server_and_services_are_killed_together_and_off_waits_for_both(order):
+    first, last = [act.ServerKilled(OLD), act.ServicesKilled()][::order]
+    rig = with_both()
+    rig.silent = {act.KillServer, act.KillServices}
+    assert names(rig.deescalate()) == ["RemoveVips", "KillServer", "KillServices"]
+    assert told(rig.feed(first)) == []
+    got = rig.feed(last)
+    assert told(got) == [Off(2)]
+    assert only(act.SaveLedger, got)[-1].ledger == act.LedgerRecord(5, False)
+
+
+def test_a_server_that_restarts_while_the_vips_wait_for_the_runner_is_stored():
+    rig = with_both()
+    rig.silent = {act.SaveLedger}
+    assert only(act.SaveLedger, rig.feed(act.ServerRegistered(NEW)))[0].ledger.server == NEW
+    assert not rig.deadline.is_server_bound(5)
+    rig.feed(act.LedgerSaved(False, "disk full"))
+    assert not rig.deadline.is_server_bound(5)
+    rig.feed(act.ServerRegistered(NEW), act.LedgerSaved(True, ""))
+    assert rig.deadline.is_server_bound(5)
+
+
+def test_the_next_guardian_kills_both_even_if_they_are_no_longer_configured():
+    rig = Rig(policy(**VIP_ONLY), act.LedgerRecord(5, False, OLD, True))
+    assert {"KillServer", "KillServices"} <= set(names(rig.feed(act.GuardianStarted())))
