@@ -1,7 +1,7 @@
-"""Creates the control socket at its path, where an earlier daemon may have left one.
+"""Creates the control socket, replacing a stale one left by an earlier daemon.
 
-Rule: an old socket is removed only if it is ours and no process serves it. In all other cases the
-operator must look at it.
+An existing socket is removed only if it has an expected owner and no process listens on it.
+Anything else at the path is left for the operator to inspect.
 """
 
 import errno
@@ -18,13 +18,13 @@ BACKLOG: Final = 64
 
 
 class SocketPathError(Exception):
-    """The socket cannot be created; the text says why and what to do."""
+    """The control socket cannot be created; the message gives the cause and the remedy."""
 
 
 def bind(path: Path, gid: int | None = None) -> socket.socket:
     """Return a listening socket at `path`, with mode 0660, and owned by group `gid` if given.
 
-    Removes a stale socket that is ours. Raises SocketPathError.
+    Removes a stale socket left by an earlier daemon. Raises SocketPathError.
     """
     if len(os.fsencode(path)) > PATH_SIZE_MAX:
         what = f"the path of the control socket is longer than {PATH_SIZE_MAX} bytes: {path}"
@@ -33,11 +33,11 @@ def bind(path: Path, gid: int | None = None) -> socket.socket:
         _remove_stale(path)
         return _bind(path, gid)
     except OSError as error:
-        what = f"cannot make the control socket {path}: {error.strerror}"
-        way = "is its directory there, and writable for us?"
+        what = f"cannot create the control socket {path}: {error.strerror}"
+        remedy = "check that its directory exists and is writable"
         if error.errno == errno.ENOSPC:
-            way = "free some space there; a socket needs no more than a place for a file (`df -i`)"
-        raise SocketPathError(f"{what}; {way}") from error
+            remedy = "free some space on that file system; a socket needs one inode (`df -i`)"
+        raise SocketPathError(f"{what}; {remedy}") from error
 
 
 def _bind(path: Path, gid: int | None) -> socket.socket:
@@ -63,8 +63,8 @@ def _remove_stale(path: Path) -> None:
         return
     owners = (os.geteuid(), 0, path.parent.stat().st_uid)
     if not stat.S_ISSOCK(found.st_mode) or found.st_uid not in owners:
-        what = f"{path} exists and is not a socket of ours"
-        raise SocketPathError(f"{what}; look at it and remove it by hand")
+        what = f"{path} exists and is not a socket owned by this daemon"
+        raise SocketPathError(f"{what}; inspect it and remove it manually")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as probe:
         # EAGAIN: a process listens there, and its backlog is full.
         if probe.connect_ex(str(path)) in (0, errno.EAGAIN):

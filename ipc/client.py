@@ -1,10 +1,10 @@
-"""A small blocking client of the control socket, without dependencies. Other programs may copy it.
+"""A small blocking client for the control socket, with no third-party dependencies.
 
-A copy needs this file, framing.py and words.py. Single requests: `nodes(path)`,
-`inform(path, "beta", "dead", "no answer")`, `variable(path, "WDState")`, `call(path, "status")`.
-To follow changes: `with subscribe(path) as connection: for nodes in connection: ...`.
-Errors have a text for people: UnreachableError if the daemon is down or has gone away (try again
-later), RefusedError if it refused the request.
+To use it in another program, copy this file, framing.py and words.py. Single requests:
+`nodes(path)`, `inform(path, "beta", "dead", "no answer")`, `variable(path, "WDState")`, `call(path,
+"status")`. To follow changes: `with subscribe(path) as connection: for nodes in connection: ...`.
+Calls raise UnreachableError if the daemon is not running or has disconnected (retry later), and
+RefusedError if it rejected the request.
 """
 
 import select
@@ -43,10 +43,9 @@ _TIMEVAL: Final = struct.Struct("@ll")
 
 
 class UnreachableError(Exception):
-    """No daemon answers: `where` is the path of the socket, `why` is the reason."""
+    """The daemon is unreachable: `where` is the socket path and `why` the reason."""
 
     def __init__(self, where: str, why: str) -> None:
-        """Both texts are shown to people."""
         super().__init__(f"no answer at {where}: {why}")
         self.where = where
         self.why = why
@@ -56,7 +55,6 @@ class RefusedError(Exception):
     """The daemon refused the request or failed: `kind` is the type byte of the reply."""
 
     def __init__(self, kind: str, message: str) -> None:
-        """`message` is the text of the daemon."""
         super().__init__(message)
         self.kind = kind
         self.message = message
@@ -70,11 +68,11 @@ def call(
     key: str | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> dict[str, object]:
-    """Send one native verb and return the body of the reply.
+    """Send a native (type `q`) command such as "status" and return the body of the reply.
 
     Raises UnreachableError, RefusedError.
     """
-    return _once(path, NATIVE, {"verb": verb, **(fields or {})}, key, timeout_s)
+    return _request_once(path, NATIVE, {"verb": verb, **(fields or {})}, key, timeout_s)
 
 
 def nodes(
@@ -84,7 +82,7 @@ def nodes(
 
     Raises UnreachableError, RefusedError.
     """
-    return _once(path, NODE_LIST, {"NodeID": node_id}, key, timeout_s)
+    return _request_once(path, NODE_LIST, {"NodeID": node_id}, key, timeout_s)
 
 
 def inform(
@@ -96,35 +94,37 @@ def inform(
     key: str | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> None:
-    """Report a node, by id or name, as dead or alive. This stands until the opposite is reported.
+    """Report a node, by ID or name, as dead or alive, until the opposite is reported.
 
     Raises UnreachableError, RefusedError.
     """
     kind, body = _verdict(node, verdict, message)
-    _once(path, kind, body, key, timeout_s)
+    _request_once(path, kind, body, key, timeout_s)
 
 
 def variable(
     path: Path, name: str, *, key: str | None = None, timeout_s: float = TIMEOUT_S
 ) -> object:
-    """Return WDState, QuorumState or Escalated (a bool). Raises UnreachableError, RefusedError."""
-    answer = _once(path, VARIABLE, {"VarName": name}, key, timeout_s)
+    """Return the value of the variable WDState, QuorumState or Escalated (a bool).
+
+    Raises UnreachableError, RefusedError.
+    """
+    answer = _request_once(path, VARIABLE, {"VarName": name}, key, timeout_s)
     value = answer.get("ValueData")
     return bool(value) if answer.get("ValueDataType") == BOOL_VALUE else value
 
 
 class Push(NamedTuple):
-    """A message without a request: '4' is a node list with `Event`, 'q' is one of our own types."""
+    """An unsolicited message from the daemon: type '4' is a node list, 'q' a native message."""
 
     kind: str
     body: dict[str, object]
 
 
 class Subscription:
-    """A registered connection, created by `subscribe`. Close it, or use it in a `with`."""
+    """A persistent connection that receives pushes; created by `subscribe`. A context manager."""
 
     def __init__(self, connection: "_Connection", key: str | None, timeout_s: float) -> None:
-        """`connection` is connected, and nothing has been sent on it."""
         self._connection = connection
         self._key = key
         self._timeout_s = timeout_s
@@ -133,7 +133,6 @@ class Subscription:
         """The latest node list."""
 
     def __enter__(self) -> Self:
-        """Return self: `subscribe` has already registered the connection."""
         return self
 
     def __exit__(
@@ -142,15 +141,14 @@ class Subscription:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """Close the connection; dead and alive reports that were sent on it end."""
         self.close()
 
     def close(self) -> None:
-        """Close the connection; dead and alive reports that were sent on it end."""
+        """Close the connection, which withdraws the dead and alive reports sent on it."""
         self._connection.close()
 
     def __iter__(self) -> Iterator[dict[str, object]]:
-        """Yield the node list now and after each change, without end. Raises UnreachableError."""
+        """Yield the current node list, then each update, forever. Raises UnreachableError."""
         yield self.nodes
         while True:
             push = self.wait(None)
@@ -158,25 +156,25 @@ class Subscription:
                 yield push.body
 
     def wait(self, timeout_s: float | None) -> Push | None:
-        """Return the next push; None if none comes within `timeout_s` (None: wait without limit).
+        """Return the next pushed message, or None after `timeout_s` (None waits indefinitely).
 
-        Raises UnreachableError if the daemon has gone away.
+        Raises UnreachableError if the daemon has disconnected.
         """
         if self._pushes:
             return self._pushes.popleft()
-        with _explained(self._connection.where):
+        with _as_unreachable(self._connection.where):
             frame = self._connection.receive(timeout_s)
             return None if frame is None else self._push(frame)
 
     def call(self, verb: str, fields: Mapping[str, object] | None = None) -> dict[str, object]:
-        """Send a native verb on this connection and return the body of the reply.
+        """Send a native command on this connection and return the body of the reply.
 
         Raises UnreachableError, RefusedError.
         """
         return self.request(NATIVE, {"verb": verb, **(fields or {})})
 
     def inform(self, node: int | str, verdict: Literal["dead", "alive"], message: str = "") -> None:
-        """Report a node as dead or alive. This stands as long as the connection.
+        """Report a node as dead or alive for as long as this connection stays open.
 
         Raises UnreachableError, RefusedError.
         """
@@ -187,7 +185,7 @@ class Subscription:
 
         Raises UnreachableError, RefusedError.
         """
-        with _explained(self._connection.where):
+        with _as_unreachable(self._connection.where):
             self._connection.send(pack_request(kind, _with_key(body, self._key)))
             deadline_s = time.monotonic() + self._timeout_s
             while True:
@@ -213,11 +211,11 @@ def subscribe(
     key: str | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> Subscription:
-    """Register under `name`. The result keeps the current node list in `nodes`.
+    """Open a persistent connection, registered as `name`, that receives node list updates.
 
     Raises UnreachableError, RefusedError.
     """
-    with _explained(str(path)):
+    with _as_unreachable(str(path)):
         connection = _Connection(path, timeout_s)
     subscription = Subscription(connection, key, timeout_s)
     try:
@@ -236,8 +234,8 @@ class _Connection:
         self.where = str(path)
         self._reader = FrameReader(REPLY_SIZE_MAX)
         self._connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        # Timeouts of the kernel: only these also limit the wait for a place in the server's
-        # backlog.
+        # Use a kernel timeout: unlike Python's, it also bounds the wait for a slot in the server's
+        # listen backlog.
         wait = _TIMEVAL.pack(int(timeout_s), int(timeout_s % 1 * 1_000_000))
         try:
             self._connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, wait)
@@ -250,7 +248,7 @@ class _Connection:
         self._connection.close()
 
     def send(self, data: bytes) -> None:
-        with suppress(BrokenPipeError):  # the server closed it; its reason can still be read
+        with suppress(BrokenPipeError):  # the server closed the connection; its error is readable
             self._connection.sendall(data)
 
     def receive(self, timeout_s: float | None) -> Frame | None:
@@ -270,10 +268,10 @@ class _Connection:
         return frame
 
 
-def _once(
+def _request_once(
     path: Path, kind: str, body: Mapping[str, object], key: str | None, timeout_s: float
 ) -> dict[str, object]:
-    with _explained(str(path)):
+    with _as_unreachable(str(path)):
         request = pack_request(kind, _with_key(body, key))
         connection = _Connection(path, timeout_s)
         try:
@@ -309,15 +307,15 @@ def _with_key(body: Mapping[str, object], key: str | None) -> dict[str, object]:
 
 
 @contextmanager
-def _explained(where: str) -> Iterator[None]:
-    """Turn errors of the socket and invalid answers into an UnreachableError."""
+def _as_unreachable(where: str) -> Iterator[None]:
+    """Convert socket errors and malformed replies into UnreachableError."""
     try:
         yield
     except FramingError as error:
-        raise UnreachableError(where, f"the answer makes no sense: {error}") from error
+        raise UnreachableError(where, f"invalid reply: {error}") from error
     except TimeoutError as error:
         raise UnreachableError(where, str(error)) from error
     except BlockingIOError as error:
-        raise UnreachableError(where, "it has too many clients waiting") from error
+        raise UnreachableError(where, "too many clients are waiting to connect") from error
     except OSError as error:
         raise UnreachableError(where, error.strerror or str(error)) from error

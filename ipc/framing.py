@@ -1,8 +1,8 @@
-"""Frames of the control socket: type byte, signed 32-bit length, JSON object. Pure.
+"""Frames of the control socket: type byte, signed 32-bit length, JSON object. No I/O.
 
-The format is that of pgpool, so that its clients can connect. A length above the limit is refused
-before any byte of the body is stored, so a client cannot use more memory than that.
-The body of a reply ends with one NUL, which the length includes; in a request the NUL is optional.
+The format is pgpool's, so that its clients can connect. An oversized length is rejected before the
+body is buffered, which bounds the memory a client can consume. A reply body ends with one NUL,
+which the length includes; in a request the NUL is optional.
 """
 
 import json
@@ -17,7 +17,7 @@ REPLY_SIZE_MAX: Final = 1024 * 1024
 """Maximum size of the body of a reply, in bytes; protects clients from a broken server."""
 KEYS_MAX: Final = 64
 DEPTH_MAX: Final = 32
-"""Maximum nesting of objects and lists, because everything read must also be writable again."""
+"""Maximum JSON nesting depth, so that whatever is parsed can also be serialized again."""
 
 
 class FramingError(ValueError):
@@ -35,17 +35,16 @@ class FrameReader:
     """Splits a stream of bytes into frames; bodies above `size_max` are refused."""
 
     def __init__(self, size_max: int = REQUEST_SIZE_MAX) -> None:
-        """Start with an empty buffer."""
         self._size_max = size_max
         self._buffer = bytearray()
 
     @property
     def has_begun(self) -> bool:
-        """True if the buffer holds the beginning of a frame."""
+        """True if the buffer holds a partial frame."""
         return bool(self._buffer)
 
     def feed(self, data: bytes = b"") -> Frame | None:
-        """Add `data` and return the first complete frame. Call again without data for the next one.
+        """Buffer `data` and return the first complete frame; call without data for further frames.
 
         Raises FramingError as soon as the declared length is invalid.
         """
@@ -70,7 +69,7 @@ def pack_request(kind: str, body: dict[str, object]) -> bytes:
 
 
 def pack_reply(kind: str, body: dict[str, object] | None) -> bytes:
-    """Return the bytes of a reply; a `body` of None is empty. Raises FramingError if too long."""
+    """Return the bytes of a reply, empty if `body` is None. Raises FramingError if too long."""
     data = b"" if body is None else _json(body) + b"\0"
     return _pack(kind, data, REPLY_SIZE_MAX)
 
@@ -86,7 +85,7 @@ def parse_body(data: bytes) -> dict[str, object]:
             parse_float=_finite,
         )
         if b"\\ud" in data.lower():
-            # Half of a surrogate pair cannot be encoded, so it could never be written again.
+            # Reject lone surrogates, which could not be encoded again.
             json.dumps(body, ensure_ascii=False).encode()
     except (ValueError, RecursionError) as error:
         what = "the body is not JSON"
@@ -101,7 +100,7 @@ def parse_body(data: bytes) -> dict[str, object]:
 
 
 def _is_deep(body: object) -> bool:
-    """True if the nesting is deeper than DEPTH_MAX. Works layer by layer, without recursion."""
+    """Return whether `body` nests deeper than DEPTH_MAX, without using recursion."""
     layer: list[object] = [body]
     for _ in range(DEPTH_MAX):
         layer = [
@@ -120,7 +119,7 @@ def _elements(outer: object) -> list[object]:
 
 
 def _first_wins(pairs: list[tuple[str, object]]) -> dict[str, object]:
-    """If a key is given twice, keep the first value, as pgpool does."""
+    """Build a JSON object in which the first value of a duplicate key wins, as in pgpool."""
     found: dict[str, object] = {}
     for key, value in pairs:
         found.setdefault(key, value)

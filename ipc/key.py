@@ -1,7 +1,7 @@
-"""The key that every request must contain if one is configured; it is read from a file.
+"""Parses the file that holds the optional authentication key of the control socket.
 
-Rule: blanks and line ends around the key are ignored, and so is the byte-order mark that Windows
-adds to text files, because people cannot see them.
+Surrounding whitespace and a byte-order mark (added by Windows editors) are ignored, because they
+are invisible to the operator.
 """
 
 import codecs
@@ -12,7 +12,7 @@ _WIDE: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 def clean(content: bytes) -> bytes:
-    """Return the key in the contents of a file, as UTF-8; bytes that are not text stay."""
+    """Return the key in a key file's contents as UTF-8; binary content is not transcoded."""
     if content.startswith(_WIDE):
         try:
             return content.decode("utf-16").strip().encode() or content

@@ -1,7 +1,7 @@
-"""The messages of the control socket as dataclasses: requests, native verbs and replies. Pure.
+"""The requests, native commands and replies of the control socket, as dataclasses. No I/O.
 
-The request types are those of pgpool, and one of our own (`q`).  `ipc.requests` checks each frame
-once and creates these dataclasses, so a handler never gets an invalid request.
+The request types are pgpool's, plus `q` for quorumdog's native commands ("verbs"). `ipc.requests`
+validates each frame and builds these dataclasses, so a handler never receives an invalid request.
 `Handler` and `Channel` are the whole interface between the server and the daemon.
 """
 
@@ -19,11 +19,11 @@ class BadRequestError(ValueError):
 
 
 class Channel(Protocol):
-    """A registered connection, as the handler sees it."""
+    """The handler's interface for pushing messages to a registered client."""
 
     @property
     def id(self) -> int:
-        """A number that the server never gives to another connection."""
+        """The connection ID, which the server never reuses."""
 
     def push(self, kind: str, body: dict[str, object]) -> None:
         """Queue a frame for the client. A client that reads too slowly is disconnected."""
@@ -31,7 +31,7 @@ class Channel(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """The process at the other end (SO_PEERCRED). `channel` is None until it has registered."""
+    """A client's credentials (SO_PEERCRED). `channel` is None until the client has registered."""
 
     pid: int
     uid: int
@@ -41,14 +41,14 @@ class Client:
 
 @dataclass(frozen=True, slots=True)
 class NodeList:
-    """Type `3`: return the list of nodes, or only one; a negative `node_id` means all."""
+    """Request type `3`: return the node `node_id`, or all nodes if it is negative."""
 
     node_id: int
 
 
 @dataclass(frozen=True, slots=True)
 class StatusChange:
-    """Type `2`: node `node_id` is dead (1) or alive (2); 3 means that a lifecheck has started."""
+    """Request type `2`: report a node as dead (1) or alive (2), or a lifecheck as started (3)."""
 
     node_id: int
     status: int
@@ -57,14 +57,14 @@ class StatusChange:
 
 @dataclass(frozen=True, slots=True)
 class Variable:
-    """Type `v`: return the value of a variable; the case of its name is ignored."""
+    """Request type `v`: return the value of a variable. The name is case-insensitive."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class Register:
-    """Type `0`: keep the connection and push changes; `native` adds pushes of our own types."""
+    """Request type `0`: keep the connection open and push changes; `native` adds `q` pushes."""
 
     name: str
     native: bool
@@ -72,44 +72,47 @@ class Register:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """Return the state of this node and what it knows about others."""
+    """Command: return the status of this node and its view of the cluster."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """Return an empty reply."""
+    """Command: return an empty reply, to show that the daemon responds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """Form a new cluster without waiting for all configured nodes. Possible only once."""
+    """Command: bootstrap a new cluster without waiting for all configured nodes.
+
+    Works only once.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class LeaveOut:
-    """Continue without `nodes`, which are switched off for good: they lose their votes."""
+    """Command: remove the votes of `nodes`, which are permanently switched off."""
 
     nodes: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class ChangeMembers:
-    """Change the members of the running cluster. `add` and `replace` have addresses by name."""
+    """Command: change the cluster membership. `add` and `replace` map node names to addresses."""
 
     add: Mapping[str, str]
     remove: tuple[str, ...]
     replace: Mapping[str, str]
     witness: bool = False
-    """The added nodes never lead."""
+    """Add the nodes as witnesses, which vote but never become coordinator."""
     tie_breaker: str | None = None
-    """None: it stays, as long as it is a member."""
+    """The new tie-breaker node. None keeps the current one while it remains a member."""
     dry_run: bool = False
     by: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Switchover:
-    """Move the coordinator to node `to`; None: to the best other node."""
+    """Command: move the coordinator role to node `to`, or to the best other node if None."""
 
     to: str | None
     reason: str
@@ -118,20 +121,20 @@ class Switchover:
 
 @dataclass(frozen=True, slots=True)
 class PlanWork:
-    """Order planned work: a drain of `node`, a pause, or a switchover to `node` at a later time."""
+    """Command: drain `node`, pause the cluster, or schedule a switchover to `node`."""
 
     kind: Literal["drain", "pause", "switchover"]
     node: str | None
     for_ms: int | None
-    """How long it lasts, or the time until the switchover. None: no end; 0: end it now."""
+    """The duration, or the delay before the switchover. None means indefinite; 0 cancels."""
     reason: str = ""
     by: str = ""
-    """Who typed it, if the request says so."""
+    """The user who issued the command, if the request includes one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Inform:
-    """Report `node` as dead or alive; this stands until the opposite is reported."""
+    """Command: report `node` as dead or alive, until the opposite is reported."""
 
     node: str
     verdict: Literal["dead", "alive"]
@@ -140,45 +143,45 @@ class Inform:
 
 @dataclass(frozen=True, slots=True)
 class Preparation:
-    """What the keeper must end in order before this node gives up the lead as planned."""
+    """A resource manager's progress in shutting down cleanly before a planned handover."""
 
     needed: bool = False
-    """There is something."""
+    """The coordinator must stop a resource, such as PostgreSQL, before it steps down."""
     heir: bool = False
-    """This node may lead once the coordinator has prepared its resignation."""
+    """This node becomes eligible once the current coordinator has prepared the handover."""
     done: int = 0
-    """The number of the last preparation that has ended; 0: none."""
+    """The ID of the last finished preparation, or 0."""
     successor: str = ""
-    """The node that has everything it needs to lead."""
+    """The node that is ready to take over."""
     failure: str = ""
-    """Why the preparation `done` has failed."""
+    """The error message if the preparation `done` failed."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeHealth:
-    """The state of this node, as found by its lifecheck."""
+    """The health of the local node, as reported by a lifecheck or a resource manager."""
 
     verdict: Verdict
     reason: str
     epoch: int
-    """The escalation for which this counts; 0: always."""
+    """The escalation epoch to which the verdict applies; 0 means any epoch."""
     veto: str
-    """Why another node should lead if possible; "" if there is no reason."""
+    """Why another node should be coordinator if one is available; empty if there is no reason."""
     handicap: int
-    """Number that is subtracted from the priority of the node."""
+    """The amount subtracted from the node's election priority."""
     elsewhere: str | None = None
-    """Why the VIP belongs to another node now; "": it belongs here; None: not reported."""
+    """Why this node is ineligible for the VIPs; empty if it is eligible, None if not reported."""
     note: str = ""
-    """Text of the keeper of this node for the keepers of the other nodes."""
+    """An opaque payload from this node's resource manager for those on the other nodes."""
     consent: int = 0
-    """The last epoch in which the keeper lets the VIPs come here; 0: none."""
+    """The latest epoch in which the resource manager is ready for the VIPs on this node, or 0."""
     preparation: Preparation = Preparation()
-    """Only of the keeper."""
+    """Handover progress; only resource managers report it."""
 
 
 @dataclass(frozen=True, slots=True)
 class PeerHealth:
-    """The state of another node, as found by a lifecheck."""
+    """The health of another node, as reported by a lifecheck."""
 
     verdict: Verdict
     reason: str
@@ -186,17 +189,17 @@ class PeerHealth:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """All results of a registered lifecheck; each report replaces the one before."""
+    """A complete health report from a registered client; it replaces the previous one."""
 
     own: NodeHealth
     peers: Mapping[str, PeerHealth]
     valid_ms: int
-    """After this time without a new report, everything in it becomes UNKNOWN."""
+    """If no new report arrives within this time, all its verdicts become UNKNOWN."""
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The answer of a registered native client to the pushed request `rid`."""
+    """A registered native client's response to the pushed request with ID `rid`."""
 
     rid: int
     ok: bool
@@ -205,20 +208,20 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """Return a page of the history of each node, or only of `node`."""
+    """Command: return a page of the event history of every node, or only of `node`."""
 
     node: str | None
     before: int
-    """Only entries with a lower number; 0: all."""
+    """Return only entries with a lower sequence number; 0 means no limit."""
     until_ms: int
-    """Only entries up to this time of the node's wall clock, ms since 1970; 0: all."""
+    """Return only entries up to this Unix time in ms (the node's clock); 0 means no limit."""
     moves: bool = False
-    """Only entries that show a move of the VIPs."""
+    """Return only entries that record a move of the VIPs."""
 
 
 @dataclass(frozen=True, slots=True)
 class CheckSet:
-    """Change settings of the check `name` until a reload, or until lifecheck restarts."""
+    """Command: override settings of the check `name` until a reload or a lifecheck restart."""
 
     name: str
     settings: Mapping[str, str]
@@ -226,25 +229,25 @@ class CheckSet:
 
 @dataclass(frozen=True, slots=True)
 class CheckReset:
-    """Clear the counters of the check `name`, and undo its CheckSet changes."""
+    """Command: clear the counters of the check `name` and drop its CheckSet overrides."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceOrder:
-    """Restart, reset, stop or start a service; or confirm that a node is `fenced`."""
+    """Command: restart, reset, stop or start a service, or confirm that a node is fenced."""
 
     action: str
     name: str
-    """The service, or the node. "" resets all services."""
+    """The service name, or the node name for `fenced`. An empty name resets all services."""
     by: str = ""
     reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class CheckEverywhere:
-    """CheckSet on every node; without settings, CheckReset."""
+    """Command: apply CheckSet on every node, or CheckReset if `settings` is empty."""
 
     name: str
     settings: Mapping[str, str]
@@ -252,32 +255,32 @@ class CheckEverywhere:
 
 @dataclass(frozen=True, slots=True)
 class TakeOver:
-    """Let the database server of this node lead, although rows of the last primary may be lost."""
+    """Command: let this node's PostgreSQL server become primary even if commits may be lost."""
 
     accept_loss: bool
-    """False: only say what may be lost."""
+    """If False, only report which commits may be lost."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyCommand:
-    """A step in the rotation of the authkey. No request or reply contains a key."""
+    """Command: perform one step of an authkey rotation. No request or reply contains a key."""
 
     action: Literal["rotate", "retire", "saved"]
     force: bool = False
-    """Retire the old key although members may be locked out."""
+    """Retire the old key even if that may lock out members."""
     fingerprint: str = ""
-    """Of the key that was saved to `authkey_file`."""
+    """The fingerprint of the key that was saved to `authkey_file`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reload:
-    """Read the configuration file again."""
+    """Command: reload the configuration file."""
 
     dry_run: bool = False
     node: str | None = None
-    """Only if the daemon is this node."""
+    """If set, reload only if the daemon runs as this node."""
     file: str | None = None
-    """Only if the daemon reads this file."""
+    """If set, reload only if the daemon uses this configuration file."""
 
 
 Verb = (
@@ -304,7 +307,7 @@ Verb = (
 
 @dataclass(frozen=True, slots=True)
 class Native:
-    """Type `q`: one of our own verbs."""
+    """Request type `q`: a native quorumdog command."""
 
     verb: Verb
 
@@ -314,19 +317,19 @@ Request = NodeList | StatusChange | Variable | Register | Native
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """The answer to a request: the type byte and the object in the body."""
+    """The reply to a request: its type byte and its JSON body."""
 
     kind: str
     body: dict[str, object] | None
 
 
 class Handler(Protocol):
-    """The daemon's side of the server. It decides which client may do what."""
+    """The interface through which the server calls the daemon, which also authorizes clients."""
 
     async def handle(self, client: Client, request: Request) -> Reply:
-        """Answer one request.
+        """Return the reply to one request.
 
-        Reports and answers come only from registered clients, Register never.
+        `Report` and `Answer` arrive only from registered clients. `Register` goes to `registered`.
         """
 
     def registered(self, client: Client, request: Register, channel: Channel) -> Reply:
@@ -336,7 +339,7 @@ class Handler(Protocol):
         """
 
     def gone(self, channel: Channel) -> None:
-        """A registered connection has ended."""
+        """Handle the disconnection of a registered client."""
 
 
 def ok(body: dict[str, object] | None = None) -> Reply:

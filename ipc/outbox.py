@@ -1,8 +1,8 @@
-"""The queue of frames for one registered client: replies and pushes, in order and with a limit.
+"""The bounded, ordered send queue of one registered client, for replies and pushes.
 
-Rule: the server never waits for a client that does not read. At most `BYTES_MAX` are queued for
-it, and after `push_s` with one frame it is disconnected. It gets the current state when it
-registers again.
+The server never waits for a client that does not read. The client is disconnected if more than
+`BYTES_MAX` are queued or one frame takes longer than `push_s` to send. It receives the current
+state when it registers again.
 """
 
 import asyncio
@@ -19,10 +19,10 @@ BYTES_MAX: Final = 256 * 1024
 
 
 class Outbox:
-    """The `ipc.messages.Channel` of one connection."""
+    """The send queue of one registered connection; implements `ipc.messages.Channel`."""
 
     def __init__(self, number: int, connection: socket.socket) -> None:
-        """`number` is never used again by this server."""
+        """`number` is the connection ID."""
         self._number = number
         self._connection = connection
         self._frames: deque[bytes] = deque()
@@ -30,11 +30,11 @@ class Outbox:
         self._has_work = asyncio.Event()
         self._is_flushed = asyncio.Event()
         self.dropped = ""
-        """Why the client was disconnected; "" if it was not."""
+        """Why the client was disconnected; empty while it is connected."""
 
     @property
     def id(self) -> int:
-        """A number that the server never gives to another connection."""
+        """The connection ID, which the server never reuses."""
         return self._number
 
     def push(self, kind: str, body: dict[str, object]) -> None:
@@ -42,7 +42,7 @@ class Outbox:
         self._put(Reply(kind, body), first=False)
 
     def open(self, reply: Reply) -> None:
-        """Queue the reply to the registration before all frames that were pushed during it."""
+        """Queue the registration reply ahead of any frames pushed during the registration."""
         self._put(reply, first=True)
 
     async def answer(self, reply: Reply) -> None:
@@ -70,7 +70,7 @@ class Outbox:
         return None
 
     def drop(self, why: str) -> None:
-        """Disconnect the client; its reader gets the end of the connection."""
+        """Discard the queue and shut down the connection, so that the client reads EOF."""
         self.dropped = self.dropped or why
         self._frames.clear()
         self._is_flushed.set()

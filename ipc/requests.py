@@ -1,8 +1,8 @@
-"""Turns a frame of the control socket into a request, or into an error text for the client. Pure.
+"""Parses and validates control socket requests. No I/O.
 
-Rule: every input ends as a dataclass or as BadRequestError.  Unknown fields are ignored, known ones
-are checked.  A reason with odd characters is cleaned and not refused: a verdict must not be lost
-because of its text.
+Every input yields a request dataclass or a BadRequestError. Unknown fields are ignored and known
+ones are validated. Unprintable characters in a reason are replaced rather than rejected, so that a
+health verdict is never lost because of its text.
 """
 
 from collections.abc import Mapping
@@ -58,7 +58,7 @@ from ipc.words import (
 
 SERVED: Final = frozenset((REGISTER, STATUS_CHANGE, NODE_LIST, VARIABLE, NATIVE))
 INTERNAL: Final = frozenset("dfrci")
-"""Types that pgpool uses between its own processes, with a key from their shared memory."""
+"""Request types that pgpool uses between its own processes; they are rejected here."""
 VERBS: Final = (
     "status, ping, history, form, leave_out, switchover, plan_switchover, drain, pause, resume, "
     "reload, change_members, service, "
@@ -86,7 +86,7 @@ FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "check_reset_all": ("name",),
     "takeover": ("accept_loss",),
 }
-"""The fields of each verb that changes something."""
+"""The fields of each command that changes state; used to detect misspelt fields."""
 OWN_FIELDS: Final = (
     "verdict", "reason", "epoch", "veto", "handicap", "elsewhere", "note", "consent",
     "preparation",
@@ -97,7 +97,7 @@ EPOCH_MAX: Final = 2**63 - 1
 ROWS_MAX: Final = 64
 PATH_MAX: Final = 4096
 NOTE_MAX: Final = 16_384
-"""Characters that HELLO has for the note of the keeper."""
+"""Maximum length of a resource manager's payload, which must fit in a HELLO message."""
 VALID_DEFAULT_MS: Final = 15_000
 VALID_MAX_MS: Final = 3_600_000
 WORK_MIN_MS: Final = 1_000
@@ -139,7 +139,7 @@ def parse_request(kind: str, body: dict[str, object]) -> Request:
 
 
 def parse_verb(body: Mapping[str, object]) -> Verb:
-    """Return the native verb in `body`. Raises BadRequestError, which says what would be valid."""
+    """Return the native command in `body`. Raises BadRequestError, which lists valid input."""
     verb = find(body, "verb")
     if isinstance(verb, str) and verb in FIELDS:
         refuse_misspelt(body, FIELDS[verb])
@@ -182,9 +182,9 @@ def parse_verb(body: Mapping[str, object]) -> Verb:
             node = _name(body, "node")
             if _flag(body, "off"):
                 return PlanWork("drain", node, 0, by=_text(body, "by") or "")
-            return PlanWork("drain", node, *_planned(body))
+            return PlanWork("drain", node, *_maintenance_fields(body))
         case "pause":
-            return PlanWork("pause", None, *_planned(body))
+            return PlanWork("pause", None, *_maintenance_fields(body))
         case "resume":
             return PlanWork("pause", None, 0, by=_text(body, "by") or "")
         case "inform":
@@ -220,11 +220,11 @@ def _status_change(body: Mapping[str, object]) -> StatusChange:
     return StatusChange(node_id, status, _reason(body, "Message"))
 
 
-def _planned(body: Mapping[str, object]) -> tuple[int | None, str, str]:
-    """For how long (None: for ever), why, and by whom. An order without an end must say so."""
+def _maintenance_fields(body: Mapping[str, object]) -> tuple[int | None, str, str]:
+    """Return (duration, reason, user) of a drain or pause; `forever` gives a duration of None."""
     is_open, reason, by = _flag(body, "forever"), _text(body, "reason"), _text(body, "by")
     if is_open == (find(body, "for_ms") is not None):
-        raise BadRequestError("say for how long: either for_ms, or forever")
+        raise BadRequestError("a duration is required: set either for_ms or forever")
     for_ms = None if is_open else _int(body, "for_ms", WORK_MIN_MS, WORK_MAX_MS)
     return for_ms, reason or "", by or ""
 
@@ -263,26 +263,26 @@ def _report(body: Mapping[str, object]) -> Report:
             consent=_int(own, "consent", 0, EPOCH_MAX, default=0),
             preparation=_preparation(own),
         ),
-        {name: _judgement(name, value) for name, value in peers.items()},
+        {name: _peer_health(name, value) for name, value in peers.items()},
         VALID_DEFAULT_MS if valid_ms is None else _int(body, "valid_ms", 1, VALID_MAX_MS),
     )
 
 
 def _preparation(own: Mapping[str, object]) -> Preparation:
-    said = _object(own, "preparation")
+    fields = _object(own, "preparation")
     return Preparation(
-        needed=_flag(said, "needed"),
-        heir=_flag(said, "heir"),
-        done=_int(said, "done", 0, EPOCH_MAX, default=0),
-        successor=_text(said, "successor") or "",
-        failure=_reason(said, "failure"),
+        needed=_flag(fields, "needed"),
+        heir=_flag(fields, "heir"),
+        done=_int(fields, "done", 0, EPOCH_MAX, default=0),
+        successor=_text(fields, "successor") or "",
+        failure=_reason(fields, "failure"),
     )
 
 
-def _judgement(name: str, value: object) -> PeerHealth:
+def _peer_health(name: str, value: object) -> PeerHealth:
     if not isinstance(value, dict):
         raise BadRequestError('peers must be {"name": {"verdict": ..., "reason": ...}}')
-    _refuse_odd_name("the name of a peer", name, TEXT_MAX)
+    _check_printable("the name of a peer", name, TEXT_MAX)
     refuse_misspelt(value, ("verdict", "reason"))
     return PeerHealth(_verdict(value), _reason(value, "reason"))
 
@@ -310,10 +310,12 @@ def _change_members(body: Mapping[str, object]) -> ChangeMembers:
 
 
 def _addresses(body: Mapping[str, object], field: str) -> dict[str, str]:
-    given = _object(body, field)
-    if len(given) > ROWS_MAX:
+    addresses = _object(body, field)
+    if len(addresses) > ROWS_MAX:
         raise BadRequestError(f'{field} must hold up to {ROWS_MAX} nodes, as {{"d": "10.0.0.14"}}')
-    return {_name({field: name}, field): _name({field: at}, field) for name, at in given.items()}
+    return {
+        _name({field: name}, field): _name({field: at}, field) for name, at in addresses.items()
+    }
 
 
 def _settings(body: Mapping[str, object]) -> dict[str, str]:
@@ -323,8 +325,8 @@ def _settings(body: Mapping[str, object]) -> dict[str, str]:
     for key, value in settings.items():
         if not isinstance(value, str):
             raise BadRequestError(f"the setting {_clean(key)} must be a text")
-        _refuse_odd_name("a setting", key, NAME_MAX)
-        _refuse_odd_name(f"the setting {key}", value, TEXT_MAX)
+        _check_printable("a setting", key, NAME_MAX)
+        _check_printable(f"the setting {key}", value, TEXT_MAX)
     return cast("dict[str, str]", dict(settings))
 
 
@@ -366,11 +368,11 @@ def _name(body: Mapping[str, object], field: str, most: int = TEXT_MAX) -> str:
     value = find(body, field)
     if not isinstance(value, str):
         raise BadRequestError(f"{field} must be a printable text of 1 to {most} characters")
-    _refuse_odd_name(field, value, most)
+    _check_printable(field, value, most)
     return value
 
 
-def _refuse_odd_name(what: str, text: str, most: int) -> None:
+def _check_printable(what: str, text: str, most: int) -> None:
     if not 0 < len(text) <= most or not text.isprintable():
         raise BadRequestError(f"{what} must be a printable text of 1 to {most} characters")
 
@@ -390,6 +392,6 @@ def _reason(body: Mapping[str, object], field: str) -> str:
 
 
 def _clean(text: str) -> str:
-    """Cut the text to TEXT_MAX, and replace characters that could fake a line of a log."""
+    """Truncate `text` to TEXT_MAX and replace characters that could forge a log line."""
     cut = text[:TEXT_MAX]
     return "".join(c if c.isprintable() else " " for c in cut).strip()

@@ -1,8 +1,8 @@
-"""Spare file descriptors, used to refuse connections when the process has no free one.
+"""Spare file descriptors, used to reject connections when the process has run out.
 
-Without a free descriptor a connection cannot be accepted. It would stay in the queue: the client
-would wait for nothing, and the listening socket would wake the loop again and again.
-Used by the control socket and by the peer port.
+Without a free descriptor a connection cannot be accepted. It would stay in the backlog, the client
+would wait in vain, and the listening socket would wake the event loop continuously. Used by the
+control socket and the peer port.
 """
 
 import os
@@ -13,31 +13,29 @@ from typing import Final
 
 KEPT: Final = 16
 TURNED_AWAY_MAX: Final = 256
-"""Maximum number of connections in one call; the next call handles the rest."""
+"""Maximum number of connections rejected per call; the next call handles the rest."""
 
 
 class Reserve:
-    """Keeps `count` descriptors open until `turn_away` needs them."""
+    """Holds `count` spare file descriptors, which `turn_away` frees to reject clients."""
 
     def __init__(self, count: int = KEPT) -> None:
-        """Open the descriptors."""
         self._count = count
         self._kept: list[int] = []
         self.fill()
 
     @property
     def kept(self) -> int:
-        """Number of spare descriptors at present."""
+        """The number of spare descriptors currently held."""
         return len(self._kept)
 
     def fill(self) -> None:
         """Open descriptors until there are `count` again, if possible."""
-        with suppress(OSError):  # still none is free: the next call tries again
+        with suppress(OSError):  # no descriptor is free yet: the next call retries
             while len(self._kept) < self._count:
                 self._kept.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
 
     def close(self) -> None:
-        """Close all spare descriptors."""
         while self._kept:
             os.close(self._kept.pop())
 

@@ -1,9 +1,9 @@
-"""The server of the control socket: reads requests, calls one handler, and sends its replies.
+"""The control socket server: reads requests, calls a handler, and sends its replies.
 
-A client can never block the event loop: each read has a deadline, each size has a limit, and
-clients beyond the limits get an error and are closed. Access depends on the permissions of the
-socket file, on SO_PEERCRED (passed to the handler) and on a key, if one is configured.
-A connection carries one request, except after a registration (type `0`): then it stays open.
+A client can never block the event loop: every read has a deadline, every size has a limit, and
+clients beyond the limits receive an error and are disconnected. Access is controlled by the
+permissions of the socket file, by SO_PEERCRED (passed to the handler) and by an optional key. A
+connection carries one request, unless the client registers (type `0`), which keeps it open.
 """
 
 import asyncio
@@ -43,14 +43,14 @@ from ipc.words import AUTH_KEY_FIELD, NATIVE, OK, find
 ACCEPT_PAUSE_S: Final = 0.1
 CHUNK: Final = 16 * 1024
 SHORT: Final = 8 * 1024
-"""Bodies up to this size in bytes are parsed at once, longer ones one at a time."""
+"""Bodies up to this many bytes are parsed immediately; longer ones are parsed one at a time."""
 _EXHAUSTED: Final = {errno.EMFILE, errno.ENFILE}
 _CREDENTIALS: Final = struct.Struct("3i")
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Limits of the server: number of connections, and seconds for a request, an answer, a push."""
+    """Connection quotas, and timeouts for reading a request, handling it, and sending a push."""
 
     quota: Quota = field(default_factory=Quota)
     request_s: float = 2.0
@@ -75,7 +75,7 @@ class _Session:
     entry: Entry
     reader: FrameReader
     key: bytes | None
-    """The key when the client connected. It stays valid for this connection."""
+    """The key in effect when the client connected. It stays valid for this connection."""
 
 
 class Server:
@@ -88,7 +88,7 @@ class Server:
         key: bytes | None = None,
         limits: Limits | None = None,
     ) -> None:
-        """`key`: the IPCAuthKey that every request must contain; None: no key is needed."""
+        """`key` is the IPCAuthKey that every request must contain, or None if none is required."""
         self._listener = listener
         self._handler = handler
         self.key = key
@@ -103,7 +103,10 @@ class Server:
         self.counts = Counts()
 
     async def run(self) -> None:
-        """Serve until cancelled. An exception in the handler ends the server, and so the daemon."""
+        """Serve until cancelled.
+
+        An exception in the handler stops the server, and thus the daemon.
+        """
         self._reserve = Reserve()
         try:
             async with self._tasks:
@@ -116,12 +119,12 @@ class Server:
             self._reserve.close()
 
     async def move(self, listener: socket.socket) -> None:
-        """Accept new clients at `listener` from now on; existing connections stay.
+        """Accept new clients on `listener` from now on, keeping existing connections open.
 
         The previous listening socket is not closed.
         """
         before, self._listener = self._accepting, listener
-        assert before is not None, "it does not run yet"
+        assert before is not None, "the server is not running"
         self._accepting = self._tasks.create_task(self._accept())
         before.cancel()
         await asyncio.wait([before])
@@ -139,7 +142,7 @@ class Server:
                 await asyncio.sleep(ACCEPT_PAUSE_S)
                 continue
             self._receive(connection)
-            # If connections are waiting, accept does not pause: let other tasks run in between.
+            # sock_accept does not yield while connections are pending, so let other tasks run.
             await asyncio.sleep(0)
 
     def _turn_away(self) -> None:
@@ -195,7 +198,7 @@ class Server:
             await asyncio.get_running_loop().sock_sendall(session.connection, data)
 
     async def _serve_registered(self, session: _Session, request: Register) -> None:
-        """Serve a registered connection until it ends."""
+        """Serve a registered connection until it closes."""
         if not self._admission.register(session.entry):
             self.counts.turned_away["too_many_registered"] += 1
             _send_now(session.connection, bad("too many registered clients, try again"))
@@ -219,7 +222,7 @@ class Server:
             await asyncio.wait([sender])
 
     async def _serve_requests(self, session: _Session, client: Client, outbox: Outbox) -> None:
-        # Many requests of a client that has left may still be in the buffer; they are dropped.
+        # Requests still buffered from a disconnected client are discarded.
         while not outbox.dropped and (frame := await self._next_frame(session)) is not None:
             parsed = await self._parse_in_turn(frame, session)
             if isinstance(parsed, Register):
@@ -227,7 +230,7 @@ class Server:
             await outbox.answer(await self._reply(client, parsed))
 
     async def _next_frame(self, session: _Session) -> Frame | None:
-        """Return the next frame. There is no limit until it begins, and `request_s` after that."""
+        """Wait indefinitely for the next frame to begin, then up to `request_s` for the rest."""
         frame = session.reader.feed()
         if frame is None and not session.reader.has_begun:
             data = await asyncio.get_running_loop().sock_recv(session.connection, CHUNK)
@@ -240,7 +243,7 @@ class Server:
             return await _read_frame(session)
 
     async def _reply(self, client: Client, request: Request | Reply) -> Reply:
-        """Return the answer to `request`, which may already be a refusal."""
+        """Return the handler's reply to `request`, or `request` itself if it is an error reply."""
         self.counts.served += 1
         if isinstance(request, Reply):
             self.counts.turned_away["bad_request"] += 1
@@ -257,10 +260,7 @@ class Server:
             return timed_out(f"no answer within {self._limits.answer_s:g} s")
 
     async def _parse_in_turn(self, frame: Frame, session: _Session) -> Request | Reply:
-        """Parse a frame.
-
-        Long bodies take a while, so they are parsed one by one, between other tasks.
-        """
+        """Parse a frame. Long bodies are parsed one at a time, so that other tasks can run."""
         if len(frame.data) <= SHORT:
             return self._parse(frame, session)
         async with self._parsing:
@@ -268,7 +268,7 @@ class Server:
             return self._parse(frame, session)
 
     def _parse(self, frame: Frame, session: _Session) -> Request | Reply:
-        """Return the request in a frame, or the reply that refuses it."""
+        """Authenticate and parse a frame; return the request, or the error reply for the client."""
         if frame.kind not in SERVED | INTERNAL:
             return bad("unknown IPC command type")
         try:
@@ -292,7 +292,10 @@ def _has_key(body: dict[str, object], key: bytes | None) -> bool:
 
 
 def _needs_no_key(frame: Frame, body: dict[str, object], client: Client) -> bool:
-    """True for a reload by a user who can read the key anyway: the file may have a new one."""
+    """Return True for a reload by root or the daemon's user, as the key file may have changed.
+
+    These users can read the key anyway.
+    """
     is_reload = frame.kind == NATIVE and find(body, "verb") == "reload"
     return is_reload and client.uid in (0, os.geteuid())
 
@@ -311,7 +314,7 @@ def _client_of(connection: socket.socket) -> Client:
 
 
 def _send_now(connection: socket.socket, reply: Reply) -> None:
-    """Send as much as possible without waiting, and shut the connection down."""
+    """Send as much of `reply` as possible without blocking, then shut down the connection."""
     with suppress(OSError):  # the client may have gone; the connection is closed anyway
         connection.send(pack_reply(reply.kind, reply.body))
     with suppress(OSError):
@@ -319,5 +322,5 @@ def _send_now(connection: socket.socket, reply: Reply) -> None:
 
 
 def is_same(given: str, key: bytes) -> bool:
-    """True if a request contains the key; a copied byte-order mark before it is ignored."""
+    """Compare a client's key with `key` in constant time, ignoring a leading byte-order mark."""
     return hmac.compare_digest(given.removeprefix(MARK).encode(errors="replace"), key)

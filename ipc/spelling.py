@@ -1,7 +1,7 @@
-"""Finds misspelt fields of a request, which would otherwise be ignored. Pure.
+"""Detects misspelt request fields, which would otherwise be ignored silently. No I/O.
 
-Unknown keys are ignored, so that a client may send more than this version knows. But `dryrun` is
-meant as `dry_run`, and if it were ignored, the request would really be carried out.
+Unknown keys are ignored so that newer clients can send extra fields. But if a misspelt `dry_run`
+were ignored, the request would be executed for real.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -15,11 +15,11 @@ OTHER_WORDS: Final = {
     "to": ("target", "node", "name", "destination", "successor"),
     DRY_RUN: ("dry", "noop", "simulate", "whatif"),
 }
-"""Words that people write instead of an optional field that decides what happens."""
+"""Synonyms that clients may write by mistake for optional fields that change the outcome."""
 LONG: Final = 6
-"""A field of this length or more may have two typing errors, a shorter one only one."""
+"""Field names of at least this length match with two typos; shorter ones with only one."""
 SHORT: Final = 4
-"""In fields below this length only a swap or a doubled letter is an error: `ts` is not `to`."""
+"""Names below this length match only if reversed or with a doubled letter: `ts` is not `to`."""
 SHOWN_MAX: Final = 40
 
 
@@ -39,31 +39,31 @@ def refuse_misspelt(body: Mapping[str, object], fields: Sequence[str]) -> None:
 
 
 def refuse_dry_run(verb: str, body: Mapping[str, object]) -> None:
-    """Raise BadRequestError if the request asks for a dry run of a verb that has none."""
+    """Raise BadRequestError if `body` requests a dry run, which `verb` does not support."""
     if any(value and _closest(bare(key), [DRY_RUN]) for key, value in body.items()):
         raise BadRequestError(f"{verb} has no {DRY_RUN}; nothing was done")
 
 
 def _closest(word: str, fields: Iterable[str]) -> str | None:
     for field in fields:
-        if word in OTHER_WORDS.get(field, ()) or _is_slip(word, bare(field)):
+        if word in OTHER_WORDS.get(field, ()) or _is_typo(word, bare(field)):
             return field
     return None
 
 
-def _is_slip(word: str, meant: str) -> bool:
-    """True if `word` may be a misspelt `meant`."""
+def _is_typo(word: str, meant: str) -> bool:
+    """Return whether `word` is `meant` or a likely misspelling of it."""
     if word == meant:
         return True
     if len(meant) < SHORT:
         doubled = [meant[:index] + meant[index - 1 :] for index in range(1, len(meant) + 1)]
         return word in {meant[::-1], *doubled}
     most = 2 if len(meant) >= LONG else 1
-    return abs(len(word) - len(meant)) <= most and _slips(word, meant) <= most
+    return abs(len(word) - len(meant)) <= most and _edit_distance(word, meant) <= most
 
 
-def _slips(word: str, meant: str) -> int:
-    """Return the number of letters that were left out, added, replaced or swapped."""
+def _edit_distance(word: str, meant: str) -> int:
+    """Return the edit distance: the number of letters omitted, added, replaced or transposed."""
     before: list[int] = []
     row = list(range(len(meant) + 1))
     for i, letter in enumerate(word, 1):

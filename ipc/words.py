@@ -1,6 +1,6 @@
-"""Constants of the control socket: type bytes, field names and limits. Pure.
+"""Constants of the control socket: type bytes, field names and limits.
 
-They are separate from `messages`, so that a client loads no code that only the daemon needs.
+They are separate from `messages` so that a client does not load code that only the daemon needs.
 """
 
 from collections.abc import Mapping
@@ -17,9 +17,9 @@ BAD: Final = "6"
 OK: Final = "7"
 TIMED_OUT: Final = "8"
 NODES_PUSH: Final = "4"
-"""Pushed to a registered client: the node list and `Event`."""
+"""Frame type of the node list, with an `Event` field, that is pushed to registered clients."""
 NATIVE_PUSH: Final = "q"
-"""Pushed to a client that registered as native."""
+"""Frame type of messages pushed to clients that registered as native."""
 
 AUTH_KEY_FIELD: Final = "IPCAuthKey"
 TEXT_MAX: Final = 200
@@ -33,7 +33,7 @@ STARTED_STATUS: Final = 3
 
 INT_VALUE: Final = 1
 BOOL_VALUE: Final = 3
-"""`ValueDataType` of a variable; a boolean is 0 or 1. Type 2, text, is not used here."""
+"""`ValueDataType` of a boolean variable, sent as 0 or 1. pgpool's type 2 (text) is unused."""
 
 
 def find(body: Mapping[str, object], field: str) -> object:

@@ -17,7 +17,7 @@ set -euf
 
 event=$(cat)
 
-one() {
+run_one() {
     # shellcheck disable=SC2086  # the words must be split here
     printf '%s\n' "$event" | $1
 }
@@ -29,7 +29,7 @@ after_first() {
 
 backwards() { # $1 is still the same after the call: functions have their own arguments
     [ $# -le 1 ] || after_first "$@"
-    one "$1" || failed=$?
+    run_one "$1" || failed=$?
 }
 
 if [ "${QUORUMDOG_EVENT:-}" = de_escalation ]; then
@@ -38,5 +38,5 @@ if [ "${QUORUMDOG_EVENT:-}" = de_escalation ]; then
     exit "$failed"
 fi
 for command in "$@"; do
-    one "$command"
+    run_one "$command"
 done

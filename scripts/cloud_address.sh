@@ -1,6 +1,6 @@
 #!/bin/sh
 # Escalation hook that makes a cloud route an address (a floating, reserved or elastic IP) to this
-# machine: it calls the cloud's API, then asks until the address has arrived.
+# machine: it calls the cloud's API, then polls until the address has moved.
 #
 #   escalation         = ["/opt/quorumdog/share/scripts/cloud_address.sh", "/etc/quorumdog/cloud"]
 #   escalation_timeout = "60s"
@@ -14,11 +14,11 @@
 #   PLACE_URL='https://api.hetzner.cloud/v1/floating_ips/4711'
 #   PLACE_HERE='"server": 42,'                        # part of the answer if the address is here
 #
-# Needs curl. It may run twice. docs/hooks.md describes the rest of the configuration.
+# Needs curl. It is idempotent. docs/hooks.md describes the rest of the configuration.
 set -eu
 
 PAUSE=2   # seconds between two requests
-AGAIN=5   # request the move again after this many checks
+RETRY=5   # request the move again after this many checks
 
 [ $# -eq 1 ] || {
     echo "usage: cloud_address.sh FILE" >&2
@@ -36,32 +36,32 @@ esac
 # shellcheck disable=SC1090
 . "$1"
 
-ask() { # ask ARGUMENT...: run curl; the secret is not visible in the process list
+api() { # api ARGUMENT...: run curl; the secret is not visible in the process list
     printf 'header = "Authorization: Bearer %s"\n' "$TOKEN" |
         curl --silent --show-error --fail --max-time 10 --config - "$@"
 }
 
-bare() { # print stdin without white space, because APIs format JSON differently
+strip_space() { # print stdin without white space, because APIs format JSON differently
     tr -d ' \t\r\n'
 }
 
 is_here() {
-    ask "$PLACE_URL" | bare | grep -qF -- "$(printf %s "$PLACE_HERE" | bare)"
+    api "$PLACE_URL" | strip_space | grep -qF -- "$(printf %s "$PLACE_HERE" | strip_space)"
 }
 
 # Check twice in a row: a late request of the former coordinator may still take the address away.
 # Without success the hook is killed after escalation_timeout, and another node tries.
-seen=0 asked=0
+seen=0 misses=0
 while [ "$seen" -lt 2 ]; do
     if is_here; then
         seen=$((seen + 1))
     else
         seen=0
-        if [ $((asked % AGAIN)) -eq 0 ]; then
-            ask --output /dev/null --header 'Content-Type: application/json' \
+        if [ $((misses % RETRY)) -eq 0 ]; then
+            api --output /dev/null --header 'Content-Type: application/json' \
                 --data "$MOVE_BODY" "$MOVE_URL" || true # curl has printed the reason
         fi
-        asked=$((asked + 1))
+        misses=$((misses + 1))
     fi
     [ "$seen" -ge 2 ] || sleep "$PAUSE"
 done

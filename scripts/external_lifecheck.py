@@ -29,53 +29,54 @@ def answers(host: str, port: int) -> bool:
     return True
 
 
-def receive(line: socket.socket) -> tuple:
+def receive(sock: socket.socket) -> tuple:
     """Read a frame: type (one letter), length, and a JSON text that ends with a zero byte."""
-    kind, length = struct.unpack("!ci", line.recv(5, socket.MSG_WAITALL))
-    data = line.recv(length, socket.MSG_WAITALL) if length else b"{}"
+    kind, length = struct.unpack("!ci", sock.recv(5, socket.MSG_WAITALL))
+    data = sock.recv(length, socket.MSG_WAITALL) if length else b"{}"
     return kind, json.loads(data.rstrip(b"\0"))
 
 
-def ask(line: socket.socket, kind: bytes, fields: dict) -> dict:
+def request(sock: socket.socket, kind: bytes, fields: dict) -> dict:
     """Send a request and return its reply; pushes ('4') that come first are ignored."""
     data = json.dumps({**fields, **KEY}).encode()
-    line.sendall(kind + struct.pack("!i", len(data)) + data)
-    reply, body = receive(line)
+    sock.sendall(kind + struct.pack("!i", len(data)) + data)
+    reply, body = receive(sock)
     while reply == b"4":
-        reply, body = receive(line)
+        reply, body = receive(sock)
     if reply != b"7":
         raise ValueError(body.get("MESSAGE", "refused"))
     return body
 
 
-def watch(line: socket.socket, port: int) -> None:
-    """Register, then test all nodes again and again."""
-    # Reports count as long as this connection is open. The first node in the list is the local one.
-    nodes = ask(line, b"0", {"Name": "external_lifecheck"})["WatchdogNodes"][1:]
+def watch(sock: socket.socket, port: int) -> None:
+    """Register, then test all other nodes periodically and report changes."""
+    # Reports remain valid while this connection is open. The first node in the list is the local
+    # one.
+    nodes = request(sock, b"0", {"Name": "external_lifecheck"})["WatchdogNodes"][1:]
     streak = [0] * len(nodes)  # successes in a row, or failures as a negative number
     while True:
-        for place, node in enumerate(nodes):
+        for index, node in enumerate(nodes):
             host = node["HostName"]
-            well = answers(host, port)
-            streak[place] = max(streak[place], 0) + 1 if well else min(streak[place], 0) - 1
-            if streak[place] in (RISES, -FAILS):
-                text = f"port {port} of {host} {'answers' if well else 'does not answer'}"
-                status = ALIVE if well else DEAD
-                ask(line, b"2", {"NodeID": node["ID"], "NodeStatus": status, "Message": text})
+            is_up = answers(host, port)
+            streak[index] = max(streak[index], 0) + 1 if is_up else min(streak[index], 0) - 1
+            if streak[index] in (RISES, -FAILS):
+                text = f"port {port} of {host} {'answers' if is_up else 'does not answer'}"
+                status = ALIVE if is_up else DEAD
+                request(sock, b"2", {"NodeID": node["ID"], "NodeStatus": status, "Message": text})
                 print(text, flush=True)
         # Wait, and read pushed messages meanwhile: the daemon disconnects clients that do not read.
         next_s = time.monotonic() + EVERY_S
-        while select.select([line], [], [], max(0, next_s - time.monotonic()))[0]:
-            receive(line)
+        while select.select([sock], [], [], max(0, next_s - time.monotonic()))[0]:
+            receive(sock)
 
 
 def main(path: str, port: str) -> None:
-    """Connect again after each restart of the daemon, and report everything again."""
+    """Run `watch` forever, reconnecting and reporting again after each daemon restart."""
     while True:
         try:
-            with socket.socket(socket.AF_UNIX) as line:
-                line.connect(path)
-                watch(line, int(port))
+            with socket.socket(socket.AF_UNIX) as sock:
+                sock.connect(path)
+                watch(sock, int(port))
         except (OSError, ValueError, struct.error) as error:
             print(f"{path}: {error}; trying again", file=sys.stderr, flush=True)
         time.sleep(EVERY_S)

@@ -8,7 +8,7 @@
 # only the hook's user can read, and pass the absolute path of that file instead.
 #
 # Needs curl or GNU wget. Only a 2xx status is a success; redirects are not followed. After a
-# failure the log gets a line, and nothing else happens.
+# failure, an error is logged and the event is not retried.
 set -eu
 
 [ $# -eq 1 ] || {

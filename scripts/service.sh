@@ -5,8 +5,8 @@
 #   service.sh run PIDFILE COMMAND [ARG]...    runs the command in the background
 #
 # `run` stores pid and start time in PIDFILE, so that another process with the same pid is never
-# taken for the service. To stop it, SIGTERM is sent, and SIGKILL after half of the hook's time.
-# The hook may run twice.
+# mistaken for the service. To stop it, SIGTERM is sent, and SIGKILL after half of the hook's time.
+# The hook is idempotent.
 set -eu
 
 usage() {
@@ -31,7 +31,7 @@ run_start() {
     "$@" < /dev/null > /dev/null 2>&1 &
     pid=$!
     echo "$pid $(started "$pid")" > "$file"
-    # A command that could not be started has ended by now.
+    # A command that could not be started has exited by now.
     sleep 0.05
     running "$file" || {
         echo "service.sh: $1 ended at once" >&2

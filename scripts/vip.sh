@@ -5,7 +5,7 @@
 #   escalation    = ["/opt/quorumdog/share/scripts/vip.sh", "10.0.0.100/24", "eth0"]
 #   de_escalation = ["/opt/quorumdog/share/scripts/vip.sh", "10.0.0.100/24", "eth0"]
 #
-# Any number of ADDRESS/PREFIX INTERFACE pairs is allowed. The hook may run twice.
+# Any number of ADDRESS/PREFIX INTERFACE pairs is allowed. The hook is idempotent.
 set -eu
 
 usage() {
@@ -23,7 +23,7 @@ has() { # has ADDRESS/PREFIX INTERFACE
 keep_others() { # keep_others INTERFACE
     setting=/proc/sys/net/ipv4/conf/$1/promote_secondaries
     now=1
-    [ ! -r "$setting" ] || read -r now < "$setting" || true # the kernel sends no line end
+    [ ! -r "$setting" ] || read -r now < "$setting" || true # the kernel writes no newline
     [ "$now" = 0 ] || return 0
     (echo 1 > "$setting") 2> /dev/null && return 0
     python3 -I - "$1" << 'END' || echo "vip.sh: set $setting to 1, or other addresses may go" >&2
@@ -92,7 +92,7 @@ remove() {
         keep_others "$2"
         ip address del "$1" dev "$2"
     fi
-    # Look again, so that the exit code shows whether the address is really gone.
+    # Check again, so that the exit code shows whether the address is really gone.
     ! has "$1" "$2"
 }
 
@@ -106,7 +106,7 @@ while [ $# -gt 0 ]; do
             add "$1" "$2"
             announce "$1" "$2"
             ;;
-        de_escalation) remove "$1" "$2" || status=1 ;; # the other addresses must still go
+        de_escalation) remove "$1" "$2" || status=1 ;; # the other addresses must still be removed
         *)
             echo "vip.sh: QUORUMDOG_EVENT is '${QUORUMDOG_EVENT:-}'; it is a hook for escalation" \
                 "and de_escalation" >&2

@@ -1,1 +1,1 @@
-"""What the guardian's child processes share: start-up, packets and connections."""
+"""Code shared by the guardian's child processes: start-up, packets and connections."""

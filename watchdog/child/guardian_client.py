@@ -1,6 +1,7 @@
-"""The socketpair to the guardian, which does what the owner of the data has no right to do.
+"""A resource manager's client for requesting privileged operations from the guardian.
 
-Each request gets one answer. The keeper ends with the guardian, so a closed socket needs no action.
+Each request gets one reply over a socketpair. The kernel kills the resource manager when the
+guardian exits, so a closed socket needs no recovery.
 """
 
 import asyncio
@@ -21,7 +22,7 @@ BURST: Final = 64
 
 
 class GuardianClient:
-    """Call `ask` only while its event loop runs."""
+    """Sends requests to the guardian and awaits their replies. Needs a running event loop."""
 
     def __init__(self, connection: socket.socket) -> None:
         connection.setblocking(False)
@@ -30,9 +31,9 @@ class GuardianClient:
         self._waiting: dict[int, asyncio.Future[RequestEnded]] = {}
 
     async def ask(self, request: FromKeeper) -> str:
-        """Send a request with a new ticket. Return why it failed; "" if it did not.
+        """Send a request and wait for its reply; return the error message, or "" on success.
 
-        The caller limits the wait. Raises OSError.
+        The caller must apply a timeout. Raises OSError.
         """
         loop = asyncio.get_running_loop()
         self._ticket += 1
@@ -47,7 +48,7 @@ class GuardianClient:
             del self._waiting[ticket]
             if not self._waiting:
                 loop.remove_reader(self._connection)
-        return "" if ended.ok else ended.detail or "the guardian refuses"
+        return "" if ended.ok else ended.detail or "refused by the guardian"
 
     def _receive(self) -> None:
         for _ in range(BURST):
@@ -57,7 +58,7 @@ class GuardianClient:
                 return None
             if not data:
                 return self._fail()
-            with contextlib.suppress(PacketError):  # one of a later version
+            with contextlib.suppress(PacketError):  # ignore packets of a newer version
                 ended = unpack_to_keeper(data)
                 answer = self._waiting.get(ended.ticket)
                 if answer is not None and not answer.done():
@@ -67,4 +68,4 @@ class GuardianClient:
     def _fail(self) -> None:
         for answer in self._waiting.values():
             if not answer.done():
-                answer.set_exception(ConnectionResetError("the guardian has ended"))
+                answer.set_exception(ConnectionResetError("the guardian has exited"))

@@ -1,8 +1,8 @@
-"""The connection to the control socket of the node process: sends reports, receives requests.
+"""A helper's connection to the node's control socket: sends reports and receives requests.
 
-`send` writes to the socket in the same call, so that a report of a death is not delayed. The link
-never waits for the node process: if it does not read or does not answer, the link disconnects and
-connects again. After each registration it sends the current report again.
+`send` writes to the socket synchronously, so that a failure report is not delayed. The link never
+waits for the node process: if that stops reading or replying, the link reconnects. After each
+registration it resends the current report.
 """
 
 import asyncio
@@ -16,9 +16,9 @@ from watchdog.log.writer import LogWriter
 
 NAME: Final = "lifecheck"
 REGISTER_S: Final = 5.0
-"""Timeout for the answer to a registration."""
+"""Timeout for the reply to a registration."""
 BUSY_S: Final = 0.1
-"""Pause before a report is repeated that the node process was too busy to take."""
+"""Delay before resending a report that the node process was too busy to accept."""
 UNANSWERED_MAX: Final = 64
 UNSENT_SIZE_MAX: Final = 256 * 1024
 BACK_OFF_MIN_S: Final = 0.05
@@ -27,20 +27,20 @@ KEY_SIZE_MAX: Final = 4096
 
 
 class NodeLinkListener(Protocol):
-    """Receives the events of a link. All methods are called from the loop and must not block."""
+    """Callbacks of a `NodeLink`. They run on the event loop and must not block."""
 
     def registered(self) -> None:
-        """The link is registered: send the current report."""
+        """Called after each successful registration; must send the current report."""
 
     def repeat(self) -> None:
-        """Send the current report again."""
+        """Called when the current report must be sent again."""
 
     def pushed(self, push: dict[str, object]) -> None:
-        """The node process sent a message or a request."""
+        """Handle a message or request pushed by the node process."""
 
 
 class NodeLink(asyncio.Protocol):
-    """Keeps one registration, and connects again whenever the connection ends."""
+    """A registered control socket connection that reconnects automatically."""
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class NodeLink(asyncio.Protocol):
         log: LogWriter,
         name: str = NAME,
     ) -> None:
-        """`repeat_s`: interval at which the report is repeated. `name`: registered under this."""
+        """`repeat_s` is the interval between repeated reports; `name` is the client's name."""
         self._name = name
         self._path = path
         self._repeat_s = repeat_s
@@ -61,53 +61,51 @@ class NodeLink(asyncio.Protocol):
         self._key: str | None = None
         self._transport: asyncio.Transport | None = None
         self._woken = asyncio.Event()
-        self._answered_or_ended = asyncio.Event()
+        self._answered_or_closed = asyncio.Event()
         self._frames = FrameReader(REPLY_SIZE_MAX)
         self._unanswered: deque[str] = deque()
-        self._why_ended = ""
+        self._close_reason = ""
         self._last_reason = ""
         self.is_registered = False
         self._was_registered = False
         self._retry: asyncio.TimerHandle | None = None
 
     async def run(self) -> None:
-        """Stay registered until cancelled."""
+        """Connect, register and reconnect with backoff, until cancelled."""
         wait_s = BACK_OFF_MIN_S
         while True:
             was_registered = await self._connect_once()
             wait_s = BACK_OFF_MIN_S if was_registered else min(wait_s * 2, BACK_OFF_MAX_S)
-            self._log_once(self._why_ended)
+            self._log_once(self._close_reason)
             await asyncio.sleep(wait_s)
 
     def change(self, key_file: str | None, repeat_s: float) -> None:
-        """Repeat at another interval, and use another key for the next connection."""
+        """Set a new repeat interval, and the key file to use for the next connection."""
         self._key_file, self._repeat_s = key_file, repeat_s
         self._woken.set()
 
     def send(self, body: dict[str, object]) -> bool:
-        """Write a native request now. False if the link is not registered."""
+        """Write a native request immediately. Return False if the link is not registered."""
         if not self.is_registered:
             return False
         return self._request(NATIVE, body)
 
     def data_received(self, data: bytes) -> None:
-        """Handle bytes from the node process."""
         try:
             frame = self._frames.feed(data)
             while frame is not None:
                 self._handle_frame(frame)
                 frame = self._frames.feed()
         except FramingError as error:
-            self._end(f"what the node sent makes no sense: {error}")
+            self._disconnect(f"invalid data from the node: {error}")
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Handle the end of the connection."""
-        self._end(str(exc) if exc else "the node closed the connection")
+        self._disconnect(str(exc) if exc else "the node closed the connection")
 
     async def _connect_once(self) -> bool:
         self._woken.clear()
-        self._answered_or_ended.clear()
-        self._why_ended = ""
+        self._answered_or_closed.clear()
+        self._close_reason = ""
         self._frames = FrameReader(REPLY_SIZE_MAX)
         self._unanswered.clear()
         self._was_registered = False
@@ -117,16 +115,16 @@ class NodeLink(asyncio.Protocol):
             transport, _ = await loop.create_unix_connection(lambda: self, self._path)
             self._transport = transport
             self._request(REGISTER, {"Name": self._name, "Native": 1})
-            await _wait(self._answered_or_ended, REGISTER_S)
+            await _wait(self._answered_or_closed, REGISTER_S)
             while self.is_registered:
                 await _wait(self._woken, self._repeat_s)
                 self._woken.clear()
                 self._repeat()
         except (OSError, ValueError) as error:
-            self._end(f"cannot connect: {error}")
+            self._disconnect(f"cannot connect: {error}")
         finally:
             self.is_registered = False
-            self._end("no answer to the registration")
+            self._disconnect("no answer to the registration")
             if self._transport is not None:
                 self._transport.abort()
                 self._transport = None
@@ -141,7 +139,7 @@ class NodeLink(asyncio.Protocol):
     def _handle_reply(self, frame: Frame) -> None:
         asked = self._unanswered.popleft() if self._unanswered else "nothing"
         if frame.kind == IN_TRANSITION and asked == "report":
-            # The refused report may be a death, so it is repeated sooner than after `repeat_s`.
+            # The rejected report may announce a failure, so retry sooner than `repeat_s`.
             if self._retry is not None:
                 self._retry.cancel()
             self._retry = asyncio.get_running_loop().call_later(BUSY_S, self._repeat)
@@ -149,11 +147,11 @@ class NodeLink(asyncio.Protocol):
             message = str(parse_body(frame.data).get("MESSAGE", "")) if frame.data else "no reason"
             self._log_once(f"the node refused {asked}: {message}")
             if asked == REGISTER:
-                self._end(f"registration refused: {message}")
+                self._disconnect(f"registration refused: {message}")
         elif asked == REGISTER and not self.is_registered:
             self.is_registered = self._was_registered = True
             self._last_reason = ""
-            self._answered_or_ended.set()
+            self._answered_or_closed.set()
             self._log.info("registered", socket=self._path)
             self._listener.registered()
 
@@ -169,19 +167,19 @@ class NodeLink(asyncio.Protocol):
             body[AUTH_KEY_FIELD] = self._key
         transport.write(pack_request(kind, body))
         self._unanswered.append(kind if kind == REGISTER else str(body.get("verb")))
-        is_deaf = len(self._unanswered) > UNANSWERED_MAX
-        if is_deaf or transport.get_write_buffer_size() > UNSENT_SIZE_MAX:
-            self._end("the node does not read or does not answer")
+        is_unresponsive = len(self._unanswered) > UNANSWERED_MAX
+        if is_unresponsive or transport.get_write_buffer_size() > UNSENT_SIZE_MAX:
+            self._disconnect("the node does not read or does not answer")
         return True
 
-    def _end(self, why: str) -> None:
+    def _disconnect(self, why: str) -> None:
         self.is_registered = False
-        self._why_ended = self._why_ended or why
+        self._close_reason = self._close_reason or why
         self._woken.set()
-        self._answered_or_ended.set()
+        self._answered_or_closed.set()
 
     def _log_once(self, why: str) -> None:
-        """Log each reason once, not at every attempt."""
+        """Log a connection problem, unless it is the same as the previous one."""
         if why != self._last_reason:
             self._last_reason = why
             self._log.warning("node_not_reached", why=why, socket=self._path)
@@ -194,7 +192,7 @@ class NodeLink(asyncio.Protocol):
 
 
 async def _wait(event: asyncio.Event, seconds: float) -> None:
-    """Wait until the event is set, at most `seconds`."""
+    """Wait up to `seconds` for `event` to be set."""
     try:
         async with asyncio.timeout(seconds):
             await event.wait()

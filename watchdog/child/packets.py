@@ -1,10 +1,10 @@
-"""Packets between the guardian and its children: one struct per packet, over a socketpair.
+"""Packets between the guardian and its child processes: one struct each, over a socketpair.
 
-The layouts are fixed, so the guardian needs no parser for data that comes from a network. A packet
-is a byte for its kind, a reserved zero byte (except for helpers), and the fields of one NamedTuple
-below, big-endian. Texts are cut to the size of their field and padded with NUL. `n` numbers the
-commands that change what the guardian holds; its answers carry the `n` of the last command that it
-has obeyed (docs/election.md, "The guardian").
+The layouts are fixed, so the guardian needs no parser for data that originates on the network. A
+packet consists of a kind byte, a reserved zero byte (except for helpers), and the fields of one of
+the NamedTuples below, big-endian. Strings are truncated to their field and padded with NUL. `n` is
+the sequence number of commands that change what the guardian holds; replies carry the `n` of the
+last command that it has executed (docs/election.md, "The guardian").
 """
 
 import struct
@@ -14,43 +14,45 @@ from typing import Final, NamedTuple, cast
 from watchdog.timing.instant import Instant
 
 VERSION: Final = 2
-"""Version of the packets between the guardian and the node process. The plan carries the
-guardian's: after an upgrade of the package a guardian still runs that speaks the old one."""
+"""Version of the packets between the guardian and the node process.
+
+The plan carries the guardian's version, because an old guardian keeps running after a package
+upgrade.
+"""
 WILL_SIZE_MAX: Final = 256
 WILL_ADDRESSES_MAX: Final = 127
 PACKET_SIZE_MAX: Final = 8192
 TEXT_SIZE: Final = 64
 REASON_SIZE: Final = 160
 CLAIM_SIZE: Final = 22
-"""Bytes: the hardware address of a machine (6) and the VIP that it claims (16, IPv4 as
-::ffff:10.0.0.1)."""
+"""Size of a VIP claim: a MAC address (6 bytes) and the VIP (16 bytes, IPv4-mapped if IPv4)."""
 CLAIMS_MAX: Final = 11
 RECORDS_SIZE_MAX: Final = 1024
 _INC_SIZE: Final = 16
 
 
 class PacketError(ValueError):
-    """A packet with an impossible kind, size or value: its sender has a bug."""
+    """A packet has an invalid kind, size or value, which indicates a bug in its sender."""
 
 
 # --- node process -> guardian
 
 
 class NodeUp(NamedTuple):
-    """First packet of a node process: its incarnation (16 bytes)."""
+    """The first packet from a node process, carrying its 16-byte incarnation ID."""
 
     inc: bytes
 
 
 class OpenRound(NamedTuple):
-    """Open round `round` of tenure `no`. The answer is RoundOpened."""
+    """Asks the guardian to open lease renewal `round` of tenure `no`. The reply is RoundOpened."""
 
     no: int
     round: int
 
 
 class Extend(NamedTuple):
-    """Move the deadline to `s` + soft. `s`: when the round was sent."""
+    """Extends the guardian's lease deadline to `s` + soft, where `s` is when the round was sent."""
 
     n: int
     no: int
@@ -60,7 +62,7 @@ class Extend(NamedTuple):
 
 
 class Escalate(NamedTuple):
-    """Go on: take the VIPs and run the hook. `s`: when the round of the lease was sent."""
+    """Asks the guardian to add the VIPs and run the escalation hook. `s` is the lease's start."""
 
     n: int
     no: int
@@ -70,38 +72,38 @@ class Escalate(NamedTuple):
 
 
 class Deescalate(NamedTuple):
-    """Go off now."""
+    """Asks the guardian to de-escalate immediately, releasing the VIPs."""
 
     n: int
     why: str
 
 
 class ArmExitRelease(NamedTuple):
-    """The sealed will of this incarnation, and the (address, port) of every peer."""
+    """The encrypted RELEASE that the guardian sends to `addresses` if the node process dies."""
 
     datagram: bytes
     addresses: tuple[tuple[str, int], ...]
 
 
 class ProbeVip(NamedTuple):
-    """Probe for `duration_ms` whether another machine has a VIP (ARP, neighbour solicitation)."""
+    """Asks the guardian to probe by ARP or NDP whether another machine holds a VIP."""
 
     rid: int
     duration_ms: int
 
 
 class CheckReady(NamedTuple):
-    """Ask whether an escalation would pass its checks now."""
+    """Asks the guardian whether an escalation would currently pass its preconditions."""
 
     rid: int
 
 
 class Reannounce(NamedTuple):
-    """Announce the VIPs again, because a part of the network can be reached again."""
+    """Asks the guardian to announce the VIPs again, after part of the network became reachable."""
 
 
 class Notify(NamedTuple):
-    """The state of the node has changed: run the state_change hook, if there is one."""
+    """Reports a node state change, so that the guardian runs the state_change hook, if any."""
 
     old: str
     new: str
@@ -112,13 +114,13 @@ class Notify(NamedTuple):
 
 
 class TickleConnections(NamedTuple):
-    """Send tickle ACKs for these connections (`tcp_sockets.decode`), if this node has the VIPs."""
+    """Asks the guardian to send tickle ACKs for these connections if this node holds the VIPs."""
 
     records: bytes
 
 
 class AbortConnections(NamedTuple):
-    """Abort the local sockets of these connections, unless this node has the VIPs."""
+    """Asks the guardian to abort these connections' local sockets unless it holds the VIPs."""
 
     records: bytes
 
@@ -127,38 +129,38 @@ class AbortConnections(NamedTuple):
 
 
 class Welcome(NamedTuple):
-    """First packet to a node process. `gate`, `watchdog`: whether the guardian has them."""
+    """The first packet to a node process; `gate` and `watchdog` report which backstops exist."""
 
     last_epoch: int
     off_clean: bool
-    """Nothing is on and no clean-up is pending."""
+    """The guardian holds nothing, and no teardown is pending."""
     gate: bool = False
     watchdog: bool = False
 
 
 class RoundOpened(NamedTuple):
-    """The round is open. If there is a gate, the kernel has the ticket of this round."""
+    """The reply to OpenRound. If the kernel gate is in use, it now has this round's ticket."""
 
     no: int
     round: int
 
 
 class ExtendRefused(NamedTuple):
-    """Extend `n` was refused. An accepted one gets no answer: the next round does."""
+    """The guardian refused Extend `n`. An accepted Extend gets no reply of its own."""
 
     n: int
 
 
 class Escalated(NamedTuple):
-    """The VIPs are up and announced."""
+    """The guardian has added and announced the VIPs."""
 
     n: int
 
 
 class Off(NamedTuple):
-    """Everything is off, and that was checked. `why`: if it was not asked for.
+    """The guardian has verified that teardown is complete; also the reply to a refused Escalate.
 
-    It is also the answer to a refused Escalate.
+    `why` gives the reason if the node process did not request the teardown.
     """
 
     n: int
@@ -166,14 +168,14 @@ class Off(NamedTuple):
 
 
 class OffFailed(NamedTuple):
-    """OFF could not be confirmed by hard - slack. The guardian keeps trying."""
+    """Teardown was not confirmed by the hard deadline minus slack. The guardian keeps trying."""
 
     n: int
     why: str
 
 
 class HookEnded(NamedTuple):
-    """The escalation hook of Escalate `n` has ended."""
+    """The escalation hook started by Escalate `n` has exited."""
 
     n: int
     ok: bool
@@ -181,7 +183,7 @@ class HookEnded(NamedTuple):
 
 
 class ProbeFinished(NamedTuple):
-    """Whether another machine answered for a VIP, and which."""
+    """The result of ProbeVip: whether another machine answered for a VIP, and which one."""
 
     rid: int
     answered: bool
@@ -189,9 +191,9 @@ class ProbeFinished(NamedTuple):
 
 
 class VipClaims(NamedTuple):
-    """The machines that answered probe `rid`, CLAIM_SIZE bytes each. ProbeFinished follows.
+    """The machines that answered VIP probe `rid`, CLAIM_SIZE bytes each; precedes ProbeFinished.
 
-    With more than CLAIMS_MAX machines it is not sent: then nothing is known of any of them.
+    It is not sent if more than CLAIMS_MAX machines answered; the claimants then count as unknown.
     """
 
     rid: int
@@ -199,7 +201,7 @@ class VipClaims(NamedTuple):
 
 
 class ReadyChecked(NamedTuple):
-    """Answer to CheckReady."""
+    """The reply to CheckReady: whether the guardian could escalate now, and if not, why."""
 
     rid: int
     ok: bool
@@ -207,7 +209,7 @@ class ReadyChecked(NamedTuple):
 
 
 class Warned(NamedTuple):
-    """An alarm of the guardian, for the `status` of the node. An empty text ends the alarm."""
+    """An alarm raised by the guardian, shown in `status`. An empty text clears the alarm."""
 
     name: str
     text: str
@@ -217,7 +219,7 @@ class Warned(NamedTuple):
 
 
 class RestartWanted(NamedTuple):
-    """Run the restart action of this check. RestartEnded answers it, even if it is refused."""
+    """Asks the guardian to run a check's restart action. RestartEnded always follows."""
 
     ticket: int
     check: str
@@ -227,7 +229,7 @@ class RestartWanted(NamedTuple):
 
 
 class RestartEnded(NamedTuple):
-    """The restart action of this ticket has ended or did not start. `detail` says why."""
+    """The restart action of request `ticket` has finished or could not start; see `detail`."""
 
     ticket: int
     ok: bool
@@ -238,41 +240,41 @@ class RestartEnded(NamedTuple):
 
 
 class ServerFound(NamedTuple):
-    """The database server of this node runs. RequestEnded follows when the guardian knows it."""
+    """Registers the running PostgreSQL server with the guardian. The reply is RequestEnded."""
 
     ticket: int
     pid: int
-    """Its first process, the postmaster."""
+    """The process ID of the postmaster."""
     is_primary: bool
-    """It takes writes, or is about to. So it must end when this node goes off."""
+    """The server accepts writes, or is about to, so it must be killed on de-escalation."""
     is_alone: bool
-    """All processes of its cgroup belong to it."""
+    """The server's cgroup contains no processes other than the server's own."""
 
 
 class ServerWanted(NamedTuple):
-    """Work on the database server with rights that the keeper does not have.
+    """Asks the guardian to run a privileged administration job on the PostgreSQL server.
 
-    RequestEnded follows when it is done, which may take hours.
+    RequestEnded follows when the job has finished, which may take hours.
     """
 
     ticket: int
     work: str
-    """adopt, start, resume or rejoin (`watchdog.resources.postgresql.admin`)."""
+    """The job: adopt, start, resume or rejoin (`watchdog.resources.postgresql.admin`)."""
     node: str
-    """The node from which it receives, or its address if it came after the start; empty: none."""
+    """The node to replicate from: its name, its address if it joined after start-up, or empty."""
 
 
 class VipsWanted(NamedTuple):
-    """All that comes before the VIPs is done in this epoch: early services, or a promotion."""
+    """Lets the guardian add the VIPs in `epoch`: early services or promotion have completed."""
 
     ticket: int
     epoch: int
 
 
 class PromotionWanted(NamedTuple):
-    """Hold the VIPs of this epoch back until VipsWanted.
+    """Asks the guardian to withhold the VIPs of `epoch` until VipsWanted.
 
-    The answer is positive once the named server would be killed at the end of the epoch's lease.
+    The reply is positive once the guardian would kill the registered server when the lease expires.
     """
 
     ticket: int
@@ -283,7 +285,7 @@ class PromotionWanted(NamedTuple):
 
 
 class RequestEnded(NamedTuple):
-    """The request of this ticket was carried out, or not. `detail` says why."""
+    """The guardian's reply to a resource manager's request; `detail` explains a failure."""
 
     ticket: int
     ok: bool
@@ -291,9 +293,9 @@ class RequestEnded(NamedTuple):
 
 
 Command = Extend | Escalate | Deescalate
-"""The packets with a number `n`."""
+"""The commands that carry a sequence number `n`."""
 ConnectionBatch = TickleConnections | AbortConnections
-"""Sent only if the plan has `reset_connections`: an older guardian does not know them."""
+"""Sent only if the plan has `reset_connections`, because an older guardian rejects them."""
 ToGuardian = (
     NodeUp
     | OpenRound
@@ -320,7 +322,7 @@ ToNode = (
 )
 
 FromKeeper = ServerFound | ServerWanted | VipsWanted | PromotionWanted
-"""What the keeper may ask the guardian for. Each request has a ticket."""
+"""The requests from a resource manager to the guardian. `ticket` is the request ID."""
 
 Packet = ToGuardian | ToNode | RestartWanted | RestartEnded | FromKeeper | RequestEnded
 
@@ -356,7 +358,10 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (164, PromotionWanted, "qq"),
     (225, RequestEnded, "q?r"),
 )
-"""(kind byte, packet, one letter per field). The high bits of the kind are the direction."""
+"""(kind byte, packet class, one format letter per field).
+
+The kind's high bits are the direction.
+"""
 _FORMATS: Final = {
     "q": "Q",
     "?": "B",
@@ -369,15 +374,18 @@ _FORMATS: Final = {
     "a": "B" + f"{TEXT_SIZE - 16}sH" * WILL_ADDRESSES_MAX,
     "c": "B" + f"{CLAIM_SIZE}s" * CLAIMS_MAX,
 }
-"""Letters: q number below 2**64, ? flag, s instant, i incarnation, t and r text, w will, a
-addresses, c claims, b connection records."""
+"""Maps a field's format letter to its struct format.
+
+q: 64-bit unsigned, ?: flag, s: instant, i: incarnation, t and r: text, w: exit release, a:
+addresses, c: VIP claims, b: connection records.
+"""
 
 
 _DIRECTION: Final = 0b1110_0000
-"""The bits of a kind that are the direction."""
+"""Mask of the bits in the kind byte that encode the direction."""
 _BY_NODE, _BY_LIFECHECK, _TO_NODE, _TO_LIFECHECK, _BY_KEEPER, _TO_KEEPER = 0, 32, 64, 96, 160, 224
 _OF_HELPER: Final = 32
-"""This bit is set in all packets to and from helpers. They have no reserved byte."""
+"""Bit set in the kind byte of all packets to and from helpers, which have no reserved byte."""
 
 
 class _Kind(NamedTuple):
@@ -400,7 +408,7 @@ _BY_PACKET: Final = {kind.packet: kind for kind in _kinds()}
 
 
 def pack(packet: Packet) -> bytes:
-    """The bytes of a packet, at most PACKET_SIZE_MAX. A field out of range is our own bug."""
+    """Encode `packet` in at most PACKET_SIZE_MAX bytes. A field out of range is a caller's bug."""
     kind = _BY_PACKET[type(packet)]
     values: list[int | bytes] = [kind.number]
     if not kind.number & _OF_HELPER:
@@ -411,32 +419,32 @@ def pack(packet: Packet) -> bytes:
 
 
 def unpack_to_guardian(data: bytes) -> ToGuardian:
-    """Decode a packet of the node process. Raises PacketError."""
+    """Decode a packet from the node process to the guardian. Raises PacketError."""
     return cast("ToGuardian", _unpack(data, _BY_NODE, "the guardian"))
 
 
 def unpack_to_node(data: bytes) -> ToNode:
-    """Decode a packet of the guardian to the node process. Raises PacketError."""
+    """Decode a packet from the guardian to the node process. Raises PacketError."""
     return cast("ToNode", _unpack(data, _TO_NODE, "the node process"))
 
 
 def unpack_from_lifecheck(data: bytes) -> RestartWanted:
-    """Decode a packet of lifecheck. Raises PacketError."""
+    """Decode a packet from lifecheck to the guardian. Raises PacketError."""
     return cast("RestartWanted", _unpack(data, _BY_LIFECHECK, "the guardian from lifecheck"))
 
 
 def unpack_to_lifecheck(data: bytes) -> RestartEnded:
-    """Decode a packet of the guardian to lifecheck. Raises PacketError."""
+    """Decode a packet from the guardian to lifecheck. Raises PacketError."""
     return cast("RestartEnded", _unpack(data, _TO_LIFECHECK, "lifecheck"))
 
 
 def unpack_from_keeper(data: bytes) -> FromKeeper:
-    """Decode a packet of the keeper. Raises PacketError."""
+    """Decode a packet from a resource manager to the guardian. Raises PacketError."""
     return cast("FromKeeper", _unpack(data, _BY_KEEPER, "the guardian from the keeper"))
 
 
 def unpack_to_keeper(data: bytes) -> RequestEnded:
-    """Decode a packet of the guardian to the keeper. Raises PacketError."""
+    """Decode a packet from the guardian to a resource manager. Raises PacketError."""
     return cast("RequestEnded", _unpack(data, _TO_KEEPER, "the keeper"))
 
 
@@ -465,7 +473,7 @@ def _flatten(letter: str, value: object) -> list[int | bytes]:
         case "s", Instant():
             return [*value]
         case "t" | "r", str():
-            return [_cut(value, TEXT_SIZE if letter == "t" else REASON_SIZE)]
+            return [_truncate(value, TEXT_SIZE if letter == "t" else REASON_SIZE)]
         case "w" | "b", bytes():
             assert len(value) <= (WILL_SIZE_MAX if letter == "w" else RECORDS_SIZE_MAX), "too long"
             return [len(value), value]
@@ -487,8 +495,8 @@ def _flatten_addresses(addresses: tuple[tuple[str, int], ...]) -> list[int | byt
     return fields + [b"", 0] * (WILL_ADDRESSES_MAX - len(addresses))
 
 
-def _cut(text: str, size: int) -> bytes:
-    # Cut between characters: half a character could not be decoded.
+def _truncate(text: str, size: int) -> bytes:
+    # Truncate at a character boundary, so that the result is still valid UTF-8.
     return text.encode()[:size].decode(errors="ignore").encode()
 
 

@@ -1,8 +1,8 @@
-"""The first steps of a process that the guardian starts.
+"""Start-up steps for processes that the guardian spawns.
 
-Such a process must end with the guardian: it would be of no use, and a node process could even keep
-its lead. The kernel kills it when the guardian dies. If the guardian died before the kernel was
-asked, the process notices that here.
+Such a process must not outlive the guardian: it would be useless, and a node process could even
+remain coordinator. It therefore asks the kernel to kill it when the guardian dies, and checks that
+the guardian did not die before that request.
 """
 
 import ctypes
@@ -16,7 +16,7 @@ _MCL_CURRENT, _MCL_FUTURE, _MCL_ONFAULT = 1, 2, 4
 
 
 def die_with_the_guardian(name: str) -> None:
-    """Ask the kernel to kill this process when its parent dies. `name`: for the error text."""
+    """Ask the kernel to kill this process when its parent dies. `name` prefixes errors."""
     guardian = os.getppid()
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != guardian:
@@ -24,30 +24,30 @@ def die_with_the_guardian(name: str) -> None:
 
 
 def lock_memory() -> bool:
-    """Keep used pages in memory, because a page fault may wait for a disk. True if it worked.
+    """Lock used pages in memory, so that no page fault waits for a disk. Return True on success.
 
-    Without privileges this needs CAP_IPC_LOCK, or a limit above the size of the whole process.
+    This needs CAP_IPC_LOCK, or an RLIMIT_MEMLOCK above the size of the whole process.
     """
     flags = _MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT
     return bool(ctypes.CDLL(None, use_errno=True).mlockall(flags) == 0)
 
 
 def keep_secrets() -> None:
-    """Prevent other processes of this user from reading the memory and descriptors of this one.
+    """Prevent other processes of the same user from reading this one's memory and descriptors.
 
-    The health port and the commands of checks run as the same user as the node process. An attacker
-    who controls one of them must not get the authkey. This also turns off core dumps.
+    The web process and check commands run as the same user as the node process. An attacker who
+    controls one of them must not obtain the authkey. This also disables core dumps.
     """
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
 
 
 def read(descriptor: int, size_max: int) -> bytes:
-    """Read and close an inherited memory file. Other processes share its offset: so `pread`."""
+    """Read and close an inherited memfd, using `pread` because other processes share its offset."""
     data = os.pread(descriptor, size_max, 0)
     os.close(descriptor)
     return data
 
 
 def refuse(name: str, why: str) -> NoReturn:
-    """End the process `name` with the reason why it cannot run."""
+    """Exit with the message "`name`: `why`", because this process cannot run."""
     raise SystemExit(f"{name}: {why}")

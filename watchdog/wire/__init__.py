@@ -1,1 +1,1 @@
-"""Everything that becomes bytes: frames, messages, datagrams, records. Sockets are in shell."""
+"""Serialization of frames, messages, datagrams and stored records. No I/O."""

@@ -1,8 +1,8 @@
-"""Authkey: the key in the contents of an authkey file, and its fingerprint.
+"""Parses the authkey file (the cluster's shared secret) and computes key fingerprints.
 
-A file of random bytes is the key itself, byte by byte, because running clusters use it so. Any
-other file is read as text that contains random bytes in hex or base64. In such a text, line ends,
-blanks and the notation do not matter: `base64 authkey` gives the same key as `authkey`.
+A binary file is used as the key byte for byte, because running clusters depend on that. A text file
+must contain random bytes in hex or base64; whitespace and the choice of encoding do not matter, so
+the output of `base64 authkey` yields the same key as `authkey`.
 """
 
 import base64
@@ -15,16 +15,18 @@ from typing import Final, NamedTuple
 SIZE_MIN: Final = 32
 SIZE_MAX: Final = 4096
 VARIETY_MIN: Final = 16
-"""The least number of different byte values in a file of random bytes. 32 of them have about 30."""
+"""Minimum number of distinct byte values in a binary key; 32 random bytes have about 30."""
 SPELLED_VARIETY_MIN: Final = 20
-"""The same for bytes that are written as text, where a pattern is more likely."""
+"""Minimum number of distinct byte values in a hex or base64 key, where patterns are more likely."""
 SAME_CASE_MAX: Final = 0.55
-"""Above this share of neighbours with the same case, a text consists of words. Base64 has 0.16,
-words have 0.6."""
+"""Text is treated as words if more than this fraction of adjacent letters has the same case.
+
+Base64 has about 0.16 and English words about 0.6.
+"""
 WORD_SHARE_MIN: Final = 0.9
-"""From this share of printable ASCII on, a file counts as text. Random bytes have 0.38."""
+"""A file with at least this fraction of printable ASCII counts as text. Random bytes have 0.38."""
 ROUNDS: Final = 50_000
-"""Rounds of PBKDF2. They make a fingerprint no better for testing guesses than a certificate."""
+"""PBKDF2 iterations, so that a fingerprint makes key guessing no easier than a certificate does."""
 _WORD_BYTES: Final = frozenset(range(0x20, 0x7F)) | frozenset(b"\t\r\n")
 _HEX: Final = frozenset("0123456789abcdefABCDEF")
 _MARKS: Final = {
@@ -40,13 +42,13 @@ GUESSABLE: Final = "is text, which can be guessed"
 MARKED: Final = "begins with a byte-order mark, which is a part of the key"
 ENDED: Final = "ends with a line end, which is a part of the key"
 FETCH: Final = "run `quorumdog key save` on a working node, and copy the key file from there"
-"""Advice for a node that lacks the key in use."""
+"""The remedy shown when a node does not have the cluster's current key."""
 
 
 class ParsedKey(NamedTuple):
-    """The key in a file, or the fault that makes the file unusable.
+    """The key in an authkey file, or the error that makes the file unusable.
 
-    `notice` is one of GUESSABLE, MARKED and ENDED, or empty. The key works in spite of a notice.
+    `notice` is a warning (GUESSABLE, MARKED or ENDED) or empty; it does not prevent use of the key.
     """
 
     key: bytes
@@ -55,7 +57,7 @@ class ParsedKey(NamedTuple):
 
 
 def read(content: bytes) -> ParsedKey:
-    """Find the key in the contents of a file. Fault and notice continue "the authkey FILE ..."."""
+    """Parse an authkey file. Errors and warnings complete the sentence "the authkey FILE ..."."""
     if not SIZE_MIN <= len(content) <= SIZE_MAX:
         size = f"{len(content)} bytes" if len(content) <= SIZE_MAX else f"over {SIZE_MAX} bytes"
         return ParsedKey(b"", f"has {size}; it needs {SIZE_MIN} to {SIZE_MAX}")
@@ -67,18 +69,18 @@ def read(content: bytes) -> ParsedKey:
 
 
 def of(content: bytes) -> bytes:
-    """The key in a file; the whole contents if `read` finds a fault."""
+    """Return the key in an authkey file, or the raw contents if they cannot be parsed."""
     return read(content).key or content
 
 
 def fingerprint(key: bytes) -> str:
-    """Eight hex digits to compare two keys by eye. They do not help to guess the key."""
+    """Return eight hex digits that let an operator compare keys without revealing them."""
     digest = hashlib.pbkdf2_hmac("sha256", key, b"quorumdog fingerprint", ROUNDS, 4).hex()
     return f"{digest[:4]}-{digest[4:]}"
 
 
 def _from_text(text: str) -> ParsedKey:
-    """Decode a text in hex, or in base64 of either alphabet."""
+    """Parse a key written in hex, base64 or URL-safe base64."""
     words = text.split()
     joined = "".join(words)
     if _HEX.issuperset(joined):
@@ -105,9 +107,9 @@ def _from_text(text: str) -> ParsedKey:
 
 
 def _has_key_inside(text: str) -> bool:
-    """True if one word of the text would be a key.
+    """Return whether any single word of `text` would be a valid key.
 
-    Keys of other programs (PEM, ssh) are not searched, because half of such a key is public.
+    PEM and SSH key files are not searched, because part of such a key is public.
     """
     if _find_other_key(text):
         return False
@@ -125,7 +127,7 @@ def _lines(text: str) -> int:
 
 
 def _same_case(text: str) -> float:
-    """The share of neighbours that are both small or both capital letters: high in words."""
+    """Return the fraction of adjacent letters with the same case, which is high in words."""
     pairs = list(itertools.pairwise(text))
     small = sum(a.islower() and b.islower() for a, b in pairs)
     capital = sum(a.isupper() and b.isupper() for a, b in pairs)
@@ -133,7 +135,7 @@ def _same_case(text: str) -> float:
 
 
 def _notice(content: bytes) -> str:
-    """What the operator should know about a key that is used as it is."""
+    """Return the warning, if any, about a file whose raw bytes are used as the key."""
     encoding = next((name for mark, name in _MARKS.items() if content.startswith(mark)), "utf-8")
     try:
         text = content.decode(encoding)

@@ -1,9 +1,9 @@
-"""Codec: messages to bytes and back, as msgpack `[number, group, seq, {key: value}]`.
+"""Encodes and decodes peer messages as the msgpack array `[number, group, seq, {key: value}]`.
 
-`decode` raises ProtocolError and nothing else, whatever the bytes, and builds nothing large from
-bad input. Unknown keys are ignored, because a newer peer may send more; unknown numbers and groups
-are refused. `encode` checks the same limits: a value outside of them is our own bug, and raises
-ValueError. docs/protocol.md describes the protocol, `layouts` has the table.
+For any input, `decode` raises only ProtocolError and allocates a bounded amount of memory. Unknown
+keys are ignored, because a newer peer may send more; unknown message numbers and groups are
+rejected. `encode` checks the same limits and raises ValueError, since a violation there is a local
+bug. See docs/protocol.md; `layouts` lists the fields of each message.
 """
 
 from collections.abc import Callable
@@ -21,10 +21,10 @@ GROUP: Final = 0
 """A reserved field of every message. Released versions refuse any other value."""
 KEYS_MAX: Final = 64
 STRING_SIZE_MAX: Final = 1024
-"""In bytes: the longest text is 256 characters of up to four bytes."""
+"""Maximum string size in bytes: 256 characters of up to four bytes each."""
 
 HELLOS_MAX: Final = 128
-"""The last HELLO of this many peers is cached: a node sends the same one for hours."""
+"""Number of peers whose last HELLO is cached; a node sends the same HELLO for hours."""
 
 ENVELOPE_SIZE: Final = 4
 _BY_NUMBER: Final = {layout.number: layout for layout in LAYOUTS}
@@ -32,33 +32,33 @@ _BY_CLASS: Final = {layout.make: layout for layout in LAYOUTS}
 _ARRAY: Final = bytes([0x90 + ENVELOPE_SIZE])
 _pack: Final[Callable[[object], bytes]] = msgpack.Packer().pack
 _HEADS: Final = {number: _ARRAY + _pack(number) + _pack(GROUP) for number in _BY_NUMBER}
-"""Number of the message -> all bytes before `seq`."""
+"""Maps a message number to the encoded bytes that precede `seq`."""
 _HELLO_HEAD: Final = _HEADS[_BY_CLASS[Hello].number]
 _FIXINT_MAX: Final = 0x7F
 _INTEGER_SIZES: Final = {0xCC: 2, 0xCD: 3, 0xCE: 5, 0xCF: 9}
-"""First byte of an unsigned integer that is longer than one byte -> its length in bytes."""
+"""Maps the first byte of a multi-byte msgpack unsigned integer to its total length."""
 
 
 class Packed(NamedTuple):
-    """A message as bytes, without its `seq`, which is different for each receiver."""
+    """An encoded message without its `seq`, which differs for each receiver."""
 
     head: bytes
     body: bytes
 
     def numbered(self, seq: int) -> bytes:
-        """The payload with this `seq`."""
+        """Return the complete payload with the sequence number `seq` inserted."""
         return self.head + _pack(seq) + self.body
 
 
 class _CodecCache:
-    """A cache of the last messages. It changes no result: the same body always means the same."""
+    """Caches the most recently encoded and decoded messages. It never affects a result."""
 
     def __init__(self) -> None:
         self.packed: dict[type[Message], tuple[Message, Packed]] = {}
         self.hellos: dict[str, tuple[bytes, Message]] = {}
 
-    def keep_hello(self, peer: str, body: bytes, hello: Message) -> None:
-        """Store the last HELLO of a peer."""
+    def store_hello(self, peer: str, body: bytes, hello: Message) -> None:
+        """Cache a peer's latest HELLO, evicting the oldest entry if the cache is full."""
         if peer not in self.hellos and len(self.hellos) >= HELLOS_MAX:
             del self.hellos[next(iter(self.hellos))]
         self.hellos[peer] = body, hello
@@ -68,12 +68,12 @@ _memory: Final = _CodecCache()
 
 
 def encode(message: Message, seq: int = 0) -> bytes:
-    """The payload of a frame. `seq` is the same in all copies of one message to one receiver."""
+    """Return the frame payload for `message`. Its TCP and UDP copies use the same `seq`."""
     return pack(message).numbered(seq)
 
 
 def pack(message: Message) -> Packed:
-    """Encode all that is the same for every receiver. The result is cached per message object."""
+    """Encode the receiver-independent part of `message`. The result is cached per object."""
     kind = type(message)
     known = _memory.packed.get(kind)
     if known is None or known[0] is not message:
@@ -91,37 +91,37 @@ def _packed(message: Message, layout: MessageLayout) -> Packed:
             value = kind.write(value) if kind.write else value
             kind.read(value)
         except ValueError as error:
-            raise ValueError(_fault(layout, key, error, value)) from None
+            raise ValueError(_field_error(layout, key, error, value)) from None
         body[key] = value
     return Packed(_HEADS[layout.number], _pack(body))
 
 
 def decode(payload: bytes, peer: str) -> Message:
-    """The message in `payload`. Anything else raises ProtocolError, which names `peer`."""
+    """Return the message in `payload`. Raises ProtocolError, attributed to `peer`, if invalid."""
     return decode_numbered(payload, peer)[1]
 
 
 def decode_numbered(payload: bytes, peer: str) -> tuple[int, Message]:
-    """As `decode`, with the `seq`. Two copies of one message have the same."""
+    """Like `decode`, but also return the `seq` that identifies duplicates of the message."""
     if payload.startswith(_HELLO_HEAD) and len(payload) <= SHORT_SIZE:
         return _decode_hello(payload, peer)
     return _decode(payload, peer)
 
 
 def _decode_hello(payload: bytes, peer: str) -> tuple[int, Message]:
-    """Decode a HELLO. If its body is the same as last time, the cached message is returned."""
-    seq, body = _cut(payload, len(_HELLO_HEAD))
+    """Decode a HELLO, returning the cached message if the peer's body is unchanged."""
+    seq, body = _split_seq(payload, len(_HELLO_HEAD))
     known = _memory.hellos.get(peer)
     if known is not None and known[0] == body:
         return seq, known[1]
     seq, hello = _decode(payload, peer)
     if body:
-        _memory.keep_hello(peer, body, hello)
+        _memory.store_hello(peer, body, hello)
     return seq, hello
 
 
-def _cut(payload: bytes, at: int) -> tuple[int, bytes]:
-    """`seq` and all bytes after it. There are none if no valid number is found."""
+def _split_seq(payload: bytes, at: int) -> tuple[int, bytes]:
+    """Return the `seq` at offset `at` and the remaining bytes, which are empty if it is invalid."""
     first = payload[at] if at < len(payload) else 0
     if first <= _FIXINT_MAX:
         return first, payload[at + 1 :]
@@ -130,16 +130,16 @@ def _cut(payload: bytes, at: int) -> tuple[int, bytes]:
 
 
 def _decode(payload: bytes, peer: str) -> tuple[int, Message]:
-    layout, seq, body = _open(payload, peer)
+    layout, seq, body = _decode_envelope(payload, peer)
     get = body.get
     try:
         return seq, layout.make(*[read(get(key, default)) for key, read, default in layout.readers])
     except ValueError:
-        _blame(layout, body, peer)
+        _raise_field_error(layout, body, peer)
 
 
-def _blame(layout: MessageLayout, body: dict[object, object], peer: str) -> NoReturn:
-    """Find the first field that cannot be read, and raise ProtocolError about it."""
+def _raise_field_error(layout: MessageLayout, body: dict[object, object], peer: str) -> NoReturn:
+    """Raise ProtocolError for the first field of `body` that is missing or invalid."""
     for key, read, default in layout.readers:
         value = body.get(key, default)
         if value is REQUIRED:
@@ -147,12 +147,12 @@ def _blame(layout: MessageLayout, body: dict[object, object], peer: str) -> NoRe
         try:
             read(value)
         except ValueError as error:
-            raise ProtocolError(peer, _fault(layout, key, error, value)) from None
+            raise ProtocolError(peer, _field_error(layout, key, error, value)) from None
     raise AssertionError("a field that could not be read can be read now")
 
 
-def _open(payload: bytes, peer: str) -> tuple[MessageLayout, int, dict[object, object]]:
-    """Decode the envelope: layout, seq and body."""
+def _decode_envelope(payload: bytes, peer: str) -> tuple[MessageLayout, int, dict[object, object]]:
+    """Decode and validate the envelope; return (layout, seq, body)."""
     try:
         if len(payload) > SHORT_SIZE:
             check_limits(payload)
@@ -181,7 +181,7 @@ def _open(payload: bytes, peer: str) -> tuple[MessageLayout, int, dict[object, o
     return layout, seq, body
 
 
-def _fault(layout: MessageLayout, key: str, error: ValueError, value: object) -> str:
+def _field_error(layout: MessageLayout, key: str, error: ValueError, value: object) -> str:
     return f"{layout.name}.{key} must be {error}, but is {describe(value)}"
 
 

@@ -1,15 +1,15 @@
-"""A peer sent something that the protocol does not allow.
+"""The exception for protocol violations by a peer.
 
-It names the peer and the fault, for counters and the log. The frame is dropped, the connection may
-be closed, and this node goes on.
+The offending frame is dropped, counted and logged, and the connection may be closed. The node keeps
+running.
 """
 
 
 class ProtocolError(Exception):
-    """`peer` sent bytes that break the protocol. `what` says which rule, as text for the log."""
+    """`peer` violated the protocol; `what` describes the violation for the log."""
 
     def __init__(self, peer: str, what: str) -> None:
-        """`peer`: name of a member, or an address while the name is unknown."""
+        """`peer` is a member name, or an address if the name is not known yet."""
         super().__init__(f"{peer}: {what}")
         self.peer = peer
         self.what = what

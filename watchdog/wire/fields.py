@@ -1,8 +1,8 @@
-"""Fields: one reader for each kind of value, for messages and records alike.
+"""Validators ("readers") for each field type in peer messages and stored records.
 
-A reader gets what msgpack has decoded. It returns the value, or raises ValueError with what it
-expected. Everything that a peer can choose has a limit here, so that later code need not check it
-again. A bool is not an int, and no value is ever converted.
+A reader takes a value decoded by msgpack and returns it, or raises ValueError describing what was
+expected. Every value that a peer controls is bounded here, so later code need not check it again. A
+bool is not accepted as an int, and no value is coerced.
 """
 
 import ipaddress
@@ -31,87 +31,82 @@ ADDRESS_SIZE_MAX: Final = 39
 U16_MAX: Final = 65_535
 BY_SIZE_MAX: Final = 64
 REASON_SIZE_MAX: Final = 200
-"""Characters of the texts in planned work. With longer ones, HELLO would not fit into a frame."""
+"""Maximum length of a maintenance reason, chosen so that a HELLO fits in one frame."""
 
 _is_name: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}").fullmatch
 
 
 class FieldKind(NamedTuple):
-    """A kind of value: its name in docs/protocol.md, and its reader."""
+    """A field type: its name in docs/protocol.md and the function that validates it."""
 
     word: str
     read: Callable[[object], object]
     is_added: bool = False
-    """The field is left out of the bytes while it has its default."""
+    """The field is omitted from the encoding while it has its default value."""
     write: Callable[[Any], object] | None = None
     """Converts the value for msgpack, if `read` does more than check it."""
 
 
 def read_u64(value: object) -> int:
-    """An integer of 0..2^64-1: terms, rounds, numbers."""
     if type(value) is int and 0 <= value <= U64_MAX:
         return value
     raise ValueError("an integer from 0 to 2^64-1")
 
 
 def read_ms(value: object) -> int:
-    """Milliseconds, at most a day."""
     if type(value) is int and 0 <= value <= DURATION_MS_MAX:
         return value
     raise ValueError(f"milliseconds from 0 to {DURATION_MS_MAX}")
 
 
 def read_flag(value: object) -> bool:
-    """True or false."""
     if value is True or value is False:
         return value
     raise ValueError("true or false")
 
 
 def read_name(value: object) -> str:
-    """The name of a member."""
     if type(value) is str and _is_name(value):
         return value
     raise ValueError(f"a name of 1 to {NAME_SIZE_MAX} characters from a-z 0-9 _ . -")
 
 
 def read_text(value: object) -> str:
-    """Text for people: it is shown and logged, never used for a decision."""
+    """Validate free-form text, which is displayed and logged but never used for a decision."""
     if type(value) is str and len(value) <= TEXT_SIZE_MAX:
         return value
     raise ValueError(f"a text of at most {TEXT_SIZE_MAX} characters")
 
 
 def read_inc(value: object) -> bytes:
-    """An incarnation."""
+    """Validate an incarnation ID, which identifies one run of a node process."""
     if type(value) is bytes and len(value) == INC_SIZE:
         return value
     raise ValueError(f"{INC_SIZE} bytes")
 
 
 def read_digest(value: object) -> bytes:
-    """A SHA-256."""
     if type(value) is bytes and len(value) == DIGEST_SIZE:
         return value
     raise ValueError(f"{DIGEST_SIZE} bytes")
 
 
 def read_mark(value: object) -> bytes:
-    """A SHA-256, or the beginning of one."""
+    """Validate a SHA-256 digest or a prefix of one."""
     if type(value) is bytes and 0 < len(value) <= DIGEST_SIZE:
         return value
     raise ValueError(f"1 to {DIGEST_SIZE} bytes")
 
 
 def read_piece(value: object) -> bytes:
-    """A piece of something longer, which only its reader understands."""
+    """Validate one chunk of a longer opaque byte string."""
     if type(value) is bytes and 0 < len(value) <= PIECE_SIZE_MAX:
         return value
     raise ValueError(f"1 to {PIECE_SIZE_MAX} bytes")
 
 
 def read_connections(value: object) -> bytes:
-    """A piece that consists of whole connection records."""
+    """Validate a chunk that consists of whole TCP connection records."""
     records = read_piece(value)
     if len(records) % CONNECTION_SIZE:
         raise ValueError(f"a multiple of {CONNECTION_SIZE} bytes")
@@ -119,7 +114,7 @@ def read_connections(value: object) -> bytes:
 
 
 def read_tenure(value: object) -> Tenure:
-    """(node, inc, no)."""
+    """Validate a tenure ID: (node, incarnation, number)."""
     if isinstance(value, tuple) and len(value) == TENURE_SIZE:
         node, inc, no = value
         return Tenure(read_name(node), read_inc(inc), read_u64(no))
@@ -127,11 +122,11 @@ def read_tenure(value: object) -> Tenure:
 
 
 def read_work(value: object) -> MaintenanceEntry:
-    """(kind, node, stamp, author, for_ms, age_ms, by, reason)."""
+    """Validate a maintenance entry: (kind, node, stamp, author, for_ms, age_ms, by, reason)."""
     if isinstance(value, tuple) and len(value) == WORK_SIZE:
         kind, node, stamp, author, for_ms, age_ms, by, reason = value
         if len(read_text(by)) > BY_SIZE_MAX or len(read_text(reason)) > REASON_SIZE_MAX:
-            raise ValueError("planned work with shorter texts")
+            raise ValueError("a maintenance entry with shorter texts")
         return MaintenanceEntry(
             read_name(kind),
             None if node is None else read_name(node),
@@ -142,7 +137,7 @@ def read_work(value: object) -> MaintenanceEntry:
             read_text(by),
             read_text(reason),
         )
-    raise ValueError("planned work [kind, node, stamp, author, for_ms, age_ms, by, reason]")
+    raise ValueError("a maintenance entry [kind, node, stamp, author, for_ms, age_ms, by, reason]")
 
 
 def _read_seat(value: object) -> MemberEntry:
@@ -151,7 +146,7 @@ def _read_seat(value: object) -> MemberEntry:
         if _is_address(address) and max(read_u64(port), read_u64(weight)) <= U16_MAX:
             flags = read_flag(witness), read_flag(joining)
             return MemberEntry(read_name(name), address, port, weight, *flags)
-    raise ValueError("a seat [name, IP address, port, weight, witness, joining]")
+    raise ValueError("a member [name, IP address, port, weight, witness, joining]")
 
 
 def _is_address(value: object) -> bool:
@@ -165,16 +160,19 @@ def _is_address(value: object) -> bool:
 
 
 def read_seats(value: object) -> Seats:
-    """Members with different names. The limits keep two such lists within one record."""
+    """Validate a member list with unique names. The limits let two lists fit in one record."""
     if isinstance(value, tuple) and len(value) <= SEATS_MAX:
         seats = tuple([_read_seat(item) for item in value])
         if len({seat.name for seat in seats}) == len(seats):
             return seats
-    raise ValueError(f"at most {SEATS_MAX} seats with different names")
+    raise ValueError(f"at most {SEATS_MAX} members with different names")
 
 
 def read_membership(value: object) -> Membership:
-    """(era, term, number, seats, before). The numbers leave room to count on."""
+    """Validate a membership: (era, term, number, members, previous members).
+
+    The counters are bounded well below 2^64, so that incrementing them cannot overflow.
+    """
     if isinstance(value, tuple) and len(value) == len(Membership._fields):
         era, term, number = (read_u64(part) for part in value[:3])
         read = Membership(era, term, number, read_seats(value[3]), read_seats(value[4]))
@@ -184,7 +182,7 @@ def read_membership(value: object) -> Membership:
 
 
 def read_instant(value: object) -> Instant:
-    """(boot, raw): both clocks of the sender in nanoseconds. Only the sender can use them."""
+    """Validate a (boot, raw) timestamp in ns, which is meaningful only to its sender."""
     if isinstance(value, tuple) and len(value) == PAIR_SIZE:
         boot, raw = value
         if type(boot) is int is type(raw) and 0 <= boot <= CLOCK_MAX and 0 <= raw <= CLOCK_MAX:
@@ -193,7 +191,7 @@ def read_instant(value: object) -> Instant:
 
 
 def maybe(kind: FieldKind) -> FieldKind:
-    """The kind, or nil."""
+    """Return a field type that accepts `kind` or nil."""
     read = kind.read
     return kind._replace(
         word=f"{kind.word}, nil", read=lambda value: None if value is None else read(value)
@@ -201,15 +199,15 @@ def maybe(kind: FieldKind) -> FieldKind:
 
 
 def added(kind: FieldKind) -> FieldKind:
-    """The kind of a field that a later release has added to its message.
+    """Mark a field as added after the first release.
 
-    While the field has its default, the message has the same bytes as before.
+    It is omitted while it has its default value, so that older messages keep their encoding.
     """
     return kind._replace(is_added=True)
 
 
 def many(kind: FieldKind) -> FieldKind:
-    """An array of at most ITEMS_MAX items of the kind."""
+    """Return a field type for an array of at most ITEMS_MAX values of `kind`."""
     read = kind.read
 
     def read_many(value: object) -> tuple[object, ...]:
@@ -221,7 +219,7 @@ def many(kind: FieldKind) -> FieldKind:
 
 
 def pair(first: FieldKind, second: FieldKind) -> FieldKind:
-    """An array of exactly these two values."""
+    """Return a field type for a two-element array of `first` and `second`."""
 
     def read_pair(value: object) -> tuple[object, object]:
         if isinstance(value, tuple) and len(value) == PAIR_SIZE:
@@ -249,7 +247,7 @@ MEMBERSHIP: Final = FieldKind("membership", read_membership)
 
 
 def describe(value: object) -> str:
-    """What was found instead, short enough for a log line whatever the peer sent."""
+    """Describe an unexpected value from a peer in a form short enough for a log line."""
     if isinstance(value, str | bytes | tuple | dict):
         return f"{type(value).__name__} of length {len(value)}"
     if isinstance(value, int | float | None):

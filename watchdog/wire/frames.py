@@ -1,7 +1,7 @@
-"""Frames: a length, then as many bytes. Splitter finds them in the byte stream of TCP.
+"""Length-prefixed framing of peer messages on a TCP stream.
 
-The length is checked before the rest of the frame is stored. So a peer can make this node store one
-frame, never more. docs/protocol.md, "Frame".
+The length is checked before the rest of a frame is buffered, so a peer can make this node buffer at
+most one frame. See docs/protocol.md, "Frame".
 """
 
 from typing import Final
@@ -9,56 +9,56 @@ from typing import Final
 from watchdog.wire.errors import ProtocolError
 
 LENGTH_SIZE: Final = 4
-"""Bytes of the length before every frame: unsigned, big-endian."""
+"""Size of the unsigned big-endian length prefix of a frame."""
 FRAME_SIZE_MAX: Final = 65536
-"""The longest payload in bytes. The longest message of the codec has a third of it."""
+"""Maximum payload size in bytes, about three times the size of the longest message."""
 
 
 def pack(payload: bytes) -> bytes:
-    """Put the length before `payload` (1..FRAME_SIZE_MAX bytes; anything else is a bug)."""
+    """Return `payload` (1 to FRAME_SIZE_MAX bytes) with its length prefix."""
     assert 0 < len(payload) <= FRAME_SIZE_MAX, f"a frame of {len(payload)} bytes"
     return len(payload).to_bytes(LENGTH_SIZE, "big") + payload
 
 
 class FrameSplitter:
-    """Splits the bytes from one peer into payloads."""
+    """Splits the byte stream from one peer into frame payloads."""
 
-    __slots__ = ("_failed", "_kept", "_peer")
+    __slots__ = ("_buffer", "_failed", "_peer")
 
     def __init__(self, peer: str) -> None:
-        """`peer`: the name in the errors."""
+        """`peer` is the name used in error messages."""
         self._peer = peer
-        self._kept = bytearray()
+        self._buffer = bytearray()
         self._failed = ""
 
     @property
     def pending(self) -> int:
-        """Bytes of an unfinished frame. The caller drops a peer that does not finish one."""
-        return len(self._kept)
+        """The number of buffered bytes of an incomplete frame, used to detect a stalled peer."""
+        return len(self._buffer)
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The payloads that `data` completes, in order.
+        """Buffer `data` and return the payloads of all frames that are now complete.
 
-        Raises ProtocolError on an impossible length, and on every later call, because the start of
-        the next frame is unknown then. Payloads of the same call are lost with the connection.
+        Raises ProtocolError on an invalid length, and on every later call, because the next frame
+        boundary is then unknown. Payloads completed earlier in the failing call are discarded.
         """
         if self._failed:
             raise ProtocolError(self._peer, self._failed)
-        kept = self._kept
-        kept += data
+        buffer = self._buffer
+        buffer += data
         payloads, start = [], 0
-        while (body := start + LENGTH_SIZE) <= len(kept):
-            size = int.from_bytes(kept[start:body], "big")
+        while (body := start + LENGTH_SIZE) <= len(buffer):
+            size = int.from_bytes(buffer[start:body], "big")
             if not 0 < size <= FRAME_SIZE_MAX:
                 self._fail(size)
-            if body + size > len(kept):
+            if body + size > len(buffer):
                 break
-            payloads.append(bytes(kept[body : body + size]))
+            payloads.append(bytes(buffer[body : body + size]))
             start = body + size
-        del kept[:start]
+        del buffer[:start]
         return payloads
 
     def _fail(self, size: int) -> None:
-        self._kept.clear()
+        self._buffer.clear()
         self._failed = f"frame of {size} bytes; allowed are 1 to {FRAME_SIZE_MAX}"
         raise ProtocolError(self._peer, self._failed)

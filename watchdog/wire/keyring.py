@@ -1,9 +1,10 @@
-"""The keys of a node as bytes, for the file `keys` in its data directory.
+"""Encodes a node's authkey ring for the file `keys` in its data directory.
 
-Checks and the web process run as the user who owns that directory, and must not get a key. So the
-file is sealed. It opens with the key that `authkey_file` had at the start of the daemon, and with
-every later key, because the operator may have saved any of them since. Earlier keys are only
-named, so that a restored key file is recognised. docs/protocol.md, "File of keys".
+Checks and the web process run as the owner of that directory and must not obtain a key, so the file
+is encrypted. It can be decrypted with the key that `authkey_file` held when the daemon started, and
+with every later key, because the operator may have saved any of them since. Of earlier keys only
+the ID is listed, so that a restored old key file is recognised. See docs/protocol.md, "File of
+keys".
 """
 
 import hashlib
@@ -23,32 +24,35 @@ MARK_SIZE: Final = 16
 RANDOM_SIZE: Final = NONCE_SIZE + KEY_SIZE
 _MAGIC: Final = b"QDKEYS\x01"
 _HEAD: Final = struct.Struct(f">{len(_MAGIC)}s{NONCE_SIZE}sB")
-"""Magic with version, nonce, number of entries."""
+"""File header: magic with version, nonce, number of entries."""
 _ENTRY: Final = struct.Struct(f">{MARK_SIZE}s{KEY_SIZE + TAG_SIZE}s")
-"""The mark of an authkey, and the key of the contents sealed with it; zeros for an earlier key."""
+"""An authkey's ID, and the content key encrypted with that authkey (zeros for an earlier key)."""
 _SUM_SIZE: Final = 32
 
 
 class KeyringError(Exception):
-    """The file is damaged, or of another version. The text contains no key."""
+    """The key ring file is corrupt or has an unknown version. The message never contains a key."""
 
 
 class RetiredKeyError(Exception):
-    """The key was retired and does not open the file any more."""
+    """The configured authkey has been retired and can no longer decrypt the key ring file."""
 
 
 def key_of(secret: bytes, cluster_id: bytes) -> Key:
-    """An authkey with its mark."""
+    """Return the authkey `secret` together with its derived key ID."""
     return Key(derive(secret, "mark", cluster_id, size=MARK_SIZE), secret)
 
 
 def proof(key: Key, cluster_id: bytes, public_key: bytes) -> bytes:
-    """Shows that the owner of a TLS key knows `key`. It is useless with any other TLS key."""
+    """Return a proof that the owner of a TLS key knows `key`; it is bound to that TLS key."""
     return derive(key.secret, "proof", cluster_id, context=hashlib.sha256(public_key).digest())
 
 
 def pack_ring(ring: KeyRing, configured: Key, cluster_id: bytes, random: bytes) -> bytes:
-    """The whole file. `configured`: from `authkey_file`. `random`: RANDOM_SIZE new bytes."""
+    """Return the encrypted key ring file.
+
+    `configured` is the key from `authkey_file`; `random` is RANDOM_SIZE fresh random bytes.
+    """
     nonce, inner = random[:NONCE_SIZE], random[NONCE_SIZE:]
     keys = [*ring.retired, *ring.accepted]
     if configured not in keys:
@@ -65,7 +69,10 @@ def pack_ring(ring: KeyRing, configured: Key, cluster_id: bytes, random: bytes) 
 
 
 def unpack_ring(data: bytes, configured: Key, cluster_id: bytes) -> KeyRing | None:
-    """The ring; None if the file does not know the key. Raises KeyringError, RetiredKeyError."""
+    """Decrypt a key ring file; return None if it has no entry for the `configured` key.
+
+    Raises KeyringError, RetiredKeyError.
+    """
     body = data[:-_SUM_SIZE]
     if len(body) < _HEAD.size or hashlib.sha256(body).digest() != data[-_SUM_SIZE:]:
         raise KeyringError("the checksum does not match")
@@ -87,11 +94,11 @@ def unpack_ring(data: bytes, configured: Key, cluster_id: bytes) -> KeyRing | No
 
 
 def read_ring(plain: bytes, cluster_id: bytes) -> KeyRing:
-    """The ring in the opened contents. Raises KeyringError."""
+    """Parse the decrypted contents of a key ring file. Raises KeyringError."""
 
     def read(value: object) -> Key:
         if type(value) is not bytes or len(value) < AUTHKEY_SIZE_MIN:
-            raise KeyringError("it has an entry that is no key")
+            raise KeyringError("it has an entry that is not a key")
         return key_of(value, cluster_id)
 
     try:

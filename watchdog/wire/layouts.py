@@ -1,9 +1,9 @@
-"""Layouts: the table of protocol version 1, with the number and the fields of each message.
+"""The message table of protocol version 1: the number and the fields of each message.
 
-The key of a field is its attribute in `core.messages`. If it has a default there, it may be missing
-in the bytes. Numbers and keys never change their meaning; a new meaning gets a new one. A field
-that is newer than the first release is `added(...)`, so that the bytes of old messages stay the
-same. docs/protocol.md prints this table; tests/compatibility keeps one frozen frame of each
+A field's key is its attribute name in `core.messages`; a field with a default there is optional.
+Numbers and keys never change their meaning; a new meaning gets a new number or key. A field
+introduced after the first release is wrapped in `added(...)`, so that older messages keep their
+encoding. docs/protocol.md lists this table, and tests/compatibility has a frozen frame of each
 message.
 """
 
@@ -38,21 +38,21 @@ from watchdog.wire.fields import (
 from watchdog.wire.maintenance import COMMANDS
 
 REQUIRED: Final = object()
-"""Takes the place of the default for a field that must be present."""
+"""Placeholder default of a field that must be present."""
 
 
 @dataclass(frozen=True, slots=True)
 class MessageLayout:
-    """One message: its number, its class, and (key, kind, default) of each field."""
+    """The wire layout of one message type: its number, class and (key, kind, default) per field."""
 
     number: int
     make: Callable[..., Message]
     name: str
     fields: tuple[tuple[str, FieldKind, object], ...]
     readers: tuple[tuple[str, Callable[[object], object], object], ...]
-    """The same with the reader of each kind, which is all that the codec needs."""
+    """(key, validator, default) per field, precomputed for the codec."""
     added: frozenset[str]
-    """Keys that are left out while the field has its default."""
+    """Keys that are omitted from the encoding while the field has its default value."""
 
 
 def _layout(number: int, cls: type[Message], **kinds: FieldKind) -> MessageLayout:

@@ -1,15 +1,14 @@
-"""check_limits: counts the elements of a long payload before anything is built from it.
+"""Bounds the size and depth of a long msgpack payload before it is decoded.
 
-An empty array is one byte in the payload and seventy in memory, so a frame full of them would take
-megabytes. A short payload needs no count: it cannot have more elements than bytes, and `codec`
-limits the length of its arrays. The sizes of the tokens are from the msgpack specification.
+An empty array takes one byte on the wire but about 70 in memory, so a frame full of them would take
+megabytes. Short payloads need no check: they cannot have more elements than bytes, and `codec`
+limits their array lengths. Token sizes are from the msgpack specification.
 """
 
 from typing import Final
 
 SHORT_SIZE: Final = 1024
-"""Payloads up to this size are not counted. Ordinary messages are shorter, so they cost nothing
-extra."""
+"""Payloads up to this size, which includes all ordinary messages, skip `check_limits`."""
 ELEMENTS_MAX: Final = 1024
 DEPTH_MAX: Final = 8
 
@@ -19,26 +18,26 @@ _SCALARS: Final = (
     | {0xCA: 4, 0xCB: 8, 0xCC: 1, 0xCD: 2, 0xCE: 4, 0xCF: 8, 0xD0: 1, 0xD1: 2, 0xD2: 4, 0xD3: 8}
     | {0xD4: 2, 0xD5: 3, 0xD6: 5, 0xD7: 9, 0xD8: 17}
 )
-"""First byte -> bytes of data after it. An empty map or array counts as a scalar."""
+"""Maps a token's first byte to the size of its data. An empty map or array counts as a scalar."""
 _FIXED: Final = {0x80 + pairs: 2 * pairs for pairs in range(1, 16)} | {
     0x90 + items: items for items in range(1, 16)
 }
-"""First byte -> items of the array or map. A map has two for each pair, key and value."""
+"""Maps the first byte of a fixarray or fixmap to its item count (two per key-value pair)."""
 _BLOBS: Final = (
     {0xC4: (1, 0), 0xC5: (2, 0), 0xC6: (4, 0)}
     | {0xC7: (1, 1), 0xC8: (2, 1), 0xC9: (4, 1)}
     | {0xD9: (1, 0), 0xDA: (2, 0), 0xDB: (4, 0)}
 )
-"""First byte -> (bytes of the length, bytes of the type after it)."""
+"""Maps the first byte of a bin, ext or str token to (size of length field, size of type field)."""
 _CONTAINERS: Final = {0xDC: (2, 1), 0xDD: (4, 1), 0xDE: (2, 2), 0xDF: (4, 2)}
-"""First byte -> (bytes of the count, items per count)."""
+"""Maps the first byte of an array or map token to (size of count field, items per element)."""
 
 
 def check_limits(payload: bytes) -> None:
-    """Raise ValueError if `payload` has more than ELEMENTS_MAX elements or nests too deep.
+    """Raise ValueError if `payload` has more than ELEMENTS_MAX elements or nests too deeply.
 
-    Returns where the bytes end or are not msgpack: the parser reports that better, and has at most
-    as many elements to build as were counted.
+    Truncated or malformed input is left to the parser, which reports it better and cannot build
+    more elements than were counted here.
     """
     missing = [1]  # items still missing in each open container; the first is the payload
     at, end, scalars = 0, len(payload), _SCALARS
@@ -64,7 +63,7 @@ def check_limits(payload: bytes) -> None:
 
 
 def _read_token(payload: bytes, at: int) -> tuple[int, int] | None:
-    """(start of the next token, items that belong to this one); None if it is not msgpack."""
+    """Return (offset of the next token, number of child items), or None if it is not msgpack."""
     first = payload[at]
     at += 1
     if (size := _SCALARS.get(first)) is not None:

@@ -1,10 +1,11 @@
-"""Encodes the hard state of a node as the payload of a slot file.
+"""Encodes a node's durable election state (`HardState`) as the payload of a slot file.
 
-The slot has a valid checksum, so the record is either read completely or refused with a reason; no
-value is guessed. It is the msgpack array [version, seq, term, voted_for, max_promise_ms, digest,
-members, old_members]. members is [name, weight, name, weight, ...], short enough that nine ordinary
-members fit one sector. Version 2 has the whole list of members in the place of `members`. It is
-written only after a change by command, so until then a node can go back to an earlier release.
+The slot's checksum has already been verified, so a record is either decoded completely or rejected
+with a reason; no value is guessed. The payload is the msgpack array [version, seq, term, voted_for,
+max_promise_ms, digest, members, old_members]. `members` is [name, weight, name, weight, ...],
+compact enough for nine typical members to fit in one sector. Version 2 stores the full membership
+in place of `members`. It is written only after a membership change by command, so until then a node
+can be downgraded to an earlier release.
 """
 
 from typing import Final, NoReturn
@@ -24,20 +25,23 @@ from watchdog.wire.fields import (
 
 VERSION: Final = 1
 VERSION_WITH_LIST: Final = 2
-"""A record with another version than these two is refused."""
+"""The record version that includes the full membership. Unknown versions are rejected."""
 
 MEMBERS_MAX: Final = 128
-"""The most members in a list that are read. How many fit into a slot depends on their names."""
+"""Maximum number of members decoded.
+
+How many fit in a slot depends on the length of their names.
+"""
 
 _ARRAY_SIZE: Final = 8
 
 
 class RecordError(Exception):
-    """No valid record, although the checksum of the slot is: another version, or our bug."""
+    """The state record has a valid checksum but cannot be decoded: another version, or a bug."""
 
 
 def pack_record(record: HardState) -> bytes:
-    """Encode `record`. A value out of range is our bug and raises RecordError."""
+    """Encode `record`. Raises RecordError if a value is out of range, which indicates a bug."""
     packed: bytes = msgpack.packb(
         (
             VERSION if record.membership is None else VERSION_WITH_LIST,

@@ -1,9 +1,11 @@
-"""Keys that are derived from the authkey, and wills, which are sealed with them.
+"""Key derivation from the authkey, and encryption of exit releases.
 
-A will is the RELEASE of a whole incarnation. The node process seals it at its start. The guardian,
-which has no cryptography, sends it when the process is gone and everything is off. A replay is
-harmless, because it can only name a dead incarnation; so the nonce is random, and no window is
-needed. ChaCha20-Poly1305; the header is authenticated and has no names. docs/protocol.md, "Wills".
+An exit release ("will" in the protocol) is a RELEASE message for a whole incarnation, that is, one
+run of the node process. The node process encrypts it at start-up. The guardian, which has no
+cryptography library, sends it after that process has exited and teardown is complete. A replay is
+harmless because it can only name a dead incarnation, so the nonce is random and no replay window is
+needed. The cipher is ChaCha20-Poly1305; the header is authenticated and contains no node names. See
+docs/protocol.md, "Wills".
 """
 
 import struct
@@ -30,9 +32,9 @@ WILL_VERSION: Final = 1
 WILL_REASON: Final = "its node process died"
 
 _HEAD: Final = struct.Struct(f">BB{INC_SIZE}s")
-"""Version, key id, incarnation. The nonce follows."""
+"""Header of an exit release: version, key ID, incarnation. The nonce follows."""
 UNKNOWN: Final = "unknown sender"
-"""The name in an error about a datagram whose seal is not valid."""
+"""The peer name used in errors about a datagram that could not be authenticated."""
 
 
 def derive(
@@ -44,10 +46,10 @@ def derive(
     context: bytes = b"",
     size: int = KEY_SIZE,
 ) -> bytes:
-    """Derive the key for one purpose: HKDF-SHA256 of `authkey`.
+    """Derive a purpose-specific key from `authkey` with HKDF-SHA256.
 
-    `label` is the purpose, and each cluster and key id has its own key. `context` narrows it
-    further, for example to one incarnation; for one label it always has the same length.
+    `label` names the purpose; each cluster and key ID gets a different key. `context` narrows the
+    scope further, for example to one incarnation, and must have a fixed length for each label.
     """
     assert len(authkey) >= AUTHKEY_SIZE_MIN
     assert len(cluster_id) == CLUSTER_ID_SIZE
@@ -58,9 +60,9 @@ def derive(
 def seal_will(
     authkey: bytes, cluster_id: bytes, node: str, inc: bytes, nonce: bytes, key_id: int = 0
 ) -> bytes:
-    """The datagram (at most WILL_SIZE_MAX bytes) that releases incarnation `inc` of `node`.
+    """Return the encrypted exit release for incarnation `inc` of `node`.
 
-    `nonce` is NONCE_SIZE random bytes, new for every call.
+    `nonce` must be NONCE_SIZE fresh random bytes. The result has at most WILL_SIZE_MAX bytes.
     """
     assert len(nonce) == NONCE_SIZE
     header = _HEAD.pack(WILL_VERSION, key_id, read_inc(inc))
@@ -69,26 +71,28 @@ def seal_will(
 
 
 def open_will(authkey: bytes, cluster_id: bytes, datagram: bytes) -> tuple[str, bytes]:
-    """The (node, inc) of a will. ProtocolError if it is none, or not sealed with our key."""
+    """Decrypt an exit release and return (node, incarnation). Raises ProtocolError if invalid."""
     if not _HEAD.size + NONCE_SIZE + TAG_SIZE < len(datagram) <= WILL_SIZE_MAX:
-        raise ProtocolError(UNKNOWN, f"no will has this shape: {len(datagram)} bytes")
+        raise ProtocolError(UNKNOWN, f"invalid size for an exit release: {len(datagram)} bytes")
     version, key_id, inc = _HEAD.unpack_from(datagram)
     if version != WILL_VERSION:
-        raise ProtocolError(UNKNOWN, f"will of version {version}; known is {WILL_VERSION}")
+        raise ProtocolError(UNKNOWN, f"exit release of version {version}; expected {WILL_VERSION}")
     header, rest = datagram[: _HEAD.size], datagram[_HEAD.size :]
     cipher = ChaCha20Poly1305(_will_key(authkey, cluster_id, inc, key_id))
     try:
         payload = cipher.decrypt(rest[:NONCE_SIZE], rest[NONCE_SIZE:], header)
     except InvalidTag:
-        raise ProtocolError(UNKNOWN, "will sealed with another key, or damaged") from None
+        raise ProtocolError(
+            UNKNOWN, "exit release encrypted with another key, or damaged"
+        ) from None
     release = decode(payload, UNKNOWN)
     if not isinstance(release, Release) or release != will(release.tenure.node, inc):
-        raise ProtocolError(UNKNOWN, "a sealed datagram that is no will of its incarnation")
+        raise ProtocolError(UNKNOWN, "authenticated datagram is not its sender's exit release")
     return release.tenure.node, inc
 
 
 def will(node: str, inc: bytes) -> Release:
-    """The message in a will: the incarnation has ended, and everything that it held is off."""
+    """Return the RELEASE announcing that an incarnation has exited and its teardown is complete."""
     gone = Tenure(node, inc, GONE_NO)
     return Release(gone, term=0, successor=None, gone=True, was_on=True, reason=WILL_REASON)
 

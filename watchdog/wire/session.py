@@ -1,10 +1,10 @@
-"""Seals datagrams from one incarnation of this node to one incarnation of a peer.
+"""Encrypts election datagrams between this node process and one peer's node process.
 
-Both incarnations are known from TLS. They make one key for each direction, so the number of a
-datagram, which only rises, can be its nonce. Nothing sealed for or by a process that has ended can
-be opened. The header has no names, only a tag that both sides derive: a datagram with an unknown
-tag is dropped before any cryptography. `wire.window` decides whether a number is new.
-docs/protocol.md, "Rounds by UDP".
+Both incarnation IDs (one per process run) are exchanged over TLS. They yield one key per direction,
+so the strictly increasing datagram number can serve as the nonce, and datagrams to or from an
+earlier process cannot be decrypted. The header contains no node names, only a session tag that both
+sides derive; a datagram with an unknown tag is dropped before any cryptography. `wire.window`
+detects replays. See docs/protocol.md, "Rounds by UDP".
 """
 
 import struct
@@ -18,55 +18,55 @@ from watchdog.wire.errors import ProtocolError
 from watchdog.wire.seal import KEY_SIZE, TAG_SIZE, UNKNOWN, derive
 
 VERSION: Final = 0x81
-"""The first byte. That of a will is below 0x80."""
+"""First byte of a session datagram. An exit release starts with a byte below 0x80."""
 KEY_ID: Final = 0
 SESSION_TAG_SIZE: Final = 8
 NUMBER_MAX: Final = 2**64 - 1
 
 _HEAD: Final = struct.Struct(f">BB{SESSION_TAG_SIZE}sQ")
-"""Version, key id, tag of the session, number. All of it is authenticated."""
+"""Authenticated datagram header: version, key ID, session tag, datagram number."""
 _ACKNOWLEDGED: Final = struct.Struct(">Q")
 _NONCE: Final = struct.Struct(">4xQ")
 
 OVERHEAD: Final = _HEAD.size + _ACKNOWLEDGED.size + TAG_SIZE
 SIZE_MAX: Final = 1200
-"""Bytes that every network carries in one piece (RFC 9000, 14)."""
+"""Maximum datagram size, which every network carries without fragmentation (RFC 9000, 14)."""
 PAYLOAD_SIZE_MAX: Final = SIZE_MAX - OVERHEAD
 
 
 class DatagramHeader(NamedTuple):
-    """What can be read without the key. It is not trusted before the seal was checked."""
+    """The cleartext header of a datagram; untrusted until the datagram is authenticated."""
 
     tag: bytes
     number: int
 
 
 class OpenedDatagram(NamedTuple):
-    """The contents of a datagram: the newest number that the sender has received, and a message."""
+    """A decrypted datagram: the highest number its sender has received, and the encoded message."""
 
     acknowledged: int
     payload: bytes
 
 
 class DatagramSession:
-    """Seals datagrams from one process of this node to one of a peer, and opens the answers."""
+    """Encrypts datagrams to one peer process and decrypts those received from it."""
 
     def __init__(
         self, authkey: bytes, cluster_id: bytes, ours: bytes, theirs: bytes, key_id: int = KEY_ID
     ) -> None:
-        """`ours` and `theirs` are incarnations."""
+        """`ours` and `theirs` are the incarnation IDs of the two node processes."""
         assert len(ours) == len(theirs) == INC_SIZE
         out = _material(authkey, cluster_id, ours + theirs, key_id)
         into = _material(authkey, cluster_id, theirs + ours, key_id)
         self.tag = into[KEY_SIZE:]
-        """The tag of the datagrams from the peer."""
+        """The session tag carried by datagrams from the peer."""
         self._key_id = key_id
         self._sending_tag = out[KEY_SIZE:]
         self._sealing = ChaCha20Poly1305(out[:KEY_SIZE])
         self._opening = ChaCha20Poly1305(into[:KEY_SIZE])
 
     def seal(self, number: int, acknowledged: int, payload: bytes) -> bytes:
-        """The datagram. Never use a number twice; `payload` has at most PAYLOAD_SIZE_MAX bytes."""
+        """Return `payload` as an encrypted datagram. `number` is the nonce: never reuse it."""
         assert 0 < number <= NUMBER_MAX
         assert len(payload) <= PAYLOAD_SIZE_MAX
         head = _HEAD.pack(VERSION, self._key_id, self._sending_tag, number)
@@ -74,33 +74,35 @@ class DatagramSession:
         return head + self._sealing.encrypt(_NONCE.pack(number), plain, head)
 
     def open(self, datagram: bytes, number: int) -> OpenedDatagram:
-        """The contents of datagram `number`; ProtocolError if the peer did not seal it."""
+        """Decrypt datagram `number`. Raises ProtocolError if authentication fails."""
         head, sealed = datagram[: _HEAD.size], datagram[_HEAD.size :]
         try:
             plain = self._opening.decrypt(_NONCE.pack(number), sealed, head)
         except InvalidTag:
-            raise ProtocolError(UNKNOWN, "round sealed with another key, or damaged") from None
+            raise ProtocolError(
+                UNKNOWN, "datagram encrypted with another key, or damaged"
+            ) from None
         (acknowledged,) = _ACKNOWLEDGED.unpack_from(plain)
         return OpenedDatagram(acknowledged, plain[_ACKNOWLEDGED.size :])
 
 
 def is_round(datagram: bytes) -> bool:
-    """True if the datagram claims to be a round, not a will."""
+    """Return whether the first byte marks a session datagram rather than an exit release."""
     return datagram[:1] == b"\x81"
 
 
 def read_head(datagram: bytes) -> DatagramHeader:
-    """The tag and the number that a datagram claims; ProtocolError if it is no round."""
+    """Parse the unauthenticated header of a session datagram. Raises ProtocolError."""
     if not OVERHEAD < len(datagram) <= SIZE_MAX:
-        raise ProtocolError(UNKNOWN, f"no round has this shape: {len(datagram)} bytes")
+        raise ProtocolError(UNKNOWN, f"invalid size for a datagram: {len(datagram)} bytes")
     version, key_id, tag, number = _HEAD.unpack_from(datagram)
     if (version, key_id) != (VERSION, KEY_ID):
-        what = f"round of version {version} with key {key_id}; known is {VERSION} with {KEY_ID}"
+        what = f"datagram version {version} with key {key_id}; expected {VERSION} with {KEY_ID}"
         raise ProtocolError(UNKNOWN, what)
     return DatagramHeader(tag, number)
 
 
 def _material(authkey: bytes, cluster_id: bytes, context: bytes, key_id: int) -> bytes:
-    """The key and the tag of one direction."""
+    """Derive the key and the session tag for one direction."""
     size = KEY_SIZE + SESSION_TAG_SIZE
     return derive(authkey, "udp", cluster_id, key_id=key_id, context=context, size=size)

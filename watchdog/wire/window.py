@@ -1,8 +1,8 @@
-"""Which of the newest `SIZE` numbers of a sender have arrived. It stops replays.
+"""A sliding window that detects replayed datagram numbers.
 
-An older number counts as seen: a datagram that is so late may be lost. `is_new` changes nothing, so
-a number is stored only after the seal of its datagram was checked. The algorithm is that of IPsec
-(RFC 4303, 3.4.3), as an integer whose bit n stands for `newest - n`.
+A number older than the window counts as already seen; such a late datagram can be dropped safely.
+`is_new` has no side effect, so a number is recorded only after its datagram is authenticated. The
+algorithm is IPsec's (RFC 4303, 3.4.3), using an integer whose bit n represents `newest - n`.
 """
 
 from typing import Final
@@ -11,7 +11,7 @@ SIZE: Final = 64
 
 
 class ReplayWindow:
-    """The numbers that have arrived. 0 is never new."""
+    """Tracks which recent datagram numbers have been received. 0 is never accepted."""
 
     __slots__ = ("_bits", "_size", "newest")
 
@@ -22,19 +22,19 @@ class ReplayWindow:
         self.newest = 0
 
     def is_new(self, number: int) -> bool:
-        """True if `number` has not arrived yet, as far as the window shows."""
+        """Return whether `number` has not been received yet and is not older than the window."""
         age = self.newest - number
         if age < 0:
             return True
         return age < self._size and not (self._bits >> age) & 1
 
     def add(self, number: int) -> None:
-        """Store a number that is new."""
+        """Record `number` as received; `is_new` must have accepted it."""
         age = self.newest - number
         if age >= 0:
             self._bits |= 1 << age
             return
-        # A jump beyond the window clears it: a shift by any distance could take any memory.
+        # A jump beyond the window clears it: an unbounded shift could exhaust memory.
         kept = self._bits << -age if -age < self._size else 0
         self._bits = (kept | 1) & ((1 << self._size) - 1)
         self.newest = number

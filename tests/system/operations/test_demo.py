@@ -166,7 +166,7 @@ def test_without_namespaces_the_demo_says_that_the_cut_is_left_out(folder: Path)
     around = [*AS_A_USER, "--keep-caps", "--net", "sh", "-c", WITHOUT_NAMESPACES, "sh"]
     code, printed = play(folder, PLANTED, around=around)
     assert code == 1, printed
-    assert "the cut was left out: this system lets no user make a network" in printed
+    assert "the cut was left out: this system does not allow unprivileged" in printed
     assert "2 HOLDERS AT ONCE: " in printed
 
 

@@ -35,7 +35,7 @@ def test_file_in_the_way_is_never_removed(tmp_path: Path) -> None:
     """A file is never removed only because of its name."""
     path = tmp_path / "s"
     path.write_text("precious")
-    with pytest.raises(SocketPathError, match="not a socket of ours"):
+    with pytest.raises(SocketPathError, match="not a socket owned by this daemon"):
         bind(path)
     assert path.read_text() == "precious"
 
@@ -44,7 +44,7 @@ def test_symlink_in_the_way_is_never_followed(tmp_path: Path) -> None:
     """It could point to the socket of another program."""
     with bind(tmp_path / "other"):
         (tmp_path / "s").symlink_to(tmp_path / "other")
-        with pytest.raises(SocketPathError, match="not a socket of ours"):
+        with pytest.raises(SocketPathError, match="not a socket owned by this daemon"):
             bind(tmp_path / "s")
 
 

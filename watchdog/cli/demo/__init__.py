@@ -1,8 +1,8 @@
-"""`quorumdog demo`: runs three real nodes on this machine, breaks them, and measures the outages.
+"""`quorumdog demo`: runs three real nodes locally, injects faults and measures the outages.
 
-As root, each node has its own network namespace, and there is a real VIP. Otherwise the three
-nodes share the loopback interface and run only hooks. The demo ends by itself and cleans up, also
-after Ctrl-C. The exit code is 0 only if every fault was survived with at most one holder.
+As root, each node has its own network namespace and there is a real VIP. Otherwise the nodes share
+the loopback interface and run only hooks. The demo exits by itself and cleans up, also after
+Ctrl-C. The exit code is 0 only if the cluster survived every fault with at most one VIP holder.
 """
 
 import os
@@ -25,7 +25,7 @@ NAMES: Final = ("alpha", "beta", "gamma")
 NOT_WELL: Final = 1
 INTERRUPTED: Final = 130
 SYSTEM_TOOLS: Final = ":/usr/sbin:/sbin"
-"""Folders of `ip` and `nft`, which the PATH of a normal Debian user does not contain."""
+"""Directories of `ip` and `nft`, which are not in the PATH of an ordinary Debian user."""
 STAY_POLL_S: Final = 3600.0
 LINES_SHOWN: Final = 8
 
@@ -33,25 +33,26 @@ LINES_SHOWN: Final = 8
 @click.command()
 @click.option("--keep", type=click.Path(file_okay=False), help="Keep observations and logs here.")
 @click.option("--stay", is_flag=True, help="No faults; keep the nodes running until Ctrl-C.")
-@click.option("--plant-two-holders", "plant", is_flag=True, help="Show that two would be noticed.")
-@click.option("--loopback", "on_loopback", is_flag=True, help="As without root: hooks only.")
+@click.option("--plant-two-holders", "plant", is_flag=True, help="Fake a second VIP holder.")
+@click.option("--loopback", "on_loopback", is_flag=True, help="Run without a VIP, as non-root.")
 @click.option("--enclosed", is_flag=True, hidden=True)
 def command(
     *, keep: str | None, stay: bool, plant: bool, on_loopback: bool, enclosed: bool
 ) -> None:
-    """Run three real nodes on this machine, break them, and measure.
+    """Run three real nodes on this machine, inject faults, and measure the outages.
 
-    Exit code: 0 all faults survived with one holder at most, 1 not so, 130 interrupted.
+    Exit code: 0 if the cluster survived every fault with at most one VIP holder, 1 if not, 130 if
+    interrupted.
     """
     os.environ["PATH"] = os.environ.get("PATH", "") + SYSTEM_TOOLS
     is_local = on_loopback or os.geteuid() != 0
     if is_local and not enclosed and not stay:
-        _enclose()
+        _reexec_in_namespace()
     interrupt = Interrupt()
     try:
-        # The root folder belongs to this user only if `loopback` has created it.
+        # The root directory belongs to this user only if `loopback` has set up a chroot.
         is_root_ours = enclosed and os.geteuid() != 0
-        with _folder(keep, "/" if is_root_ours else temporary.choose()) as folder:
+        with _run_directory(keep, "/" if is_root_ours else temporary.choose()) as folder:
             sys.exit(
                 _run(folder, interrupt, stay=stay, plant=plant, local=is_local, enclosed=enclosed)
             )
@@ -59,20 +60,20 @@ def command(
         interrupt.release()
 
 
-def _enclose() -> None:
-    """Restart this program in a network namespace of its own, if that is allowed."""
-    around, _ = loopback.enclosure()
-    if around:
-        again = [sys.executable, "-I", "-m", "watchdog", *sys.argv[1:], "--enclosed"]
+def _reexec_in_namespace() -> None:
+    """Re-execute this program in its own network namespace, if the system allows it."""
+    wrapper, _ = loopback.enclosure()
+    if wrapper:
+        argv = [sys.executable, "-I", "-m", "watchdog", *sys.argv[1:], "--enclosed"]
         sys.stdout.flush()
-        os.execvp(around[0], [*around, *again])
+        os.execvp(wrapper[0], [*wrapper, *argv])
 
 
 @contextmanager
-def _folder(keep: str | None, parent: str | None) -> Iterator[Path]:
-    """Create a folder for one run; at the end copy results to `keep`, and remove the folder."""
+def _run_directory(keep: str | None, parent: str | None) -> Iterator[Path]:
+    """Create a temporary directory for one run; on exit copy results to `keep` and remove it."""
     folder = Path(tempfile.mkdtemp(prefix="quorumdog-demo-", dir=parent))
-    folder.chmod(0o755)  # the node process may have another user
+    folder.chmod(0o755)  # the node process may run as another user
     try:
         yield folder
     finally:
@@ -82,7 +83,7 @@ def _folder(keep: str | None, parent: str | None) -> Iterator[Path]:
 
 
 def _copy(folder: Path, keep: Path) -> None:
-    """Keep observations, logs and configurations; keys and state are not copied."""
+    """Copy the observations, logs and configuration files, but not keys or state, to `keep`."""
     for source in (folder / "observations.jsonl", *folder.glob("*/log"), *folder.glob("*/*.conf")):
         if source.is_file():
             target = keep / source.relative_to(folder)
@@ -96,14 +97,14 @@ def _run(
     """Run the demo and print the result; return the exit code."""
     failure: str | None = None
     try:
-        with _scene(folder, interrupt, local=local, enclosed=enclosed) as scene:
-            coordinator = scenario.begin(scene)
+        with _context(folder, interrupt, local=local, enclosed=enclosed) as context:
+            coordinator = scenario.begin(context)
             if stay:
-                _stay(scene)
+                _stay(context)
             elif plant:
-                scenario.plant_two_holders(scene, coordinator)
+                scenario.plant_two_holders(context, coordinator)
             else:
-                scenario.play(scene, coordinator)
+                scenario.play(context, coordinator)
     except InterruptedDemoError:
         pass
     except (TooLateError, LabError, OSError) as error:
@@ -114,29 +115,29 @@ def _run(
     return _report(folder, failure)
 
 
-def _scene(
+def _context(
     folder: Path, interrupt: Interrupt, *, local: bool, enclosed: bool
 ) -> AbstractContextManager[scenario.DemoContext]:
     scheduling = best_scheduling()
     if local:
         why = "not as root: " if os.geteuid() != 0 else ""
         click.echo(f"{why}three nodes on 127.0.0.1 to .3, hooks only ({scheduling})")
-        return loopback.scene(folder, NAMES, scheduling, interrupt, _say, enclosed=enclosed)
+        return loopback.scene(folder, NAMES, scheduling, interrupt, _progress, enclosed=enclosed)
     click.echo(f"three nodes in network namespaces, with a real VIP (scheduling: {scheduling})")
-    return namespaces.scene(folder, NAMES, scheduling, interrupt, _say, f"qd{os.getpid()}")
+    return namespaces.scene(folder, NAMES, scheduling, interrupt, _progress, f"qd{os.getpid()}")
 
 
-def _say(text: str) -> None:
+def _progress(text: str) -> None:
     click.echo(f"  ... {text}")
 
 
-def _stay(scene: scenario.DemoContext) -> None:
+def _stay(context: scenario.DemoContext) -> None:
     click.echo("\nThe nodes run until Ctrl-C. In another terminal:\n")
-    for name in scene.cluster.names:
-        click.echo(f"  {_quorumdog()} status --watch --config {scene.cluster.config(name)}")
+    for name in context.cluster.names:
+        click.echo(f"  {_quorumdog()} status --watch --config {context.cluster.config(name)}")
     sys.stdout.flush()
     while True:
-        scene.cluster.interrupt.pause(STAY_POLL_S)
+        context.cluster.interrupt.pause(STAY_POLL_S)
 
 
 def _quorumdog() -> str:
@@ -160,7 +161,7 @@ def _report(folder: Path, failure: str | None) -> int:
 def _show_logs(folder: Path) -> None:
     for log in sorted(folder.glob("*/log")):
         lines = log.read_text(encoding="utf-8", errors="replace").splitlines()
-        wrong = [line for line in lines if "level=info" not in line]
-        click.echo(f"--- what went wrong on {log.parent.name}, by its log", err=True)
-        for line in wrong[:LINES_SHOWN] or lines[-LINES_SHOWN:]:
+        unusual = [line for line in lines if "level=info" not in line]
+        click.echo(f"--- log excerpt from {log.parent.name}", err=True)
+        for line in unusual[:LINES_SHOWN] or lines[-LINES_SHOWN:]:
             click.echo(f"    {line}", err=True)

@@ -1,8 +1,8 @@
-"""A client that asks the VIP, and a small service behind the VIP that answers with its node's name.
+"""A client that probes the VIP, and an echo service that replies with its node's name.
 
-The client sends a datagram every few milliseconds and records who answered each one, and when.
-The service listens on the VIP in the namespace of every node, even before the address is there
-(IP_FREEBIND). Datagrams arrive only at the node that has the VIP.
+The client sends a datagram every few milliseconds and records which node answered, and when. The
+service binds to the VIP in every node's namespace, even while the address is absent (IP_FREEBIND).
+Datagrams reach only the node that holds the VIP.
 """
 
 import socket
@@ -18,7 +18,7 @@ _BURST_MAX: Final = 256
 
 
 class EchoService:
-    """Answers on the VIP with the name of its node; created in the namespace of that node."""
+    """Replies to probes on the VIP with its node's name. Create it in that node's namespace."""
 
     def __init__(self, vip: str, node: str) -> None:
         self.node = node
@@ -27,11 +27,10 @@ class EchoService:
         self._socket.bind((vip, PORT))
 
     def fileno(self) -> int:
-        """Return the descriptor for select."""
         return self._socket.fileno()
 
     def answer(self) -> None:
-        """Answer all waiting datagrams."""
+        """Reply to all pending probes."""
         for data, sender in _receive(self._socket):
             try:
                 self._socket.sendto(data[: _SEQ.size] + self.node.encode(), sender)
@@ -40,7 +39,7 @@ class EchoService:
 
 
 class VipClient:
-    """Sends questions to the VIP; created in the namespace of the network."""
+    """Sends numbered UDP probes to the VIP. Create it in the bridge's namespace."""
 
     def __init__(self, vip: str) -> None:
         self._vip = vip
@@ -48,18 +47,17 @@ class VipClient:
         self.asked = 0
 
     def fileno(self) -> int:
-        """Return the descriptor for select."""
         return self._socket.fileno()
 
     def ask(self) -> int:
-        """Send the next question and return its number. Network errors count as no answer."""
+        """Send the next probe and return its number. A send error counts as an unanswered probe."""
         self.asked += 1
         with suppress(OSError):  # no node has the address, so the neighbour lookup failed
             self._socket.sendto(_SEQ.pack(self.asked), (self._vip, PORT))
         return self.asked
 
     def answers(self) -> Iterator[tuple[int, str]]:
-        """Yield (number of the question, name of the node) for each waiting answer."""
+        """Yield (probe number, node name) for each pending reply."""
         for data, _ in _receive(self._socket):
             if len(data) > _SEQ.size:
                 yield _SEQ.unpack_from(data)[0], data[_SEQ.size :].decode(errors="replace")
@@ -67,14 +65,14 @@ class VipClient:
 
 def _udp(address: str) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    made = socket.socket(family, socket.SOCK_DGRAM)
-    made.setblocking(False)
-    return made
+    sock = socket.socket(family, socket.SOCK_DGRAM)
+    sock.setblocking(False)
+    return sock
 
 
 def _receive(source: socket.socket) -> Iterator[tuple[bytes, tuple[str, int]]]:
     for _ in range(_BURST_MAX):
         try:
             yield source.recvfrom(512)
-        except OSError:  # no datagram, or an ICMP error for an earlier question
+        except OSError:  # no datagram, or an ICMP error for an earlier probe
             return

@@ -1,8 +1,8 @@
-"""A cluster of real daemons on this machine: its files, its processes and their status.
+"""A cluster of real daemons on this machine: its files, processes and status.
 
-In a laboratory each node has its own namespace; otherwise the nodes use 127.0.0.1, .2 and so on.
-The demo, the system tests and the benches use it. The nodes' `status` only decides when to
-continue; measurements never rely on it.
+With a `Lab`, each node has its own network namespace; otherwise the nodes use 127.0.0.1, .2 and so
+on. Used by the demo, the system tests and the benchmarks. The nodes' `status` only decides when to
+proceed; measurements never rely on it.
 """
 
 import json
@@ -28,7 +28,7 @@ PIDFILE: Final = "service.pid"
 
 @dataclass(frozen=True, slots=True)
 class ClusterLayout:
-    """The content of the configuration; the nodes differ only in their folders."""
+    """The configuration of a demo cluster; the nodes differ only in their directories."""
 
     addresses: Mapping[str, str]
     vips: Sequence[str] = ()
@@ -36,16 +36,16 @@ class ClusterLayout:
     timing: str = "default"
     port: int = PORT
     nodes: Mapping[str, str] = field(default_factory=dict)
-    """More options of a node, as TOML: `priority = 3, role = "witness"`."""
+    """Extra options per node, as TOML: `priority = 3, role = "witness"`."""
     cluster: str = ""
-    """More lines of [cluster], as TOML."""
+    """Extra lines for the [cluster] table, as TOML."""
     tables: str = ""
-    """More tables, as TOML; `{home}` is replaced by the folder of the node."""
+    """Extra TOML tables; `{home}` is replaced by the node's directory."""
     has_service: bool = False
-    """Add a check of the node's service (see `services`)."""
+    """Add a check that monitors the node's demo service (see `services`)."""
 
     def text(self, key: Path, home: Path) -> str:
-        """Return the configuration of the node whose folder is `home`."""
+        """Return the configuration file text for the node whose directory is `home`."""
         lines = [
             "[cluster]",
             'name = "demo"',
@@ -69,7 +69,7 @@ class ClusterLayout:
 
 
 class DemoCluster:
-    """The nodes of a layout, in a folder that the caller must remove."""
+    """Starts, stops and queries the nodes of a layout. The caller must remove `folder`."""
 
     def __init__(
         self, folder: Path, layout: ClusterLayout, lab: Lab | None, interrupt: Interrupt
@@ -96,11 +96,11 @@ class DemoCluster:
         return self.folder / name / "quorumdog.conf"
 
     def pidfile(self, name: str) -> Path:
-        """Return the file with the pid of a node's service."""
+        """Return the pid file of a node's demo service."""
         return self.folder / name / PIDFILE
 
     def log(self, name: str) -> Path:
-        """Return the file with the output of a node."""
+        """Return the log file that captures a node's output."""
         return self.folder / name / "log"
 
     def socket(self, name: str) -> Path:
@@ -108,32 +108,28 @@ class DemoCluster:
         return self.folder / name / "run" / f".s.PGPOOLWD_CMD.{self.layout.port}"
 
     def command(self, name: str, *arguments: str) -> list[str]:
-        """Return the command that runs a verb as if on the machine of a node."""
+        """Return the command line that runs a quorumdog command in the namespace of a node."""
         argv = [sys.executable, "-I", "-m", "watchdog", *arguments]
         return argv if self.lab is None else self.lab.command(name, argv)
 
     def start(self, name: str, *options: str, env: Mapping[str, str] | None = None) -> RunningNode:
-        """Start a new process for a node, with the state that the node had stored."""
+        """Start the daemon of a node, keeping any state stored by an earlier run."""
         run = self.command(name, "run", "--config", str(self.config(name)), "--node", name)
         started = RunningNode([*run, *options], self.log(name), env or {})
         self.running[name] = started
         return started
 
     def start_all(self) -> None:
-        """Start all nodes."""
         for name in self.names:
             self.start(name)
 
     def stop(self, name: str, seconds: float = STOP_S) -> int | None:
-        """Stop a node with SIGTERM, as systemd does.
-
-        Return its exit code; None if it is too slow.
-        """
+        """Stop a node with SIGTERM and return its exit code, or None on timeout."""
         self.running[name].signal(signal.SIGTERM)
         return self.running[name].wait(seconds)
 
     def stop_all(self, seconds: float = STOP_S) -> list[str]:
-        """Stop all nodes; kill those that are too slow, and return their names."""
+        """Stop all nodes; kill those that do not exit in time, and return their names."""
         late = stop_all(list(self.running.values()), seconds)
         return [name for name, node in self.running.items() if node in late]
 
@@ -154,7 +150,7 @@ class DemoCluster:
         return found[0] if len(found) == 1 else None
 
     def is_healthy(self) -> bool:
-        """True if every node reports that all is well and has finished its start."""
+        """Return whether every node has finished starting and reports a healthy cluster."""
         bodies = [self.status(name) for name in self.names]
         return all(
             body is not None
@@ -164,7 +160,7 @@ class DemoCluster:
         )
 
     def wait_healthy(self, seconds: float = 30.0) -> str:
-        """Wait until all is well, and return the coordinator. TooLateError has the reason."""
+        """Wait until the cluster is healthy and return the coordinator. Raises TooLateError."""
         self.interrupt.wait("all nodes healthy", self.is_healthy, seconds)
         return self.wait_coordinator(seconds=seconds)
 

@@ -1,7 +1,7 @@
-"""Handles Ctrl-C: the signal handler only sets a flag, and the demo stops at a safe point.
+"""Ctrl-C handling: the signal handler only sets a flag, and the demo stops at a safe point.
 
-An exception from the handler could come between the creation of a namespace and the line that
-remembers it. So every wait of the demo checks the flag many times per second instead.
+An exception raised by the handler could strike between creating a namespace and recording it for
+clean-up. Instead, every wait in the demo polls the flag many times per second.
 """
 
 import signal
@@ -15,26 +15,26 @@ POLL_S: Final = 0.02
 
 
 class InterruptedDemoError(Exception):
-    """The user wants the demo to end."""
+    """The user interrupted the demo with a signal."""
 
 
 class TooLateError(Exception):
-    """Something did not happen in time."""
+    """A wait in the demo timed out."""
 
 
 class Interrupt:
-    """Handles the signals until `release`; `requested` is True once one has arrived."""
+    """Catches termination signals until `release`; `requested` is True once one has arrived."""
 
     def __init__(self, signals: Sequence[signal.Signals] = SIGNALS) -> None:
         self.requested = False
-        self._before = {number: signal.signal(number, self._note) for number in signals}
+        self._previous = {number: signal.signal(number, self._on_signal) for number in signals}
 
-    def _note(self, _number: int, _frame: FrameType | None) -> None:
+    def _on_signal(self, _number: int, _frame: FrameType | None) -> None:
         self.requested = True
 
     def release(self) -> None:
         """Restore the previous signal handlers."""
-        for number, handler in self._before.items():
+        for number, handler in self._previous.items():
             signal.signal(number, handler)
 
     def check(self) -> None:
@@ -43,7 +43,7 @@ class Interrupt:
             raise InterruptedDemoError
 
     def pause(self, seconds: float) -> None:
-        """Wait; raise InterruptedDemoError as soon as a signal arrives."""
+        """Sleep for `seconds`, raising InterruptedDemoError as soon as a signal arrives."""
         deadline = time.monotonic() + seconds
         while (left := deadline - time.monotonic()) > 0:
             self.check()
@@ -51,7 +51,7 @@ class Interrupt:
         self.check()
 
     def wait(self, what: str, is_so: Callable[[], bool], seconds: float) -> None:
-        """Wait until `is_so()` is true. Raises TooLateError with `what` after `seconds`."""
+        """Wait until `is_so()` is true. Raises TooLateError, mentioning `what`, after `seconds`."""
         deadline = time.monotonic() + seconds
         while not is_so():
             if time.monotonic() > deadline:

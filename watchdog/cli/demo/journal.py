@@ -1,8 +1,8 @@
-"""The file of observations: one JSON object per line, written by all processes of the demo.
+"""The observation journal: one JSON object per line, written by all processes of the demo.
 
-Rule: each process writes only what it has seen, with the time (`t`, nanoseconds of CLOCK_BOOTTIME,
-which is the same in all namespaces). Results are computed later, from this file alone
-(timeline.py). Each line is one write() to an O_APPEND descriptor, so lines never mix.
+Each process records only what it has observed, with a timestamp (`t`, CLOCK_BOOTTIME in ns, which
+is the same in all namespaces). Results are computed later from this file alone (timeline.py). Each
+line is one write() to an O_APPEND descriptor, so lines never interleave.
 """
 
 import json
@@ -14,12 +14,12 @@ from typing import Any
 
 
 def now_ns() -> int:
-    """Return the time that all observers share."""
+    """Return CLOCK_BOOTTIME in ns, the clock shared by all observers."""
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
 class Journal:
-    """Appends to the file of observations, and creates it if needed."""
+    """Appends observations to the journal file, creating it if necessary."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -37,7 +37,6 @@ class Journal:
             os.write(self._fd, "".join(lines).encode())
 
     def close(self) -> None:
-        """Close the file."""
         os.close(self._fd)
 
 

@@ -1,9 +1,9 @@
-"""The laboratory: a network namespace for each node, and one for the network and its client.
+"""A virtual test network: one namespace per node, and one for the bridge and the client.
 
-The network is a bridge in its own namespace, so the network of this machine is never touched, and
-everything disappears with the namespaces. A node that is cut off keeps its carrier: its frames are
-lost on the bridge, as behind a broken switch. Names have a prefix that no other run uses.
-Needs root and `ip`, and `nft` for cuts between single nodes.
+The bridge has its own namespace, so the host's network is never touched and everything disappears
+with the namespaces. A partitioned node keeps its carrier: its frames are dropped at the bridge, as
+behind a broken switch. Namespace names have a prefix unique to the run. Needs root and `ip`, and
+`nft` to block traffic between individual nodes.
 """
 
 import signal
@@ -36,14 +36,14 @@ table bridge quorumdog {
 
 
 class LabError(Exception):
-    """A tool failed; the text has the command and its error output."""
+    """An external command failed; the message has the command line and its error output."""
 
 
 def run(command: Sequence[str], text: str | None = None) -> str:
-    """Run a tool and return its output. Raises LabError if it fails.
+    """Run an external command and return its output. Raises LabError if it fails.
 
-    Signals are blocked meanwhile, in this process and in the tool, so that Ctrl-C cannot stop it
-    halfway.
+    Termination signals are blocked meanwhile, in this process and the command, so that Ctrl-C
+    cannot stop it halfway.
     """
     before = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
     try:
@@ -66,7 +66,7 @@ def run(command: Sequence[str], text: str | None = None) -> str:
 
 @dataclass(frozen=True, slots=True)
 class NodeNamespace:
-    """The namespace and the addresses of a node; `nsid` is its id in the network's namespace."""
+    """The network namespace and addresses of a node; `nsid` is its ID in the bridge's namespace."""
 
     name: str
     namespace: str
@@ -76,7 +76,7 @@ class NodeNamespace:
 
 
 class Lab:
-    """Namespaces for `names`; `build` creates them, `destroy` removes them and their processes."""
+    """A virtual network of nodes; `build` creates the namespaces and `destroy` removes them."""
 
     def __init__(self, prefix: str, names: Sequence[str]) -> None:
         self.network = f"{prefix}-net"
@@ -91,11 +91,11 @@ class Lab:
             for number, name in enumerate(names)
         }
         self.keeps_cgroups = False
-        """Enter with nsenter, because `ip netns exec` mounts a /sys without cgroups."""
+        """Enter namespaces with nsenter, because `ip netns exec` mounts a /sys without cgroups."""
         self._has_cuts = False
 
     def build(self) -> None:
-        """Create everything. LabError has the error output of the tool."""
+        """Create the bridge and the nodes' namespaces. Raises LabError."""
         run(["ip", "netns", "add", self.network])
         self._in_network(
             "link add br0 type bridge forward_delay 0 mcast_snooping 0",
@@ -125,24 +125,24 @@ class Lab:
         run(["ip", "-n", self.network, "-batch", "-"], "\n".join(commands) + "\n")
 
     def destroy(self) -> list[str]:
-        """Remove all namespaces, and kill the processes in them.
+        """Kill the processes in all namespaces and remove the namespaces.
 
-        Return a text for each one that could not be removed.
+        Return an error message for each namespace that could not be removed.
         """
-        left = []
+        errors = []
         for namespace in (*(place.namespace for place in self.places.values()), self.network):
             if not (NETNS_FOLDER / namespace).exists():
                 continue
             try:
                 for pid in pids(namespace):
                     run(["kill", "-KILL", str(pid)])
-            except LabError:  # it has already ended
+            except LabError:  # the process has already exited
                 pass
             try:
                 run(["ip", "netns", "del", namespace])
             except LabError as error:
-                left.append(str(error))
-        return left
+                errors.append(str(error))
+        return errors
 
     def command(self, name: str, argv: Sequence[str]) -> list[str]:
         """Return the command that runs `argv` in the namespace of a node."""
@@ -152,11 +152,11 @@ class Lab:
         return ["ip", "netns", "exec", namespace, *argv]
 
     def cut(self, name: str) -> None:
-        """Cut a node off from the network; its carrier stays."""
+        """Disconnect a node from the bridge without dropping its carrier."""
         self._in_network(f"link set {_port(name)} nomaster")
 
     def heal(self, name: str) -> None:
-        """Undo `cut`."""
+        """Reconnect a node that `cut` disconnected."""
         self._in_network(f"link set {_port(name)} master br0")
 
     def block(self, source: str, target: str) -> None:
@@ -167,12 +167,12 @@ class Lab:
         self._change_cut("add", source, target)
 
     def unblock(self, source: str, target: str) -> None:
-        """Undo `block`."""
+        """Stop dropping frames from `source` to `target`."""
         self._change_cut("delete", source, target)
 
-    def _change_cut(self, verb: str, source: str, target: str) -> None:
+    def _change_cut(self, action: str, source: str, target: str) -> None:
         pair = f'{{ "{_port(source)}" . "{_port(target)}" }}'
-        nft = ["nft", verb, "element", "bridge", "quorumdog", "cut", pair]
+        nft = ["nft", action, "element", "bridge", "quorumdog", "cut", pair]
         run(["ip", "netns", "exec", self.network, *nft])
 
     def set_carrier(self, name: str, *, up: bool) -> None:
@@ -180,15 +180,15 @@ class Lab:
         self._in_network(f"link set {_port(name)} {'up' if up else 'down'}")
 
     def add_address(self, name: str, address: str) -> None:
-        """Add an address to the interface of a node, without quorumdog."""
+        """Add an address to a node's interface, bypassing quorumdog."""
         run(["ip", "-n", self.places[name].namespace, "addr", "add", address, "dev", INTERFACE])
 
     def remove_address(self, name: str, address: str) -> None:
-        """Undo `add_address`."""
+        """Remove an address from a node's interface, bypassing quorumdog."""
         run(["ip", "-n", self.places[name].namespace, "addr", "del", address, "dev", INTERFACE])
 
     def addresses(self, name: str) -> str:
-        """Return what `ip` shows for the interface of a node."""
+        """Return the output of `ip addr show` in a node's namespace."""
         return run(["ip", "-n", self.places[name].namespace, "-o", "addr", "show"])
 
 

@@ -1,9 +1,8 @@
-"""The demo without root: three nodes on 127.0.0.1 to .3, with hooks that write to the journal.
+"""The unprivileged demo: three nodes on 127.0.0.1 to .3, with hooks that write to the journal.
 
-Without root no addresses can be changed. So a node counts as a holder after its escalation hook
-has run, until its de-escalation hook has run. A node can be cut off only inside a network
-namespace of our own. Where the kernel does not allow that to users, the demo skips this fault and
-says so.
+Addresses cannot be changed without root, so a node counts as the holder from its escalation hook
+until its de-escalation hook. Partitioning a node requires a private network namespace. If the
+kernel does not allow unprivileged namespaces, the demo skips that fault and reports it.
 """
 
 import os
@@ -46,11 +45,11 @@ for entry in /* /.[!.]*; do
 done
 exec chroot /sys sh -c 'cd "$0" 2>/dev/null || true; exec "$@"' "$PWD" "$@"
 """
-"""Runs its arguments below a new root folder that belongs to the user and contains everything else.
+"""Shell script that runs its arguments in a chroot whose root directory belongs to the user.
 
-In a user namespace /, /tmp and /home belong to an unknown user, and the guardian runs no hook below
-a folder that another user could change. The new / solves that. It replaces /sys, which the demo
-does not need.
+In a user namespace, /, /tmp and /home belong to an unmapped user, and the guardian refuses hooks
+below a directory that another user could modify. The new root is a tmpfs mounted over /sys, which
+the demo does not need.
 """
 _HOOK: Final = """#!{python} -IS
 import json, os, time
@@ -73,7 +72,7 @@ table inet quorumdog {
 
 
 def enclosure() -> tuple[list[str], str]:
-    """Return the command that starts a program in its own network, or [] and the reason."""
+    """Return (command prefix that enters a private network namespace, "") or ([], reason)."""
     missing = [package for tool, package in TOOLS.items() if shutil.which(tool) is None]
     if missing:
         return [], f"it needs more packages (sudo apt install {' '.join(missing)})"
@@ -85,7 +84,7 @@ def enclosure() -> tuple[list[str], str]:
         run([*command, "nft", "add", "table", "inet", "trial"])
         run([*command, "ip", "link", "set", "lo", "up"])
     except LabError:
-        return [], "this system lets no user make a network of his own (root sees it)"
+        return [], "this system does not allow unprivileged network namespaces; run it as root"
     return command, ""
 
 
@@ -99,7 +98,7 @@ def scene(
     *,
     enclosed: bool,
 ) -> Iterator[DemoContext]:
-    """Create everything for the story, and remove it at the end."""
+    """Set up the loopback cluster, yield its context, and tear it down afterwards."""
     journal = Journal(folder / "observations.jsonl")
     hook = _write_hook(folder, journal.path)
     if enclosed:
@@ -115,13 +114,13 @@ def scene(
     cluster = DemoCluster(folder, layout, None, interrupt)
     services = DemoServices(cluster, ())
 
-    def change(verb: str, name: str) -> None:
-        run(["nft", verb, "element", "inet", "quorumdog", "cut", f"{{ {addresses[name]} }}"])
+    def change(action: str, name: str) -> None:
+        run(["nft", action, "element", "inet", "quorumdog", "cut", f"{{ {addresses[name]} }}"])
 
     def plant(name: str, up: bool) -> None:
         event = "escalation" if up else "de_escalation"
-        words = {"QUORUMDOG_NODE": name, "QUORUMDOG_EVENT": event, "QUORUMDOG_EPOCH": "0"}
-        subprocess.run([hook], env=words, check=True, timeout=10, start_new_session=True)
+        env = {"QUORUMDOG_NODE": name, "QUORUMDOG_EVENT": event, "QUORUMDOG_EPOCH": "0"}
+        subprocess.run([hook], env=env, check=True, timeout=10, start_new_session=True)
 
     journal.write("start", mode="loopback", vips=[], nodes=list(names))
     if not enclosed:

@@ -1,4 +1,4 @@
-"""The demo as root: namespaces, a real VIP, a client, and events of the kernel as evidence."""
+"""The demo as root: network namespaces, a real VIP, a client, and netlink events as evidence."""
 
 import subprocess
 import sys
@@ -20,7 +20,7 @@ END_S: Final = 5.0
 
 
 class ObserverProcess:
-    """The observing process; `close` ends it by closing its standard input."""
+    """The child process that records address changes and probes the VIP."""
 
     def __init__(self, spec: ObserverSpec) -> None:
         command = [sys.executable, "-I", "-m", "watchdog.cli.demo.observe", spec.to_json()]
@@ -33,7 +33,7 @@ class ObserverProcess:
             raise LabError("the observer did not start; its error is above")
 
     def close(self) -> None:
-        """End the process; kill it if it does not end within END_S."""
+        """Stop the observer by closing its stdin; kill it if it does not exit within END_S."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.close()
@@ -47,29 +47,27 @@ class ObserverProcess:
 
 @contextmanager
 def laboratory(prefix: str, names: tuple[str, ...]) -> Iterator[Lab]:
-    """Create namespaces, and remove them at the end with all processes in them."""
+    """Create a `Lab`, and destroy it on exit together with all processes in it."""
     lab = Lab(prefix, names)
     try:
         lab.build()
         yield lab
     finally:
-        for fault in lab.destroy():
-            print(f"could not clean up: {fault}", file=sys.stderr)
+        for error in lab.destroy():
+            print(f"could not clean up: {error}", file=sys.stderr)
 
 
 @contextmanager
 def observed(
     lab: Lab, journal: Path, vips: tuple[str, ...], *, serves: bool = True
 ) -> Iterator[None]:
-    """Observe the laboratory from outside. `serves`: also answer on the VIP for the nodes."""
+    """Run an observer for `lab`. If `serves`, it also answers on the VIP on the nodes' behalf."""
     nodes = {place.nsid: (place.name, place.namespace) for place in lab.places.values()}
-    observing = ObserverProcess(
-        ObserverSpec(str(journal), lab.network, nodes, vips, ASK_MS, serves)
-    )
+    observer = ObserverProcess(ObserverSpec(str(journal), lab.network, nodes, vips, ASK_MS, serves))
     try:
         yield
     finally:
-        observing.close()
+        observer.close()
 
 
 @contextmanager
@@ -81,7 +79,7 @@ def scene(
     say: Callable[[str], None],
     prefix: str,
 ) -> Iterator[DemoContext]:
-    """Create everything for the story, and remove it at the end."""
+    """Set up the cluster in namespaces, yield its context, and tear it down afterwards."""
     journal = Journal(folder / "observations.jsonl")
     addresses = (VIP, VIP6)
     with laboratory(prefix, names) as lab:
@@ -108,7 +106,7 @@ def scene(
 
 
 def end(cluster: DemoCluster, journal: Journal) -> None:
-    """Stop the nodes. Outages after this point do not count for the last fault."""
+    """Stop the nodes. Outages from here on are not attributed to the last fault."""
     journal.write("end")
     for name in cluster.stop_all():
-        journal.write("problem", text=f"{name} did not stop within its time and was killed")
+        journal.write("problem", text=f"{name} did not stop in time and was killed")

@@ -1,4 +1,4 @@
-"""Starts the observing process. Nothing imports this module: it is run by its name."""
+"""Entry point of the demo's observer process; run with `python -m`, never imported."""
 
 from watchdog.cli.demo.observer_loop import main
 

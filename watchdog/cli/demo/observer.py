@@ -1,9 +1,9 @@
-"""Receives the address changes of all namespaces from the kernel, in one queue.
+"""Receives address changes from all network namespaces through one netlink socket.
 
-One netlink socket receives events of every namespace that has an id (NETLINK_LISTEN_ALL_NSID). Its
-messages have the order in which the kernel changed the addresses. So two holders at once can be
-told from a fast hand-over, even if the messages are read late. If the queue overflows (ENOBUFS),
-that is recorded, and the results are invalid.
+With NETLINK_LISTEN_ALL_NSID, one socket receives the events of every namespace that has an ID, in
+the order in which the kernel changed the addresses. Two simultaneous holders can therefore be
+distinguished from a fast handover, even if the messages are read late. A queue overflow (ENOBUFS)
+is recorded and invalidates the results.
 """
 
 import errno
@@ -30,7 +30,7 @@ _TRIES: Final = 256
 
 
 class AddressChange(NamedTuple):
-    """An address was added (`is_up`) or removed in the namespace with this id."""
+    """An address was added (`is_up`) or removed in the namespace with ID `nsid`."""
 
     nsid: int
     is_up: bool
@@ -38,7 +38,7 @@ class AddressChange(NamedTuple):
 
 
 def listen(receive_buffer: int = RECEIVE_BUFFER) -> socket.socket:
-    """Open the socket in the current namespace; it receives events of all that have an id here."""
+    """Open a netlink socket for the address events of all namespaces that have an ID here."""
     kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
     kernel.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, receive_buffer)
     kernel.setsockopt(_SOL_NETLINK, _LISTEN_ALL_NSID, 1)
@@ -48,7 +48,7 @@ def listen(receive_buffer: int = RECEIVE_BUFFER) -> socket.socket:
 
 
 def receive(kernel: socket.socket) -> Iterator[AddressChange | None]:
-    """Yield the waiting changes in the kernel's order; None if some were lost."""
+    """Yield pending address changes in kernel order; yield None where events were lost."""
     for _ in range(_TRIES):
         try:
             datagram, ancillary, _, _ = kernel.recvmsg(1 << 16, 64)

@@ -1,9 +1,8 @@
-"""The observing process of the demo: `python -m watchdog.cli.demo.observe SPEC`, SPEC in JSON.
+"""The demo's observer process: `python -m watchdog.cli.demo.observe SPEC`, with SPEC in JSON.
 
-It enters each namespace only to open sockets there. Then one loop sends questions to the VIP,
-answers for the services of the nodes, and records the events of the kernel. As one loop takes all
-times, they can be compared. The process ends when its standard input is closed, so it cannot
-outlive the program that started it.
+It enters each namespace only to open sockets there. A single loop then probes the VIP, answers on
+behalf of the nodes' services and records kernel events, so all timestamps are comparable. The
+process exits when its stdin is closed, so it cannot outlive its parent.
 """
 
 import ctypes
@@ -26,12 +25,12 @@ from watchdog.cli.demo.journal import Journal, now_ns
 NETNS_FOLDER: Final = Path("/run/netns")
 NICE: Final = -15
 _CLONE_NEWNET: Final = 0x40000000
-_Made = TypeVar("_Made")
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
 class ObserverSpec:
-    """What to observe; `nodes` maps the id of a namespace to (name of the node, namespace)."""
+    """The observer's parameters; `nodes` maps a namespace ID to (node name, namespace name)."""
 
     journal: str
     network: str
@@ -42,7 +41,7 @@ class ObserverSpec:
     """Answer on the VIP from this process; False if the nodes have their own service."""
 
     def to_json(self) -> str:
-        """Return the JSON text that is passed to the process."""
+        """Serialize the spec for the observer's command line."""
         return json.dumps(
             [
                 self.journal,
@@ -56,16 +55,15 @@ class ObserverSpec:
 
     @classmethod
     def from_json(cls, text: str) -> "ObserverSpec":
-        """Parse the text of `to_json`."""
         journal, network, nodes, vips, every_ms, serves = json.loads(text)
         named = {int(nsid): (str(name), str(space)) for nsid, (name, space) in nodes}
         return cls(journal, network, named, tuple(vips), every_ms, serves)
 
 
-def inside(namespace: str, make: Callable[[], _Made]) -> _Made:
-    """Call `make` in a network namespace; sockets that it opens stay there.
+def inside(namespace: str, make: Callable[[], _T]) -> _T:
+    """Call `make` inside a network namespace; sockets that it opens stay in that namespace.
 
-    OSError if it is gone.
+    Raises OSError if the namespace does not exist.
     """
     before = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     there = os.open(NETNS_FOLDER / namespace, os.O_RDONLY | os.O_CLOEXEC)
@@ -88,7 +86,7 @@ def _setns(descriptor: int) -> None:
 
 
 class ObserverLoop:
-    """All sockets, and the loop over them."""
+    """The observer's poll loop over the netlink socket, the VIP client and the echo services."""
 
     def __init__(self, spec: ObserverSpec) -> None:
         self._spec = spec
@@ -158,8 +156,8 @@ class ObserverLoop:
 
 
 def main() -> None:
-    """Run the observing process."""
-    with suppress(OSError):  # without the right, recorded times may be slightly late
+    """Raise the scheduling priority if permitted, then run the observer loop."""
+    with suppress(OSError):  # unprivileged, so timestamps may be slightly late
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
         os.sched_setscheduler(
             0, os.SCHED_RR, os.sched_param(os.sched_get_priority_min(os.SCHED_RR))

@@ -1,8 +1,8 @@
-"""The processes of the demo's nodes: finds, signals and ends each node as a whole.
+"""Finds, signals and stops the processes of a demo node.
 
-A node is a guardian (the started process) and its children. The node process is the child that
-runs `watchdog.shell`. Each node is started in its own session, so that Ctrl-C reaches only the
-demo, which then stops the nodes in order.
+A node consists of the guardian (the process that was started) and its children. The node process is
+the child that runs `watchdog.shell`. Each node has its own session, so that Ctrl-C reaches only the
+demo, which then stops the nodes cleanly.
 """
 
 import os
@@ -16,12 +16,12 @@ from typing import Final
 
 NODE_MODULE: Final = "watchdog.shell"
 MODULES: Final = (NODE_MODULE, "lifecheck", "watchdog.web", "watchdog.guardian")
-"""Modules of the daemon's own processes. Those of the last one are forks of the guardian."""
+"""Python modules run by the daemon's own processes; forks of the guardian show the last one."""
 POLL_S: Final = 0.02
 
 
 class RunningNode:
-    """One started node; its output is written to a file."""
+    """A started daemon or demo service, with its output redirected to a log file."""
 
     def __init__(self, command: Sequence[str], log: Path, env: Mapping[str, str]) -> None:
         with log.open("ab") as output:
@@ -99,23 +99,23 @@ def children(pid: int) -> list[int]:
 
 
 def _parents() -> Iterator[tuple[int, int]]:
-    for folder in Path("/proc").iterdir():
-        if not folder.name.isdigit():
+    for directory in Path("/proc").iterdir():
+        if not directory.name.isdigit():
             continue
-        with suppress(OSError):  # the process may have ended
-            after_name = (folder / "stat").read_text(encoding="utf-8").rpartition(")")[2]
-            yield int(folder.name), int(after_name.split()[1])
+        with suppress(OSError):  # the process may have exited
+            after_name = (directory / "stat").read_text(encoding="utf-8").rpartition(")")[2]
+            yield int(directory.name), int(after_name.split()[1])
 
 
 def is_node(pid: int) -> bool:
-    """True if a process is the node process of a quorumdog."""
+    """Return whether `pid` is a quorumdog node process."""
     return runs(pid, NODE_MODULE)
 
 
 def runs(pid: int, *modules: str) -> bool:
-    """True if a process runs one of these modules."""
+    """Return whether the command line of `pid` names one of the Python `modules`."""
     try:
-        words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+        argv = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except OSError:
         return False
-    return any(module.encode() in words for module in modules)
+    return any(module.encode() in argv for module in modules)

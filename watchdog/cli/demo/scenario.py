@@ -1,8 +1,8 @@
-"""The faults that the demo causes in its cluster, one after the other.
+"""The sequence of faults that the demo injects into its cluster.
 
-Each fault is written to the journal before it happens. Before the next one the cluster must be
-healthy again, so each outage has only one cause. Every wait has a limit; if it is exceeded, the
-story ends and a problem is reported.
+Each fault is written to the journal before it is injected. The cluster must be healthy again before
+the next one, so each outage has a single cause. Every wait has a timeout; if it expires, the demo
+stops and reports a problem.
 """
 
 import os
@@ -26,7 +26,7 @@ AGAIN_S: Final = 0.3
 
 @dataclass(frozen=True, slots=True)
 class DemoContext:
-    """The cluster, its journal, functions that cause faults (`cut` may be None), and output."""
+    """What a demo scenario needs: the cluster, the journal, and fault and output callbacks."""
 
     cluster: DemoCluster
     journal: Journal
@@ -49,52 +49,52 @@ def begin(scene: DemoContext) -> str:
 
 
 def play(scene: DemoContext, coordinator: str) -> None:
-    """Cause all faults, beginning with this coordinator."""
+    """Inject all faults in turn, starting with the current `coordinator`."""
     coordinator = kill_service(scene, coordinator)
     coordinator = kill_node_process(scene, coordinator)
     if scene.cut is not None:
         coordinator = cut_off(scene, coordinator)
-    following = switch_over(scene, coordinator, None, "planned switchover")
-    switch_over(scene, following, coordinator, "planned switchover, back")
+    successor = switch_over(scene, coordinator, None, "planned switchover")
+    switch_over(scene, successor, coordinator, "planned switchover, back")
 
 
 def kill_service(scene: DemoContext, coordinator: str) -> str:
-    """Kill the service of the coordinator: its lifecheck notices that, and the VIP moves."""
-    _mark(scene, f"{coordinator}: the watched service killed (SIGKILL)")
+    """Kill the coordinator's service so that its check fails; return the new coordinator."""
+    _record_fault(scene, f"{coordinator}: the watched service killed (SIGKILL)")
     scene.services.kill(coordinator)
-    following = scene.cluster.wait_coordinator(other_than=coordinator)
+    successor = scene.cluster.wait_coordinator(other_than=coordinator)
     scene.services.start(coordinator)
-    _get_well(scene)
-    return following
+    _wait_until_healthy(scene)
+    return successor
 
 
 def kill_node_process(scene: DemoContext, coordinator: str) -> str:
-    """Kill the node process of the coordinator: its guardian removes the VIP and informs others."""
+    """Kill the coordinator's node process, so that its guardian releases the VIP."""
     node: RunningNode = scene.cluster.running[coordinator]
     pid = node.node_pid()
     assert pid is not None, "a healthy node has a node process"
-    _mark(scene, f"{coordinator}: node process killed (SIGKILL)")
+    _record_fault(scene, f"{coordinator}: node process killed (SIGKILL)")
     os.kill(pid, signal.SIGKILL)
     return _recover(scene, coordinator)
 
 
 def cut_off(scene: DemoContext, coordinator: str) -> str:
-    """Cut the coordinator off: the others notice only that it is silent."""
+    """Partition the coordinator from the network; return the new coordinator."""
     assert scene.cut is not None
-    _mark(scene, f"{coordinator}: cut off from everything, silently")
+    _record_fault(scene, f"{coordinator}: cut off from everything, silently")
     scene.cut(coordinator)
     try:
-        following = scene.cluster.wait_coordinator(other_than=coordinator)
+        successor = scene.cluster.wait_coordinator(other_than=coordinator)
         scene.cluster.interrupt.pause(CUT_S)
     finally:
         scene.heal(coordinator)
     scene.journal.write("note", text=f"{coordinator}: connected again")
-    _get_well(scene)
-    return following
+    _wait_until_healthy(scene)
+    return successor
 
 
 def switch_over(scene: DemoContext, giver: str, taker: str | None, title: str) -> str:
-    """Run `quorumdog switchover`; repeat it while the other node is not ready."""
+    """Run `quorumdog switchover`, retrying while the target is not ready; return the new holder."""
     arguments = ["--to", taker] if taker else []
     config = ["--config", str(scene.cluster.config(giver)), "--reason", "demo"]
     command = scene.cluster.command(giver, "switchover", *config, *arguments)
@@ -114,26 +114,26 @@ def switch_over(scene: DemoContext, giver: str, taker: str | None, title: str) -
 
 
 def plant_two_holders(scene: DemoContext, coordinator: str) -> None:
-    """Add the VIP or hook to a second node by hand, to show that two holders are reported."""
+    """Make a second node a holder behind the daemon's back, to show that this is detected."""
     second = next(name for name in scene.cluster.names if name != coordinator)
-    _mark(scene, f"{second}: holds the service too, by hand (planted)")
+    _record_fault(scene, f"{second}: holds the service too, by hand (planted)")
     scene.plant(second, True)
     scene.cluster.interrupt.pause(PLANT_S)
     scene.plant(second, False)
     scene.cluster.interrupt.pause(PLANT_S)
 
 
-def _mark(scene: DemoContext, title: str) -> None:
+def _record_fault(scene: DemoContext, title: str) -> None:
     scene.say(title)
     scene.journal.write("fault", title=title)
 
 
 def _recover(scene: DemoContext, other_than: str) -> str:
-    following = scene.cluster.wait_coordinator(other_than=other_than)
-    _get_well(scene)
-    return following
+    successor = scene.cluster.wait_coordinator(other_than=other_than)
+    _wait_until_healthy(scene)
+    return successor
 
 
-def _get_well(scene: DemoContext) -> None:
+def _wait_until_healthy(scene: DemoContext) -> None:
     scene.cluster.wait_healthy()
     scene.cluster.interrupt.pause(CALM_S)

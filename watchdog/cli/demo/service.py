@@ -1,7 +1,7 @@
-"""The service that the demo's nodes check: a real process in the namespace of each node.
+"""The service that the demo's nodes monitor: a real process in each node's namespace.
 
 `python -m watchdog.cli.demo.service NODE PIDFILE [VIP]` answers on the VIP with the name of its
-node (see `client.Service`) until the demo kills it.
+node (see `client.EchoService`) until the demo kills it.
 """
 
 import os
@@ -13,7 +13,6 @@ from watchdog.cli.demo.client import EchoService
 
 
 def main() -> None:
-    """Run the service."""
     node, pidfile, *vips = sys.argv[1:]
     services = [EchoService(vip, node) for vip in vips]
     fresh = Path(f"{pidfile}.new")

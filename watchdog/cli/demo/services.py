@@ -1,4 +1,4 @@
-"""Starts and kills the checked service of each node; `service` is the program that runs."""
+"""Starts and kills the monitored service (`watchdog.cli.demo.service`) of each demo node."""
 
 import sys
 from collections.abc import Sequence
@@ -9,7 +9,7 @@ from watchdog.cli.demo.processes import RunningNode
 
 
 class DemoServices:
-    """One process for each node, which answers on `vips`."""
+    """Manages one echo service process per node, each answering on `vips`."""
 
     def __init__(self, cluster: DemoCluster, vips: Sequence[str]) -> None:
         self._cluster = cluster
@@ -29,9 +29,9 @@ class DemoServices:
         """Start all services, and wait until each has written its pid file."""
         for name in self._cluster.names:
             self.start(name)
-        self._cluster.interrupt.wait("the services", self._all_there, 10.0)
+        self._cluster.interrupt.wait("the services", self._all_started, 10.0)
 
-    def _all_there(self) -> bool:
+    def _all_started(self) -> bool:
         return all(self._cluster.pidfile(name).exists() for name in self._cluster.names)
 
     def kill(self, name: str) -> None:

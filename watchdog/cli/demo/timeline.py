@@ -1,9 +1,9 @@
-"""Turns observations into results: which node held the service when, and how long it was missing.
+"""Computes the demo's results from the journal: who held the service when, and the outages.
 
-Pure, and the only source of results. A holder is a node whose kernel has a VIP (kind `address`).
-Without root it is a node whose escalation hook has run, and whose de-escalation hook has not (kind
-`stamp`). An outage is the longest time between two answers to the client; without a client, the
-longest time without a holder. Reports of the nodes about themselves do not count.
+A holder is a node whose kernel has a VIP (observation kind `address`). Without root, it is a node
+whose escalation hook has run and whose de-escalation hook has not (kind `stamp`). An outage is the
+longest gap between two replies to the client or, without a client, the longest time without a
+holder. What the nodes report about themselves is never used. No I/O.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,12 +15,12 @@ Observation = Mapping[str, Any]
 NS: Final = 1_000_000_000
 NS_PER_MS: Final = 1_000_000
 GAP_SHOWN_NS: Final = 50 * NS_PER_MS
-"""Shortest interruption that is shown although the same node answers again."""
+"""Shortest gap between replies from the same node that is shown in the timeline."""
 
 
 @dataclass(frozen=True, slots=True)
 class HolderChange:
-    """A node started (`is_up`) or stopped to hold the service; `what` is the address."""
+    """A node started (`is_up`) or stopped holding the service; `what` is the address."""
 
     t: int
     node: str
@@ -30,7 +30,7 @@ class HolderChange:
 
 @dataclass(frozen=True, slots=True)
 class Holders:
-    """The largest number of holders at the same time, their names, and the beginning."""
+    """The largest number of simultaneous VIP holders, their names, and when that began."""
 
     most: int
     nodes: tuple[str, ...]
@@ -49,7 +49,7 @@ class Outage:
 
 
 def changes(observations: Sequence[Observation]) -> Iterator[HolderChange]:
-    """Yield every start and end of holding, in order."""
+    """Yield every acquisition and release of the service, in time order."""
     vips = {vip for one in observations if one["kind"] == "start" for vip in one["vips"]}
     for one in observations:
         if one["kind"] == "address" and one["address"] in vips:
@@ -59,7 +59,7 @@ def changes(observations: Sequence[Observation]) -> Iterator[HolderChange]:
 
 
 def holders(observations: Sequence[Observation]) -> Holders:
-    """Find the most holders at the same time; a node with one of several VIPs counts."""
+    """Return the peak number of simultaneous holders; holding any one of the VIPs counts."""
     held: set[tuple[str, str]] = set()
     worst = Holders(0, (), 0)
     for change in changes(observations):
@@ -87,9 +87,9 @@ def _end(observations: Sequence[Observation]) -> int:
 
 
 def _service(observations: Sequence[Observation]) -> Iterator[tuple[int, int, str]]:
-    """Yield (start, end, node) of each time in which the service was available.
+    """Yield (start, end, node) for each interval in which the service was available.
 
-    With a client, each answer is one moment; without one, it is the time between two stamps.
+    With a client, each reply is an interval of zero length; otherwise hook runs delimit them.
     """
     if any(one["kind"] == "asked" for one in observations):
         for one in observations:
@@ -123,7 +123,7 @@ def _outage(fault: Observation, end: int, service: Sequence[tuple[int, int, str]
 
 
 def unanswered(observations: Sequence[Observation]) -> int:
-    """Return how many questions of the client had no answer, after the first answer."""
+    """Return the number of unanswered client probes since the first reply."""
     answers = {one["seq"] for one in observations if one["kind"] == "answer"}
     first, end = min(answers, default=0), _end(observations)
     asked = [one["seq"] for one in observations if one["kind"] == "asked" and one["t"] <= end]
@@ -131,7 +131,7 @@ def unanswered(observations: Sequence[Observation]) -> int:
 
 
 def problems(observations: Sequence[Observation]) -> list[str]:
-    """Return a sentence for each thing that must not happen; [] if all went well."""
+    """Return a message for each problem in the observations; empty if the run succeeded."""
     found = [str(one["text"]) for one in observations if one["kind"] == "problem"]
     worst = holders(observations)
     if worst.most > 1:
@@ -141,14 +141,14 @@ def problems(observations: Sequence[Observation]) -> list[str]:
         found.append("nobody ever held the service")
     if any(one["kind"] == "lost" for one in observations):
         found.append("the observer lost messages of the kernel: the figures are void")
-    stayed_away = [one.title for one in outages(observations) if one.gap_ns is None]
-    return found + [f"the service did not come back after: {title}" for title in stayed_away]
+    unrecovered = [one.title for one in outages(observations) if one.gap_ns is None]
+    return found + [f"the service did not come back after: {title}" for title in unrecovered]
 
 
 def render(observations: Sequence[Observation]) -> str:
-    """Return the timeline and the results as they are printed."""
+    """Format the timeline and the results for printing."""
     lines = ["", "What was seen from outside (seconds since the start):", ""]
-    lines += [f"{_clock(observations, t):>10}  {text}" for t, text in _story(observations)]
+    lines += [f"{_clock(observations, t):>10}  {text}" for t, text in _timeline(observations)]
     lines += ["", *_table(observations), ""]
     worst = holders(observations)
     source = "hook stamps" if _is_stamped(observations) else "the kernels' netlink events"
@@ -161,7 +161,7 @@ def render(observations: Sequence[Observation]) -> str:
 
 
 def _is_stamped(observations: Sequence[Observation]) -> bool:
-    """True if hooks report the holders, even if none has run yet."""
+    """Return whether holders are determined by hook runs rather than by netlink events."""
     return any(
         one["kind"] == "stamp" or (one["kind"] == "start" and one.get("mode") == "loopback")
         for one in observations
@@ -173,21 +173,22 @@ def _clock(observations: Sequence[Observation], t: int) -> str:
     return f"{(t - start) / NS:.3f} s"
 
 
-def _story(observations: Sequence[Observation]) -> list[tuple[int, str]]:
-    told = [
-        (c.t, f"{c.node} {'has' if c.is_up else 'gave up'} {c.what}") for c in _first(observations)
+def _timeline(observations: Sequence[Observation]) -> list[tuple[int, str]]:
+    lines = [
+        (c.t, f"{c.node} {'has' if c.is_up else 'gave up'} {c.what}")
+        for c in _distinct_changes(observations)
     ]
     marks = {"fault": "--- {title}", "note": "    {text}"}
-    told += [
+    lines += [
         (one["t"], marks[one["kind"]].format_map(one))
         for one in observations
         if one["kind"] in marks
     ]
-    return sorted([*told, *_client(observations)], key=lambda line: line[0])
+    return sorted([*lines, *_client(observations)], key=lambda line: line[0])
 
 
-def _first(observations: Sequence[Observation]) -> Iterator[HolderChange]:
-    """Yield only real changes: the kernel also reports addresses that are renewed."""
+def _distinct_changes(observations: Sequence[Observation]) -> Iterator[HolderChange]:
+    """Yield only actual changes, because the kernel also reports address renewals."""
     held: set[tuple[str, str]] = set()
     for change in changes(observations):
         key = change.node, change.what

@@ -1,8 +1,8 @@
-"""How many unauthenticated connections may exist, in total and from one address.
+"""Limits the number of unauthenticated peer connections, in total and per address.
 
-The addresses of members have places of their own, so that strangers cannot keep a member out. An
-address may be forged or shared (a cluster on loopback). Even then the connection that *we* open to
-a peer succeeds, and one direction is enough.
+Member addresses have reserved slots, so that other hosts cannot lock out a member. An address may
+be spoofed or shared (a cluster on loopback), but even then this node's outgoing connection to the
+peer succeeds, and one direction is enough.
 """
 
 from collections import Counter
@@ -15,14 +15,14 @@ STRANGERS_MIN: Final = 4
 
 
 class HandshakeLimiter:
-    """Counts connections from accept to the end of their handshake."""
+    """Counts and limits incoming connections that have not completed their TLS handshake."""
 
     def __init__(self, members: Collection[str]) -> None:
         self._by_address: Counter[str] = Counter()
         self.reserve_for(members)
 
     def reserve_for(self, members: Collection[str]) -> None:
-        """These addresses have places of their own from now on."""
+        """Reserve handshake slots for the addresses in `members`, replacing the previous set."""
         self._members = frozenset(members)
         reserved = PER_ADDRESS_MAX * len(self._members)
         self._strangers_max = max(STRANGERS_MIN, TOTAL_MAX - reserved)
@@ -30,11 +30,11 @@ class HandshakeLimiter:
 
     @property
     def total(self) -> int:
-        """Connections that were admitted and not released yet."""
+        """The number of connections that have been admitted and not yet released."""
         return self._by_address.total()
 
     def admit(self, address: str) -> bool:
-        """Take a place. False if there is none for this address."""
+        """Take a handshake slot for `address`. Return False if none is available."""
         is_stranger = address not in self._members
         if self._by_address[address] >= PER_ADDRESS_MAX:
             return False
@@ -45,7 +45,7 @@ class HandshakeLimiter:
         return True
 
     def release(self, address: str) -> None:
-        """Give a place back. Call it once for every `admit` that returned True."""
+        """Free a handshake slot. Call once for every `admit` that returned True."""
         assert self._by_address[address] > 0, address
         self._by_address[address] -= 1
         if not self._by_address[address]:

@@ -1,9 +1,10 @@
-"""Arbitration: both nodes of a pair dial each other; this decides which connection stays.
+"""Decides which connection to keep when two nodes dial each other.
 
-Both sides use the same facts (incarnation, and which node opened the connection), so they keep the
-same one without a message. A new incarnation ends every connection of the old one. If two
-connections crossed, the one opened by the node with the lower name stays. If one came much later,
-its node had lost the other one, so the later one stays.
+Both sides use the same facts (the incarnation, and which node opened the connection), so they keep
+the same one without negotiating. A new incarnation (a restarted peer) supersedes every connection
+of the old one. If two connections were opened simultaneously, the one opened by the node with the
+lower name is kept. If one arrived much later, the peer has lost the earlier one, so the later one
+is kept.
 """
 
 from collections.abc import Container
@@ -14,27 +15,27 @@ from typing import Final
 from watchdog.timing.instant import SECOND
 
 CROSSING_NS: Final = 3 * SECOND
-"""Longer than a dial can take (2 s). Connections further apart cannot have crossed."""
+"""Connections opened within this time count as simultaneous. It exceeds the 2 s dial timeout."""
 
 
 class ArbitrationResult(Enum):
-    """What happens to a connection whose first HELLO has come."""
+    """What to do with a connection whose first HELLO has just arrived."""
 
     FIRST = "first"
-    """There is no other: it becomes the link."""
+    """There is no other connection to the peer; use this one."""
     NEW_PROCESS = "new_process"
-    """The peer has restarted: the link ends, and a new one begins with this connection."""
+    """The peer has restarted; close the old link and start a new one on this connection."""
     SWAP = "swap"
-    """It replaces the present connection of the link. The core is not informed."""
+    """Replace the link's current connection with this one, without notifying the core."""
     SURPLUS = "surplus"
-    """The present connection stays; this one is closed."""
+    """Keep the current connection and close this one."""
     OLD_PROCESS = "old_process"
-    """It belongs to a process that was already replaced: it is closed."""
+    """The connection is from a peer process that has been replaced; close it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Contender:
-    """A connection after its HELLO. `opened_ns`: accept or dial; `up_ns`: HELLO."""
+    """A connection under arbitration, opened at `opened_ns`, whose HELLO arrived at `up_ns`."""
 
     inc: bytes
     by_lower_name: bool
@@ -45,14 +46,17 @@ class Contender:
 def judge(
     newcomer: Contender, current: Contender | None, replaced: Container[bytes]
 ) -> ArbitrationResult:
-    """Decide by the rule above. `replaced`: incarnations that were replaced already."""
+    """Decide between a peer's new connection and its current one.
+
+    `replaced` holds the peer's earlier incarnations.
+    """
     if newcomer.inc in replaced:
         return ArbitrationResult.OLD_PROCESS
     if current is None:
         return ArbitrationResult.FIRST
     if newcomer.inc != current.inc:
-        # The old process cannot have opened its connection after the new one did, but its HELLO
-        # may come later. A node that is closed by mistake dials again, and is the newer one then.
+        # The old process cannot have opened its connection after the new one did, but its HELLO may
+        # arrive later. A peer that is disconnected by mistake redials, and is then the newer one.
         is_older = newcomer.opened_ns < current.opened_ns
         return ArbitrationResult.OLD_PROCESS if is_older else ArbitrationResult.NEW_PROCESS
     has_crossed = newcomer.opened_ns - current.up_ns < CROSSING_NS

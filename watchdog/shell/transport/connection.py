@@ -1,9 +1,9 @@
-"""One TCP connection to or from a peer, with TLS, frames and time limits.
+"""One TCP connection to or from a peer, with TLS, framing and timeouts.
 
-Handshake, HELLO and each frame must be complete within two seconds, or the connection ends. Each
-message is written at once. If the kernel does not take it, it waits in the outbox, where a newer
-one can replace it. The `ConnectionOwner` decides about the messages; this class only transports
-them.
+The handshake, the first HELLO and each frame must complete within two seconds, or the connection is
+closed. Each message is written immediately. While the kernel's buffer is full, messages wait in a
+send queue, where a newer one can replace an outdated one. This class only transports messages; the
+`ConnectionOwner` interprets them.
 """
 
 import asyncio
@@ -23,35 +23,35 @@ HELLO_TIMEOUT_S: Final = 2.0
 FRAME_TIMEOUT_S: Final = 2.0
 DISMISS_S: Final = 0.5
 UNSENT_SIZE_MAX: Final = 16_384
-"""Bytes that the kernel may hold unsent. The rest stays where a newer beacon can replace it."""
+"""TCP_NOTSENT_LOWAT. Further data stays in the send queue, where a newer beacon can replace it."""
 
 
 @dataclass(frozen=True, slots=True)
 class CloseReason:
-    """Why a connection ended. `refusal` is None if the peer did nothing wrong."""
+    """Why a connection was closed. `refusal` is None unless the peer was rejected."""
 
     why: str
     refusal: RefusalKind | None = None
 
 
 class ConnectionOwner(Protocol):
-    """Decides about connections. Each call may close the connection."""
+    """Callbacks of a peer `Connection`. Each callback may close the connection."""
 
     def authenticated(self, connection: "Connection", name: str) -> None:
-        """TLS is up, and the certificate names the member `name`."""
+        """Handle a completed TLS handshake with the peer whose certificate names `name`."""
 
     def frame_received(self, connection: "Connection", payload: bytes) -> None:
-        """A whole frame has come. A ProtocolError ends the connection."""
+        """Handle a complete frame. Raising ProtocolError closes the connection."""
 
     def ended(self, connection: "Connection", end: CloseReason) -> None:
-        """The connection has ended. Called exactly once."""
+        """Handle the closing of `connection`. Called exactly once per connection."""
 
 
 def set_options(sock: socket.socket, user_timeout_ms: int) -> None:
-    """Send each frame at once; notice a dead peer within `user_timeout_ms`; keep little unsent.
+    """Set the TCP options of a peer socket: no Nagle delay, a user timeout, little unsent data.
 
-    Only for connected sockets: during a dial the timeout would already end it at the first lost
-    SYN.
+    Call this only after connecting; otherwise the user timeout would abort the attempt at the first
+    lost SYN.
     """
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, user_timeout_ms)
@@ -59,7 +59,7 @@ def set_options(sock: socket.socket, user_timeout_ms: int) -> None:
 
 
 class Connection(asyncio.BufferedProtocol):
-    """A connection from accept or connect to its end. `peer` is None until TLS is up."""
+    """A TLS connection to or from a peer. `peer` is None until the handshake has completed."""
 
     def __init__(
         self,
@@ -89,7 +89,7 @@ class Connection(asyncio.BufferedProtocol):
         self.opened_ns = opened_ns
         self.peer: str | None = None
         self.certificate = b""
-        """That of the peer (DER), when TLS is up."""
+        """The peer's certificate (DER), available after the handshake."""
         self.inc: bytes | None = None
         self.up_ns = 0
         self.has_said_hello = False
@@ -100,16 +100,16 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def is_dialled(self) -> bool:
-        """True if we opened it. `dialled` is the peer that we wanted to reach."""
+        """True for an outgoing connection; `dialled` is then the name of the intended peer."""
         return self.dialled is not None
 
     @property
     def outbox_size(self) -> int:
-        """Bytes in the outbox."""
+        """The number of bytes in the send queue."""
         return self._outbox.size
 
     def send(self, payload: bytes, slot: CoalescedFrame | None = None) -> bool:
-        """Send a frame, or store it. False if the outbox is full: then the connection ends."""
+        """Send or queue a frame. Return False if closed; a full queue closes the connection."""
         if self._end is not None or self._transport is None:
             return False
         frame = frames.pack(payload)
@@ -117,22 +117,22 @@ class Connection(asyncio.BufferedProtocol):
             self._write(frame)
             self.frames_out += 1
         elif not self._outbox.put(frame, slot):
-            self.close(CloseReason("it does not take what we send: outbox full"))
+            self.close(CloseReason("the peer is not reading: send queue full"))
             return False
         return True
 
     def heard_hello(self, inc: bytes, now_ns: int) -> None:
-        """The first HELLO was accepted, so its time limit ends."""
+        """Record the peer's first HELLO and cancel the HELLO timeout."""
         self.inc, self.up_ns = inc, now_ns
         self._set_timer(0, CloseReason(""))
 
     def dismiss(self, end: CloseReason) -> None:
-        """Ignore the peer, and close soon. After a close at once it could miss our last frame."""
+        """Ignore further input and close after a delay, so the peer can read our last frame."""
         self._set_timer(DISMISS_S, end)
         self._is_dismissed = True
 
     def close(self, end: CloseReason) -> None:
-        """End the connection. The owner is informed once, from here."""
+        """Close the connection and notify the owner. Later calls do nothing."""
         if self._end is not None:
             return
         self._end = end
@@ -147,7 +147,7 @@ class Connection(asyncio.BufferedProtocol):
         self._owner.ended(self, end)
 
     def round_trip_us(self) -> int | None:
-        """The smallest recent round trip by the kernel's measure, in microseconds."""
+        """Return the kernel's minimum recent round-trip time (tcpi_min_rtt) in microseconds."""
         sock = None if self._transport is None else self._transport.get_extra_info("socket")
         if sock is None or self._end is not None:
             return None
@@ -157,10 +157,10 @@ class Connection(asyncio.BufferedProtocol):
     # -- called by asyncio ---------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin the handshake, and its time limit."""
+        """Start the TLS handshake and its timeout."""
         self._transport = cast("asyncio.Transport", transport)
-        # If the kernel does not take all bytes, asyncio pauses us at once. So later frames wait in
-        # the outbox, not in asyncio's buffer.
+        # With a limit of 0, asyncio pauses us as soon as the kernel's buffer is full. Later frames
+        # then wait in our send queue instead of asyncio's buffer.
         self._transport.set_write_buffer_limits(high=0)
         timed_out = CloseReason("the TLS handshake timed out", RefusalKind.HANDSHAKE_TIMEOUT)
         self._set_timer(HANDSHAKE_TIMEOUT_S, timed_out)
@@ -169,19 +169,17 @@ class Connection(asyncio.BufferedProtocol):
             self._flush()
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        """Where the next bytes go."""
         del sizehint  # one TLS record at most; the rest waits in the kernel
         return self._buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Take `nbytes` from the buffer."""
         if self._end is not None or self._is_dismissed:
             return
         try:
             self._receive(self._buffer[:nbytes])
-        except TlsError as fault:
+        except TlsError as error:
             self._flush()
-            self.close(CloseReason(fault.text, fault.kind))
+            self.close(CloseReason(error.text, error.kind))
         except WrongNameError as error:
             self.close(CloseReason(f"certificate: {error}", RefusalKind.WRONG_NAME))
         except ProtocolError as error:
@@ -190,27 +188,24 @@ class Connection(asyncio.BufferedProtocol):
             self.close(self._end_of_stream("closed by the peer"))
 
     def eof_received(self) -> bool:
-        """The peer has closed its side, so the connection ends."""
         self.close(self._end_of_stream("closed by the peer"))
         return False
 
     def connection_lost(self, error: Exception | None) -> None:
-        """Reset, timeout, or closed by us."""
         self.close(self._end_of_stream(_reason(error)))
 
     def pause_writing(self) -> None:
-        """The kernel's buffer is full."""
         self._is_paused = True
 
     def resume_writing(self) -> None:
-        """The kernel has room: send all that has waited, in one write."""
+        """Send all queued frames in one write, now that the kernel's buffer has room."""
         self._is_paused = False
         waiting = self._outbox.take()
         if waiting and self._end is None:
             self.frames_out += len(waiting)
             self._write(b"".join(waiting))
 
-    # -- inside --------------------------------------------------------------------------------
+    # -- internals -----------------------------------------------------------------------------
 
     def _receive(self, data: memoryview) -> None:
         was_up = self._channel.is_up
@@ -232,11 +227,13 @@ class Connection(asyncio.BufferedProtocol):
         name = self._identity.name_of(self._channel.tls)
         self.peer = name
         self.certificate = self._channel.tls.getpeercert(binary_form=True) or b""
-        self._set_timer(HELLO_TIMEOUT_S, CloseReason("no HELLO came", RefusalKind.PROTOCOL))
+        self._set_timer(
+            HELLO_TIMEOUT_S, CloseReason("the peer sent no greeting in time", RefusalKind.PROTOCOL)
+        )
         self._owner.authenticated(self, name)
 
     def _limit_frame(self) -> None:
-        """A frame must be complete in time, even if its bytes come slowly."""
+        """Run the frame timeout while a frame is incomplete, even if bytes keep trickling in."""
         if not self._splitter.pending:
             self._set_timer(0, CloseReason(""))
         elif self._timer is None:
@@ -245,7 +242,7 @@ class Connection(asyncio.BufferedProtocol):
             )
 
     def _set_timer(self, delay_s: float, end: CloseReason) -> None:
-        """Replace the time limit of this connection; 0 removes it."""
+        """Close the connection with reason `end` after `delay_s`; 0 cancels the timer."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -262,14 +259,14 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.write(data)
 
     def _end_of_stream(self, why: str) -> CloseReason:
-        """A peer that leaves during the handshake is refused, unless it has sent nothing."""
+        """Return the close reason; an incoming handshake abandoned midway counts as a refusal."""
         if self.peer is None and self._channel.has_heard and not self.is_dialled:
             return CloseReason(why, RefusalKind.GAVE_UP)
         return CloseReason(why)
 
     @staticmethod
     def _close_transport(transport: asyncio.Transport) -> None:
-        """Close without waiting for a peer that does not read."""
+        """Close the transport without waiting for a peer that is not reading."""
         if transport.get_write_buffer_size():
             transport.abort()
         else:

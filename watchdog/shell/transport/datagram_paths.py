@@ -1,8 +1,8 @@
-"""What is needed to exchange datagrams with each peer: address, process, keys, counters.
+"""Per-peer UDP state: address, incarnation, session keys and counters.
 
-Datagrams of a peer count from the HELLO of its process over TLS until another process of it sends
-HELLO, or this one its farewell. They also count without a connection, so a TCP connection that
-stalls or breaks stops no round.
+A peer's datagrams are accepted from the time its process sends HELLO over TLS until a newer process
+of that peer does so, or until the process announces its exit. They are accepted even without a TCP
+connection, so a stalled or broken connection does not interrupt lease renewal.
 """
 
 from collections.abc import Callable
@@ -22,36 +22,36 @@ _BY_TCP: Final = TransportChoice(udp=False, tcp=True)
 
 
 class PathStats(TypedDict):
-    """One peer for `status`."""
+    """UDP statistics of one peer, for `status`."""
 
     udp: bool | None
-    """Whether our datagrams are answered; None if none were sent lately."""
+    """Whether our datagrams are acknowledged; None if none were sent recently."""
     is_blocked: bool
-    """They are sent all the time, and none was answered for long."""
+    """Datagrams are being sent continuously, but none has been acknowledged for a long time."""
     last_round: str | None
-    """How the last BEACON or GRANT has come: udp or tcp."""
+    """The transport over which the last BEACON or GRANT arrived: udp or tcp."""
     received: int
     sent: int
     copies: int
     loss_in_percent: int | None
-    """Loss of its datagrams to this node; None if there were none lately."""
+    """Loss rate of datagrams from the peer; None without recent traffic."""
     loss_out_percent: int | None
-    """Loss of our datagrams to it."""
+    """Loss rate of datagrams to the peer; None without recent traffic."""
 
 
 class DatagramPath:
-    """The way to one peer."""
+    """The UDP state for one peer: its endpoint, session keys, transport choice and loss rate."""
 
     def __init__(self, member: MemberPlan, timing: Timing, sent: int = 0) -> None:
         self.name = member.name
         self.place = (canonical(member.address), member.port)
         self.inc: bytes | None = None
         self.heard_ns: int | None = None
-        """When the last message of the peer came, of whichever process."""
+        """When the last message from the peer arrived, from any of its incarnations."""
         self.session: DatagramSession | None = None
-        """Seals our datagrams."""
+        """The session that encrypts outgoing datagrams."""
         self.sessions: dict[bytes, DatagramSession] = {}
-        """Open the peer's datagrams, by tag: one for each accepted key."""
+        """The sessions that decrypt incoming datagrams, by tag; one per accepted authkey."""
         self.ways = TransportSelector(timing.reach_ns, sent)
         self.losses = PacketLoss(timing.rtt_max_ns, timing.reach_ns)
         self._timing = timing
@@ -59,7 +59,7 @@ class DatagramPath:
         self._copies = 0
 
     def begin(self, inc: bytes) -> None:
-        """A new process of the peer: its datagrams are counted from the start."""
+        """Reset the per-process state for the peer's new incarnation `inc`."""
         self._received += self.ways.received
         self._copies += self.ways.copies
         self.inc = inc
@@ -67,11 +67,10 @@ class DatagramPath:
         self.losses = PacketLoss(self._timing.rtt_max_ns, self._timing.reach_ns)
 
     def choose(self, message: Message, now_ns: int) -> TransportChoice:
-        """Whether `message` goes by UDP, by TCP or both."""
+        """Return whether to send `message` over UDP, TCP or both."""
         return _BY_TCP if self.session is None else self.ways.choose(message, now_ns)
 
     def stats(self, now_ns: int) -> PathStats:
-        """For `status`."""
         ways = self.ways
         return PathStats(
             udp=ways.is_answered(now_ns),
@@ -86,7 +85,7 @@ class DatagramPath:
 
 
 class DatagramPaths:
-    """The paths to all peers. `inc` is the incarnation of this process."""
+    """The UDP state for all peers. `inc` is the incarnation of this node process."""
 
     def __init__(self, plan: Plan, authkey: Secret, inc: bytes, now_ns: Callable[[], int]) -> None:
         self._cluster_id = plan.node.cluster_id
@@ -96,7 +95,7 @@ class DatagramPaths:
         self._timing = plan.timing
         self._paths = {peer.name: DatagramPath(peer, self._timing) for peer in plan.node.peers}
         self._sent_to_former = 0
-        """A process that is removed and added again has the same keys: no number may repeat."""
+        """Highest number sent to a removed peer. If re-added, its nonces must not repeat."""
         self._tags: dict[bytes, DatagramPath] = {}
         self.addresses = frozenset(path.place[0] for path in self._paths.values())
 
@@ -104,26 +103,28 @@ class DatagramPaths:
         return peer in self._paths
 
     def add(self, peer: MemberPlan) -> None:
-        """A machine has become a peer."""
+        """Add the path to a new member."""
         path = self._paths[peer.name] = DatagramPath(peer, self._timing, self._sent_to_former)
         self.addresses |= {path.place[0]}
 
     def remove(self, peer: str) -> None:
-        """Its datagrams count no more. The last ones are expected, so `addresses` keeps it."""
+        """Stop accepting a former member's datagrams.
+
+        Its address stays in `addresses`, so that datagrams still in flight are not logged.
+        """
         path = self._paths.pop(peer)
         self._sent_to_former = max(self._sent_to_former, path.ways.sent)
         self._forget(path)
 
     def to(self, peer: str) -> DatagramPath:
-        """The path to a peer."""
         return self._paths[peer]
 
     def tagged(self, tag: bytes) -> DatagramPath | None:
-        """The path whose datagrams have this tag; None if there is none."""
+        """Return the path that owns the session tag `tag`, or None."""
         return self._tags.get(tag)
 
     def introduced(self, peer: str, inc: bytes) -> None:
-        """A process of the peer has sent HELLO over TLS, maybe on a second connection."""
+        """Start a session with incarnation `inc`, which has sent HELLO over TLS. Idempotent."""
         path = self._paths[peer]
         if path.inc == inc:
             return
@@ -131,31 +132,31 @@ class DatagramPaths:
         self._derive(path, inc)
 
     def rekey(self, authkeys: tuple[Secret, ...]) -> None:
-        """Seal with the first key, and accept all. The numbers go on, so no nonce is repeated."""
+        """Encrypt with the first key and accept all. Numbering continues, so no nonce repeats."""
         self._authkeys = authkeys
         for path in self._paths.values():
             if path.session is not None and path.inc is not None:
                 self._derive(path, path.inc)
 
     def ended(self, peer: str, inc: bytes) -> None:
-        """This process of the peer has ended: its datagrams do not count any more."""
+        """Stop accepting datagrams from the peer's incarnation `inc`, which has exited."""
         path = self._paths[peer]
         if path.inc == inc:
             self._forget(path)
 
-    def heard(self, path: DatagramPath, seq: int, message: Message, way: Transport) -> bool:
-        """Count a message of the present process. False if it is the second copy of one."""
+    def heard(self, path: DatagramPath, seq: int, message: Message, transport: Transport) -> bool:
+        """Record a message from the peer's current process. Return False if it is a duplicate."""
         path.heard_ns = self._now_ns()
-        if not path.ways.heard(message, seq, way):
+        if not path.ways.heard(message, seq, transport):
             return False
-        if way is Transport.TCP and type(message) in TWO_WAYS:
+        if transport is Transport.TCP and type(message) in TWO_WAYS:
             path.losses.came_by_tcp(self._now_ns())
         if isinstance(message, Release) and message.tenure.no == GONE_NO:
             self.ended(path.name, message.tenure.inc)
         return True
 
     def silent_ms(self, peer: str) -> int | None:
-        """How long ago the last message of a peer came; None if none came."""
+        """Return the time since the last message from `peer`, or None if none has arrived."""
         path = self._paths.get(peer)
         return (
             None
@@ -164,17 +165,16 @@ class DatagramPaths:
         )
 
     def stats(self) -> dict[str, PathStats]:
-        """The paths by peer, for `status`."""
         now_ns = self._now_ns()
         return {name: path.stats(now_ns) for name, path in self._paths.items()}
 
     def _derive(self, path: DatagramPath, inc: bytes) -> None:
         self._forget(path)
-        made = [
+        sessions = [
             DatagramSession(key.reveal(), self._cluster_id, self._inc, inc)
             for key in self._authkeys
         ]
-        path.session, path.sessions = made[0], {session.tag: session for session in made}
+        path.session, path.sessions = sessions[0], {session.tag: session for session in sessions}
         self._tags.update(dict.fromkeys(path.sessions, path))
 
     def _forget(self, path: DatagramPath) -> None:

@@ -1,9 +1,10 @@
-"""The node's UDP port, for rounds of the peers and the wills of dead nodes.
+"""The node's UDP port, which carries election messages and exit releases.
 
-A round counts if it is sealed by the process that has sent the last HELLO over TLS, and is neither
-a replay nor a second copy. A will counts if its seal is right. Everything else is counted and never
-answered. The cheap checks come first (size, version, session, number), the seal last. After too
-much garbage the port is not read for a moment.
+An election datagram is accepted if it was encrypted by the peer process that last sent HELLO over
+TLS, and is neither a replay nor a duplicate. An exit release (sent by the guardian of a dead node
+process) is accepted if it authenticates. Everything else is counted and never answered. The cheap
+checks (size, version, session, number) precede decryption. After too many invalid datagrams,
+reading pauses briefly.
 """
 
 import asyncio
@@ -26,19 +27,19 @@ from watchdog.wire.errors import ProtocolError
 from watchdog.wire.transports import TWO_WAYS, Transport
 
 PORTION: Final = 16
-"""Datagrams that are read before the event loop continues."""
+"""Maximum number of datagrams read before yielding to the event loop."""
 GARBAGE_MAX: Final = 256
-"""After so much garbage within GARBAGE_NS, the port is not read for REST_S. A seal counts more."""
+"""Reading pauses for REST_S once the cost of invalid datagrams exceeds this within GARBAGE_NS."""
 GARBAGE_NS: Final = 10 * MS
 REST_S: Final = 0.01
 CHEAP: Final = 1
 SEALED: Final = 2
 SEALED_WILL: Final = 8
-"""More, because a key is derived for each will."""
+"""Cost of an invalid exit release; it is highest because a key is derived for each one."""
 
 
 class Datagrams:
-    """Receives at our address, and sends from there. Call `open`, then `run`."""
+    """The UDP socket on which this node exchanges datagrams with peers. Call `open`, then `run`."""
 
     def __init__(
         self,
@@ -60,10 +61,10 @@ class Datagrams:
         self._garbage_ns = 0
         self.wills = 0
         self.unsent = 0
-        """Datagrams that the kernel has refused."""
+        """Number of datagrams that the kernel refused to send."""
 
     def open(self) -> None:
-        """Open the port now, so that a start that cannot work fails. Raises ListenError."""
+        """Bind the port early, so that start-up fails if it is unavailable. Raises ListenError."""
         self._socket = bound_socket(self._plan.node.listen, self._plan.node.port, socket.SOCK_DGRAM)
 
     async def run(self) -> None:
@@ -81,18 +82,17 @@ class Datagrams:
             self._socket = None
 
     def rekey(self, authkeys: tuple[Secret, ...]) -> None:
-        """Seal with the first key from now on, and accept all of them."""
+        """Encrypt with the first of `authkeys` from now on, and accept all of them."""
         self._authkeys = authkeys
         self._paths.rekey(authkeys)
 
     def stats(self) -> dict[str, int]:
-        """Counters, for `status`."""
         return {"wills": self.wills, "unsent": self.unsent}
 
     # --- sending
 
     def send(self, path: DatagramPath, payload: bytes, now_ns: int) -> bool:
-        """Seal and send one message. False if it cannot be sent by UDP."""
+        """Encrypt and send one message. Return False if it cannot be sent over UDP."""
         if self._socket is None or path.session is None:
             return False
         if len(payload) > session.PAYLOAD_SIZE_MAX:
@@ -100,12 +100,12 @@ class Datagrams:
         number, acknowledged = path.ways.next_datagram(now_ns)
         path.losses.sent(number, now_ns)
         datagram = path.session.seal(number, acknowledged, payload)
-        # This peer answers, so its hardware address is right. MSG_CONFIRM tells the kernel. Else it
-        # would ask for the address again, and drop datagrams if those questions are lost.
+        # The peer is answering, so its MAC address is valid. Without MSG_CONFIRM the kernel would
+        # probe the address again, and drop datagrams if those probes are lost.
         flags = socket.MSG_CONFIRM if path.ways.is_answered(now_ns) else 0
         try:
             self._socket.sendto(datagram, flags, path.place)
-        except OSError:  # no room, no route, address missing at present, or refused by a firewall
+        except OSError:  # buffer full, no route, address missing, or blocked by a firewall
             self.unsent += 1
             return False
         return True
@@ -121,10 +121,10 @@ class Datagrams:
                 break
             self.receive(data, sender[0])
         if self._garbage > GARBAGE_MAX:
-            self._rest(self._socket)
+            self._pause_reading(self._socket)
 
-    def _rest(self, sock: socket.socket) -> None:
-        """Let the kernel drop the rest: rounds also come by TCP."""
+    def _pause_reading(self, sock: socket.socket) -> None:
+        """Pause reading and let the kernel drop the flood; TCP carries the messages meanwhile."""
         self._garbage = 0
         loop = asyncio.get_running_loop()
         loop.remove_reader(sock)
@@ -137,11 +137,11 @@ class Datagrams:
     def receive(self, datagram: bytes, address: str) -> None:
         """Process one datagram from `address`."""
         if session.is_round(datagram):
-            self._take_round(datagram, address)
+            self._receive_round(datagram, address)
         else:
-            self._take_will(datagram, address)
+            self._receive_exit_release(datagram, address)
 
-    def _take_round(self, datagram: bytes, address: str) -> None:
+    def _receive_round(self, datagram: bytes, address: str) -> None:
         try:
             tag, number = session.read_head(datagram)
         except ProtocolError as error:
@@ -149,7 +149,7 @@ class Datagrams:
             return
         path = self._paths.tagged(tag)
         if path is None or path.session is None or path.inc is None:
-            self._refuse(RefusalKind.UNKNOWN_ROUND, address, "of or for another process", CHEAP)
+            self._refuse(RefusalKind.UNKNOWN_ROUND, address, "from or to an unknown process", CHEAP)
             return
         if not path.ways.is_new(number):
             self._refuse(RefusalKind.REPLAYED_ROUND, address, f"number {number} again", CHEAP)
@@ -162,10 +162,10 @@ class Datagrams:
         now_ns = self._now_ns()
         path.ways.arrived(number, opened.acknowledged, now_ns)
         path.losses.came(number, opened.acknowledged, now_ns)
-        self._pass_on(path, path.inc, opened.payload, address)
+        self._deliver(path, path.inc, opened.payload, address)
 
-    def _pass_on(self, path: DatagramPath, inc: bytes, payload: bytes, address: str) -> None:
-        """The seal is right: decode the message and put it into the inbox."""
+    def _deliver(self, path: DatagramPath, inc: bytes, payload: bytes, address: str) -> None:
+        """Decode an authenticated datagram and put its message into the inbox."""
         try:
             seq, message = codec.decode_numbered(payload, path.name)
             _check_kind(path.name, message)
@@ -175,22 +175,22 @@ class Datagrams:
         if self._paths.heard(path, seq, message, Transport.UDP):
             self._inbox.put_peer(MessageReceived(path.name, inc, message))
 
-    def _take_will(self, datagram: bytes, address: str) -> None:
+    def _receive_exit_release(self, datagram: bytes, address: str) -> None:
         try:
-            node, inc = self._open_will(datagram)
+            node, inc = self._open_exit_release(datagram)
         except ProtocolError as error:
             cost = SEALED_WILL if datagram[:1] == bytes([seal.WILL_VERSION]) else CHEAP
             self._refuse(RefusalKind.BAD_WILL, address, error.what, cost * len(self._authkeys))
             return
         if node not in self._paths:
-            what = f"will of {node}, which is no peer"
+            what = f"exit release of {node}, which is not a peer"
             self._refuse(RefusalKind.BAD_WILL, address, what, SEALED_WILL)
             return
         self.wills += 1
         self._paths.ended(node, inc)
         self._inbox.put_peer(MessageReceived(node, inc, seal.will(node, inc)))
 
-    def _open_will(self, datagram: bytes) -> tuple[str, bytes]:
+    def _open_exit_release(self, datagram: bytes) -> tuple[str, bytes]:
         used, *others = self._authkeys
         for key in others:
             with contextlib.suppress(ProtocolError):
@@ -202,7 +202,7 @@ class Datagrams:
         if now_ns - self._garbage_ns > GARBAGE_NS:
             self._garbage_ns, self._garbage = now_ns, 0
         self._garbage += cost
-        # At every restart, peers still send to the old process, or before its HELLO.
+        # After a restart, peers' datagrams for the old process, or ahead of a HELLO, are normal.
         is_usual = kind is RefusalKind.UNKNOWN_ROUND and address in self._paths.addresses
         self._refusals.note(kind, address, detail, is_usual=is_usual)
 

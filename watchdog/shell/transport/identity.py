@@ -1,10 +1,13 @@
-"""The node's TLS certificate, and how the name of a peer is read from its certificate.
+"""The node's TLS certificate, and identification of peers by their certificates.
 
-Simple mode: every node derives the same CA key (Ed25519) from the authkey, and creates a
-certificate of its own at each start, in memory only. So every holder of the authkey is a node.
-Dates in certificates are ignored, because a wrong wall clock would stop the cluster. PKI mode: CA,
-certificate and key come from files. The certificate must name the node, and its dates count. Names
-are never sent unencrypted: neither SNI, ALPN nor the CA's subject contains one.
+Simple mode: every node derives the same Ed25519 CA key from the authkey and issues itself a
+certificate at each start, in memory only. Anyone who has the authkey can therefore act as a node.
+Validity dates are ignored, because a wrong wall clock would otherwise stop the cluster.
+
+PKI mode: the CA, certificate and key come from files. The certificate must name the node, and its
+validity dates are enforced.
+
+Node names are never sent in cleartext: SNI, ALPN and the CA's subject contain none.
 """
 
 import datetime as dt
@@ -36,16 +39,16 @@ _NO_CHECK_TIME: Final = ssl.VerifyFlags(0x200000)
 
 
 class IdentityError(Exception):
-    """The key or certificate of this node is unusable. The text says which and what to do."""
+    """This node's TLS key or certificate is unusable; the message gives the cause and remedy."""
 
 
 class WrongNameError(Exception):
-    """The certificate of a peer is from the right CA, but does not name exactly one member."""
+    """A peer's certificate is signed by the right CA but does not name exactly one member."""
 
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """Name and TLS key of a derived certificate. They stay the same when the authkey changes."""
+    """The DNS name and TLS key of this node's derived certificate; unchanged by key rotation."""
 
     name: str
     key: Ed25519PrivateKey
@@ -53,7 +56,7 @@ class Leaf:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The two TLS contexts of this node, and the names of the members."""
+    """This node's TLS server and client contexts, and the member names accepted from peers."""
 
     server_context: ssl.SSLContext
     client_context: ssl.SSLContext
@@ -62,7 +65,7 @@ class Identity:
     public_key: bytes
     leaf: Leaf | None = None
     names_others: bool = False
-    """Also name a machine of this cluster that is no member, so that it can be told so."""
+    """Also identify non-members with a certificate of this cluster, so they can be notified."""
 
     @property
     def is_from_files(self) -> bool:
@@ -70,14 +73,14 @@ class Identity:
         return self.leaf is None
 
     def name_of(self, tls: ssl.SSLObject) -> str:
-        """The member in the peer's certificate. Raises WrongNameError if it is not exactly one."""
+        """Return the member named in the peer's certificate. Raises WrongNameError."""
         certificate = tls.getpeercert() or {}
         entries = certificate.get("subjectAltName", ())
         names = tuple(str(entry[1]) for entry in entries if entry[0] == "DNS")
         return self.member_among(names)
 
     def member_among(self, names: Iterable[str]) -> str:
-        """The one member among a certificate's DNS names. Raises WrongNameError."""
+        """Return the single member among a certificate's DNS names. Raises WrongNameError."""
         suffix = f".{self.cluster}.{DOMAIN}"
         found = {name.removesuffix(suffix) for name in names} & self.members
         if not found and self.names_others:
@@ -89,7 +92,7 @@ class Identity:
 
 
 def for_plan(plan: Plan, authkey: Secret) -> Identity:
-    """The identity by the plan. Raises IdentityError if the PKI files cannot be used."""
+    """Build this node's TLS identity. Raises IdentityError if the PKI files are unusable."""
     members = frozenset(member.name for member in plan.node.members)
     if plan.node.pki is not None:
         return from_files(plan.node.pki, plan.node.cluster, plan.node.name, members)
@@ -99,21 +102,21 @@ def for_plan(plan: Plan, authkey: Secret) -> Identity:
 def from_authkey(
     authkey: Secret, cluster: str, cluster_id: bytes, node: str, members: frozenset[str]
 ) -> Identity:
-    """Derive the CA, and create a certificate for this start. Nothing is written to disk."""
+    """Derive the CA from `authkey` and issue this node a certificate, in memory only."""
     leaf = Leaf(f"{node}.{cluster}.{DOMAIN}", Ed25519PrivateKey.generate())
     server, client = _derived_contexts(leaf, (authkey,), cluster_id)
     return Identity(server, client, cluster, members, _der(leaf.key.public_key()), leaf)
 
 
 def rekeyed(identity: Identity, authkeys: Sequence[Secret], cluster_id: bytes) -> Identity:
-    """The same TLS key with a certificate of the first authkey. It accepts those of all."""
+    """Return `identity` with its certificate reissued under the first authkey, trusting all."""
     assert identity.leaf is not None
     server, client = _derived_contexts(identity.leaf, authkeys, cluster_id)
     return replace(identity, server_context=server, client_context=client)
 
 
 def is_signed(certificate: bytes, authkey: Secret, cluster_id: bytes) -> bool:
-    """True if the CA of this authkey has signed the certificate (DER)."""
+    """Return whether the CA derived from `authkey` signed the DER certificate."""
     try:
         parsed = x509.load_der_x509_certificate(certificate)
         signer = _ca_key(authkey, cluster_id).public_key()
@@ -124,7 +127,7 @@ def is_signed(certificate: bytes, authkey: Secret, cluster_id: bytes) -> bool:
 
 
 def public_key_in(certificate: bytes) -> bytes:
-    """The TLS key in a certificate (DER); the whole certificate if only OpenSSL can read it."""
+    """Return a DER certificate's public key, or the whole certificate if it cannot be parsed."""
     try:
         return _der(x509.load_der_x509_certificate(certificate).public_key())
     except (UnsupportedAlgorithm, ValueError, x509.InvalidVersion):
@@ -150,7 +153,7 @@ def _derived_contexts(
 
 
 def from_files(pki: PkiPlan, cluster: str, node: str, members: frozenset[str]) -> Identity:
-    """Use certificates of the user's own CA. Raises IdentityError with the file at fault."""
+    """Load the TLS identity from the operator's PKI files. Raises IdentityError."""
     ca, cert, key = Path(pki.ca), Path(pki.cert), Path(pki.key)
     ca_pem = _read(ca).decode("ascii", "replace")
     cert_pem = _read(cert)
@@ -171,7 +174,7 @@ def from_files(pki: PkiPlan, cluster: str, node: str, members: frozenset[str]) -
 
 
 def _check_own_certificate(identity: Identity, path: Path, pem: bytes, node: str) -> None:
-    """Check our own certificate now. Peers would refuse it later with a worse message."""
+    """Validate this node's certificate at start-up; a peer's rejection would be less clear."""
     certificate = x509.load_pem_x509_certificate(pem)
     wanted = f"{node}.{identity.cluster}.{DOMAIN}"
     try:
@@ -207,7 +210,7 @@ def _read(path: Path) -> bytes:
 
 
 def _mint_ca(key: Ed25519PrivateKey) -> x509.Certificate:
-    """The CA certificate. Key and subject are the same on every node, and only these count."""
+    """Build the CA certificate. Only its key and subject matter; they match on every node."""
     name = _name("quorumdog ca")
     return (
         x509.CertificateBuilder()
@@ -293,7 +296,7 @@ def _pem_key(key: Ed25519PrivateKey) -> bytes:
 
 
 def _context(ca_pem: str, chain: Secret, *, server: bool) -> ssl.SSLContext:
-    """A context for TLS 1.3 only. Names are checked by `Identity.name_of`, in both directions."""
+    """Build a TLS 1.3 context for mutual authentication. `Identity.name_of` checks names."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
@@ -310,7 +313,7 @@ def _context(ca_pem: str, chain: Secret, *, server: bool) -> ssl.SSLContext:
 
 
 def _load_chain(context: ssl.SSLContext, chain: Secret) -> None:
-    """Load certificate and key. OpenSSL only takes a file name, so they are put into a memfd."""
+    """Load the certificate and key through a memfd, because OpenSSL only accepts a file name."""
     descriptor = os.memfd_create("", os.MFD_CLOEXEC)
     try:
         os.write(descriptor, chain.reveal())

@@ -1,8 +1,8 @@
-"""The connections to one peer, and when to dial it again.
+"""The connections to one peer, and the backoff for redialling it.
 
-At most one connection is `current` and carries the messages. `pending` ones have TLS and wait for
-their HELLO, at most one for each direction. While there is neither, `idle` is set and the peer is
-dialled.
+At most one connection is `current` and carries messages. `pending` connections, at most one per
+direction, have completed TLS and are waiting for the peer's HELLO. While there is neither, `idle`
+is set and the peer is dialled.
 """
 
 import asyncio
@@ -22,10 +22,10 @@ WORKED_NS: Final = SECOND
 
 
 class Backoff:
-    """When to dial a peer again: at once after a working link, then less and less often.
+    """Redial delays: none after a working link, then exponential backoff with jitter.
 
-    The delay doubles up to 5 s, so a peer that returns is found soon. A random part keeps nodes
-    that restart together from dialling together. A link that ended within a second did not work.
+    The delay doubles up to 5 s, so a returning peer is found soon. Jitter keeps nodes that restart
+    together from dialling together. A link that lasted less than a second counts as a failure.
     """
 
     def __init__(self, rng: random.Random) -> None:
@@ -33,25 +33,24 @@ class Backoff:
         self._delay_ns = DELAY_MIN_NS
 
     def failed(self) -> int:
-        """Delay in ns after a failed attempt: 0.2 s, doubling to 5 s, less up to a quarter."""
+        """Return the delay in ns after a failed attempt: 0.2 s doubling to 5 s, minus up to 25%."""
         delay_ns = self._delay_ns
         self._delay_ns = min(2 * delay_ns, DELAY_MAX_NS)
         return delay_ns - self._rng.randrange(delay_ns // 4)
 
     def lost(self, lasted_ns: int) -> int:
-        """Delay in ns after the end of a link that was up for `lasted_ns`."""
+        """Return the delay in ns after losing a link that was up for `lasted_ns`."""
         if lasted_ns < WORKED_NS:
             return self.failed()
         self.reset()
         return 0
 
     def reset(self) -> None:
-        """Begin again with the shortest delay."""
         self._delay_ns = DELAY_MIN_NS
 
 
 class LinkStats(TypedDict):
-    """One peer for `status`. `error`: why it is not connected, or was not at the last attempt."""
+    """TCP statistics of one peer, for `status`. `error` explains why it is not connected."""
 
     connected: bool
     since_s: float | None
@@ -65,7 +64,7 @@ class LinkStats(TypedDict):
 
 
 class PeerLink:
-    """The state of the link to one peer. `Peers` changes it, on the event loop."""
+    """The connection state for one peer, updated by `Peers` on the event loop."""
 
     def __init__(self, name: str, address: str, port: int, us: str, backoff: Backoff) -> None:
         self.name = name
@@ -79,11 +78,11 @@ class PeerLink:
         self.last_inc: bytes | None = None
         self.error = NEVER_TRIED
         self.sets_checks = False
-        """Its HELLO says that it answers CheckRequest."""
+        """The peer supports CheckRequest, according to its HELLO."""
         self.tickles = False
-        """Its HELLO says that it knows TickleRequest."""
+        """The peer supports TickleRequest, according to its HELLO."""
         self.has_history = False
-        """The process at the other end answers questions about its history."""
+        """The peer supports HistoryRequest, according to its HELLO."""
         self.delay_ns = 0
         self.dropped = 0
         self.idle = asyncio.Event()
@@ -93,20 +92,20 @@ class PeerLink:
         self._past_out = 0
 
     def refresh(self) -> None:
-        """Set or clear `idle`. Call it when `current` or `pending` has changed."""
+        """Update `idle`; call after changing `current` or `pending`."""
         if self.current is None and not self.pending:
             self.idle.set()
         else:
             self.idle.clear()
 
     def contender(self, connection: Connection) -> Contender:
-        """The facts about a connection that `arbitration` needs. It has sent its HELLO."""
+        """Return the arbitration facts of a connection whose HELLO has arrived."""
         opener, other = (self.us, self.name) if connection.is_dialled else (self.name, self.us)
         assert connection.inc is not None
         return Contender(connection.inc, opener < other, connection.opened_ns, connection.up_ns)
 
     def add_pending(self, connection: Connection) -> None:
-        """Wait for its HELLO. An older one of the same direction is closed."""
+        """Add a connection that awaits HELLO, closing an older one in the same direction."""
         for other in list(self.pending):
             if other.is_dialled == connection.is_dialled:
                 other.close(CloseReason("it opened another connection"))
@@ -114,7 +113,7 @@ class PeerLink:
         self.refresh()
 
     def forget(self, connection: Connection, now_ns: int) -> bool:
-        """Remove a connection that has ended. True if it was the current one."""
+        """Remove a closed connection. Return True if it was the current one."""
         self._past_in += connection.frames_in
         self._past_out += connection.frames_out
         was_current = connection is self.current
@@ -127,13 +126,12 @@ class PeerLink:
         return was_current
 
     def remember(self, inc: bytes) -> None:
-        """Store the incarnation of an accepted HELLO. The earlier one never comes back."""
+        """Record the peer's current incarnation; the previous one is rejected from now on."""
         if self.last_inc is not None and self.last_inc != inc:
             self.replaced.append(self.last_inc)
         self.last_inc = inc
 
     def stats(self, now_ns: int) -> LinkStats:
-        """For `status`. It costs little, so it can be called often."""
         current = self.current
         rtt_us = None if current is None else current.round_trip_us()
         opener = None if current is None else (self.us if current.is_dialled else self.name)

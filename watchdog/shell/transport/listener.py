@@ -1,8 +1,8 @@
-"""Accepts connections of peers, and limits how many come in at a time.
+"""Accepts TCP connections from peers and limits concurrent handshakes.
 
-It accepts one connection, then other tasks run, so that a flood does not delay beacons. If there is
-no free descriptor, it closes waiting connections with the help of a few reserved ones, and rests
-for 100 ms.
+The listener yields to other tasks after each connection, so that a flood does not delay lease
+renewal. When the process runs out of file descriptors, it uses a few spare ones to accept and close
+the waiting connections, then pauses for 100 ms.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from watchdog.shell.transport.connection import Connection, set_options
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 
 BACKLOG: Final = 1024
-"""Waiting connections. A peer behind a crowd waits here, instead of being refused."""
+"""Listen backlog, large enough that a peer is queued instead of refused during a flood."""
 PAUSE_S: Final = 0.1
 _EXHAUSTED: Final = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 _IP_FREEBIND: Final = 15
@@ -26,21 +26,20 @@ _IPV6_FREEBIND: Final = 78
 
 
 class ListenError(Exception):
-    """The port cannot be opened. The text says why and what to do."""
+    """The peer port cannot be opened; the message gives the cause and the remedy."""
 
 
 def canonical(address: str) -> str:
-    """A numeric address as the kernel writes it, for comparisons."""
+    """Return the canonical form of a numeric IP address, for comparisons."""
     return str(ipaddress.ip_address(address))
 
 
 def family_of(address: str) -> socket.AddressFamily:
-    """The family of a numeric address."""
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
 def bound_socket(address: str, port: int, kind: socket.SocketKind) -> socket.socket:
-    """A non-blocking socket on our address, even if no interface has the address yet."""
+    """Return a non-blocking socket bound to `address`, even if no interface has it yet."""
     sock = socket.socket(family_of(address), kind | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     try:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(kind is socket.SOCK_STREAM))
@@ -64,7 +63,7 @@ def bound_socket(address: str, port: int, kind: socket.SocketKind) -> socket.soc
 
 
 class PeerListener:
-    """Gives admitted connections to `make`. Call `open`, then `run`."""
+    """Accepts peer connections and wraps each one using `make`. Call `open`, then `run`."""
 
     def __init__(
         self,
@@ -92,7 +91,6 @@ class PeerListener:
             self._reserve = Reserve()
 
     def close(self) -> None:
-        """Stop listening."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None
@@ -118,7 +116,7 @@ class PeerListener:
             await asyncio.sleep(0)
 
     def _close_waiting(self, listener: socket.socket) -> None:
-        """Close waiting connections: a peer that is closed at once dials again."""
+        """Accept and close all waiting connections, so that their peers redial promptly."""
         for _, address in self._reserve.turn_away(listener):
             self._refusals.note(RefusalKind.TOO_MANY, address, "no free descriptor")
 
@@ -131,7 +129,7 @@ class PeerListener:
             return
         try:
             set_options(sock, self._user_timeout_ms)
-        except OSError:  # it was closed already
+        except OSError:  # the peer has already closed the connection
             sock.close()
             self._admission.release(address)
             return

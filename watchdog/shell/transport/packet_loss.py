@@ -1,9 +1,9 @@
-"""How many datagrams are lost between this node and one peer, in each direction. Pure.
+"""Estimates the UDP loss rate to and from one peer. No I/O.
 
-It needs no packets of its own. Datagrams are numbered, and each one acknowledges the newest that
-its sender has received. A number of the peer that never came was lost. One of ours was lost if a
-later one was acknowledged instead. If both were sent within one round trip, this proves nothing,
-because one answer may be for both.
+No extra packets are needed: datagrams are numbered, and each acknowledges the highest number that
+its sender has received. A gap in the peer's numbers is an incoming loss. An outgoing datagram
+counts as lost if a later one was acknowledged instead, unless both were sent within one round trip,
+because one reply may then cover both.
 """
 
 from collections import deque
@@ -12,25 +12,25 @@ from typing import Final
 from watchdog.timing.instant import SECOND
 
 WINDOW: Final = 64
-"""The loss is computed from so many of the last datagrams."""
+"""Number of most recent datagrams over which the loss rate is computed."""
 RECENT_NS: Final = 5 * SECOND
-"""After so long without a message, no loss is reported: standbys rarely send datagrams."""
+"""No loss rate is reported after this long without a message; standbys rarely send datagrams."""
 _ALL: Final = (1 << WINDOW) - 1
 
 
 class PacketLoss:
-    """Datagrams between this process and one process of a peer. Times are BOOTTIME in ns."""
+    """Measures datagram loss to and from one peer process. Times are BOOTTIME in ns."""
 
     __slots__ = (
         "_arrived",
         "_bits",
         "_heard_ns",
         "_newest",
-        "_of",
         "_overdue",
         "_reach_ns",
         "_round_trip_ns",
         "_sent",
+        "_tracked",
     )
 
     def __init__(self, round_trip_ns: int, reach_ns: int) -> None:
@@ -39,38 +39,41 @@ class PacketLoss:
         self._reach_ns = reach_ns
         self._newest = 0
         self._bits = 0
-        """One bit for each of the peer's last `_of` numbers: 1 if it came."""
-        self._of = 0
+        """One bit for each of the peer's last `_tracked` datagram numbers, set if it arrived."""
+        self._tracked = 0
         self._overdue = 0
-        """Messages since the last datagram that have come only by TCP."""
+        """Number of messages since the last datagram that arrived only over TCP."""
         self._heard_ns = -RECENT_NS
         self._sent: deque[tuple[int, int]] = deque(maxlen=WINDOW)
-        """Number and time of each datagram of ours that is not acknowledged."""
+        """(number, send time) of each outgoing datagram that has not been acknowledged."""
         self._arrived: deque[bool] = deque(maxlen=WINDOW)
 
     def sent(self, number: int, now_ns: int) -> None:
-        """A datagram of ours is sent."""
+        """Record an outgoing datagram."""
         self._sent.append((number, now_ns))
 
     def came(self, number: int, acknowledged: int, now_ns: int) -> None:
-        """A datagram of the peer has come."""
+        """Record an incoming datagram and the acknowledgement that it carries."""
         self._heard_ns, self._overdue = now_ns, 0
-        gap = number - self._newest if self._of else 1
-        if gap <= 0:  # a later one came first
-            self._bits |= 1 << -gap if -gap < self._of else 0
+        gap = number - self._newest if self._tracked else 1
+        if gap <= 0:  # reordered: a later datagram arrived first
+            self._bits |= 1 << -gap if -gap < self._tracked else 0
             return
         self._newest = number
         self._bits = (self._bits << min(gap, WINDOW) | 1) & _ALL
-        self._of = min(self._of + gap, WINDOW)
+        self._tracked = min(self._tracked + gap, WINDOW)
         self._settle(acknowledged, gap - 1, now_ns)
 
     def came_by_tcp(self, now_ns: int) -> None:
-        """The TCP copy of a message came first. Its datagram is late or lost."""
+        """Record that a message arrived over TCP first, so its datagram is late or lost."""
         self._heard_ns = now_ns
         self._overdue = min(self._overdue + 1, WINDOW + 1)
 
     def _settle(self, acknowledged: int, missed: int, now_ns: int) -> None:
-        """Decide which of ours have arrived. `missed`: lost answers, which may have named some."""
+        """Classify outgoing datagrams as delivered or lost, given a new acknowledgement.
+
+        `missed` counts lost incoming datagrams, each of which may have acknowledged one of ours.
+        """
         waiting = self._sent
         while waiting and waiting[0][0] <= acknowledged:
             number, sent_ns = waiting.popleft()
@@ -85,16 +88,16 @@ class PacketLoss:
             self._arrived.append(False)
 
     def into_percent(self, now_ns: int) -> int | None:
-        """Loss of the peer's datagrams to this node; None if there were none lately."""
+        """Return the loss rate of datagrams from the peer, or None without recent traffic."""
         late = max(0, self._overdue - 1)  # the newest may still arrive
-        of = min(self._of + late, WINDOW)
-        return self._percent((self._bits << late & _ALL).bit_count(), of, now_ns)
+        total = min(self._tracked + late, WINDOW)
+        return self._percent((self._bits << late & _ALL).bit_count(), total, now_ns)
 
     def out_percent(self, now_ns: int) -> int | None:
-        """Loss of this node's datagrams to the peer; None if there were no answers lately."""
+        """Return the loss rate of datagrams to the peer, or None without recent replies."""
         return self._percent(sum(self._arrived), len(self._arrived), now_ns)
 
-    def _percent(self, arrived: int, of: int, now_ns: int) -> int | None:
-        if not of or now_ns - self._heard_ns > RECENT_NS:
+    def _percent(self, arrived: int, total: int, now_ns: int) -> int | None:
+        if not total or now_ns - self._heard_ns > RECENT_NS:
             return None
-        return round(100 * (of - arrived) / of)
+        return round(100 * (total - arrived) / total)

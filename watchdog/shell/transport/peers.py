@@ -1,10 +1,10 @@
-"""The TLS connections to all peers: dials, accepts, and keeps one for each peer.
+"""Maintains one TLS connection to each peer, dialling and accepting as needed.
 
-Both sides dial and accept; `arbitration` decides which connection stays. The core gets LinkOpened
-when TLS is up (it answers with its HELLO, the first frame in each direction), then messages after
-the peer's HELLO, and LinkClosed once at the end. A certificate must name the member at the address
-of the connection. Otherwise it is refused, even with the right key. Once the list of members is
-stored, such a machine gets one HELLO, from which it learns that it is no member.
+Both sides dial and accept; `arbitration` decides which connection is kept. The core receives
+LinkOpened after the handshake (and replies with HELLO, the first frame in each direction), then the
+peer's messages, and finally one LinkClosed. A certificate must name the member configured at the
+connection's address; otherwise it is rejected, even if signed with the right key. Once the member
+list is stored, a rejected node is sent one HELLO, from which it learns that it is not a member.
 """
 
 import asyncio
@@ -48,20 +48,20 @@ from watchdog.wire.transports import Transport
 
 CONNECT_TIMEOUT_S: Final = 2.0
 USER_TIMEOUT_MIN_MS: Final = 1000
-COURTESY_S: Final = 0.02
-"""The node with the higher name dials this much later, because two dials would cross each other."""
+DIAL_OFFSET_S: Final = 0.02
+"""The node with the higher name delays its dial by this much, to avoid simultaneous connections."""
 EARLIER: Final = "it runs an earlier version, which keeps no history"
-OUTSIDE: Final = "this node is no member"
+OUTSIDE: Final = "this node is not a member"
 LOGGED_MAX: Final = 32
-"""Machines that are remembered, so that the refusal of each is logged once."""
+"""Number of rejected non-members that are remembered, so that each is logged only once."""
 _NOT_OUR_REFUSAL: Final = {RefusalKind.HANDSHAKE_TIMEOUT, RefusalKind.GAVE_UP}
-"""Not refusals if we have dialled: the peer may be slow, or may be stopping."""
+"""Failures that are not counted as refusals on outgoing connections: the peer may just be slow."""
 
 OnKeys = Callable[[Connection, Hello | KeyState | KeyOffer | None], None]
 
 
 class Peers:
-    """The links to all peers. `run` runs until cancelled; all other methods return at once."""
+    """The TCP links to all peers. Only `run` is asynchronous; no other method blocks."""
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class Peers:
     ) -> None:
         self._plan = plan
         self.identity = identity
-        """For new connections. A rotation of the key replaces it."""
+        """The TLS identity for new connections; replaced by a key rotation."""
         self._inbox = inbox
         self._refusals = refusals
         self._rng = rng
@@ -87,18 +87,18 @@ class Peers:
         self._is_outside = False
         self._hello: Callable[[], Hello] | None = None
         self._dismissed: dict[Connection, bool] = {}
-        """Connections of machines that are no members; True if one has a place of `_admission`."""
+        """Non-members' connections about to be closed; True if one holds an `_admission` slot."""
         self._logged: deque[tuple[str, str]] = deque(maxlen=LOGGED_MAX)
         self._admission = HandshakeLimiter([link.address for link in self._links.values()])
         self._unauthenticated: set[Connection] = set()
         self.on_checks: Callable[[str, CheckRequest | CheckReply], None] = lambda *_: None
-        """Gets the messages of `check set --all`."""
+        """Callback for the messages of `check set --all`."""
         self.on_history: Callable[[str, HistoryRequest | HistoryReply], None] = lambda *_: None
-        """Gets the messages about histories, which are not for the core."""
+        """Callback for history requests and replies, which bypass the core."""
         self.on_tickles: Callable[[str, TickleRequest | TickleReply], None] = lambda *_: None
-        """Gets the messages about connections that a move of the VIPs has left behind."""
+        """Callback for messages about client connections to reset after the VIPs have moved."""
         self.on_keys: OnKeys = lambda *_: None
-        """Gets what a rotation of the key needs to know. None: a handshake is complete."""
+        """Callback for HELLO and key rotation messages; None signals a completed handshake."""
         self._listener = PeerListener(
             plan.node.listen,
             plan.node.port,
@@ -111,48 +111,51 @@ class Peers:
     # -- for the daemon ------------------------------------------------------------------------
 
     def open(self) -> None:
-        """Open the port now, so that a start that cannot work fails. Raises ListenError."""
+        """Bind the port early, so that start-up fails if it is unavailable. Raises ListenError."""
         self._listener.open()
 
     async def run(self) -> None:
-        """Accept and dial until cancelled. Then all connections are closed."""
+        """Accept and dial until cancelled, then close all connections."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._listener.run(), name="accept")
                 await self._dial_members(tasks)
         finally:
             self._listener.close()
-            self._close_all(CloseReason("this node stops"))
+            self._close_all(CloseReason("this node is stopping"))
 
     def use_members(
         self, peers: Sequence[MemberPlan], hello: Callable[[], Hello], *, is_outside: bool
     ) -> list[str]:
-        """Talk to the peers of a stored list. Returns the names of the machines that have left.
+        """Switch to the peers of a stored member list; return the names of removed peers.
 
-        `hello` has that list. A node that is no member dials no peer: it would only be refused.
+        `hello` returns a HELLO that contains the list. If `is_outside`, this node is not a member
+        and dials nobody, since it would be refused.
         """
-        places = {peer.name: (canonical(peer.address), peer.port) for peer in peers}
-        gone = [n for n, link in self._links.items() if places.get(n) != (link.address, link.port)]
+        endpoints = {peer.name: (canonical(peer.address), peer.port) for peer in peers}
+        gone = [
+            n for n, link in self._links.items() if endpoints.get(n) != (link.address, link.port)
+        ]
         for name in gone:
             link = self._links.pop(name)
             self._paths.remove(name)
             for connection in filter(None, (*link.pending, link.current)):
-                self._dismiss(connection, has_place=False)
+                self._dismiss(connection, has_slot=False)
         for peer in peers:
             if peer.name not in self._links:
                 self._links[peer.name] = self._link_to(peer)
                 self._paths.add(peer)
         self._admission.reserve_for([link.address for link in self._links.values()])
-        names = self.identity.members.union(places)
+        names = self.identity.members.union(endpoints)
         self.identity = replace(self.identity, members=names, names_others=True)
         self._hello, self._is_outside = hello, is_outside
         self._changed.set()
         return gone
 
     def send(self, peer: str, message: Message, payload: bytes) -> None:
-        """Send `message` to `peer` without waiting. Without a link it is dropped and counted.
+        """Send `message`, encoded as `payload`, to `peer` without blocking.
 
-        `payload` is its bytes.
+        If the peer is not connected, the message is dropped and counted.
         """
         link = self._links[peer]
         if isinstance(message, Hello):
@@ -165,55 +168,53 @@ class Peers:
             link.dropped += 1
 
     def close(self, peer: str, why: str) -> None:
-        """End the link to `peer`. It is dialled again after a delay."""
+        """Close all connections to `peer`; it is redialled after a delay."""
         link = self._links[peer]
         for connection in (*link.pending, *((link.current,) if link.current else ())):
             connection.close(CloseReason(why))
         link.delay_ns = max(link.delay_ns, link.backoff.failed())
 
     def wake(self) -> None:
-        """Dial all missing peers now, because the uplink is back."""
+        """Redial all disconnected peers immediately; called when the local network link returns."""
         for link in self._links.values():
             link.backoff.reset()
             link.wake.set()
 
     def no_history_of(self, peer: str) -> str:
-        """Why `peer` cannot be asked for its history; "" if it can."""
+        """Return why the history of `peer` cannot be requested, or "" if it can."""
         link = self._links[peer]
         if link.current is None:
             return f"not reachable: {link.error}"
         return "" if link.has_history else EARLIER
 
     def for_checks(self) -> dict[str, str]:
-        """For each peer: why it cannot be asked to change a check; "" if it can."""
+        """Map each peer to the reason why it cannot take a CheckRequest, or to "" if it can."""
         return {link.name: _no_checks_of(link) for link in self.links()}
 
     def for_tickles(self) -> list[str]:
-        """The connected peers whose version knows TickleRequest."""
+        """Return the connected peers that support TickleRequest."""
         return [link.name for link in self.links() if link.current and link.tickles]
 
     def links(self) -> list[PeerLink]:
-        """The links to the present members."""
         return list(self._links.values())
 
     def connections(self) -> list[Connection]:
-        """All connections, also those that are no link yet."""
+        """Return all connections, including those still in the handshake or awaiting HELLO."""
         known = [one for link in self.links() for one in (*link.pending, link.current) if one]
         return [*known, *self._unauthenticated]
 
     def stats(self) -> dict[str, LinkStats]:
-        """The links by peer, for `status`."""
         now_ns = self._now_ns()
         return {name: link.stats(now_ns) for name, link in self._links.items()}
 
-    # -- called by connections (as their `Owner`) ----------------------------------------------
+    # -- ConnectionOwner callbacks -------------------------------------------------------------
 
     def authenticated(self, connection: Connection, name: str) -> None:
-        """TLS is up. Check that the name belongs to the address."""
+        """Verify that the name in the peer's certificate matches the connection's address."""
         self._unauthenticated.discard(connection)
         link = self._links.get(name)
         if self._hello is not None and (link is None or link.address != connection.address):
-            self._turn_away(connection, name, self._hello())
+            self._reject_non_member(connection, name, self._hello())
             return
         if not connection.is_dialled:
             self._admission.release(connection.address)
@@ -228,7 +229,7 @@ class Peers:
         self._inbox.put_local(LinkOpened(name))
 
     def frame_received(self, connection: Connection, payload: bytes) -> None:
-        """Decode a frame, check that HELLO came first, and put the message into the inbox."""
+        """Decode a frame, require HELLO to be first, and dispatch the message."""
         assert connection.peer is not None
         link = self._links[connection.peer]
         seq, message = codec.decode_numbered(payload, link.name)
@@ -263,7 +264,7 @@ class Peers:
         self._inbox.put_peer(MessageReceived(link.name, connection.inc, message))
 
     def ended(self, connection: Connection, end: CloseReason) -> None:
-        """A connection has ended. It may have been the link, or not yet."""
+        """Clean up after a closed connection, and notify the core if it was the current one."""
         if connection in self._dismissed:
             if self._dismissed.pop(connection):
                 self._admission.release(connection.address)
@@ -296,7 +297,7 @@ class Peers:
         return connection
 
     async def _dial_members(self, tasks: asyncio.TaskGroup) -> None:
-        """Keep one task for each link, as the members change."""
+        """Run one dial task per peer, starting and cancelling tasks as the membership changes."""
         dialling: dict[PeerLink, asyncio.Task[None]] = {}
         while True:
             self._changed.clear()
@@ -311,10 +312,10 @@ class Peers:
             await self._changed.wait()
 
     async def _keep_dialling(self, link: PeerLink) -> None:
-        """Dial while there is no link and no connection that may become one."""
+        """Dial the peer whenever it has neither a current nor a pending connection."""
         while True:
             await link.idle.wait()
-            delay_s = link.delay_ns / SECOND or COURTESY_S * (self._plan.node.name > link.name)
+            delay_s = link.delay_ns / SECOND or DIAL_OFFSET_S * (self._plan.node.name > link.name)
             await self._wait_to_dial(link, delay_s)
             if not link.idle.is_set():
                 continue
@@ -366,41 +367,41 @@ class Peers:
             case _:
                 return f"{(error.strerror or str(error)).lower()}: {where}"
 
-    # -- inside --------------------------------------------------------------------------------
+    # -- internals -----------------------------------------------------------------------------
 
     def _link_to(self, peer: MemberPlan) -> PeerLink:
         address, us = canonical(peer.address), self._plan.node.name
         return PeerLink(peer.name, address, peer.port, us, Backoff(self._rng))
 
-    def _turn_away(self, connection: Connection, name: str, hello: Hello) -> None:
-        """Refuse a machine of this cluster that is no member, and send it the list."""
+    def _reject_non_member(self, connection: Connection, name: str, hello: Hello) -> None:
+        """Reject a non-member with a valid certificate, sending it a HELLO with the member list."""
         machine, link = (name, connection.address), self._links.get(name)
         why = "it was removed, or `quorumdog node add` has not added it yet"
         if link is not None:
             why = (
-                f"the member of this name is at {link.address}. One machine replaces the other, "
+                f"the member of this name is at {link.address}. One machine reendpoints the other, "
                 "or a firewall rewrites source addresses there (SNAT, masquerade)"
             )
-        why = f"{name} at {connection.address} is no member: {why}"
+        why = f"{name} at {connection.address} is not a member: {why}"
         is_usual = machine in self._logged
         self._refusals.note(RefusalKind.NOT_A_MEMBER, connection.address, why, is_usual=is_usual)
         if not is_usual:
             self._logged.append(machine)
         if connection.dialled in self._links:
             self._links[connection.dialled].error = why
-        self._dismiss(connection, has_place=not connection.is_dialled)
+        self._dismiss(connection, has_slot=not connection.is_dialled)
         connection.send(codec.encode(hello))
 
-    def _dismiss(self, connection: Connection, *, has_place: bool) -> None:
-        self._dismissed[connection] = has_place
-        connection.dismiss(CloseReason("it is no member"))
+    def _dismiss(self, connection: Connection, *, has_slot: bool) -> None:
+        self._dismissed[connection] = has_slot
+        connection.dismiss(CloseReason("it is not a member"))
 
     def _first_hello(self, link: PeerLink, connection: Connection, inc: bytes) -> None:
-        """The first HELLO of a connection: it becomes the link, or is closed."""
+        """Arbitrate a connection after its first HELLO: make it the current one or close it."""
         connection.heard_hello(inc, self._now_ns())
         current = link.current
-        judged = None if current is None else link.contender(current)
-        match judge(link.contender(connection), judged, link.replaced):
+        incumbent = None if current is None else link.contender(current)
+        match judge(link.contender(connection), incumbent, link.replaced):
             case ArbitrationResult.FIRST:
                 self._make_current(link, connection)
             case ArbitrationResult.SWAP:
@@ -414,7 +415,7 @@ class Peers:
             case ArbitrationResult.SURPLUS:
                 connection.close(CloseReason("surplus: it crossed another connection"))
             case ArbitrationResult.OLD_PROCESS:
-                why = "a process of this node that a newer one has replaced"
+                why = "connection from an earlier process of a peer that has restarted"
                 connection.close(CloseReason(why, RefusalKind.OLD_PROCESS))
             case never:
                 assert_never(never)

@@ -1,7 +1,7 @@
-"""Counts connections and datagrams that were refused at the peer port, for `status`.
+"""Counts connections and datagrams refused at the peer port, for `status` and the log.
 
-A refused peer gets no answer, except the alert of TLS. For each kind there is at most one log line
-in ten seconds, and only the last address is stored. So a flood costs little.
+A refused peer gets no reply other than a TLS alert. Each kind of refusal is logged at most once
+every ten seconds, and only the last address is stored, so a flood costs little.
 """
 
 from collections.abc import Callable
@@ -15,7 +15,7 @@ REPORT_INTERVAL_NS: Final = 10 * SECOND
 
 
 class RefusalKind(Enum):
-    """The kinds. The value is the word in `status` and in the log."""
+    """Why a connection or datagram was refused. The value appears in `status` and in the log."""
 
     WRONG_KEY = "wrong_key"
     WRONG_NAME = "wrong_name"
@@ -37,7 +37,7 @@ class RefusalKind(Enum):
 
 
 class RefusalCount(TypedDict):
-    """One kind for `status`."""
+    """The statistics of one kind of refusal, for `status`."""
 
     count: int
     last_address: str
@@ -56,11 +56,11 @@ class _Tally:
 
 
 Report = Callable[[RefusalKind, str, str, int], None]
-"""Logs (kind, address, detail, number since the last line of that kind)."""
+"""Logging callback: (kind, address, detail, refusals since the last log line of that kind)."""
 
 
 class RefusalCounter:
-    """Counts refusals. `now_ns`: CLOCK_BOOTTIME. `report` writes the log lines."""
+    """Counts refusals by kind and logs them, rate-limited, through `report`."""
 
     def __init__(self, now_ns: Callable[[], int], report: Report | None = None) -> None:
         self._now_ns = now_ns
@@ -70,7 +70,7 @@ class RefusalCounter:
     def note(self, kind: RefusalKind, address: str, detail: str, *, is_usual: bool = False) -> None:
         """Count one refused connection or datagram from `address`.
 
-        `is_usual`: it is not logged, but the next line of its kind counts it too.
+        If `is_usual`, the refusal is not logged, but is included in the count of the next log line.
         """
         tally = self._tallies.setdefault(kind, _Tally())
         now_ns = self._now_ns()
@@ -85,12 +85,11 @@ class RefusalCounter:
             tally.reported_ns, tally.unreported = now_ns, 0
 
     def count(self, kind: RefusalKind) -> int:
-        """The number of refusals of this kind."""
         tally = self._tallies.get(kind)
         return 0 if tally is None else tally.count
 
     def snapshot(self) -> dict[str, RefusalCount]:
-        """All kinds that have occurred, for `status`. Ages are in seconds."""
+        """Return the statistics of every kind of refusal that has occurred, for `status`."""
         now_ns = self._now_ns()
         return {
             kind.value: RefusalCount(

@@ -1,8 +1,8 @@
-"""Sends messages to peers by UDP, TCP or both, as `wire.transports` chooses.
+"""Sends messages to peers over UDP, TCP or both, as `wire.transports` selects.
 
-A message is packed once for all peers and both ways. Each peer gets a number of its own, the same
-in both copies. If a message cannot go by UDP (too long, no room in the kernel, no route), it goes
-by TCP.
+A message is encoded once for all peers and both transports. Each peer has its own sequence number,
+which is the same in both copies. A message that cannot be sent over UDP (too long, buffer full, no
+route) is sent over TCP.
 """
 
 from collections.abc import Callable
@@ -15,7 +15,7 @@ from watchdog.wire.codec import Packed, pack
 
 
 class MessageRouter:
-    """Sends to all peers. It never waits, and never raises."""
+    """Sends messages to peers over the best transport. It never blocks and never raises."""
 
     def __init__(
         self, peers: Peers, datagrams: Datagrams, paths: DatagramPaths, now_ns: Callable[[], int]
@@ -27,23 +27,23 @@ class MessageRouter:
         self._last: tuple[Message | None, Packed] = (None, Packed(b"", b""))
 
     def send(self, peer: str, message: Message) -> None:
-        """Send `message` to `peer`. If there is no way, it is dropped and counted."""
+        """Send `message` to `peer`; without a usable transport it is dropped and counted."""
         if peer not in self._paths:
-            return  # it has left the cluster
+            return  # the peer has left the cluster
         path, now_ns = self._paths.to(peer), self._now_ns()
         payload = self._packed(message).numbered(path.ways.next_seq())
         choice = path.choose(message, now_ns)
-        is_gone = choice.udp and self._datagrams.send(path, payload, now_ns)
-        if choice.tcp or not is_gone:
+        is_sent = choice.udp and self._datagrams.send(path, payload, now_ns)
+        if choice.tcp or not is_sent:
             self._peers.send(peer, message, payload)
 
     def close(self, peer: str, why: str) -> None:
-        """Close the connection. The peer is dialled again after a delay."""
+        """Close the TCP connection to `peer`; it is redialled after a delay."""
         if peer in self._paths:
             self._peers.close(peer, why)
 
     def _packed(self, message: Message) -> Packed:
-        """Pack a message once for all its peers."""
+        """Encode `message`, reusing the result when it is sent to several peers."""
         last, packed = self._last
         if last is not message:
             packed = pack(message)

@@ -1,4 +1,4 @@
-"""Bytes that must not get into a log or a traceback by accident."""
+"""A wrapper that keeps secret bytes out of logs and tracebacks."""
 
 import hmac
 from typing import final
@@ -14,7 +14,6 @@ class Secret:
         self._value = value
 
     def reveal(self) -> bytes:
-        """The secret bytes."""
         return self._value
 
     def __repr__(self) -> str:
@@ -24,7 +23,7 @@ class Secret:
         return isinstance(other, Secret) and hmac.compare_digest(self._value, other._value)
 
     def __hash__(self) -> int:
-        raise TypeError("a Secret is no key")
+        raise TypeError("a Secret is not hashable")
 
     def __reduce__(self) -> str:
-        raise TypeError("a Secret is not pickled")
+        raise TypeError("a Secret cannot be pickled")

@@ -1,9 +1,8 @@
-"""Frames that a slow peer has not taken yet. Outdated ones are replaced.
+"""The queue of frames waiting for a slow peer, in which newer frames replace outdated ones.
 
-Only the newest BEACON matters, and the newest GRANT for one. So each replaces an older one that was
-not sent, at the end of the queue. A newer HELLO takes the place of the older one, because HELLO
-must be the first frame. If the queue exceeds its limit, the peer does not read, and the connection
-is closed.
+Only the latest BEACON and the latest GRANT for a beacon matter, so each removes an unsent older one
+and is appended. A newer HELLO replaces the older one in place, because HELLO must be the first
+frame. If the queue exceeds its limit, the peer is not reading and the connection is closed.
 """
 
 from enum import Enum
@@ -23,7 +22,7 @@ class CoalescedFrame(Enum):
 
 
 def slot_of(message: Message) -> CoalescedFrame | None:
-    """The slot of a message that replaces an older one of its kind; None for all others."""
+    """Return the coalescing kind of `message`, or None if it never replaces an older one."""
     match message:
         case Hello():
             return CoalescedFrame.HELLO
@@ -36,39 +35,39 @@ def slot_of(message: Message) -> CoalescedFrame | None:
 
 
 class SendQueue:
-    """Frames in the order in which they will be sent."""
+    """A bounded queue of unsent frames that coalesces HELLO, BEACON and GRANT frames."""
 
     def __init__(self, size_max: int = OUTBOX_SIZE_MAX) -> None:
         self._size_max = size_max
-        self._frames: dict[int, bytes] = {}  # by number; a dict keeps its order
-        self._places: dict[CoalescedFrame, int] = {}
+        self._frames: dict[int, bytes] = {}  # by position; a dict keeps insertion order
+        self._positions: dict[CoalescedFrame, int] = {}
         self._next = 0
         self.size = 0
         self.replaced = 0
 
     def put(self, frame: bytes, slot: CoalescedFrame | None = None) -> bool:
-        """Add a frame. False if that would exceed the limit; then nothing is added."""
-        place = None if slot is None else self._places.get(slot)
-        old_size = 0 if place is None else len(self._frames[place])
+        """Add a frame. Return False, adding nothing, if it would exceed the size limit."""
+        position = None if slot is None else self._positions.get(slot)
+        old_size = 0 if position is None else len(self._frames[position])
         if self.size - old_size + len(frame) > self._size_max:
             return False
         self.size += len(frame) - old_size
-        if place is not None:
+        if position is not None:
             self.replaced += 1
             if slot is CoalescedFrame.HELLO:
-                self._frames[place] = frame
+                self._frames[position] = frame
                 return True
-            del self._frames[place]
+            del self._frames[position]
         self._frames[self._next] = frame
         if slot is not None:
-            self._places[slot] = self._next
+            self._positions[slot] = self._next
         self._next += 1
         return True
 
     def take(self) -> list[bytes]:
-        """Return all frames, and empty the outbox."""
+        """Remove and return all queued frames."""
         frames = list(self._frames.values())
         self._frames.clear()
-        self._places.clear()
+        self._positions.clear()
         self.size = 0
         return frames

@@ -1,7 +1,7 @@
-"""TLS in memory: bytes that have arrived go in, bytes to send come out. It uses no sockets.
+"""TLS over memory buffers: received bytes go in, bytes to send come out. No sockets.
 
-It replaces asyncio's TLS layer. So one message is one write, errors get names of our own, and a
-handshake can be tested in memory.
+It replaces asyncio's TLS layer, so that one message is one write, errors are classified precisely,
+and handshakes can be tested in memory.
 """
 
 import ssl
@@ -13,27 +13,33 @@ from watchdog.shell.transport.refusals import RefusalKind
 READ_SIZE: Final = 16_384
 """The maximum size of one TLS record."""
 _TLS_RECORDS: Final = {0x15, 0x16}
-"""First bytes of an alert and of a handshake."""
+"""The first byte of a TLS alert record and of a TLS handshake record."""
 
-# X.509 results that mean: not signed by the CA key that we derive from our authkey.
+# X.509 verification codes that mean: not signed by a CA that this node trusts.
 _OTHER_CA: Final = frozenset({2, 7, 18, 19, 20, 21})
 
 _KINDS: Final = {
     "TLSV1_ALERT_UNKNOWN_CA": (RefusalKind.WRONG_KEY, "it does not accept our key"),
     "TLSV1_ALERT_DECRYPT_ERROR": (RefusalKind.WRONG_KEY, "it does not accept our key"),
-    "PEER_DID_NOT_RETURN_A_CERTIFICATE": (RefusalKind.NO_CERTIFICATE, "it showed no certificate"),
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": (
+        RefusalKind.NO_CERTIFICATE,
+        "it presented no certificate",
+    ),
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": (
         RefusalKind.NO_CERTIFICATE,
-        "it got no certificate of ours",
+        "it did not receive our certificate",
     ),
-    "SSLV3_ALERT_BAD_CERTIFICATE": (RefusalKind.CERTIFICATE, "it calls our certificate bad"),
+    "SSLV3_ALERT_BAD_CERTIFICATE": (
+        RefusalKind.CERTIFICATE,
+        "it rejects our certificate as invalid",
+    ),
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": (
         RefusalKind.CERTIFICATE,
-        "it calls our certificate expired",
+        "it rejects our certificate as expired",
     ),
     "SSLV3_ALERT_CERTIFICATE_REVOKED": (
         RefusalKind.CERTIFICATE,
-        "it calls our certificate revoked",
+        "it rejects our certificate as revoked",
     ),
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": (RefusalKind.CERTIFICATE, "it refuses our certificate"),
     "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": (RefusalKind.CERTIFICATE, "it refuses our certificate"),
@@ -45,7 +51,7 @@ _KINDS: Final = {
 
 
 class TlsError(Exception):
-    """The handshake or a record has failed. `kind`: the refusal; `text`: in words."""
+    """A TLS handshake or record failed. `kind` classifies the failure and `text` describes it."""
 
     def __init__(self, kind: RefusalKind, text: str) -> None:
         super().__init__(text)
@@ -54,11 +60,11 @@ class TlsError(Exception):
 
 
 class TlsClosedError(Exception):
-    """The peer has closed the connection in order (close_notify)."""
+    """The peer closed the TLS connection cleanly (close_notify)."""
 
 
 def fault_of(error: ssl.SSLError, first_byte: int | None, *, is_up: bool) -> TlsError:
-    """Translate an error of OpenSSL. `first_byte` is the first that the peer has sent."""
+    """Classify an OpenSSL error. `first_byte` is the first byte received from the peer."""
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code in _OTHER_CA:
             return TlsError(
@@ -68,7 +74,7 @@ def fault_of(error: ssl.SSLError, first_byte: int | None, *, is_up: bool) -> Tls
         return TlsError(RefusalKind.CERTIFICATE, f"certificate: {error.verify_message}")
     reason = error.reason or "unknown error"
     known = _KINDS.get(reason)
-    # OpenSSL also reports plain text as a wrong version. Only a TLS record can have one.
+    # OpenSSL also reports non-TLS data as a wrong version, so check for a TLS record.
     if known is not None and (is_up or first_byte in _TLS_RECORDS):
         prefix = "certificate: " if known[0] in _CERTIFICATE_KINDS else ""
         return TlsError(known[0], prefix + known[1])
@@ -84,7 +90,7 @@ _CERTIFICATE_KINDS: Final = {
 
 
 class TlsChannel:
-    """One TLS connection in memory. The side that has dialled calls `start` first."""
+    """One TLS session over memory buffers. The client side must call `start` first."""
 
     def __init__(self, context: ssl.SSLContext, *, is_server: bool) -> None:
         self._incoming = ssl.MemoryBIO()
@@ -95,7 +101,7 @@ class TlsChannel:
 
     @property
     def tls(self) -> ssl.SSLObject:
-        """For `Identity.name_of`, when the channel is up."""
+        """The SSL object, from which `Identity.name_of` reads the peer's certificate."""
         return self._tls
 
     @property
@@ -104,14 +110,14 @@ class TlsChannel:
         return self._first_byte is not None
 
     def start(self) -> None:
-        """Create the first message of the client."""
+        """Generate the ClientHello."""
         self._advance()
 
     def feed(self, data: bytes | memoryview) -> bytes:
-        """Take the bytes that have arrived; return the decrypted data.
+        """Process received bytes and return the decrypted data.
 
-        Raises TlsFaultError, or TlsEndedError after a close_notify. In any case send `outgoing()`
-        afterwards: it may contain an answer or an alert.
+        Raises TlsError, or TlsClosedError after a close_notify. Always send `outgoing()`
+        afterwards: it may contain a handshake message or an alert.
         """
         if self._first_byte is None and len(data):
             self._first_byte = data[0]
@@ -121,19 +127,19 @@ class TlsChannel:
         return self._read() if self.is_up else b""
 
     def seal(self, data: bytes) -> None:
-        """Encrypt `data`. The result is in `outgoing()`."""
+        """Encrypt `data`; the ciphertext is returned by `outgoing()`."""
         written = self._tls.write(data)
         assert written == len(data), "a memory BIO takes everything"
 
     def say_goodbye(self) -> None:
-        """Add a close_notify. It can be called in any state."""
+        """Queue a close_notify alert. Safe to call in any state."""
         try:
             self._tls.unwrap()
         except (ssl.SSLError, ValueError):
             return  # the peer's close_notify is not awaited, or the handshake has failed
 
     def outgoing(self) -> bytes:
-        """Bytes that must be sent now."""
+        """Return and consume the bytes that must be sent to the peer."""
         return self._outgoing.read()
 
     def _advance(self) -> None:

@@ -183,7 +183,7 @@ def test_nonsense_from_the_node_ends_the_connection(tmp_path: Path) -> None:
         await stage.node.until(lambda: stage.node.connections == 2)
 
     play(stage, story)
-    assert "makes no sense" in str(stage.log.lines[1][1]["why"])
+    assert "invalid data" in str(stage.log.lines[1][1]["why"])
 
 
 def test_a_report_refused_by_a_busy_node_is_sent_again_soon(tmp_path: Path) -> None:

@@ -80,9 +80,9 @@ LIVING = Release(Tenure("alpha", INC, 7), 0, None, gone=True, was_on=True)
 @pytest.mark.parametrize(
     ("datagram", "words"),
     [
-        (forge(INC, encode(seal.will("alpha", OTHER_INC))), "no will of its incarnation"),
-        (forge(INC, encode(LIVING)), "no will of its incarnation"),
-        (forge(INC, encode(Nack(1, leading=True, reason=""))), "no will of its incarnation"),
+        (forge(INC, encode(seal.will("alpha", OTHER_INC))), "not its sender"),
+        (forge(INC, encode(LIVING)), "not its sender"),
+        (forge(INC, encode(Nack(1, leading=True, reason=""))), "not its sender"),
         (forge(INC, b"garbage"), "not a message"),
     ],
 )
@@ -97,7 +97,7 @@ def test_version_and_key_id_are_read_from_the_header() -> None:
     rotated = seal.seal_will(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE, key_id=3)
     assert rotated[:2] == bytes([seal.WILL_VERSION, 3])
     assert seal.open_will(AUTHKEY, CLUSTER_ID, rotated) == ("alpha", INC)
-    with pytest.raises(ProtocolError, match="will of version 9; known is 1"):
+    with pytest.raises(ProtocolError, match="exit release of version 9; expected 1"):
         seal.open_will(AUTHKEY, CLUSTER_ID, b"\x09" + rotated[1:])
 
 

@@ -45,7 +45,7 @@ def test_both_directions_have_keys_and_tags_of_their_own() -> None:
     """A datagram that is sent back to its sender cannot be opened."""
     assert ALPHA.tag != BETA.tag
     assert read_head(sealed()).tag != ALPHA.tag
-    with pytest.raises(ProtocolError, match="sealed with another key"):
+    with pytest.raises(ProtocolError, match="encrypted with another key"):
         ALPHA.open(sealed(), 7)
 
 
@@ -63,7 +63,7 @@ def test_both_directions_have_keys_and_tags_of_their_own() -> None:
 def test_another_process_cluster_or_key_opens_nothing(other: DatagramSession) -> None:
     """Not even the tag is known there."""
     assert other.tag != BETA.tag
-    with pytest.raises(ProtocolError, match="sealed with another key"):
+    with pytest.raises(ProtocolError, match="encrypted with another key"):
         other.open(sealed(), 7)
 
 
@@ -124,16 +124,16 @@ def test_the_longest_round_passes_every_network_in_one_piece() -> None:
     longest = sealed(payload=bytes(PAYLOAD_SIZE_MAX))
     assert len(longest) == SIZE_MAX
     assert read_head(longest).number == 7
-    with pytest.raises(ProtocolError, match="no round has this shape: 1201 bytes"):
+    with pytest.raises(ProtocolError, match="invalid size for a datagram: 1201 bytes"):
         read_head(longest + b"\0")
-    with pytest.raises(ProtocolError, match="no round has this shape"):
+    with pytest.raises(ProtocolError, match="invalid size for a datagram"):
         read_head(bytes([0x81]) + bytes(OVERHEAD - 1))
 
 
 def test_a_round_of_another_version_or_key_is_refused_by_its_header() -> None:
     """So a round of a newer node needs no cryptography here."""
     for start in (b"\x82\x00", b"\x81\x01"):
-        with pytest.raises(ProtocolError, match=f"round of version {start[0]} with key {start[1]}"):
+        with pytest.raises(ProtocolError, match=f"datagram version {start[0]} with key {start[1]}"):
             read_head(start + sealed()[2:])
 
 

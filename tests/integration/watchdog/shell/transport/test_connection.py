@@ -96,7 +96,7 @@ def test_a_peer_that_never_reads_is_dropped_at_the_bound() -> None:
                 largest = max(largest, alpha.peers.stats()["beta"]["outbox_bytes"])
                 if number % 500 == 0:
                     await asyncio.sleep(0)
-            assert "outbox full" in alpha.core.closed("beta")[0].why
+            assert "send queue full" in alpha.core.closed("beta")[0].why
             assert OUTBOX_SIZE_MAX // 2 < largest <= OUTBOX_SIZE_MAX
 
     asyncio.run(story())
@@ -149,7 +149,10 @@ def test_a_peer_without_hello_is_not_waited_for(monkeypatch: pytest.MonkeyPatch)
         pair["beta"].core.says_hello = False
         async with pair["alpha"].running() as alpha, pair["beta"].running():
             await until(lambda: alpha.refusals.count(RefusalKind.PROTOCOL) > 0)
-            assert alpha.refusals.snapshot()["protocol"]["detail"] == "no HELLO came"
+            assert (
+                alpha.refusals.snapshot()["protocol"]["detail"]
+                == "the peer sent no greeting in time"
+            )
             assert not alpha.is_linked("beta")
 
     asyncio.run(story())

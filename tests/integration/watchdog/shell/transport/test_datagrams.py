@@ -280,14 +280,14 @@ def test_a_flood_of_garbage_rests_the_port_and_rounds_pass_again_afterwards(
 ) -> None:
     """Each time the limit is exceeded, the port is not read for a moment."""
     rests: list[int] = []
-    rest = Datagrams._rest
+    rest = Datagrams._pause_reading
 
     def counted(self: Datagrams, sock: socket.socket) -> None:
         rests.append(alpha_of[0].refused())
         rest(self, sock)
 
     alpha_of: list[Alpha] = []
-    monkeypatch.setattr(Datagrams, "_rest", counted)
+    monkeypatch.setattr(Datagrams, "_pause_reading", counted)
     monkeypatch.setattr(module, "GARBAGE_NS", 60 * 10**9)
 
     async def story(alpha: Alpha, sender: socket.socket) -> None:
