@@ -19,7 +19,7 @@ from lifecheck.probes import PingSockets
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.restart_client import GuardianGoneError
 from lifecheck.runner import CheckRunner
-from watchdog.child.startup import die_with_the_guardian, keep_secrets, read, refuse
+from watchdog.child.startup import die_with_the_guardian, make_undumpable, read, refuse
 from watchdog.history.sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import feed_of
@@ -41,7 +41,7 @@ def main(arguments: Sequence[str]) -> int:
     """Run lifecheck and return its exit code."""
     options = read_options(arguments)
     die_with_the_guardian(NAME)
-    keep_secrets()
+    make_undumpable()
     for descriptor in (number for numbers in options.values() for number in numbers):
         # Commands of probes must not inherit these descriptors: they give access to the machine.
         os.set_inheritable(descriptor, False)

@@ -43,7 +43,7 @@ class Peer:
         self.name = name
         self.life = 0
         self.is_linked = False
-        self.has_said_hello = False
+        self.has_sent_hello = False
         self.no = 1
         self.asked: list[Message] = []
 
@@ -144,11 +144,11 @@ class Sessions:
         if len(self.known.said) < 4 * KNOWN_MAX:
             self.known.said.append(data)
         is_hello = isinstance(found, Hello)
-        if not peer.has_said_hello and not is_hello:
+        if not peer.has_sent_hello and not is_hello:
             return None
         if isinstance(found, Hello) and found.inc != peer.inc:
             return None
-        peer.has_said_hello = True
+        peer.has_sent_hello = True
         return found
 
     def greeting(self, peer: Peer) -> Hello:

@@ -118,7 +118,7 @@ class TestNode:
 
     def say(self, peer: str, message: Message) -> None:
         """Send `message` by TCP."""
-        seq = self.paths.to(peer).ways.next_seq()
+        seq = self.paths.to(peer).selector.next_seq()
         self.peers.send(peer, message, codec.encode(message, seq))
 
     def is_linked(self, peer: str) -> bool:

@@ -32,7 +32,7 @@ def lock_memory() -> bool:
     return bool(ctypes.CDLL(None, use_errno=True).mlockall(flags) == 0)
 
 
-def keep_secrets() -> None:
+def make_undumpable() -> None:
     """Prevent other processes of the same user from reading this one's memory and descriptors.
 
     The web process and check commands run as the same user as the node process. An attacker who

@@ -14,7 +14,7 @@ import traceback
 from typing import Final
 
 from watchdog.child import packets
-from watchdog.child.startup import die_with_the_guardian, keep_secrets, lock_memory, read, refuse
+from watchdog.child.startup import die_with_the_guardian, lock_memory, make_undumpable, read, refuse
 from watchdog.history.sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import feed_of
@@ -42,7 +42,7 @@ def main() -> int:
         parser.add_argument(f"--{name}-fd", type=int)
     options = parser.parse_args()
     die_with_the_guardian(NAME)
-    keep_secrets()
+    make_undumpable()
     plan = parse_plan(read(options.plan_fd, PLAN_SIZE_MAX))
     history = _socket(options.history_fd)
     log = LogWriter(

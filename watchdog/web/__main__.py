@@ -12,7 +12,7 @@ import resource
 import traceback
 from typing import Final
 
-from watchdog.child.startup import die_with_the_guardian, keep_secrets, read
+from watchdog.child.startup import die_with_the_guardian, make_undumpable, read
 from watchdog.plan.feed import PlanFeed, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
 from watchdog.web.log import WebLog
@@ -33,7 +33,7 @@ def main() -> int:
     parser.add_argument("--reload-fd", type=int)
     options = parser.parse_args()
     die_with_the_guardian(NAME)
-    keep_secrets()
+    make_undumpable()
     limit_memory()
     plan = parse_plan(read(options.plan_fd, PLAN_SIZE_MAX))
     node = plan.node

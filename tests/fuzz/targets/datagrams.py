@@ -61,7 +61,7 @@ class Port:
         self._port = Datagrams(
             plan, Secret(AUTHKEY), self._sink, self._refusals, self._paths, lambda: 0
         )
-        self._paths.introduced("beta", INCS[0])
+        self._paths.start_session("beta", INCS[0])
         self._beta = self._paths.to("beta")
         assert self._beta.session is not None
         self._session = self._beta.session
@@ -84,7 +84,7 @@ class Port:
         return believed
 
     def _fresh(self) -> None:
-        self._beta.ways = TransportSelector(10**9)
+        self._beta.selector = TransportSelector(10**9)
         self._beta.session = self._session
         self._beta.sessions = {self._session.tag: self._session}
         self._paths._tags[self._session.tag] = self._beta
@@ -93,14 +93,14 @@ class Port:
         return sum(tally.count for tally in self._refusals._tallies.values())
 
     def _state(self) -> tuple[object, ...]:
-        beta, ways = self._beta, self._beta.ways
+        beta, selector = self._beta, self._beta.selector
         return (
             beta.inc,
             beta.session,
-            ways.received,
-            ways.sent,
-            ways._window.newest,
-            len(ways._seen),
+            selector.received,
+            selector.sent,
+            selector._window.newest,
+            len(selector._seen),
         )
 
 

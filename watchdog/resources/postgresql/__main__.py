@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.child.guardian_client import GuardianClient
-from watchdog.child.startup import die_with_the_guardian, keep_secrets, read
+from watchdog.child.startup import die_with_the_guardian, make_undumpable, read
 from watchdog.history.sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanFeed, feed_of
@@ -56,7 +56,7 @@ def main() -> int:
     parser.add_argument("--binds-promotions", action="store_true", help="not passed by 0.2.0")
     options = parser.parse_args()
     die_with_the_guardian(NAME)
-    keep_secrets()
+    make_undumpable()
     plan = parse_plan(read(options.plan_fd, PLAN_SIZE_MAX))
     node = plan.node
     for descriptor in (options.history_fd, options.guard_fd):

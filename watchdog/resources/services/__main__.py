@@ -14,7 +14,7 @@ import traceback
 from typing import Final
 
 from watchdog.child.guardian_client import GuardianClient
-from watchdog.child.startup import die_with_the_guardian, keep_secrets, read
+from watchdog.child.startup import die_with_the_guardian, make_undumpable, read
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.history.sink import HistorySink
 from watchdog.log.writer import LogWriter
@@ -48,7 +48,7 @@ def main() -> int:
         given = {name: ours[fd] for name, fd in given.items()}
     else:
         die_with_the_guardian(NAME)
-    keep_secrets()
+    make_undumpable()
     os.umask(0o022)
     plan = parse_plan(read(given["plan"], PLAN_SIZE_MAX))
     history = HistorySink(socket.socket(fileno=given["history"]), NAME)

@@ -235,7 +235,7 @@ class KeyHandler:
         """Send each peer what it has not got on its present connection."""
         ring, state = self._store.ring, self._state()
         for link in self._peers.links():
-            if link.current is None or not link.current.has_said_hello:
+            if link.current is None or not link.current.has_sent_hello:
                 continue
             exchange = self._exchange(link.current)
             if exchange.rotates and exchange.sent_state != state:

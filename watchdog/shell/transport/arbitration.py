@@ -43,7 +43,7 @@ class Contender:
     up_ns: int
 
 
-def judge(
+def arbitrate(
     newcomer: Contender, current: Contender | None, replaced: Container[bytes]
 ) -> ArbitrationResult:
     """Decide between a peer's new connection and its current one.

@@ -92,7 +92,7 @@ class Connection(asyncio.BufferedProtocol):
         """The peer's certificate (DER), available after the handshake."""
         self.inc: bytes | None = None
         self.up_ns = 0
-        self.has_said_hello = False
+        self.has_sent_hello = False
         self.frames_in = 0
         self.frames_out = 0
 
@@ -121,7 +121,7 @@ class Connection(asyncio.BufferedProtocol):
             return False
         return True
 
-    def heard_hello(self, inc: bytes, now_ns: int) -> None:
+    def hello_received(self, inc: bytes, now_ns: int) -> None:
         """Record the peer's first HELLO and cancel the HELLO timeout."""
         self.inc, self.up_ns = inc, now_ns
         self._set_timer(0, CloseReason(""))
@@ -139,7 +139,7 @@ class Connection(asyncio.BufferedProtocol):
         self._set_timer(0, end)
         if self._transport is not None:
             if self._channel.is_up and not self._is_paused:
-                self._channel.say_goodbye()
+                self._channel.send_close_notify()
                 self._flush()
             self._close_transport(self._transport)
         if not self.finished.done():

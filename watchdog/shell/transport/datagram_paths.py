@@ -44,7 +44,7 @@ class DatagramPath:
 
     def __init__(self, member: MemberPlan, timing: Timing, sent: int = 0) -> None:
         self.name = member.name
-        self.place = (canonical(member.address), member.port)
+        self.endpoint = (canonical(member.address), member.port)
         self.inc: bytes | None = None
         self.heard_ns: int | None = None
         """When the last message from the peer arrived, from any of its incarnations."""
@@ -52,7 +52,7 @@ class DatagramPath:
         """The session that encrypts outgoing datagrams."""
         self.sessions: dict[bytes, DatagramSession] = {}
         """The sessions that decrypt incoming datagrams, by tag; one per accepted authkey."""
-        self.ways = TransportSelector(timing.reach_ns, sent)
+        self.selector = TransportSelector(timing.reach_ns, sent)
         self.losses = PacketLoss(timing.rtt_max_ns, timing.reach_ns)
         self._timing = timing
         self._received = 0
@@ -60,27 +60,27 @@ class DatagramPath:
 
     def begin(self, inc: bytes) -> None:
         """Reset the per-process state for the peer's new incarnation `inc`."""
-        self._received += self.ways.received
-        self._copies += self.ways.copies
+        self._received += self.selector.received
+        self._copies += self.selector.copies
         self.inc = inc
-        self.ways = TransportSelector(self._timing.reach_ns, self.ways.sent)
+        self.selector = TransportSelector(self._timing.reach_ns, self.selector.sent)
         self.losses = PacketLoss(self._timing.rtt_max_ns, self._timing.reach_ns)
 
     def choose(self, message: Message, now_ns: int) -> TransportChoice:
         """Return whether to send `message` over UDP, TCP or both."""
-        return _BY_TCP if self.session is None else self.ways.choose(message, now_ns)
+        return _BY_TCP if self.session is None else self.selector.choose(message, now_ns)
 
     def stats(self, now_ns: int) -> PathStats:
-        ways = self.ways
+        selector = self.selector
         return PathStats(
-            udp=ways.is_answered(now_ns),
-            is_blocked=ways.is_blocked(now_ns),
-            last_round=ways.last_round and ways.last_round.value,
-            received=self._received + ways.received,
-            sent=ways.sent,
-            copies=self._copies + ways.copies,
-            loss_in_percent=self.losses.into_percent(now_ns),
-            loss_out_percent=self.losses.out_percent(now_ns),
+            udp=selector.is_answered(now_ns),
+            is_blocked=selector.is_blocked(now_ns),
+            last_round=selector.last_round and selector.last_round.value,
+            received=self._received + selector.received,
+            sent=selector.sent,
+            copies=self._copies + selector.copies,
+            loss_in_percent=self.losses.inbound_percent(now_ns),
+            loss_out_percent=self.losses.outbound_percent(now_ns),
         )
 
 
@@ -97,7 +97,7 @@ class DatagramPaths:
         self._sent_to_former = 0
         """Highest number sent to a removed peer. If re-added, its nonces must not repeat."""
         self._tags: dict[bytes, DatagramPath] = {}
-        self.addresses = frozenset(path.place[0] for path in self._paths.values())
+        self.addresses = frozenset(path.endpoint[0] for path in self._paths.values())
 
     def __contains__(self, peer: str) -> bool:
         return peer in self._paths
@@ -105,7 +105,7 @@ class DatagramPaths:
     def add(self, peer: MemberPlan) -> None:
         """Add the path to a new member."""
         path = self._paths[peer.name] = DatagramPath(peer, self._timing, self._sent_to_former)
-        self.addresses |= {path.place[0]}
+        self.addresses |= {path.endpoint[0]}
 
     def remove(self, peer: str) -> None:
         """Stop accepting a former member's datagrams.
@@ -113,17 +113,17 @@ class DatagramPaths:
         Its address stays in `addresses`, so that datagrams still in flight are not logged.
         """
         path = self._paths.pop(peer)
-        self._sent_to_former = max(self._sent_to_former, path.ways.sent)
+        self._sent_to_former = max(self._sent_to_former, path.selector.sent)
         self._forget(path)
 
     def to(self, peer: str) -> DatagramPath:
         return self._paths[peer]
 
-    def tagged(self, tag: bytes) -> DatagramPath | None:
+    def by_tag(self, tag: bytes) -> DatagramPath | None:
         """Return the path that owns the session tag `tag`, or None."""
         return self._tags.get(tag)
 
-    def introduced(self, peer: str, inc: bytes) -> None:
+    def start_session(self, peer: str, inc: bytes) -> None:
         """Start a session with incarnation `inc`, which has sent HELLO over TLS. Idempotent."""
         path = self._paths[peer]
         if path.inc == inc:
@@ -147,10 +147,10 @@ class DatagramPaths:
     def heard(self, path: DatagramPath, seq: int, message: Message, transport: Transport) -> bool:
         """Record a message from the peer's current process. Return False if it is a duplicate."""
         path.heard_ns = self._now_ns()
-        if not path.ways.heard(message, seq, transport):
+        if not path.selector.heard(message, seq, transport):
             return False
         if transport is Transport.TCP and type(message) in TWO_WAYS:
-            path.losses.came_by_tcp(self._now_ns())
+            path.losses.received_by_tcp(self._now_ns())
         if isinstance(message, Release) and message.tenure.no == GONE_NO:
             self.ended(path.name, message.tenure.inc)
         return True

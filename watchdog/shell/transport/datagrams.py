@@ -26,12 +26,12 @@ from watchdog.wire import codec, seal, session
 from watchdog.wire.errors import ProtocolError
 from watchdog.wire.transports import TWO_WAYS, Transport
 
-PORTION: Final = 16
+READ_BATCH: Final = 16
 """Maximum number of datagrams read before yielding to the event loop."""
 GARBAGE_MAX: Final = 256
-"""Reading pauses for REST_S once the cost of invalid datagrams exceeds this within GARBAGE_NS."""
+"""Reading pauses for PAUSE_S once the cost of invalid datagrams exceeds this within GARBAGE_NS."""
 GARBAGE_NS: Final = 10 * MS
-REST_S: Final = 0.01
+PAUSE_S: Final = 0.01
 CHEAP: Final = 1
 SEALED: Final = 2
 SEALED_WILL: Final = 8
@@ -97,14 +97,14 @@ class Datagrams:
             return False
         if len(payload) > session.PAYLOAD_SIZE_MAX:
             return False
-        number, acknowledged = path.ways.next_datagram(now_ns)
+        number, acknowledged = path.selector.next_datagram(now_ns)
         path.losses.sent(number, now_ns)
         datagram = path.session.seal(number, acknowledged, payload)
         # The peer is answering, so its MAC address is valid. Without MSG_CONFIRM the kernel would
         # probe the address again, and drop datagrams if those probes are lost.
-        flags = socket.MSG_CONFIRM if path.ways.is_answered(now_ns) else 0
+        flags = socket.MSG_CONFIRM if path.selector.is_answered(now_ns) else 0
         try:
-            self._socket.sendto(datagram, flags, path.place)
+            self._socket.sendto(datagram, flags, path.endpoint)
         except OSError:  # buffer full, no route, address missing, or blocked by a firewall
             self.unsent += 1
             return False
@@ -114,7 +114,7 @@ class Datagrams:
 
     def _read(self) -> None:
         assert self._socket is not None
-        for _ in range(PORTION):
+        for _ in range(READ_BATCH):
             try:
                 data, sender = self._socket.recvfrom(session.SIZE_MAX + 1)
             except OSError:
@@ -128,7 +128,7 @@ class Datagrams:
         self._garbage = 0
         loop = asyncio.get_running_loop()
         loop.remove_reader(sock)
-        loop.call_later(REST_S, self._resume, sock)
+        loop.call_later(PAUSE_S, self._resume, sock)
 
     def _resume(self, sock: socket.socket) -> None:
         if self._socket is sock:
@@ -147,11 +147,11 @@ class Datagrams:
         except ProtocolError as error:
             self._refuse(RefusalKind.BAD_ROUND, address, error.what, CHEAP)
             return
-        path = self._paths.tagged(tag)
+        path = self._paths.by_tag(tag)
         if path is None or path.session is None or path.inc is None:
             self._refuse(RefusalKind.UNKNOWN_ROUND, address, "from or to an unknown process", CHEAP)
             return
-        if not path.ways.is_new(number):
+        if not path.selector.is_new(number):
             self._refuse(RefusalKind.REPLAYED_ROUND, address, f"number {number} again", CHEAP)
             return
         try:
@@ -160,8 +160,8 @@ class Datagrams:
             self._refuse(RefusalKind.BAD_ROUND, address, error.what, SEALED)
             return
         now_ns = self._now_ns()
-        path.ways.arrived(number, opened.acknowledged, now_ns)
-        path.losses.came(number, opened.acknowledged, now_ns)
+        path.selector.arrived(number, opened.acknowledged, now_ns)
+        path.losses.received(number, opened.acknowledged, now_ns)
         self._deliver(path, path.inc, opened.payload, address)
 
     def _deliver(self, path: DatagramPath, inc: bytes, payload: bytes, address: str) -> None:
@@ -203,8 +203,8 @@ class Datagrams:
             self._garbage_ns, self._garbage = now_ns, 0
         self._garbage += cost
         # After a restart, peers' datagrams for the old process, or ahead of a HELLO, are normal.
-        is_usual = kind is RefusalKind.UNKNOWN_ROUND and address in self._paths.addresses
-        self._refusals.note(kind, address, detail, is_usual=is_usual)
+        is_expected = kind is RefusalKind.UNKNOWN_ROUND and address in self._paths.addresses
+        self._refusals.record(kind, address, detail, is_expected=is_expected)
 
 
 def _check_kind(peer: str, message: Message) -> None:

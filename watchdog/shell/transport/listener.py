@@ -118,12 +118,12 @@ class PeerListener:
     def _close_waiting(self, listener: socket.socket) -> None:
         """Accept and close all waiting connections, so that their peers redial promptly."""
         for _, address in self._reserve.turn_away(listener):
-            self._refusals.note(RefusalKind.TOO_MANY, address, "no free descriptor")
+            self._refusals.record(RefusalKind.TOO_MANY, address, "no free descriptor")
 
     async def _accept(self, sock: socket.socket, address: str) -> None:
         if not self._admission.admit(address):
             sock.close()
-            self._refusals.note(
+            self._refusals.record(
                 RefusalKind.TOO_MANY, address, "too many unauthenticated connections"
             )
             return

@@ -52,7 +52,7 @@ class PacketLoss:
         """Record an outgoing datagram."""
         self._sent.append((number, now_ns))
 
-    def came(self, number: int, acknowledged: int, now_ns: int) -> None:
+    def received(self, number: int, acknowledged: int, now_ns: int) -> None:
         """Record an incoming datagram and the acknowledgement that it carries."""
         self._heard_ns, self._overdue = now_ns, 0
         gap = number - self._newest if self._tracked else 1
@@ -64,7 +64,7 @@ class PacketLoss:
         self._tracked = min(self._tracked + gap, WINDOW)
         self._settle(acknowledged, gap - 1, now_ns)
 
-    def came_by_tcp(self, now_ns: int) -> None:
+    def received_by_tcp(self, now_ns: int) -> None:
         """Record that a message arrived over TCP first, so its datagram is late or lost."""
         self._heard_ns = now_ns
         self._overdue = min(self._overdue + 1, WINDOW + 1)
@@ -87,13 +87,13 @@ class PacketLoss:
             waiting.popleft()
             self._arrived.append(False)
 
-    def into_percent(self, now_ns: int) -> int | None:
+    def inbound_percent(self, now_ns: int) -> int | None:
         """Return the loss rate of datagrams from the peer, or None without recent traffic."""
         late = max(0, self._overdue - 1)  # the newest may still arrive
         total = min(self._tracked + late, WINDOW)
         return self._percent((self._bits << late & _ALL).bit_count(), total, now_ns)
 
-    def out_percent(self, now_ns: int) -> int | None:
+    def outbound_percent(self, now_ns: int) -> int | None:
         """Return the loss rate of datagrams to the peer, or None without recent replies."""
         return self._percent(sum(self._arrived), len(self._arrived), now_ns)
 

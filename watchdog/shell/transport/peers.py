@@ -33,7 +33,7 @@ from watchdog.core.messages import (
 from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.transport.admission import HandshakeLimiter
-from watchdog.shell.transport.arbitration import ArbitrationResult, judge
+from watchdog.shell.transport.arbitration import ArbitrationResult, arbitrate
 from watchdog.shell.transport.connection import CloseReason, Connection, set_options
 from watchdog.shell.transport.datagram_paths import DatagramPaths
 from watchdog.shell.transport.identity import Identity
@@ -161,8 +161,8 @@ class Peers:
         if isinstance(message, Hello):
             for connection in (*link.pending, *((link.current,) if link.current else ())):
                 connection.send(payload, slot_of(message))
-                connection.has_said_hello = True
-        elif link.current is not None and link.current.has_said_hello:
+                connection.has_sent_hello = True
+        elif link.current is not None and link.current.has_sent_hello:
             link.current.send(payload, slot_of(message))
         else:
             link.dropped += 1
@@ -274,7 +274,7 @@ class Peers:
         if was_unauthenticated and not connection.is_dialled:
             self._admission.release(connection.address)
         if end.refusal and not (connection.is_dialled and end.refusal in _NOT_OUR_REFUSAL):
-            self._refusals.note(end.refusal, connection.address, end.why)
+            self._refusals.record(end.refusal, connection.address, end.why)
         link = self._links.get(connection.peer or connection.dialled or "")
         if link is None:
             return
@@ -383,9 +383,11 @@ class Peers:
                 "or a firewall rewrites source addresses there (SNAT, masquerade)"
             )
         why = f"{name} at {connection.address} is not a member: {why}"
-        is_usual = machine in self._logged
-        self._refusals.note(RefusalKind.NOT_A_MEMBER, connection.address, why, is_usual=is_usual)
-        if not is_usual:
+        is_expected = machine in self._logged
+        self._refusals.record(
+            RefusalKind.NOT_A_MEMBER, connection.address, why, is_expected=is_expected
+        )
+        if not is_expected:
             self._logged.append(machine)
         if connection.dialled in self._links:
             self._links[connection.dialled].error = why
@@ -398,10 +400,10 @@ class Peers:
 
     def _first_hello(self, link: PeerLink, connection: Connection, inc: bytes) -> None:
         """Arbitrate a connection after its first HELLO: make it the current one or close it."""
-        connection.heard_hello(inc, self._now_ns())
+        connection.hello_received(inc, self._now_ns())
         current = link.current
         incumbent = None if current is None else link.contender(current)
-        match judge(link.contender(connection), incumbent, link.replaced):
+        match arbitrate(link.contender(connection), incumbent, link.replaced):
             case ArbitrationResult.FIRST:
                 self._make_current(link, connection)
             case ArbitrationResult.SWAP:
@@ -425,7 +427,7 @@ class Peers:
         link.pending.remove(connection)
         link.current = connection
         link.remember(connection.inc)
-        self._paths.introduced(link.name, connection.inc)
+        self._paths.start_session(link.name, connection.inc)
         link.refresh()
 
     def _close_all(self, end: CloseReason) -> None:

@@ -67,10 +67,12 @@ class RefusalCounter:
         self._report = report
         self._tallies: dict[RefusalKind, _Tally] = {}
 
-    def note(self, kind: RefusalKind, address: str, detail: str, *, is_usual: bool = False) -> None:
+    def record(
+        self, kind: RefusalKind, address: str, detail: str, *, is_expected: bool = False
+    ) -> None:
         """Count one refused connection or datagram from `address`.
 
-        If `is_usual`, the refusal is not logged, but is included in the count of the next log line.
+        If `is_expected`, the refusal is not logged, but counted in the next log line.
         """
         tally = self._tallies.setdefault(kind, _Tally())
         now_ns = self._now_ns()
@@ -78,7 +80,7 @@ class RefusalCounter:
         tally.unreported += 1
         tally.address, tally.detail, tally.last_ns = address, detail, now_ns
         last = tally.reported_ns
-        if is_usual:
+        if is_expected:
             return
         if self._report is not None and (last is None or now_ns - last >= REPORT_INTERVAL_NS):
             self._report(kind, address, detail, tally.unreported)

@@ -31,7 +31,7 @@ class MessageRouter:
         if peer not in self._paths:
             return  # the peer has left the cluster
         path, now_ns = self._paths.to(peer), self._now_ns()
-        payload = self._packed(message).numbered(path.ways.next_seq())
+        payload = self._packed(message).numbered(path.selector.next_seq())
         choice = path.choose(message, now_ns)
         is_sent = choice.udp and self._datagrams.send(path, payload, now_ns)
         if choice.tcp or not is_sent:

@@ -63,7 +63,7 @@ class TlsClosedError(Exception):
     """The peer closed the TLS connection cleanly (close_notify)."""
 
 
-def fault_of(error: ssl.SSLError, first_byte: int | None, *, is_up: bool) -> TlsError:
+def classify_error(error: ssl.SSLError, first_byte: int | None, *, is_up: bool) -> TlsError:
     """Classify an OpenSSL error. `first_byte` is the first byte received from the peer."""
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code in _OTHER_CA:
@@ -131,7 +131,7 @@ class TlsChannel:
         written = self._tls.write(data)
         assert written == len(data), "a memory BIO takes everything"
 
-    def say_goodbye(self) -> None:
+    def send_close_notify(self) -> None:
         """Queue a close_notify alert. Safe to call in any state."""
         try:
             self._tls.unwrap()
@@ -148,7 +148,7 @@ class TlsChannel:
         except ssl.SSLWantReadError:
             return
         except ssl.SSLError as error:
-            raise fault_of(error, self._first_byte, is_up=False) from error
+            raise classify_error(error, self._first_byte, is_up=False) from error
         if self._tls.selected_alpn_protocol() != ALPN:
             raise TlsError(RefusalKind.PROTOCOL, f"it does not speak {ALPN}")
         self.is_up = True
@@ -161,7 +161,7 @@ class TlsChannel:
             except ssl.SSLWantReadError:
                 break
             except ssl.SSLError as error:
-                raise fault_of(error, self._first_byte, is_up=True) from error
+                raise classify_error(error, self._first_byte, is_up=True) from error
             if not part:  # close_notify: data before it is still returned; the FIN follows
                 if not parts:
                     raise TlsClosedError

@@ -48,7 +48,7 @@ def test_a_child_ends_with_its_guardian() -> None:
 def test_no_other_process_of_the_user_looks_into_this_one() -> None:
     """The process with the key and the one with the HTTP port have the same user."""
     code = (
-        "import ctypes, os; from watchdog.child.startup import keep_secrets; keep_secrets(); "
+        "import ctypes, os; from watchdog.child.startup import make_undumpable; make_undumpable(); "
         "os.close(os.open('/proc/self/fd/0', os.O_RDONLY)); "
         f"print(ctypes.CDLL(None).prctl({PR_GET_DUMPABLE}, 0, 0, 0, 0))"
     )

@@ -72,7 +72,7 @@ def test_a_list_with_impossible_members_is_refused(seats) -> None:
     """The node connects to these addresses."""
     array = msgpack.unpackb(pack_record(RECORD_WITH_LIST))
     array[6][3] = seats
-    with pytest.raises(RecordError, match="seat"):
+    with pytest.raises(RecordError, match="member"):
         unpack_record(msgpack.packb(array))
 
 

@@ -79,9 +79,9 @@ class Member:
     def takes_a_round_of(self, other: "Member") -> bool:
         """True if a datagram that the other node seals now reaches the core."""
         path = other.node.paths.to(self.node.plan.node.name)
-        number, acknowledged = path.ways.next_datagram(0)
+        number, acknowledged = path.selector.next_datagram(0)
         message = beacon(other.node, number)
-        payload = codec.encode(message, path.ways.next_seq())
+        payload = codec.encode(message, path.selector.next_seq())
         self.node.datagrams.receive(path.session.seal(number, acknowledged, payload), "127.0.0.2")
         return self.node.core.said(other.node.plan.node.name, message)
 

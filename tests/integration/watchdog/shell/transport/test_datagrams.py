@@ -43,7 +43,7 @@ class Alpha:
         self.refusals = RefusalCounter(now_ns, lambda kind, *_: self.reports.append(kind))
         plan = plan_for("alpha", names, self.port)
         self.paths = DatagramPaths(plan, AUTHKEY, OURS, now_ns)
-        self.paths.introduced("beta", INC)
+        self.paths.start_session("beta", INC)
         self.datagrams = Datagrams(plan, AUTHKEY, self.inbox, self.refusals, self.paths, now_ns)
         self.beta = DatagramSession(AUTHKEY.reveal(), CLUSTER_ID, INC, OURS)
         self._seq = 0
@@ -220,7 +220,7 @@ def test_a_new_process_of_the_peer_ends_the_old_one() -> None:
     alpha = Alpha()
     alpha.take(alpha.round(1))
     newer = b"n" * 16
-    alpha.paths.introduced("beta", newer)
+    alpha.paths.start_session("beta", newer)
     assert alpha.take(alpha.round(2)) == {"unknown_round": 1}
     session = DatagramSession(AUTHKEY.reveal(), CLUSTER_ID, newer, OURS)
     alpha.take(session.seal(1, 0, codec.encode(BEACON, 1)))
@@ -232,7 +232,7 @@ def test_a_second_connection_of_the_same_process_changes_nothing() -> None:
     alpha = Alpha()
     first = alpha.round(1)
     alpha.take(first)
-    alpha.paths.introduced("beta", INC)
+    alpha.paths.start_session("beta", INC)
     assert alpha.take(first) == {"replayed_round": 1}
     assert alpha.take(alpha.round(2)) == {"replayed_round": 1}
 
@@ -305,7 +305,7 @@ def test_a_flood_of_garbage_rests_the_port_and_rounds_pass_again_afterwards(
     alpha = play(story)
     assert alpha.inbox.events
     gaps = [after - before for before, after in zip([0, *rests], rests, strict=False)]
-    assert all(GARBAGE_MAX < gap <= GARBAGE_MAX + module.PORTION for gap in gaps)
+    assert all(GARBAGE_MAX < gap <= GARBAGE_MAX + module.READ_BATCH for gap in gaps)
     assert alpha.reports == [RefusalKind.UNKNOWN_ROUND]
 
 
@@ -340,8 +340,8 @@ def test_a_datagram_that_the_kernel_does_not_take_is_counted_and_raises_nothing(
     alpha.datagrams.open()
     sock = alpha.datagrams._socket
     assert sock is not None
-    for place in (("255.255.255.255", 1), ("::1", 1)):  # needs SO_BROADCAST; another family
-        path.place = place
+    for endpoint in (("255.255.255.255", 1), ("::1", 1)):  # needs SO_BROADCAST; another family
+        path.endpoint = endpoint
         assert not alpha.datagrams.send(path, b"x", 1)
     sock.close()
     assert not alpha.datagrams.send(path, b"x", 1)
@@ -355,7 +355,7 @@ def test_a_message_too_long_for_a_datagram_goes_by_tcp() -> None:
         path = alpha.paths.to("beta")
         assert not alpha.datagrams.send(path, bytes(PAYLOAD_SIZE_MAX + 1), 1)
         assert alpha.datagrams.send(path, bytes(PAYLOAD_SIZE_MAX), 1)
-        assert path.ways.sent == 1
+        assert path.selector.sent == 1
 
     play(story)
 
@@ -384,7 +384,7 @@ def test_rounds_travel_by_ipv6_as_well() -> None:
             running = [tasks.create_task(port.run()) for port, _ in parts.values()]
             await asyncio.sleep(0)
             for name, peer in (("alpha", "beta"), ("beta", "alpha")):
-                parts[name][1].introduced(peer, incs[peer])
+                parts[name][1].start_session(peer, incs[peer])
             port, paths = parts["beta"]
             assert port.send(paths.to("alpha"), codec.encode(BEACON, 1), now_ns())
             await until(lambda: bool(inboxes["alpha"].events))

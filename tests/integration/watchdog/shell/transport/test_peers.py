@@ -409,7 +409,7 @@ def test_a_peer_is_removed_and_added_again_while_both_run() -> None:
         async with alpha.running(), beta.running():
             await linked(alpha, beta)
             alpha.routes.send("beta", beacon(alpha, 1))
-            sent = alpha.paths.to("beta").ways.sent
+            sent = alpha.paths.to("beta").selector.sent
             alpha.say("beta", last)
             assert alpha.peers.use_members((), lambda: listing, is_outside=False) == ["beta"]
             alpha.core.events.clear()
@@ -420,7 +420,7 @@ def test_a_peer_is_removed_and_added_again_while_both_run() -> None:
             assert "it was removed" in alpha.refusals.snapshot()["not_a_member"]["detail"]
             assert alpha.core.events == []
             alpha.peers.use_members(alpha.plan.node.peers, lambda: listing, is_outside=False)
-            assert alpha.paths.to("beta").ways.sent == sent > 0
+            assert alpha.paths.to("beta").selector.sent == sent > 0
             await linked(alpha, beta)
         assert alpha.peers._admission.total == 0
 

@@ -49,7 +49,7 @@ def test_rounds_that_are_answered_by_datagram_leave_tcp_alone() -> None:
         async with pair["alpha"].running() as alpha, pair["beta"].running() as beta:
             await linked(alpha, beta)
             await turn(alpha, beta, 1)
-            await until(lambda: alpha.paths.to("beta").ways.works(now_ns()))
+            await until(lambda: alpha.paths.to("beta").selector.works(now_ns()))
             before = frames(alpha, "beta"), frames(beta, "alpha")
             for number in range(2, TURNS):
                 await turn(alpha, beta, number)
@@ -93,7 +93,7 @@ def test_rounds_go_on_by_tcp_when_datagrams_are_lost() -> None:
             await linked(alpha, beta)
             for node in (alpha, beta):
                 for path in node.paths._paths.values():
-                    path.place = ("127.0.0.9", 9)  # no node listens there
+                    path.endpoint = ("127.0.0.9", 9)  # no node listens there
             for number in range(1, TURNS):
                 await turn(alpha, beta, number)
             row = beta.paths.stats()["alpha"]
@@ -145,13 +145,13 @@ def test_one_packing_serves_all_peers() -> None:
             await linked(alpha, gamma)
             ask = beacon(alpha, 1)
             alpha.routes.send("beta", StateRequest(1, 1))
-            ways = [alpha.paths.to(peer).ways for peer in ("beta", "gamma")]
-            before = [each.next_seq() for each in ways]
+            selector = [alpha.paths.to(peer).selector for peer in ("beta", "gamma")]
+            before = [each.next_seq() for each in selector]
             for peer in ("beta", "gamma"):
                 alpha.routes.send(peer, ask)
             packed = alpha.routes._last
             assert packed[0] is ask
-            assert [each.next_seq() for each in ways] == [number + 2 for number in before]
+            assert [each.next_seq() for each in selector] == [number + 2 for number in before]
             await until(lambda: beta.core.said("alpha", ask) and gamma.core.said("alpha", ask))
 
     asyncio.run(story())

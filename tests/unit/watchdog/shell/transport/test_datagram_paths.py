@@ -28,13 +28,13 @@ def test_before_a_hello_there_is_no_session() -> None:
 def test_a_hello_opens_the_session_with_its_process() -> None:
     """Both ends derive the same tags, one for each direction."""
     ours, theirs = paths(), paths(FIRST)
-    ours.introduced("beta", FIRST)
-    theirs.introduced("gamma", OURS)
+    ours.start_session("beta", FIRST)
+    theirs.start_session("gamma", OURS)
     mine, other = ours.to("beta").session, theirs.to("gamma").session
     assert mine is not None
     assert other is not None
-    assert ours.tagged(mine.tag) is ours.to("beta")
-    assert ours.tagged(other.tag) is None
+    assert ours.by_tag(mine.tag) is ours.to("beta")
+    assert ours.by_tag(other.tag) is None
     datagram = other.seal(1, 0, b"x")
     assert mine.open(datagram, 1).payload == b"x"
     assert ours.to("beta").choose(BEACON, NOW_NS) == (True, True)
@@ -43,30 +43,30 @@ def test_a_hello_opens_the_session_with_its_process() -> None:
 def test_one_process_of_a_peer_at_a_time() -> None:
     """The tag of the earlier process is deleted. Our own numbers go on."""
     mine = paths()
-    mine.introduced("beta", FIRST)
+    mine.start_session("beta", FIRST)
     path = mine.to("beta")
     assert path.session is not None
     old_tag = path.session.tag
-    assert path.ways.next_datagram(NOW_NS) == (1, 0)
-    mine.introduced("beta", SECOND_INC)
-    assert mine.tagged(old_tag) is None
+    assert path.selector.next_datagram(NOW_NS) == (1, 0)
+    mine.start_session("beta", SECOND_INC)
+    assert mine.by_tag(old_tag) is None
     assert path.inc == SECOND_INC
-    assert path.ways.next_datagram(NOW_NS) == (2, 0)
+    assert path.selector.next_datagram(NOW_NS) == (2, 0)
 
 
 def test_a_second_hello_of_the_same_process_keeps_all() -> None:
     """It is a new connection of the same process. Old numbers must stay invalid."""
     mine = paths()
-    mine.introduced("beta", FIRST)
-    ways = mine.to("beta").ways
-    mine.introduced("beta", FIRST)
-    assert mine.to("beta").ways is ways
+    mine.start_session("beta", FIRST)
+    selector = mine.to("beta").selector
+    mine.start_session("beta", FIRST)
+    assert mine.to("beta").selector is selector
 
 
 def test_a_farewell_ends_the_session_of_that_process_only() -> None:
     """By UDP or TCP. A newer process is not affected."""
     mine = paths()
-    mine.introduced("beta", SECOND_INC)
+    mine.start_session("beta", SECOND_INC)
     path = mine.to("beta")
     old, new = (
         Release(Tenure("beta", inc, GONE_NO), 1, None, gone=True) for inc in (FIRST, SECOND_INC)
@@ -82,7 +82,7 @@ def test_a_farewell_ends_the_session_of_that_process_only() -> None:
 def test_a_message_that_comes_by_tcp_alone_is_a_lost_datagram() -> None:
     """Not a HELLO, which is never sent as a datagram."""
     mine = paths()
-    mine.introduced("beta", FIRST)
+    mine.start_session("beta", FIRST)
     for seq in range(1, 6):
         assert mine.heard(mine.to("beta"), seq, BEACON, Transport.TCP)
     assert mine.stats()["beta"]["loss_in_percent"] == 100
@@ -94,15 +94,15 @@ def test_a_message_that_comes_by_tcp_alone_is_a_lost_datagram() -> None:
 def test_counters_add_up_over_the_processes_of_a_peer() -> None:
     """Counters in `status` never fall."""
     mine = paths()
-    mine.introduced("beta", FIRST)
+    mine.start_session("beta", FIRST)
     path = mine.to("beta")
-    path.ways.next_datagram(NOW_NS)
-    path.ways.arrived(1, 1, NOW_NS)
+    path.selector.next_datagram(NOW_NS)
+    path.selector.arrived(1, 1, NOW_NS)
     assert mine.heard(path, 1, BEACON, Transport.UDP)
     assert not mine.heard(path, 1, BEACON, Transport.TCP)
     row = mine.stats()["beta"]
     assert (row["udp"], row["is_blocked"], row["last_round"]) == (True, False, "udp")
-    mine.introduced("beta", SECOND_INC)
+    mine.start_session("beta", SECOND_INC)
     row = mine.stats()["beta"]
     assert (row["udp"], row["last_round"]) == (None, None)
     assert (row["received"], row["sent"], row["copies"]) == (1, 1, 1)
@@ -112,7 +112,7 @@ def test_the_last_message_of_a_peer_is_remembered_after_its_end() -> None:
     """The history says since when a dead coordinator was silent."""
     ours = paths()
     assert ours.silent_ms("beta") is None
-    ours.introduced("beta", FIRST)
+    ours.start_session("beta", FIRST)
     ours.heard(ours.to("beta"), 1, BEACON, Transport.TCP)
     ours.ended("beta", FIRST)
     assert ours.silent_ms("beta") == 0

@@ -27,14 +27,16 @@ class Pair:
         self.numbers[side] += 1
         sender.sent(self.numbers[side], self.now)
         if not is_lost:
-            receiver.came(self.numbers[side], self.newest[1 - side], self.now + MS)
+            receiver.received(self.numbers[side], self.newest[1 - side], self.now + MS)
             self.newest[side] = self.numbers[side]
         return not is_lost
 
     def percent(self) -> tuple[int | None, ...]:
         """Losses measured by the coordinator (in, out), then by the peer."""
         ends = (self.leader, self.peer)
-        return tuple(p for e in ends for p in (e.into_percent(self.now), e.out_percent(self.now)))
+        return tuple(
+            p for e in ends for p in (e.inbound_percent(self.now), e.outbound_percent(self.now))
+        )
 
 
 def test_nothing_is_known_before_the_first_datagram() -> None:
@@ -71,8 +73,8 @@ def test_two_datagrams_with_one_answer_are_no_loss() -> None:
     losses = PacketLoss(RTT, REACH)
     losses.sent(1, 0)
     losses.sent(2, MS)
-    losses.came(1, 2, 2 * MS)
-    assert losses.out_percent(2 * MS) == 0
+    losses.received(1, 2, 2 * MS)
+    assert losses.outbound_percent(2 * MS) == 0
 
 
 def test_datagrams_without_an_acknowledgement_count_as_lost() -> None:
@@ -80,35 +82,35 @@ def test_datagrams_without_an_acknowledgement_count_as_lost() -> None:
     losses = PacketLoss(RTT, REACH)
     for number in range(1, 21):
         losses.sent(number, number * BEACON)
-        losses.came(number, 0, number * BEACON)
+        losses.received(number, 0, number * BEACON)
     now = 20 * BEACON
-    assert (losses.into_percent(now), losses.out_percent(now)) == (0, 100)
+    assert (losses.inbound_percent(now), losses.outbound_percent(now)) == (0, 100)
 
 
 def test_messages_that_come_by_tcp_alone_are_lost_datagrams() -> None:
     """A firewall drops UDP. Only the newest datagram may just be late."""
     losses = PacketLoss(RTT, REACH)
-    losses.came(1000, 0, 0)
-    losses.came_by_tcp(BEACON)
-    assert losses.into_percent(BEACON) == 0
+    losses.received(1000, 0, 0)
+    losses.received_by_tcp(BEACON)
+    assert losses.inbound_percent(BEACON) == 0
     for turn in range(2, 200):
-        losses.came_by_tcp(turn * BEACON)
-    assert losses.into_percent(200 * BEACON) == 100
-    losses.came(1198, 0, 200 * BEACON)
-    assert losses.into_percent(200 * BEACON) == 98
+        losses.received_by_tcp(turn * BEACON)
+    assert losses.inbound_percent(200 * BEACON) == 100
+    losses.received(1198, 0, 200 * BEACON)
+    assert losses.inbound_percent(200 * BEACON) == 98
 
 
 def test_a_datagram_that_was_overtaken_is_not_lost() -> None:
     """One from before the first received number does not count."""
     losses = PacketLoss(RTT, REACH)
     for number in (10, 9, 12, 11, 13):
-        losses.came(number, 0, 0)
-    assert losses.into_percent(0) == 0
+        losses.received(number, 0, 0)
+    assert losses.inbound_percent(0) == 0
 
 
 def test_an_old_loss_is_no_news() -> None:
     """Standbys rarely exchange datagrams."""
     losses = PacketLoss(RTT, REACH)
-    losses.came(1, 0, 0)
-    assert losses.into_percent(RECENT_NS) == 0
-    assert losses.into_percent(RECENT_NS + SECOND) is None
+    losses.received(1, 0, 0)
+    assert losses.inbound_percent(RECENT_NS) == 0
+    assert losses.inbound_percent(RECENT_NS + SECOND) is None

@@ -19,9 +19,9 @@ def test_each_kind_has_its_count_and_its_last_address() -> None:
     """`status` shows the address, the time and the reason."""
     clock = FakeClock()
     refusals = RefusalCounter(clock)
-    refusals.note(RefusalKind.WRONG_KEY, "10.0.0.7", "certificate: other key")
-    refusals.note(RefusalKind.WRONG_KEY, "10.0.0.8", "certificate: other key")
-    refusals.note(RefusalKind.NOT_TLS, "10.0.0.9", "TLS: http request")
+    refusals.record(RefusalKind.WRONG_KEY, "10.0.0.7", "certificate: other key")
+    refusals.record(RefusalKind.WRONG_KEY, "10.0.0.8", "certificate: other key")
+    refusals.record(RefusalKind.NOT_TLS, "10.0.0.9", "TLS: http request")
     clock.ns += 1500 * SECOND // 1000
     shown = refusals.snapshot()
     assert set(shown) == {"wrong_key", "not_tls"}
@@ -42,10 +42,10 @@ def test_a_flood_is_one_line_of_log_in_ten_seconds_for_each_kind() -> None:
         clock, lambda kind, _address, _detail, count: lines.append((kind, count))
     )
     for _ in range(1000):
-        refusals.note(RefusalKind.NOT_TLS, "10.0.0.9", "garbage")
-    refusals.note(RefusalKind.BAD_WILL, "10.0.0.9", "garbage")
+        refusals.record(RefusalKind.NOT_TLS, "10.0.0.9", "garbage")
+    refusals.record(RefusalKind.BAD_WILL, "10.0.0.9", "garbage")
     clock.ns += 10 * SECOND
-    refusals.note(RefusalKind.NOT_TLS, "10.0.0.9", "garbage")
+    refusals.record(RefusalKind.NOT_TLS, "10.0.0.9", "garbage")
     assert lines == [
         (RefusalKind.NOT_TLS, 1),
         (RefusalKind.BAD_WILL, 1),
@@ -60,8 +60,8 @@ def test_usual_refusals_are_counted_in_the_next_log_line() -> None:
         FakeClock(), lambda kind, _address, _detail, count: lines.append((kind, count))
     )
     for _ in range(3):
-        refusals.note(RefusalKind.UNKNOWN_ROUND, "10.0.0.2", "another process", is_usual=True)
+        refusals.record(RefusalKind.UNKNOWN_ROUND, "10.0.0.2", "another process", is_expected=True)
     assert lines == []
     assert refusals.count(RefusalKind.UNKNOWN_ROUND) == 3
-    refusals.note(RefusalKind.UNKNOWN_ROUND, "10.0.0.9", "another process")
+    refusals.record(RefusalKind.UNKNOWN_ROUND, "10.0.0.9", "another process")
     assert lines == [(RefusalKind.UNKNOWN_ROUND, 4)]

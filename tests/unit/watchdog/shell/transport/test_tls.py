@@ -52,7 +52,7 @@ def test_bytes_may_be_cut_anywhere() -> None:
 def test_a_close_notify_is_noticed_as_the_end() -> None:
     """A close in order is not a reset."""
     server, client = linked()
-    client.channel.say_goodbye()
+    client.channel.send_close_notify()
     server.feed(client.channel.outgoing())
     assert server.has_ended
     assert server.fault is None
@@ -61,7 +61,7 @@ def test_a_close_notify_is_noticed_as_the_end() -> None:
 def test_saying_goodbye_is_harmless_before_the_handshake() -> None:
     """A connection may be closed in any state."""
     side = listener()
-    side.channel.say_goodbye()
+    side.channel.send_close_notify()
     assert side.channel.outgoing() == b""
 
 
