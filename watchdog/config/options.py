@@ -47,7 +47,7 @@ def _walk(model: type[BaseModel], prefix: Path) -> Iterator[Option]:
         if inner is not None:
             yield from _walk(inner, (*prefix, name))
             continue
-        kind = _kind(field)
+        kind = kind_of(field)
         required = field.is_required()
         default = None if required else _written(field.default, kind)
         yield Option((*prefix, name), kind, default, required)
@@ -60,7 +60,8 @@ def _model_of(annotation: object) -> type[BaseModel] | None:
     return None
 
 
-def _kind(field: FieldInfo) -> str:
+def kind_of(field: FieldInfo) -> str:
+    """Return the value type of an option as the documentation spells it, such as "duration"."""
     for item in (*field.metadata, field.annotation):
         word = _word(item)
         if word:

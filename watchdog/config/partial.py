@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pydantic import BaseModel, ValidationError
 
@@ -39,8 +39,6 @@ from watchdog.config.values import check_name, is_name, read_node_address, read_
 NODES_MAX: Final = 31
 VIPS_MAX: Final = 16
 _EXAMPLES: Final = {"nodes": "alpha", "vip": "db", "check": "db", "service": "app"}
-
-Model = TypeVar("Model", bound=BaseModel)
 
 
 @dataclass
@@ -86,23 +84,23 @@ def draft(data: Mapping[str, Any]) -> PartialConfig:
     made = PartialConfig()
     made.faults += [] if data else [_empty_file()]
     made.faults += [_unknown_table(t, data[t]) for t in data if t not in TABLES and t not in NAMED]
-    made.cluster = _table(made, ClusterConfig, "cluster", data)
-    made.hooks = _table(made, HooksConfig, "hooks", data)
-    made.timing = _table(made, TimingConfig, "timing", data)
-    made.ipc = _table(made, IpcConfig, "ipc", data)
-    made.lifecheck = _table(made, LifecheckConfig, "lifecheck", data)
-    made.http = _table(made, HttpConfig, "http", data) if "http" in data else None
+    made.cluster = _table(made, "cluster", data)
+    made.hooks = _table(made, "hooks", data)
+    made.timing = _table(made, "timing", data)
+    made.ipc = _table(made, "ipc", data)
+    made.lifecheck = _table(made, "lifecheck", data)
+    made.http = _table(made, "http", data) if "http" in data else None
     if "postgresql" in data:
-        made.postgresql = _table(made, PostgresqlConfig, "postgresql", data)
+        made.postgresql = _table(made, "postgresql", data)
     made.check = _checks(made, data)
-    made.vip = _named(made, VipConfig, "vip", data, VIPS_MAX)
-    made.service = _named(made, ServiceConfig, "service", data, SERVICES_MAX)
+    made.vip = _named(made, "vip", data, VIPS_MAX)
+    made.service = _named(made, "service", data, SERVICES_MAX)
     if made.service:
         made.service_names = tuple(data["service"])
     before = len(made.faults)
     if not data.get("nodes"):
         made.faults.append(_no_nodes())
-    made.nodes = _named(made, NodeConfig, "nodes", data, NODES_MAX)
+    made.nodes = _named(made, "nodes", data, NODES_MAX)
     made.nodes_are_valid = len(made.faults) == before
     return made
 
@@ -131,17 +129,15 @@ def _no_nodes() -> OptionProblem:
     )
 
 
-def _table(
-    made: PartialConfig, model: type[Model], name: str, data: Mapping[str, Any]
-) -> Model | None:
+def _table(made: PartialConfig, name: str, data: Mapping[str, Any]) -> Any:  # noqa: ANN401
     value = data.get(name, {})
     if not isinstance(value, dict):
         made.faults.append(wrong_type((name,), "a table", value))
         return None
-    return _validated(made, model, (name,), value)
+    return _validated(made, TABLES[name], (name,), value)
 
 
-def _validated(made: PartialConfig, model: type[Model], path: Path, value: object) -> Model | None:
+def _validated(made: PartialConfig, model: type[BaseModel], path: Path, value: object) -> Any:  # noqa: ANN401
     try:
         return model.model_validate(value)
     except ValidationError as error:
@@ -149,10 +145,8 @@ def _validated(made: PartialConfig, model: type[Model], path: Path, value: objec
         return None
 
 
-def _named(
-    made: PartialConfig, model: type[Model], table: str, data: Mapping[str, Any], most: int
-) -> dict[str, Model]:
-    found: dict[str, Model] = {}
+def _named(made: PartialConfig, table: str, data: Mapping[str, Any], most: int) -> dict[str, Any]:
+    found, model = {}, NAMED[table]
     for name, value in _entries(made, table, data, most):
         if rest := _rest_of_name(model, value):
             path, whole = (table, name, rest), f"{name}.{rest}"
@@ -223,7 +217,7 @@ def _no_table(table: str, name: str, value: object) -> OptionProblem:
         hint = f'write `{name} = {{ address = {_address(VipConfig, value)}, interface = "eth0" }}`'
     elif table == "check" and name not in siblings((table, name, "")):
         hint = f'write `{name} = {{ tcp = "127.0.0.1:5432" }}`, or another kind of probe'
-    elif table == "service" and name not in ServiceConfig.model_fields:
+    elif table == "service" and name not in NAMED[table].model_fields:
         hint = f'write `{name} = {{ agent = "systemd:{name}.service" }}`, or another agent'
     else:
         what = {"vip": "a virtual address", "check": "a check", "service": "a service"}[table]

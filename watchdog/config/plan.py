@@ -11,6 +11,9 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final
 
+from pydantic import BaseModel
+from pydantic.fields import FieldInfo
+
 from watchdog.child import packets
 from watchdog.config.checks.plan import expectation, http_part, lifecheck_part, shared_row
 from watchdog.config.derived import (
@@ -22,28 +25,14 @@ from watchdog.config.derived import (
 )
 from watchdog.config.load import LoadedConfig
 from watchdog.config.local.files import USER, key_file
-from watchdog.config.postgresql import postgresql_part
-from watchdog.config.schema import Config
+from watchdog.config.postgresql import postgresql_plan
+from watchdog.config.schema import NAMED, TABLES, Config, plain_values
 from watchdog.config.services.local import fence_part, services_part
 from watchdog.config.timing import in_ms, outage_ms
-from watchdog.plan.model import SCHEMA
+from watchdog.plan.codec import LOCAL, encode
+from watchdog.plan.model import SCHEMA, NodePlan
 
-_GROUP_DIGEST_SIZE: Final = 8
-_LOCAL: Final = frozenset(
-    {
-        "authkey_file",
-        "data_dir",
-        "run_dir",
-        "listen",
-        "log_format",
-        "pki",
-        "history_mib",
-        "reset_connections",
-    }
-)
-"""Options of [cluster] that may differ between machines."""
-_FENCE: Final = ("fence", "fence_params", "fence_timeout")
-"""Not in the digest of [cluster]: they may hold passwords, and earlier versions lack them."""
+_DIGEST_SIZE: Final = 8
 
 
 def resolve(
@@ -56,7 +45,7 @@ def resolve(
 ) -> dict[str, Any]:
     """Return the plan of `node` for a valid configuration."""
     config = loaded.config
-    cluster = config.cluster
+    cluster, server = config.cluster, postgresql_plan(config, node)
     return {
         "schema": SCHEMA,
         "packets": packets.VERSION,
@@ -82,9 +71,10 @@ def resolve(
         **_last_resorts(config, node),
         "lifecheck": lifecheck_part(config, node),
         "http": http_part(config),
-        "postgresql": postgresql_part(config, node),
+        "postgresql": server and encode(server),
         "services": services_part(config, node),
         "fence": fence_part(config),
+        "options": plain_options(config),
         "node_process": {
             **_node_process(config, node, env or {}),
             "accept_membership": accept_membership,
@@ -160,7 +150,7 @@ def _node_process(config: Config, node: str, env: Mapping[str, str]) -> dict[str
         "digest": digest.hex(),
         "members": members,
         "file_members": _members(config),
-        "config_digests": group_digests(config),
+        "config_digests": group_digests(config) | option_digests(plain_options(config)),
         "lifecheck": expectation(config, node),
         "ipc": {
             "path": socket_path(cluster),
@@ -169,7 +159,7 @@ def _node_process(config: Config, node: str, env: Mapping[str, str]) -> dict[str
             "report_uids": config.ipc.report_uids,
             "authkey_file": None if key is None else key_file(key, env),
         },
-        "history_mib": cluster.history_mib,
+        "history_mib": plain_values(NodePlan, cluster)["history_mib"],
         "outage_ms": outage_ms(timing_of(cluster, config.hooks, config.timing))[2],
     }
 
@@ -204,24 +194,65 @@ def _members(config: Config) -> list[dict[str, Any]]:
 def group_digests(config: Config) -> dict[str, str]:
     """Return a digest for each group of options that all nodes share, to name differences."""
     groups = {
-        "cluster": config.cluster.model_dump(exclude={*_LOCAL, *_FENCE}),
+        "cluster": _shared(config.cluster),
         "nodes": [[name, node.model_dump()] for name, node in config.nodes.items()],
         "vip": {name: vip.model_dump() for name, vip in config.vip.items()},
         "hooks": config.hooks.model_dump(),
         "timing": timing_ms(config),
-        "ipc": config.ipc.model_dump(exclude={"authkey_file"}),
+        "ipc": _shared(config.ipc),
         "lifecheck": config.lifecheck.model_dump(),
         "check": [shared_row(name, check) for name, check in config.check.items()],
         "postgresql": config.postgresql is not None,
         "service": [
-            [name, service.model_dump(exclude={"params", "pid_file"}), bool(config.cluster.fence)]
+            [name, _shared(service), bool(config.cluster.fence)]
             for name, service in config.service.items()
         ],
     }
     return {name: digest_of(value) for name, value in groups.items()}
 
 
+def _shared(table: BaseModel) -> dict[str, Any]:
+    fields = type(table).model_fields
+    return table.model_dump(exclude={key for key in fields if LOCAL in fields[key].metadata})
+
+
+def plain_options(config: Config) -> dict[str, Any]:
+    """Return the plan's `options` object: the plain options added after 0.2.0, by dotted name.
+
+    Defaults are included, even for absent tables: that is how a later reload finds out which
+    options the running version supports.
+    """
+    tables = [(name, model, getattr(config, name)) for name, model in TABLES.items()]
+    tables += [(f"service.{name}", type(row), row) for name, row in config.service.items()]
+    return {
+        f"{name}.{key}": getattr(table, key, field.default)
+        for name, model, table in tables
+        for key, field in model.model_fields.items()
+        if field.exclude
+    }
+
+
+def field_of(name: str) -> FieldInfo | None:
+    """Return the declaration of the option with this dotted name, if this version has one."""
+    model = (TABLES | NAMED).get(name.partition(".")[0])
+    return model.model_fields.get(name.rpartition(".")[2]) if model else None
+
+
+def option_digests(options: Mapping[str, Any]) -> dict[str, str]:
+    """Return a digest of the plan's `options` for each table that has shared ones.
+
+    Peers compare only the digests that both have. Defaults are left out, so nodes agree with
+    versions that lack an option as long as nobody sets it.
+    """
+    tables: dict[str, dict[str, Any]] = {}
+    for name, value in options.items():
+        if (field := field_of(name)) and LOCAL not in field.metadata:
+            values = tables.setdefault(f"{name.partition('.')[0]}.options", {})
+            values |= {} if digest_of(value) == digest_of(field.default) else {name: value}
+    return {table: digest_of(values) for table, values in tables.items()}
+
+
 def digest_of(value: object) -> str:
     """Return a short digest of JSON values."""
     text = json.dumps(value, sort_keys=True, separators=(",", ":"))
-    return hashlib.sha256(text.encode()).digest()[:_GROUP_DIGEST_SIZE].hex()
+    return hashlib.sha256(text.encode()).digest()[:_DIGEST_SIZE].hex()

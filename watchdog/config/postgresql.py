@@ -8,10 +8,11 @@ import contextlib
 import shlex
 from collections.abc import Iterator
 from pathlib import Path as FilePath
-from typing import Any, Final
+from typing import Final
 
 from watchdog.config.errors import OptionProblem
-from watchdog.config.schema import ANY_LOSS, Config
+from watchdog.config.schema import Config, plain_values
+from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import binaries
 from watchdog.resources.postgresql.files import control_of, has_tablespaces
 from watchdog.resources.postgresql.rules import requirements, settings
@@ -23,26 +24,21 @@ DEBIAN: Final = FilePath("/etc/postgresql")
 _WHERE: Final = ("postgresql", "data")
 
 
-def postgresql_part(config: Config, node: str) -> dict[str, Any] | None:
-    """Return the part for the keeper of `node`; None without the table.
+def postgresql_plan(config: Config, node: str | None) -> PostgresqlPlan | None:
+    """Return the keeper's settings on `node`; None without `[postgresql]`.
 
-    A witness has no server. Its keeper only remembers which node wrote last.
+    A witness has no server. Its keeper only records which node was the last primary.
     """
-    if config.postgresql is None:
+    if (table := config.postgresql) is None:
         return None
-    is_witness = config.nodes[node].role == "witness"
-    loss = config.postgresql.lag_max_mib
-    return {
-        "data": "" if is_witness else config.postgresql.data,
-        "uid": None,
-        "takes_over": config.postgresql.failover == "auto" and not is_witness,
-        "rejoin": config.postgresql.rejoin,
-        "drain_ms": config.postgresql.drain_timeout,
-        "wal_keep_mib": config.postgresql.wal_keep_mib,
-        "lag_max_mib": None if loss == ANY_LOSS else loss,
-        # A guardian of version 0.2.0 rejects a plan with a key that it does not know.
-        **({"hosts": config.postgresql.hosts} if config.postgresql.hosts else {}),
-    }
+    is_witness = node is not None and config.nodes[node].role == "witness"
+    return PostgresqlPlan(
+        data="" if is_witness else table.data,
+        uid=None,
+        takes_over=table.failover == "auto" and not is_witness,
+        lag_max_mib=table.lag_max_mib if isinstance(table.lag_max_mib, int) else None,
+        **plain_values(PostgresqlPlan, table),
+    )
 
 
 def owner_of(data: str) -> int | None:
@@ -58,8 +54,8 @@ def owner_of(data: str) -> int | None:
 
 def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
     """Find a data directory that is missing on this machine, or that has no server for us."""
-    table = config.postgresql
-    if table is None or (node is not None and config.nodes[node].role == "witness"):
+    table = postgresql_plan(config, node)
+    if table is None or not table.data:
         return
     for name in sorted((table.hosts or {}).keys() - config.nodes.keys()):
         yield OptionProblem(
@@ -91,7 +87,7 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
         )
         return
     unmet = list(requirements.version_problems(major))
-    if table.failover == "auto" and not unmet:
+    if table.takes_over and not unmet:
         data = FilePath(table.data)
         servers = sum(member.role != "witness" for member in config.nodes.values())
         with contextlib.suppress(OSError, ValueError):

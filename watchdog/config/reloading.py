@@ -12,19 +12,19 @@ from typing import Any, Final, NamedTuple
 
 from watchdog.config.checks.plan import check_row, http_part
 from watchdog.config.errors import OptionProblem
-from watchdog.config.plan import digest_of, group_digests
+from watchdog.config.options import kind_of
+from watchdog.config.plan import digest_of, field_of, group_digests, option_digests
 from watchdog.config.schema import Config
+from watchdog.plan.codec import LIVE
 
 Options = dict[str, Any]
 """Values by dotted name. A VIP, a check, [http] and [postgresql] are one value each."""
 
 RESTART: Final = "restart the daemon on each node, standbys first"
-_LIVE_CLUSTER: Final = ("failback", "failback_delay", "log_format", "on_conflict")
 _LIVE_KEYS: Final = ("log_json", "on_conflict", "vips", "hooks", "lifecheck", "http")
 _LIVE_NODE_KEYS: Final = ("failback", "lifecheck", "hook_marks")
 _LIVE_TIMING: Final = ("failback_delay", "escalation_timeout")
 _LIVE_MEMBER_KEYS: Final = ("priority", "pgpool_port")
-_DURATIONS: Final = ("_timeout", "_delay", ".deadtime", ".interval")
 
 
 class ReloadResult(NamedTuple):
@@ -50,7 +50,7 @@ def options_of(config: Config) -> Options:
     for name, service in config.service.items():
         found[f"service.{name}"] = {"digest": digest_of(service.model_dump())}
     found["http"] = http_part(config)
-    found["postgresql"] = config.postgresql and config.postgresql.model_dump(exclude_none=True)
+    found["postgresql"] = config.postgresql and config.postgresql.model_dump()
     return dict(json.loads(json.dumps(found)))  # as the plan gives them back: lists, not tuples
 
 
@@ -107,9 +107,31 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     in_file = {member["name"]: member for member in given["members"]}
     for member in part["members"]:
         member |= {key: in_file.get(member["name"], member)[key] for key in _LIVE_MEMBER_KEYS}
-    restart = [_line(name, old, new) for name in kept]
-    changes = [_line(name, old, new) for name in differing if name not in kept]
-    return ReloadResult(plan, changes, restart)
+    restart = [_line(name, old.get(name), new.get(name)) for name in kept]
+    changes = [_line(name, old.get(name), new.get(name)) for name in differing if name not in kept]
+    result = ReloadResult(plan, changes, restart)
+    _reload_plain_options(result, wanted["options"])
+    return result
+
+
+def _reload_plain_options(result: ReloadResult, wanted: Options) -> None:
+    """Apply the live options that the running version supports; the others need a restart."""
+    options = result.plan.get("options", {})
+    for name, value in wanted.items():
+        field = field_of(name)
+        assert field is not None
+        old = options.get(name, field.default)
+        if digest_of(old) == digest_of(value):
+            continue
+        is_applied = name in options and _is_live(name)
+        (result.changes if is_applied else result.restart).append(_line(name, old, value))
+        if is_applied:
+            options[name] = value
+    result.plan["node_process"]["config_digests"] |= option_digests(options)
+
+
+def _is_live(name: str) -> bool:
+    return (field := field_of(name)) is not None and LIVE in field.metadata
 
 
 def _differs(name: str, old: Options, new: Options) -> bool:
@@ -121,13 +143,12 @@ def _differs(name: str, old: Options, new: Options) -> bool:
 
 
 def _needs_restart(name: str, running: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
-    table, _, key = name.partition(".")
-    if name.startswith(
-        "cluster.fence"
-    ):  # the holders are stored only by a node that began with one
+    table = name.partition(".")[0]
+    if name.startswith("cluster.fence"):
+        # Only a daemon that started with a fence agent stores which nodes held the services.
         return not (running.get("fence") and wanted["fence"])
     if table == "cluster":
-        return key not in _LIVE_CLUSTER
+        return not _is_live(name)
     if name == "ipc.group":
         return running["postgresql"] is not None  # the keeper reaches the socket by this group
     return table in ("timing", "postgresql", "service") or name == "hooks.de_escalation_timeout"
@@ -146,11 +167,10 @@ def _digests(config: Config, kept: Options, timing: Mapping[str, Any]) -> dict[s
     return group_digests(config.model_copy(update=tables)) | {"timing": digest_of(timing)}
 
 
-def _line(name: str, old: Options, new: Options) -> str:
+def _line(name: str, was: object, now: object) -> str:
     """Commands and tables are not shown: they may contain passwords."""
-    was, now = old.get(name), new.get(name)
-    if isinstance(was, dict | list) or isinstance(now, dict | list):
+    if isinstance(was, dict | list | tuple) or isinstance(now, dict | list | tuple):
         return f"{name}: {'added' if was is None else 'removed' if now is None else 'changed'}"
-    unit = " ms" if name.startswith("timing.") or name.endswith(_DURATIONS) else ""
+    unit = " ms" if (field := field_of(name)) and kind_of(field) == "duration" else ""
     was, now = ("not set" if value in (None, "") else f"{value}{unit}" for value in (was, now))
     return f"{name}: {was} -> {now}"

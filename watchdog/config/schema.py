@@ -1,12 +1,13 @@
 """The options of the configuration file: names, types, ranges and defaults.
 
-Rule: each model describes one table; rules between options are in `rules`.  A default of `None`
-means that the value depends on other options (docs/configuration.md says how).
+Each model describes one table; rules between options are in `rules`. A default of `None` means
+that the value depends on other options (see docs/configuration.md). Plain options are declared in
+`watchdog.plan`; `TABLES` and `NAMED` hold the models that include them.
 """
 
-from typing import Annotated, Final, Literal, cast
+from typing import Annotated, Any, Final, Literal, cast
 
-from pydantic import AfterValidator, BaseModel, BeforeValidator, Field
+from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, create_model
 
 from watchdog.config.checks.schema import CheckConfig, CheckOptions
 from watchdog.config.checks.values import (
@@ -18,7 +19,7 @@ from watchdog.config.checks.values import (
     HostPort,
     Listen,
 )
-from watchdog.config.services.schema import FenceParams, ServiceConfig
+from watchdog.config.services.schema import FenceParams, Flag, ServiceConfig
 from watchdog.config.timing import PROFILES
 from watchdog.config.values import (
     STRICT,
@@ -42,6 +43,17 @@ from watchdog.config.values import (
     read_path,
     refuse,
 )
+from watchdog.plan.codec import LIVE, LOCAL, fields_of
+from watchdog.plan.model import (
+    WAL_MAX_MIB,
+    HookPlan,
+    HttpPlan,
+    IpcPlan,
+    LifecheckPlan,
+    NodePlan,
+    PostgresqlPlan,
+)
+from watchdog.plan.services import ServicePlan
 from watchdog.timing.duration import format_ms
 
 WATCHDOG_MAX_MS: Final = 300_000
@@ -83,12 +95,9 @@ Device = Annotated[str, ValueKind("device"), BeforeValidator(_device)]
 Seconds = Annotated[
     int, ValueKind("duration"), BeforeValidator(read_duration), AfterValidator(_whole_seconds)
 ]
-WAL_MAX_MIB: Final = 1 << 20
 ANY_LOSS: Final = "any"
 Priority = Annotated[int, ValueKind("integer 0-1000"), Field(ge=0, le=1000)]
 Weight = Annotated[int, ValueKind("integer 1-100"), Field(ge=1, le=100)]
-HistorySize = Annotated[int, ValueKind("integer 1-1024"), Field(ge=1, le=1024)]
-WalSize = Annotated[int, ValueKind("integer 0-1048576"), Field(ge=0, le=WAL_MAX_MIB)]
 Loss = Annotated[int | str, ValueKind("integer 0-1048576 | any"), BeforeValidator(_loss)]
 
 
@@ -106,28 +115,28 @@ class ClusterConfig(BaseModel):
 
     model_config = STRICT
     name: Name
-    authkey_file: KeyPath = "/etc/quorumdog/authkey"
+    authkey_file: Annotated[KeyPath, LOCAL] = "/etc/quorumdog/authkey"
     timing: Profile = "default"
     port: Port = 9000
-    listen: Address | None = None
-    data_dir: FilePath = "/var/lib/quorumdog"
-    run_dir: FilePath = "/run/quorumdog"
+    listen: Annotated[Address | None, LOCAL] = None
+    data_dir: Annotated[FilePath, LOCAL] = "/var/lib/quorumdog"
+    run_dir: Annotated[FilePath, LOCAL] = "/run/quorumdog"
     tie_breaker: Name | None = None
-    failback: Literal["off", "auto"] = "off"
-    failback_delay: Duration = 60_000
+    failback: Annotated[Literal["off", "auto"], LIVE] = "off"
+    failback_delay: Annotated[Duration, LIVE] = 60_000
     scheduling: Literal["rt", "nice", "normal"] = "rt"
     gate: Literal["auto", "nft", "none"] = "auto"
-    on_conflict: Literal["wait", "takeover"] = "wait"
-    reset_connections: Literal["auto", "off"] = "auto"
+    on_conflict: Annotated[Literal["wait", "takeover"], LIVE] = "wait"
+    reset_connections: Annotated[Literal["auto", "off"], LOCAL] = "auto"
     watchdog_device: Device = ""
     watchdog_timeout: Seconds = 2_000
     self_fence: Literal["off", "watchdog", "sysrq"] = "off"
-    fence: Command | None = None
-    fence_params: FenceParams | None = None
-    fence_timeout: Bound = 60_000
-    pki: PkiConfig | None = None
-    log_format: Literal["text", "json"] = "text"
-    history_mib: HistorySize = 8
+    # Not compared between nodes: they may hold passwords, and version 0.1.0 lacks them.
+    fence: Annotated[Command | None, LOCAL] = None
+    fence_params: Annotated[FenceParams | None, LOCAL] = None
+    fence_timeout: Annotated[Bound, LOCAL] = 60_000
+    pki: Annotated[PkiConfig | None, LOCAL] = None
+    log_format: Annotated[Literal["text", "json"], LOCAL, LIVE] = "text"
 
 
 class NodeConfig(BaseModel):
@@ -193,7 +202,7 @@ class IpcConfig(BaseModel):
     """`[ipc]`: who may use the control socket."""
 
     model_config = STRICT
-    authkey_file: KeyPath | None = None
+    authkey_file: Annotated[KeyPath | None, LOCAL] = None
     group: Text | None = None
     report_uids: Uids = []
     admin_uids: Uids = []
@@ -226,11 +235,7 @@ class PostgresqlConfig(BaseModel):
     model_config = STRICT
     data: FilePath
     failover: Literal["off", "auto"] = "auto"
-    rejoin: Literal["copy", "rewind", "off"] = "copy"
-    drain_timeout: Duration = 10_000
-    wal_keep_mib: WalSize = 1024
     lag_max_mib: Loss = 64
-    hosts: Hosts | None = None
 
 
 class Config(BaseModel):
@@ -250,20 +255,55 @@ class Config(BaseModel):
     service: dict[str, ServiceConfig] = {}
 
 
+KINDS: Final[dict[str, object]] = {
+    "address": Address,
+    "command": Command,
+    "duration": Duration,
+    "hosts": Hosts,
+    "interval": Every,
+    "path": FilePath,
+    "string": Text,
+    "timeout": Bound,
+}
+"""The value types that a `PlainOption` can name."""
+
+
+def with_plain_options(model: type[BaseModel], plan: type) -> type[BaseModel]:
+    """Return `model` extended by the plain options that the dataclass `plan` declares."""
+    added: dict[str, Any] = {}
+    for field in fields_of(plan):
+        if field.option is None:
+            continue
+        if isinstance(kind := field.option.kind, range):
+            bounds = Field(ge=kind[0], le=kind[-1])
+            value: Any = Annotated[int, ValueKind(f"integer {kind[0]}-{kind[-1]}"), bounds]
+        else:
+            value = KINDS[kind] if kind else Flag if field.type is bool else field.type
+        # `model_dump` feeds the digests, which must stay equal to those of older versions.
+        info = Field(field.default, exclude=field.is_in_options)
+        added[field.option.key] = Annotated[value, *field.annotations], info
+    return create_model(model.__name__, __base__=model, **added) if added else model
+
+
+def plain_values(plan: type, table: BaseModel) -> dict[str, Any]:
+    """Return the plain options of `table` as keyword arguments for the dataclass `plan`."""
+    return {f.name: getattr(table, f.option.key) for f in fields_of(plan) if f.option}
+
+
 TABLES: Final[dict[str, type[BaseModel]]] = {
-    "cluster": ClusterConfig,
-    "hooks": HooksConfig,
+    "cluster": with_plain_options(ClusterConfig, NodePlan),
+    "hooks": with_plain_options(HooksConfig, HookPlan),
     "timing": TimingConfig,
-    "ipc": IpcConfig,
-    "lifecheck": LifecheckConfig,
-    "http": HttpConfig,
-    "postgresql": PostgresqlConfig,
+    "ipc": with_plain_options(IpcConfig, IpcPlan),
+    "lifecheck": with_plain_options(LifecheckConfig, LifecheckPlan),
+    "http": with_plain_options(HttpConfig, HttpPlan),
+    "postgresql": with_plain_options(PostgresqlConfig, PostgresqlPlan),
 }
 """Tables that exist once."""
 NAMED: Final[dict[str, type[BaseModel]]] = {
     "nodes": NodeConfig,
     "vip": VipConfig,
     "check": CheckOptions,
-    "service": ServiceConfig,
+    "service": with_plain_options(ServiceConfig, ServicePlan),
 }
 """Tables that contain one table for each name."""

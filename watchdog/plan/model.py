@@ -1,32 +1,47 @@
-"""The plan: the checked configuration of one node, as every process of the daemon reads it.
+"""The plan: the validated configuration of one node, as every process of the daemon reads it.
 
-`quorumdog run` writes it as one JSON document (`watchdog.config.plan`) and the guardian hands it to
-its children, so no other process loads the libraries that check a configuration.  The values are
-not checked again: a missing key is a bug and raises KeyError.  After an upgrade of the package, a
-guardian that still runs starts new children with its old plan: keys that are newer than schema 1
-have defaults here.
+`quorumdog run` writes the plan as one JSON document (`watchdog.config.plan`) and the guardian
+passes it to its children, so no other process loads the validation libraries. After a package
+upgrade, the running guardian starts new children with its old plan. Every field that version 0.1.0
+did not write therefore needs a default.
 """
 
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final, Literal, NamedTuple
+from typing import Annotated, Any, ClassVar, Final, Literal, NamedTuple
 
-from watchdog.plan.services import FencePlan, ServicePlan, fence_from, service_from
+from watchdog.plan.codec import INLINE, LOCAL, PlainOption, PlanKey, decode
+from watchdog.plan.services import FencePlan, ServicePlan
 from watchdog.timing.instant import MS
 from watchdog.timing.intervals import Timing
 
 SCHEMA: Final = 1
 PLAN_SIZE_MAX: Final = 1 << 20
-"""Bytes of the document."""
+"""Maximum size of the JSON document in bytes."""
+WAL_MAX_MIB: Final = 1 << 20
 
 HANDOVER_MS: Final = 60_000
-"""For the shutdown of a server and for its successor, after its clients were waited for."""
+"""Time allowed for stopping the old primary and promoting the new one, after clients drained."""
 
 STORED_NOTICE: Final = "running with the stored membership, not the file's: "
-"""The beginning of the notice that ends with the first `quorumdog node` command."""
+"""Prefix of the notice that `status` shows until the first `quorumdog node` command."""
 
 When = Literal["always", "escalated"]
+
+
+def timing_from_ms(numbers: Mapping[str, Any]) -> Timing:
+    """Convert the plan's `timing_ms` object, in which `retry` is a [minimum, maximum] pair."""
+    ms = dict(numbers)
+    ms["retry_min"], ms["retry_max"] = ms.pop("retry")
+    return Timing(**{f"{name}_ns": value * MS for name, value in ms.items()})
+
+
+Digests = tuple[tuple[str, bytes], ...]
+
+
+def _digests(table: Mapping[str, str]) -> Digests:
+    return tuple(sorted((name, bytes.fromhex(digest)) for name, digest in table.items()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +53,7 @@ class MemberPlan:
     port: int
     weight: int
     priority: int
-    is_witness: bool
+    is_witness: Annotated[bool, PlanKey("witness")]
     pgpool_port: int = 9999
 
 
@@ -53,11 +68,12 @@ class PkiPlan:
 
 @dataclass(frozen=True, slots=True)
 class IpcPlan:
-    """The control socket."""
+    """The path of the control socket, and who may use it."""
 
+    TABLE: ClassVar = "ipc"
     path: str
     group: str | None
-    """Members of this group may read from it."""
+    """Members of this Unix group may send read-only requests."""
     admin_uids: tuple[int, ...]
     """Users that may send commands, besides root."""
     authkey_file: str | None
@@ -67,7 +83,7 @@ class IpcPlan:
 
 
 class Listen(NamedTuple):
-    """Where to listen: an IP address of this machine or a wildcard, and the TCP port."""
+    """A local or wildcard IP address and a TCP port to listen on."""
 
     address: str
     port: int
@@ -75,8 +91,9 @@ class Listen(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class HttpPlan:
-    """The health port, and the port for the agent check of HAProxy."""
+    """The addresses of the HTTP health port and of the HAProxy agent check."""
 
+    TABLE: ClassVar = "http"
     address: str
     port: int
     agent: Listen | None = None
@@ -84,38 +101,39 @@ class HttpPlan:
 
 @dataclass(frozen=True, slots=True)
 class PostgresqlPlan:
-    """The keeper, and the database server that it looks after."""
+    """Settings for the keeper, the process that manages the local PostgreSQL server."""
 
+    TABLE: ClassVar = "postgresql"
     data: str
-    """The data directory of the server; empty on a witness, which has none."""
+    """The server's data directory; empty on a witness, which has no server."""
     uid: int | None
-    """Its owner when the daemon started, as whom the keeper runs; None if it was not there."""
+    """Owner of `data` when the daemon started, or None if it was missing. The keeper's user."""
     takes_over: bool = False
-    """The server may become the primary when that one is lost."""
-    rejoin: Literal["copy", "rewind", "off"] = "copy"
-    """How a server whose WAL has diverged becomes a standby again. `copy`: rewind, else copy."""
-    drain_ms: int = 10_000
+    """Whether this server may be promoted when the primary is lost."""
+    rejoin: Annotated[Literal["copy", "rewind", "off"], PlainOption(), INLINE] = "copy"
+    """How a server with diverged WAL becomes a standby again. `copy`: rewind, else re-clone."""
+    drain_ms: Annotated[int, PlainOption("duration", key="drain_timeout"), INLINE] = 10_000
     """How long a planned shutdown waits for open write transactions."""
-    wal_keep_mib: int = 1024
-    """Old WAL that the server keeps for the others; 0: its own setting stays."""
+    wal_keep_mib: Annotated[int, PlainOption(range(WAL_MAX_MIB + 1)), INLINE] = 1024
+    """WAL that the server retains for the other nodes; 0 leaves its own setting unchanged."""
     lag_max_mib: int | None = None
-    """WAL that a failover may lose; None: any amount."""
-    hosts: Mapping[str, str] | None = None
-    """The host name or address of a member's server, where it is not to be derived."""
+    """WAL that a failover may lose; None means any amount."""
+    hosts: Annotated[Mapping[str, str] | None, PlainOption("hosts"), LOCAL] = None
+    """Host name or address of each member's server, overriding the derived one."""
 
     @property
     def handover_ms(self) -> int:
-        """How long a planned handover may take; 0 if the server does not end for it."""
+        """How long a planned handover may take; 0 if the server is not stopped for it."""
         return self.drain_ms + HANDOVER_MS if self.takes_over else 0
 
 
 @dataclass(frozen=True, slots=True)
 class OnFail:
-    """The consequence of a check that is DOWN; the fields after `kind` belong to one kind each."""
+    """The action taken while a check is DOWN. Each field after `kind` applies to one kind."""
 
     kind: Literal["release", "elsewhere", "veto", "priority", "restart", "report"]
     by: int = 0
-    """priority: this number is subtracted."""
+    """priority: the amount subtracted from the node's priority."""
     argv: tuple[str, ...] = ()
     """restart: the command."""
     restarts: int = 0
@@ -135,7 +153,7 @@ class ProbePlan:
     fails: int
     rises: int
     window_ms: int
-    """0: DOWN after `fails` failures in a row; else after so many within this time."""
+    """0: DOWN after `fails` consecutive failures; otherwise after `fails` within this time."""
     start_delay_ms: int
     options: Mapping[str, Any]
 
@@ -152,18 +170,19 @@ class CheckPlan:
 
 @dataclass(frozen=True, slots=True)
 class LifecheckPlan:
-    """The lifecheck process and the meaning of its reports."""
+    """The checks that the lifecheck process runs, and how the node process treats its reports."""
 
-    is_expected: bool
+    TABLE: ClassVar = "lifecheck"
+    is_expected: Annotated[bool, PlanKey("node_process.lifecheck.expected")]
     """Whether this node runs a lifecheck process."""
-    method: str
-    on_loss: str
-    deadtime_ms: int
-    """`on_loss` applies after so long without a report."""
-    follows: bool = False
-    """A check decides on which node the VIP belongs (on_fail = "elsewhere")."""
-    accelerators: tuple[str, ...] = ()
-    checks: tuple[CheckPlan, ...] = ()
+    method: Annotated[str, PlanKey("node_process.lifecheck.method")]
+    on_loss: Annotated[str, PlanKey("node_process.lifecheck.on_loss")]
+    deadtime_ms: Annotated[int, PlanKey("node_process.lifecheck.deadtime_ms")]
+    """`on_loss` applies after this long without a report."""
+    follows: Annotated[bool, PlanKey("node_process.lifecheck.follows")] = False
+    """Whether a check decides which node gets the VIPs (on_fail = "elsewhere")."""
+    accelerators: Annotated[tuple[str, ...], PlanKey("lifecheck.accelerators")] = ()
+    checks: Annotated[tuple[CheckPlan, ...], PlanKey("lifecheck.checks")] = ()
 
 
 NO_LIFECHECK: Final = LifecheckPlan(False, "none", "ignore", 10_000)
@@ -181,82 +200,86 @@ class VipPlan(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class HookPlan:
-    """The command line of each hook (empty: there is none)."""
+    """The command line of each hook, empty if the hook is not configured."""
 
+    TABLE: ClassVar = "hooks"
     escalation: tuple[str, ...] = ()
     de_escalation: tuple[str, ...] = ()
     state_change: tuple[str, ...] = ()
     user: str = ""
-    """The user that runs them; empty: the guardian's own."""
-    is_first: bool = False
-    """The de-escalation hook runs before the VIPs are removed, not after."""
+    """The user that runs the hooks; empty means the guardian's user."""
+    is_first: Annotated[bool, PlanKey("order", lambda order: order == "hook-first")] = False
+    """Whether the de-escalation hook runs before the VIPs are removed."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class NodePlan:
     """This node, its processes, and the cluster that it belongs to."""
 
-    name: str
+    TABLE: ClassVar = "cluster"
+    name: Annotated[str, PlanKey("node")]
     cluster: str
     cluster_id: bytes
     data_dir: str
     run_dir: str
     log_json: bool
     scheduling: str
-    user: str
-    """The user of the node process and its helpers; empty: the guardian's own."""
-    authkey_file: str
-    authkey_fingerprint: str
+    user: str = ""
+    """The user of the node process and the helpers; empty means the guardian's user."""
+    authkey_file: str = ""
+    authkey_fingerprint: Annotated[str, PlanKey("node_process.authkey_fingerprint")] = ""
     pki: PkiPlan | None
     port: int
-    listen: str
-    address: str
-    members: tuple[MemberPlan, ...]
+    listen: Annotated[str, PlanKey("node_process.listen")]
+    address: Annotated[str, PlanKey("node_process.address")]
+    members: Annotated[tuple[MemberPlan, ...], PlanKey("node_process.members")]
     """In the order of the configuration file."""
-    digest: bytes
-    """Of the names and weights of the members."""
-    accept_membership: bool
-    stored_term: int
-    """The term in the stored record when the daemon started."""
-    config_digests: tuple[tuple[str, bytes], ...]
+    file_members: Annotated[tuple[MemberPlan, ...], PlanKey("node_process.file_members")] = ()
+    """The nodes in the configuration file when it was last read. They may differ from `members`."""
+    digest: Annotated[bytes, PlanKey("node_process.digest")]
+    """Digest of the members' names and weights."""
+    accept_membership: Annotated[bool, PlanKey("node_process.accept_membership")]
+    stored_term: Annotated[int, PlanKey("node_process.stored_term")] = 0
+    """The term in the state file when the daemon started."""
+    stored_list: Annotated[tuple[int, ...], PlanKey("node_process.stored_list")] = ()
+    """Version (era, number) of the stored member list when the daemon started; () without one."""
+    config_digests: Annotated[Digests, PlanKey("node_process.config_digests", _digests)]
     """A digest of each part of the configuration that must be equal on all nodes."""
-    hook_marks: tuple[tuple[str, bytes], ...]
+    hook_marks: Annotated[Digests, PlanKey("node_process.hook_marks", _digests)] = ()
     """A digest of each hook's contents, as root read them when the daemon started."""
-    is_witness: bool
-    ipc: IpcPlan
+    is_witness: Annotated[bool, PlanKey("witness")]
+    ipc: Annotated[IpcPlan, PlanKey("node_process.ipc")]
     http: HttpPlan | None
-    lifecheck: LifecheckPlan
+    lifecheck: Annotated[LifecheckPlan, PlanKey("")]
     gate: str
-    """`auto`: use the kernel's gate if there is one; `nft`: do not start without it; `none`."""
-    watchdog_device: str
-    """The hardware watchdog; empty: there is none."""
-    watchdog_timeout_ms: int
+    """`auto`: use the kernel gate if available; `nft`: do not start without it; `none`."""
+    watchdog_device: Annotated[str, PlanKey("watchdog.device")]
+    """The hardware watchdog; empty if none is configured."""
+    watchdog_timeout_ms: Annotated[int, PlanKey("watchdog.timeout_ms")]
     self_fence: str
     """How the machine is reset when the VIPs cannot be removed: `watchdog`, `sysrq`, `off`."""
-    packets: int
-    """`watchdog.child.packets.VERSION` of the guardian."""
-    record: str | None
-    """File for a recording of the election."""
-    notices: tuple[str, ...]
-    """Warnings of `quorumdog run` that `status` goes on showing."""
-    history_mib: int
-    """Most space that the history of this node may take."""
-    outage_ms: int
-    """How long the VIPs are away at most after a silent death, as `check` prints; 0: not known."""
-    stored_list: tuple[int, ...] = ()
-    """Era and number of the stored list of members when the daemon started; () without one."""
+    packets: int = 1
+    """The guardian's `watchdog.child.packets.VERSION`."""
+    record: Annotated[str | None, PlanKey("node_process.record")]
+    """The file to which the election's events and effects are recorded (`run --record`)."""
+    notices: Annotated[tuple[str, ...], PlanKey("node_process.notices")] = ()
+    """Start-up warnings that `status` continues to show."""
+    history_mib: Annotated[
+        int, PlanKey("node_process.history_mib"), PlainOption(range(1, 1025)), LOCAL, INLINE
+    ] = 8
+    """Maximum disk space for this node's history."""
+    outage_ms: Annotated[int, PlanKey("node_process.outage_ms")] = 0
+    """Worst-case VIP outage after the coordinator fails silently; 0 if unknown."""
     postgresql: PostgresqlPlan | None = None
     services: tuple[ServicePlan, ...] = ()
-    """In the order of their start; a witness has none."""
+    """In start order; empty on a witness."""
     fence: FencePlan | None = None
-    file: str = ""
-    """The configuration file that a reload reads; empty: the guardian cannot reload."""
-    number: int = 0
-    """How many reloads have led to this plan."""
-    file_members: tuple[MemberPlan, ...] = ()
-    """The nodes in the file when it was read last. They need not be the members."""
+    file: Annotated[str, PlanKey("source.file")] = ""
+    """The configuration file that a reload reads; empty if the guardian cannot reload."""
+    number: Annotated[int, PlanKey("source.number")] = 0
+    """The number of reloads since the daemon started."""
     reset_connections: bool = False
-    """Reset TCP connections after a move. No reload changes it: an older guardian cannot do it."""
+    """Whether to reset TCP connections after a VIP move. Older guardians cannot, hence False."""
 
     @property
     def peers(self) -> tuple[MemberPlan, ...]:
@@ -286,13 +309,13 @@ class NodePlan:
 class Plan:
     """The whole plan of a node: its own settings, the VIPs, and the rules for holding them."""
 
-    node: NodePlan
+    node: Annotated[NodePlan, PlanKey("")]
     vips: tuple[VipPlan, ...]
     hooks: HookPlan
-    timing: Timing
-    failback: bool
-    takeover: bool
-    """Escalate even if another machine answers for a VIP (on_conflict = "takeover")."""
+    timing: Annotated[Timing, PlanKey("timing_ms", timing_from_ms)]
+    failback: Annotated[bool, PlanKey("node_process.failback")]
+    takeover: Annotated[bool, PlanKey("on_conflict", lambda policy: policy == "takeover")]
+    """Whether to take a VIP even if another machine answers for it."""
 
     @property
     def held_vips(self) -> tuple[VipPlan, ...]:
@@ -301,138 +324,12 @@ class Plan:
 
 
 def parse_plan(document: str | bytes) -> Plan:
-    """Plan from the JSON document. Raises ValueError for another schema."""
+    """Decode the JSON plan. Raises ValueError if it has another schema version."""
     plan = json.loads(document)
     if plan["schema"] != SCHEMA:
         raise ValueError(f"plan schema {plan['schema']!r} is not {SCHEMA}: restart the service")
-    return Plan(
-        node=_node(plan),
-        vips=tuple(
-            VipPlan(row["name"], row["address"], row["prefix"], row["family"], row["interface"])
-            for row in plan["vips"]
-        ),
-        hooks=_hooks(plan["hooks"]),
-        timing=timing_from_ms(plan["timing_ms"]),
-        failback=plan["node_process"]["failback"],
-        takeover=plan["on_conflict"] == "takeover",
-    )
+    return decode(Plan, plan, plan.get("options", {}))
 
 
 def check_from(row: Mapping[str, Any]) -> CheckPlan:
-    """One check of the document."""
-    on_fail = row["on_fail"]
-    return CheckPlan(
-        name=row["name"],
-        when=row["when"],
-        on_fail=OnFail(**{**on_fail, "argv": tuple(on_fail.get("argv", ()))}),
-        probes=tuple(ProbePlan(**probe) for probe in row["probes"]),
-    )
-
-
-def timing_from_ms(numbers: Mapping[str, Any]) -> Timing:
-    """Timing from milliseconds by name; `retry` is a pair of the least and the greatest."""
-    ms = dict(numbers)
-    ms["retry_min"], ms["retry_max"] = ms.pop("retry")
-    return Timing(**{f"{name}_ns": value * MS for name, value in ms.items()})
-
-
-def _node(plan: Mapping[str, Any]) -> NodePlan:
-    part = plan["node_process"]
-    ipc, pki, http, watchdog = part["ipc"], plan["pki"], plan["http"], plan["watchdog"]
-    return NodePlan(
-        name=plan["node"],
-        cluster=plan["cluster"],
-        cluster_id=bytes.fromhex(plan["cluster_id"]),
-        data_dir=plan["data_dir"],
-        run_dir=plan["run_dir"],
-        log_json=plan["log_json"],
-        scheduling=plan["scheduling"],
-        user=plan["user"] or "",
-        authkey_file=plan["authkey_file"] or "",
-        authkey_fingerprint=part.get("authkey_fingerprint", ""),
-        pki=None if pki is None else PkiPlan(pki["ca"], pki["cert"], pki["key"]),
-        port=plan["port"],
-        listen=part["listen"],
-        address=part["address"],
-        members=tuple(_member(row) for row in part["members"]),
-        digest=bytes.fromhex(part["digest"]),
-        accept_membership=part["accept_membership"],
-        stored_term=part.get("stored_term", 0),
-        stored_list=tuple(part.get("stored_list", ())),
-        config_digests=_digests(part["config_digests"]),
-        hook_marks=_digests(part.get("hook_marks", {})),
-        is_witness=plan["witness"],
-        ipc=IpcPlan(
-            path=ipc["path"],
-            group=ipc["group"],
-            admin_uids=tuple(ipc["admin_uids"]),
-            authkey_file=ipc["authkey_file"],
-            report_uids=tuple(ipc["report_uids"]),
-        ),
-        http=None if http is None else _http(http),
-        lifecheck=_lifecheck(part["lifecheck"], plan["lifecheck"]),
-        gate=plan["gate"],
-        reset_connections=plan.get("reset_connections", False),
-        watchdog_device=watchdog["device"],
-        watchdog_timeout_ms=watchdog["timeout_ms"],
-        self_fence=plan["self_fence"],
-        packets=plan.get("packets", 1),
-        record=part["record"],
-        notices=tuple(part.get("notices", ())),
-        history_mib=part.get("history_mib", 8),
-        outage_ms=part.get("outage_ms", 0),
-        postgresql=_postgresql(plan.get("postgresql")),
-        services=tuple(service_from(row) for row in plan.get("services", ())),
-        fence=fence_from(plan.get("fence")),
-        file=plan.get("source", {}).get("file", ""),
-        number=plan.get("source", {}).get("number", 0),
-        file_members=tuple(_member(row) for row in part.get("file_members", ())),
-    )
-
-
-def _http(table: Mapping[str, Any]) -> HttpPlan:
-    agent = table.get("agent")
-    return HttpPlan(table["address"], table["port"], None if agent is None else Listen(**agent))
-
-
-def _postgresql(table: Mapping[str, Any] | None) -> PostgresqlPlan | None:
-    return None if table is None else PostgresqlPlan(**table)
-
-
-def _member(row: Mapping[str, Any]) -> MemberPlan:
-    return MemberPlan(
-        name=row["name"],
-        address=row["address"],
-        port=row["port"],
-        weight=row["weight"],
-        priority=row["priority"],
-        is_witness=row["witness"],
-        pgpool_port=row["pgpool_port"],
-    )
-
-
-def _digests(table: Mapping[str, str]) -> tuple[tuple[str, bytes], ...]:
-    return tuple(sorted((name, bytes.fromhex(digest)) for name, digest in table.items()))
-
-
-def _hooks(table: Mapping[str, Any]) -> HookPlan:
-    return HookPlan(
-        escalation=tuple(table["escalation"] or ()),
-        de_escalation=tuple(table["de_escalation"] or ()),
-        state_change=tuple(table["state_change"] or ()),
-        user=table["user"] or "",
-        is_first=table["order"] == "hook-first",
-    )
-
-
-def _lifecheck(node: Mapping[str, Any], own: Mapping[str, Any] | None) -> LifecheckPlan:
-    """From the node process's part, and the part of the lifecheck process, if there is one."""
-    return LifecheckPlan(
-        is_expected=node["expected"],
-        method=node["method"],
-        on_loss=node["on_loss"],
-        deadtime_ms=node["deadtime_ms"],
-        follows=node.get("follows", False),
-        accelerators=tuple(own["accelerators"]) if own else (),
-        checks=tuple(check_from(row) for row in own["checks"]) if own else (),
-    )
+    return decode(CheckPlan, row, {})

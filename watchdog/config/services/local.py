@@ -5,7 +5,6 @@ meta-data.  A user's own program is never run here.  A witness needs no agents.
 """
 
 import asyncio
-import dataclasses
 import difflib
 import functools
 import os
@@ -15,11 +14,12 @@ from pathlib import Path as FilePath
 from typing import Any, Final
 
 from watchdog.config.errors import OptionProblem, Path
-from watchdog.config.schema import Config
+from watchdog.config.schema import Config, plain_values
 from watchdog.config.services.rules import is_on_shared_storage, start_order
 from watchdog.config.services.schema import AgentName, ServiceConfig
 from watchdog.guardian.hooks import hook_files
 from watchdog.guardian.resources import service_groups
+from watchdog.plan.codec import encode
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import calls, metadata, pid_files, results, running
 from watchdog.resources.agents.agent import SYSTEMD, unit_of
@@ -43,7 +43,7 @@ NEED_PACEMAKER: Final = frozenset(
 def services_part(config: Config, node: str) -> list[dict[str, Any]]:
     """Return the services of `node` in the order of their start."""
     names = [] if _is_witness(config, node) else start_order(config.service)
-    return [dataclasses.asdict(service_plan(name, config.service[name])) for name in names]
+    return [encode(service_plan(name, config.service[name])) for name in names]
 
 
 def fence_part(config: Config) -> dict[str, Any] | None:
@@ -78,9 +78,6 @@ def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
         where=service.where or ("promoted" if _can_promote(meta) else "coordinator"),
         after=service.after,
         before_vip=service.before_vip,
-        restarts=service.restarts,
-        restart_within_ms=service.restart_within,
-        failed_for_ms=service.failed_for,
         start_timeout_ms=service.start_timeout or timeout("start"),
         stop_timeout_ms=service.stop_timeout or timeout("stop"),
         promote_timeout_ms=service.promote_timeout or timeout("promote"),
@@ -90,7 +87,7 @@ def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
         pid_file=service.pid_file or _pid_file(service, meta),
         unit=service.unit or "",
         shared_storage=is_on_shared_storage(service),
-        status=service.status,
+        **plain_values(ServicePlan, service),
     )
 
 

@@ -110,7 +110,7 @@ def _options(name: str, service: ServiceConfig) -> Iterator[OptionProblem]:
             ("service", name, "agent"), f"{target} has no processes of its own", why, hint
         )
     for key, kinds in ONLY_FOR.items():
-        is_set = getattr(service, key) != ServiceConfig.model_fields[key].default
+        is_set = getattr(service, key) != type(service).model_fields[key].default
         if is_set and service.agent.kind not in kinds:
             what = f"`service.{name}.{key}` has no meaning for {service.agent.text}"
             why = f"only these kinds of agents have it: {', '.join(kinds)}"

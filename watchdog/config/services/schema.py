@@ -7,7 +7,7 @@ means that the agent's meta-data gives the value.
 import re
 from typing import Annotated, Final, Literal, NamedTuple
 
-from pydantic import BaseModel, BeforeValidator, Field
+from pydantic import BaseModel, BeforeValidator
 
 from watchdog.config.checks.values import EVERY_MIN_MS, Bound, Every, Unit
 from watchdog.config.values import (
@@ -21,6 +21,7 @@ from watchdog.config.values import (
     shown,
     type_word,
 )
+from watchdog.plan.codec import LOCAL
 from watchdog.plan.services import AgentKind, MonitorPlan
 from watchdog.resources.agents.calls import OCF_ROOT
 
@@ -128,6 +129,7 @@ def read_flag(value: object) -> bool:
 
 
 Flag = Annotated[bool, ValueKind("boolean"), BeforeValidator(read_flag)]
+Params = Annotated[dict[str, str], ValueKind("parameters"), BeforeValidator(read_params)]
 Levels = Annotated[
     tuple[MonitorPlan, ...], ValueKind("array of levels"), BeforeValidator(read_levels)
 ]
@@ -141,13 +143,10 @@ class ServiceConfig(BaseModel):
 
     model_config = STRICT
     agent: Annotated[AgentName, ValueKind("agent"), BeforeValidator(read_agent)]
-    params: Annotated[dict[str, str], ValueKind("parameters"), BeforeValidator(read_params)] = {}
+    params: Annotated[Params, LOCAL] = {}
     where: Literal["coordinator", "everywhere", "promoted"] | None = None
     after: Annotated[tuple[str, ...], ValueKind("array of names"), BeforeValidator(read_names)] = ()
     before_vip: Flag = False
-    restarts: Annotated[int, ValueKind("integer 0-100"), Field(ge=0, le=100)] = 3
-    restart_within: Every = 600_000
-    failed_for: Every = 600_000
     start_timeout: Bound | None = None
     stop_timeout: Bound | None = None
     promote_timeout: Bound | None = None
@@ -155,7 +154,6 @@ class ServiceConfig(BaseModel):
     every: Every | None = None
     timeout: Bound | None = None
     levels: Levels | None = None
-    status: Literal["auto", "exit", "text"] = "auto"
-    pid_file: FilePath | None = None
+    pid_file: Annotated[FilePath | None, LOCAL] = None
     unit: Unit | None = None
     shared_storage: Flag | None = None
