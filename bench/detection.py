@@ -30,9 +30,9 @@ from harness.process_lab import (
     title,
     watching,
 )
-from lifecheck.processes import procfs
 from lifecheck.processes.accelerators import NAMES
 from lifecheck.processes.matching import Matcher, ProcessRule
+from watchdog.system import procfs
 from watchdog.timing import clock
 
 COUNTS: Final = (1, 1_000, 10_000)

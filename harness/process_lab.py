@@ -18,12 +18,13 @@ from typing import Final, Self
 
 import pytest
 
-from lifecheck.processes import cgroups, procfs
+from lifecheck.processes import cgroups
 from lifecheck.processes.accelerators import EXIT_TRACEPOINT, NAMES, PROCESS_CONNECTOR, Accelerators
 from lifecheck.processes.counter import MatchCounts
 from lifecheck.processes.matching import ProcessRule
 from lifecheck.processes.watch import ProcessWatch
 from watchdog.guardian.programs.privileged import open_exit_tracepoint, open_process_connector
+from watchdog.system import procfs
 
 SLEEP: Final = "/bin/sleep"
 SLEEP_S: Final = "300"

@@ -7,7 +7,7 @@ systemd's own v1 tree is searched.
 import os
 from typing import Final
 
-from lifecheck.processes import procfs
+from watchdog.system import procfs
 
 FOLDERS_MAX: Final = 20_000
 """Maximum number of control groups in a search."""

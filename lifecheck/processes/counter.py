@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from lifecheck.detector import DETAIL_MAX
-from lifecheck.processes import procfs
 from lifecheck.processes.matching import Matcher, ProcessRule, has_ended
 from lifecheck.processes.new_pids import YOUNG_MAX, NewPidTracker
 from lifecheck.processes.pidfds import UNHELD, TrackedProcess, TrackedProcesses, hold
+from watchdog.system import procfs
 from watchdog.timing import clock
 
 FEW: Final = 16

@@ -11,7 +11,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from lifecheck.processes import cgroups, procfs
+from lifecheck.processes import cgroups
+from watchdog.system import procfs
 from watchdog.timing import clock
 
 SEARCH_AGAIN_MS: Final = 2_000

@@ -12,13 +12,13 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol, TypeVar
 
-from lifecheck.processes import procfs
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.processes.accelerators.sources import AcceleratorSet
 from lifecheck.processes.counter import MatchCounts, ProcessCounter, ScanResult
 from lifecheck.processes.matching import ProcessRule
 from lifecheck.processes.new_pids import YOUNG_MAX
 from lifecheck.processes.pidfds import how_ended
+from watchdog.system import procfs
 from watchdog.timing import clock
 
 HURRY_S: Final = (0.005, 0.01, 0.02, 0.05, 0.1)

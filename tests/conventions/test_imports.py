@@ -131,7 +131,6 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
         (
             *SHARED,
             "lifecheck.probes",
-            "lifecheck.processes.procfs",
             "watchdog.guardian.hooks.hook_group",
             "watchdog.guardian.network.addresses",  # where the server listens
             "watchdog.guardian.programs",

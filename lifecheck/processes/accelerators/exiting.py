@@ -8,7 +8,7 @@ and only where the tracepoint is not available. The regular scan finds the large
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from lifecheck.processes import procfs
+from watchdog.system import procfs
 
 BIG: Final = 256 << 20
 """Memory in bytes from which a process is polled."""

@@ -10,7 +10,6 @@ import functools
 import os
 from collections.abc import Callable, Iterable
 
-from lifecheck.processes import procfs
 from lifecheck.processes.accelerators import (
     EXIT_TRACEPOINT,
     EXITING_POLL,
@@ -21,6 +20,7 @@ from lifecheck.processes.accelerators import (
 from lifecheck.processes.accelerators.connector import Connector
 from lifecheck.processes.accelerators.exiting import EVERY_S, QUIET_S, ExitingPoll
 from lifecheck.processes.accelerators.tracepoint import PerfRingBuffer
+from watchdog.system import procfs
 
 
 class AcceleratorSet:

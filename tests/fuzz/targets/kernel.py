@@ -14,7 +14,6 @@ from random import Random
 from typing import Final, cast
 
 from lifecheck.probes import icmp
-from lifecheck.processes import procfs
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target, brief
 from tests.fuzz.mutate import Mutator, Sample, Span, damaged, noise
 from tests.fuzz.texts import pieces_sample
@@ -24,7 +23,7 @@ from watchdog.guardian.network import arp
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft import batch, listing
 from watchdog.shell.monitors.interfaces import Interfaces, RtnetlinkType
-from watchdog.system import netlink
+from watchdog.system import netlink, procfs
 
 SEQ: Final = 1
 _V4: Final = network_addresses.Address(3, socket.AF_INET, bytes((10, 0, 0, 100)), 24)

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, NoReturn
 import click
 
 from lifecheck.probes import PingSockets, Probe, ProbeOutcome, make
-from lifecheck.processes import matching, procfs
+from lifecheck.processes import matching
 from watchdog.cli.common.configured import loaded_or_exit
 from watchdog.cli.common.local import fail, printable
 from watchdog.cli.setup.privileges import become, unreadable
@@ -27,6 +27,7 @@ from watchdog.config.local.addresses import find_node, machine_addresses
 from watchdog.config.local.files import USER
 from watchdog.config.options import did_you_mean
 from watchdog.plan.model import CheckPlan, ProbePlan, check_from
+from watchdog.system import procfs
 
 DOWN_CODE: Final = 1
 WRONG_CODE: Final = 2

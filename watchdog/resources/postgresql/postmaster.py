@@ -9,7 +9,7 @@ import contextlib
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from lifecheck.processes import procfs
+from watchdog.system import procfs
 
 FILE: Final = "postmaster.pid"
 LINES: Final = 6

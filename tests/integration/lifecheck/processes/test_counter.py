@@ -16,9 +16,9 @@ from harness.process_lab import (
 )
 from lifecheck.detector import DETAIL_MAX
 from lifecheck.processes import counter as module
-from lifecheck.processes import procfs
 from lifecheck.processes.counter import ProcessCounter
 from lifecheck.processes.matching import ProcessRule
+from watchdog.system import procfs
 
 RETITLES = """
 import ctypes, os

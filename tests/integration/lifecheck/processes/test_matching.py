@@ -25,7 +25,7 @@ from tests.support import REPOSITORY
 Names = tuple[str, ...]
 LOOKS_AS_NOBODY = """
 import os, sys
-from lifecheck.processes import procfs
+from watchdog.system import procfs
 from lifecheck.processes.matching import Matcher, ProcessRule
 os.setgroups([])
 os.setgid(65534)

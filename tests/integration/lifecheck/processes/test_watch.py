@@ -23,9 +23,10 @@ from harness.process_lab import (
     until,
     watching,
 )
-from lifecheck.processes import new_pids, procfs, watch
+from lifecheck.processes import new_pids, watch
 from lifecheck.processes.accelerators import NAMES
 from lifecheck.processes.matching import ProcessRule
+from watchdog.system import procfs
 
 Names = tuple[str, ...]
 

@@ -22,9 +22,9 @@ from harness.process_lab import (
     until,
     watching,
 )
-from lifecheck.processes import procfs
 from lifecheck.processes.accelerators import EXITING_POLL, NAMES, exiting
 from lifecheck.processes.matching import ProcessRule
+from watchdog.system import procfs
 
 BIG = """
 held = bytearray(b"x") * (256 << 20)

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from lifecheck.processes import procfs
 from tests.integration.keeping import FakeServer, working_in
 from watchdog.resources.postgresql.postmaster import Postmaster, find
+from watchdog.system import procfs
 
 
 def test_a_running_server_is_found_with_its_socket(tmp_path: Path) -> None:

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from harness.process_lab import sleeper, title
-from lifecheck.processes import procfs
 from tests.support import REPOSITORY
+from watchdog.system import procfs
 
 NOBODY = 1 << 22
 """No process has such a high pid."""
@@ -76,7 +76,7 @@ def test_a_program_that_was_replaced_is_the_one_at_its_path(tmp_path: Path) -> N
 @pytest.mark.root
 def test_a_container_is_known_by_its_namespaces() -> None:
     """There the process connector sends no events, and must not be used."""
-    code = "from lifecheck.processes import procfs; print(procfs.is_first_namespace())"
+    code = "from watchdog.system import procfs; print(procfs.is_first_namespace())"
     words = ["unshare", "--pid", "--fork", "--mount-proc", sys.executable, "-c", code]
     done = subprocess.run(words, cwd=REPOSITORY, check=True, capture_output=True, text=True)
     assert done.stdout == "False\n"
@@ -94,7 +94,7 @@ def test_others_are_not_hidden_here() -> None:
 def test_every_kind_of_hidepid_is_noticed(hidepid: int, hides: bool) -> None:
     """If a check is DOWN because it cannot see processes, it must say so."""
     code = (
-        "import os; from lifecheck.processes import procfs; os.setgroups([]); os.setgid(65534); "
+        "import os; from watchdog.system import procfs; os.setgroups([]); os.setgid(65534); "
         "os.setuid(65534); print(procfs.hides_others())"
     )
     # Pid 1 is the shell of root, not the process that reads /proc.
