@@ -1,9 +1,9 @@
-"""Reads what the kernel shows about processes in /proc, with few system calls.
+"""Reads process information from /proc, with as few system calls as possible.
 
-Rule: a process that is gone or not readable gives an empty result, not an error, because a process
-may end between any two calls. If the main thread has exited while other threads run, the process
-is shown as a zombie with an empty command line, but it is alive; its threads still have the command
-line. Kernel threads have none.
+A process can exit between any two calls, so one that is gone or unreadable yields an empty result,
+not an error. A process whose main thread has exited while other threads run appears as a zombie
+with an empty command line, but is alive; its threads still have the command line. Kernel threads
+have none.
 """
 
 import contextlib
@@ -17,26 +17,33 @@ ALL_SIZE_MAX: Final = 1 << 20
 TASKS_MAX: Final = 256
 """Maximum number of threads of one process that are examined."""
 FIRST_NS: Final = (("pid", 0xEFFFFFFC), ("user", 0xEFFFFFFD))
-"""Inode numbers of the kernel's first namespaces."""
+"""Inode numbers of the kernel's initial namespaces."""
 PF_EXITING: Final = 0x4
 PF_SIGNALED: Final = 0x400
-"""Killed by a signal: the process will end, even if it is still writing its core dump."""
+"""Killed by a signal: the process will exit, even if it is still writing its core dump."""
 _STAT_SIZE: Final = 1024
 _PAGE: Final = os.sysconf("SC_PAGE_SIZE")
 
 
 class ProcStat(NamedTuple):
-    """Some fields of /proc/PID/stat."""
+    """Selected fields of /proc/PID/stat."""
 
     state: str
+    parent: int
+    session: int
+    terminal: int
+    """Device number of the controlling terminal; 0 if there is none."""
     flags: int
+    cpu_ticks: int
     threads: int
+    start: int
+    """Clock ticks after boot. Together with the pid, this identifies a process."""
     rss: int
     """Resident memory in bytes."""
 
 
 def read(path: str, size: int) -> bytes:
-    """Return the first bytes of a file; b"" if it cannot be read."""
+    """Return the first `size` bytes of a file; b"" if it cannot be read."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
@@ -57,7 +64,7 @@ def read_all(path: str) -> bytes:
 
 
 def command(pid: int) -> bytes:
-    """Return the command line with a blank after each argument; if needed, that of a thread."""
+    """Return the command line with a space after each argument, from a thread if necessary."""
     line = read(f"/proc/{pid}/cmdline", COMMAND_SIZE_MAX)
     if not line:
         line = _command_of_threads(pid)
@@ -80,7 +87,7 @@ def _command_of_threads(pid: int) -> bytes:
 
 
 def tasks(pid: int) -> list[int]:
-    """Return the threads of a process, at most TASKS_MAX."""
+    """Return the thread IDs of a process, at most TASKS_MAX."""
     try:
         return [int(name) for name in os.listdir(f"/proc/{pid}/task")[:TASKS_MAX]]
     except OSError:
@@ -88,21 +95,27 @@ def tasks(pid: int) -> list[int]:
 
 
 def stat(pid: int, task: int | None = None) -> ProcStat | None:
-    """Return the state of a process, or of one of its threads."""
+    """Return the stat fields of a process or of its thread `task`; None if it is gone."""
     where = f"/proc/{pid}/stat" if task is None else f"/proc/{pid}/task/{task}/stat"
     return parse_stat(read(where, _STAT_SIZE))
 
 
 def parse_stat(line: bytes) -> ProcStat | None:
-    """Parse the fields after the process name, which may contain blanks and brackets."""
-    fields = line[line.rfind(b")") + 1 :].split()
-    if len(fields) < 22:
-        return None
+    """Parse the fields after the process name, which may contain spaces and parentheses."""
+    field = line[line.rfind(b")") + 1 :].split(None, 22)
     try:
         return ProcStat(
-            fields[0].decode(), int(fields[6]), int(fields[17]), int(fields[21]) * _PAGE
+            field[0].decode(),
+            int(field[1]),
+            int(field[3]),
+            int(field[4]),
+            int(field[6]),
+            int(field[11]) + int(field[12]),
+            int(field[17]),
+            int(field[19]),
+            int(field[21]) * _PAGE,
         )
-    except ValueError:
+    except (ValueError, IndexError):
         return None
 
 
@@ -110,7 +123,7 @@ def is_exiting(pid: int) -> bool:
     """True if a process has begun to exit: a thread was killed, or all threads are exiting."""
     leader = stat(pid)
     if leader is None:
-        return False  # the pidfd decides whether it has ended
+        return False  # the pidfd decides whether it has exited
     if leader.flags & PF_SIGNALED:
         return True
     if leader.threads == 1:
@@ -119,22 +132,22 @@ def is_exiting(pid: int) -> bool:
     states = [found for task in threads if (found := stat(pid, task)) is not None]
     if any(found.flags & PF_SIGNALED for found in states):
         return True
-    everybody = len(threads) < TASKS_MAX
-    return everybody and bool(states) and all(found.flags & PF_EXITING for found in states)
+    is_complete = len(threads) < TASKS_MAX
+    return is_complete and bool(states) and all(found.flags & PF_EXITING for found in states)
 
 
 def exists(pid: int) -> bool:
-    """True if a process or a thread has this number."""
+    """True if a process or a thread has this ID."""
     return os.access(f"/proc/{pid}", os.F_OK)
 
 
 def pids() -> list[int]:
-    """Return all visible processes."""
+    """Return the pids of all visible processes."""
     return [int(name) for name in os.listdir("/proc") if name[0] in "123456789"]
 
 
 def exe(pid: int) -> str | None:
-    """Return the path of the program; "" if there is none, None if it may not be read."""
+    """Return the path of a process's executable; "" if it has none, None if access is denied."""
     path = _link(f"/proc/{pid}/exe")
     if path == "" and (found := stat(pid)) is not None and found.state == "Z":
         paths = [_link(f"/proc/{pid}/task/{task}/exe") for task in tasks(pid)]
@@ -152,13 +165,13 @@ def _link(path: str) -> str | None:
 def hides_others() -> bool:
     """True if /proc is mounted with hidepid, so that processes of other users cannot be examined.
 
-    With hidepid=1 their folders are visible but not readable.
+    With hidepid=1 their directories are visible but not readable.
     """
     return not read("/proc/1/stat", 1)
 
 
 def is_first_namespace() -> bool:
-    """True if we are in the machine's first pid and user namespaces, so not in a container."""
+    """True if this process is in the host's initial pid and user namespaces (not a container)."""
     try:
         return all(os.stat(f"/proc/self/ns/{kind}").st_ino == inode for kind, inode in FIRST_NS)
     except OSError:
@@ -174,14 +187,14 @@ def newest() -> int:
 
 
 def number_max() -> int:
-    """Return the limit of pids; all are below it."""
+    """Return the kernel's pid_max. Every pid is below it."""
     with contextlib.suppress(ValueError):
         return int(read("/proc/sys/kernel/pid_max", 32))
     return 4_194_304
 
 
 def mounts(*kinds: str) -> Iterator[tuple[str, str]]:
-    """Yield (path, options) of all mounts of these types."""
+    """Yield (path, options) of all mounts whose file system type is in `kinds`."""
     text = read_all("/proc/self/mountinfo")
     for line in text.decode(errors="surrogateescape").splitlines():
         left, _, right = line.partition(" - ")

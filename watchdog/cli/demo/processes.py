@@ -9,10 +9,12 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+
+from watchdog.system import procfs
 
 NODE_MODULE: Final = "watchdog.shell"
 MODULES: Final = (NODE_MODULE, "lifecheck", "watchdog.web", "watchdog.guardian")
@@ -95,16 +97,7 @@ def stop_all(nodes: Sequence[RunningNode], seconds: float) -> list[RunningNode]:
 
 def children(pid: int) -> list[int]:
     """Return the children of a process."""
-    return [child for child, parent in _parents() if parent == pid]
-
-
-def _parents() -> Iterator[tuple[int, int]]:
-    for directory in Path("/proc").iterdir():
-        if not directory.name.isdigit():
-            continue
-        with suppress(OSError):  # the process may have exited
-            after_name = (directory / "stat").read_text(encoding="utf-8").rpartition(")")[2]
-            yield int(directory.name), int(after_name.split()[1])
+    return [child for child in procfs.pids() if (stat := procfs.stat(child)) and stat.parent == pid]
 
 
 def is_node(pid: int) -> bool:

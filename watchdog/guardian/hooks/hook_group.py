@@ -103,8 +103,7 @@ class HookGroup:
             self.kill_the_rest()
             return
         try:
-            with open(os.path.join(self.path, "cgroup.kill"), "w") as file:
-                file.write("1")
+            processes.kill_cgroup(self.path)
         except OSError:
             self._kill_each()  # before Linux 5.14
 

@@ -8,11 +8,12 @@ import contextlib
 import os
 import select
 import signal
-from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple
+from collections.abc import Callable
+from typing import Final
 
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import marks
+from watchdog.system import procfs
 
 IGNORED: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
 """People and scripts send these to daemons. By default each would end the process, and move the
@@ -27,21 +28,16 @@ HELPER_OOM_SCORE: Final = 21
 """Marks the first helper and what it starts. The next helper has the next number."""
 
 
-class Stat(NamedTuple):
-    """From /proc/PID/stat; `start` is in clock ticks after boot."""
+def stat_of(pid: int) -> procfs.ProcStat | None:
+    """Like `procfs.stat`, but safe at real-time priority (see `scheduling.behind_all`)."""
+    with scheduling.behind_all():
+        return procfs.stat(pid)
 
-    parent: int
-    start: int
 
-
-def stat_of(pid: int) -> Stat | None:
-    """Parent and start time; None if there is no such process."""
-    try:
-        with scheduling.behind_all(), open(f"/proc/{pid}/stat", "rb") as file:
-            fields = file.read().rpartition(b")")[2].split()
-    except OSError:
-        return None
-    return Stat(int(fields[1]), int(fields[19]))
+def kill_cgroup(path: str, dir_fd: int | None = None) -> None:
+    """SIGKILL a cgroup's processes, even those being forked. Raises OSError before Linux 5.14."""
+    with open(os.open(f"{path}/cgroup.kill", os.O_WRONLY, dir_fd=dir_fd), "wb", 0) as file:
+        file.write(b"1")
 
 
 def kill(pid: int, start: int) -> bool:
@@ -101,13 +97,6 @@ def has_ended(pidfd: int) -> bool:
     return bool(poll.poll(0))
 
 
-def _all_processes() -> Iterator[tuple[int, Stat]]:
-    for name in os.listdir("/proc"):
-        found = stat_of(int(name)) if name.isdigit() else None
-        if found:
-            yield int(name), found
-
-
 def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
     """Our descendants (pid -> start time), except spared children and their descendants.
 
@@ -118,9 +107,10 @@ def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
     ours = marks.own()
     families: dict[int, list[int]] = {}
     starts: dict[int, int] = {}
-    for pid, found in _all_processes():
-        families.setdefault(found.parent, []).append(pid)
-        starts[pid] = found.start
+    for pid in procfs.pids():
+        if found := stat_of(pid):
+            families.setdefault(found.parent, []).append(pid)
+            starts[pid] = found.start
     result: dict[int, int] = {}
     waiting = [
         child

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple, Self
 from watchdog.guardian import scheduling
 from watchdog.guardian.hooks.hook_group import find_mount, own_path
 from watchdog.guardian.programs import processes
-from watchdog.system import libc
+from watchdog.system import libc, procfs
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
 
@@ -155,7 +155,7 @@ class ProcessKiller:
             # The postmaster first: this needs no lock of the kernel for which others may wait.
             if is_alive:
                 signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
-            _kill_group(folder)
+            processes.kill_cgroup(".", folder)
         except OSError:
             self._kill_tree(is_alive=is_alive)
         finally:
@@ -275,15 +275,6 @@ def _members(folder: int) -> list[int]:
         return [int(line) for line in file.read().split()]
 
 
-def _kill_group(folder: int) -> None:
-    """SIGKILL all in it, also what is being started. Raises OSError before Linux 5.14."""
-    fd = os.open("cgroup.kill", os.O_WRONLY | os.O_CLOEXEC, dir_fd=folder)
-    try:
-        os.write(fd, b"1")
-    finally:
-        os.close(fd)
-
-
 # --- processes
 
 
@@ -305,15 +296,13 @@ def _children_of(pid: int) -> list[int]:
     if text:
         return [int(word) for word in text.split()]
     # A kernel without this file.
-    return [one for one in _pids() if (found := processes.stat_of(one)) and found.parent == pid]
-
-
-def _pids() -> Iterator[int]:
-    return (int(name) for name in os.listdir("/proc") if name.isdigit())
+    return [
+        one for one in procfs.pids() if (found := processes.stat_of(one)) and found.parent == pid
+    ]
 
 
 def _pids_of(uid: int) -> Iterator[int]:
-    return (pid for pid in _pids() if _owner_of(pid) == uid)
+    return (pid for pid in procfs.pids() if _owner_of(pid) == uid)
 
 
 def _owner_of(pid: int) -> int | None:
@@ -333,8 +322,8 @@ def _link(pid: int) -> str:
 
 def _has_terminal(pid: int) -> bool:
     """True for the shell of an operator in that directory, and what runs in it."""
-    words = _read(f"/proc/{pid}/stat").rpartition(")")[2].split()
-    return len(words) > 4 and words[4] != "0"
+    found = processes.stat_of(pid)
+    return found is not None and found.terminal != 0
 
 
 def _ticks() -> int:

@@ -224,8 +224,7 @@ def kill(path: str) -> bool:
     if not is_populated(path):
         return False
     try:
-        with open(f"{path}/cgroup.kill", "w") as file:
-            file.write("1")
+        processes.kill_cgroup(path)
     except OSError:  # before Linux 5.14
         for pid in map(int, _read(f"{path}/cgroup.procs").split()):
             if found := processes.stat_of(pid):

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from watchdog.system import procfs
+
 TEXT_MAX: Final = 256 << 10
 SLACK_S: Final = 2.0
 """Some file systems round the time of a file to seconds."""
-START_FIELD: Final = 19
-"""Of /proc/PID/stat, counted from the field after the name."""
 _is_pid_parameter: Final = re.compile(r"(\w+_)?pid(_?file)?").fullmatch
 _OF_NGINX: Final = re.compile(r"(?:^|;)[ \t]*pid\s+\"?(/[^\s;\"]+)", re.MULTILINE)
 _OF_SCRIPT: Final = re.compile(r"^(\w+)=[\"']?([\w/.${}-]+)[\"']?$", re.MULTILINE)
@@ -47,12 +47,12 @@ def pid_in(file: str) -> int:
     try:
         pid = int(text_of(file).split(maxsplit=1)[0])
         written, owner = Path(file).stat(), Path(file).lstat().st_uid
-        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
         uid = int(Path(f"/proc/{pid}/status").read_bytes().partition(b"\nUid:")[2].split()[0])
-        started_s = int(fields[START_FIELD]) / os.sysconf("SC_CLK_TCK")
     except (OSError, ValueError, IndexError):
         return 0
-    age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - started_s
+    if (stat := procfs.stat(pid)) is None:
+        return 0
+    age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - stat.start / os.sysconf("SC_CLK_TCK")
     is_older = time.time() - age_s <= written.st_mtime + SLACK_S
     return pid if pid > 1 and is_older and {owner, written.st_uid} <= {0, uid} else 0
 

@@ -5,13 +5,13 @@ and fails if the guardian does not answer.
 """
 
 import asyncio
-import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from watchdog.child.guardian_client import GuardianClient
 from watchdog.child.packets import PromotionWanted, ServerFound, VipsWanted
+from watchdog.system import procfs
 
 PROC: Final = Path("/proc")
 CGROUP: Final = "0::"
@@ -79,18 +79,13 @@ def has_own_cgroup(postmaster: int) -> bool:
             return False
         file = _mount() / path.strip("/") / "cgroup.procs"
         pids = [int(word) for word in file.read_text().split()]
-        found = {pid: stat for pid in pids if (stat := _stat_of(pid)) is not None}
+        found = {pid: stat for pid in pids if (stat := procfs.stat(pid)) is not None}
     except (OSError, ValueError):
         return False
     return postmaster in found and all(_belongs(pid, postmaster, found) for pid in found)
 
 
-class _Stat(NamedTuple):
-    parent: int
-    session: int
-
-
-def _belongs(pid: int, postmaster: int, found: Mapping[int, _Stat]) -> bool:
+def _belongs(pid: int, postmaster: int, found: Mapping[int, procfs.ProcStat]) -> bool:
     """True for the postmaster, its children, and what they have started.
 
     Each child has a session of its own, also after its parent or its child has ended.
@@ -101,14 +96,6 @@ def _belongs(pid: int, postmaster: int, found: Mapping[int, _Stat]) -> bool:
     return leader is not None and leader.parent == postmaster
 
 
-def _stat_of(pid: int) -> _Stat | None:
-    try:
-        fields = (PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()
-    except OSError:
-        return None  # it has ended
-    return _Stat(int(fields[1]), int(fields[3]))
-
-
 def _cgroup_of(pid: int) -> str:
     lines = (PROC / str(pid) / "cgroup").read_text().splitlines()
     return next((line[len(CGROUP) :] for line in lines if line.startswith(CGROUP)), "")
@@ -116,8 +103,6 @@ def _cgroup_of(pid: int) -> str:
 
 def _mount() -> Path:
     """Where cgroup2 is mounted. Raises FileNotFoundError."""
-    for line in (PROC / "self" / "mountinfo").read_text().splitlines():
-        fields, _, tail = line.partition(" - ")
-        if tail.startswith("cgroup2 "):
-            return Path(os.fsdecode(fields.split(" ")[4]))
+    for path, _ in procfs.mounts("cgroup2"):
+        return Path(path)
     raise FileNotFoundError("cgroup2 is not mounted")

@@ -12,7 +12,7 @@ def test_a_name_may_hold_anything(name: bytes) -> None:
     """A process may choose any name, with brackets and blanks."""
     found = parse_stat(b"7 (" + name + b") " + FIELDS)
     assert found is not None
-    assert found._replace(rss=0) == ProcStat("S", 4194564, 3, 0)
+    assert found._replace(rss=0) == ProcStat("S", 1, 7, 0, 4194564, 3, 3, 4242, 0)
     assert found.rss % 25 == 0
 
 

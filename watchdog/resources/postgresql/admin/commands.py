@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog.resources.postgresql.admin.owner import AdminError, as_root
+from watchdog.system import procfs
 
 MARK: Final = "QUORUMDOG_WORKS_ON"
 """In the environment of the programs that work on a data directory, so that orphans are found."""
@@ -102,7 +103,7 @@ def run_while_progressing(
     Its children do not count: the one of `pg_basebackup` streams WAL also while the backup hangs.
     """
     with spawn(argv, how) as program:
-        last: list[str] = []
+        last: list[object] = []
         since = time.monotonic()
         while not program.has_exited(TICK_S):
             if (activity := _activity(program.process.pid)) != last:
@@ -115,24 +116,19 @@ def run_while_progressing(
         program.result()
 
 
-def _activity(pid: int) -> list[str]:
+def _activity(pid: int) -> list[object]:
     """CPU time and context switches. Unlike progress output, they also cover replay and fsync."""
-    entry = Path(f"/proc/{pid}")
-    status = (entry / "status").read_text(errors="replace").splitlines()
-    return _stat(entry)[11:13] + [line for line in status if "ctxt_switches" in line]
-
-
-def _stat(entry: Path) -> list[str]:
-    return (entry / "stat").read_text(errors="replace").rpartition(")")[2].split()
+    status, stat = procfs.read_all(f"/proc/{pid}/status").splitlines(), procfs.stat(pid)
+    return [stat and stat.cpu_ticks, *(line for line in status if b"ctxt_switches" in line)]
 
 
 def processes(matches: Callable[[Path], bool]) -> list[int]:
     """The live processes whose directory in /proc matches."""
     found = []
-    for entry in Path("/proc").iterdir():
+    for pid in procfs.pids():
         with suppress(OSError):
-            if entry.name.isdecimal() and matches(entry) and _stat(entry)[0] != "Z":
-                found.append(int(entry.name))
+            if matches(Path(f"/proc/{pid}")) and (stat := procfs.stat(pid)) and stat.state != "Z":
+                found.append(pid)
     return found
 
 

@@ -60,6 +60,7 @@ def test_a_zombie_is_gone(tmp_path: Path) -> None:
 def test_an_exiting_server_is_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It keeps its working directory until the kernel has freed its memory."""
     FakeServer(tmp_path).write_pid_file()
-    monkeypatch.setattr(procfs, "stat", lambda _: procfs.ProcStat("R", procfs.PF_EXITING, 1, 0))
+    exiting = procfs.ProcStat("R", 1, 1, 0, procfs.PF_EXITING, 0, threads=1, start=0, rss=0)
+    monkeypatch.setattr(procfs, "stat", lambda _: exiting)
     with working_in(tmp_path):
         assert find(tmp_path) is None
