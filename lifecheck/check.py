@@ -251,7 +251,7 @@ class CheckState:
             return ""
         restarts = self.restarts
         if restarts.ticket is not None:
-            return f" (restart {restarts.count} of {restarts.limit} is running)"
+            return f" (restart {restarts.count} of {restarts.budget.limit} is running)"
         if restarts.has_given_up:
             note = f", {restarts.note}" if restarts.note else ""
             return f" (after {restarts.count} restarts{note})"

@@ -5,46 +5,44 @@ like on_fail = "release". It stays so until the check is UP, armed anew or reset
 does not end it: after `limit` useless restarts the service must not move back.
 """
 
-from collections import deque
+import operator
+
+from watchdog.timing.restart_budget import RestartBudget
 
 
 class CheckRestarts:
     """The restarts of one check."""
 
     def __init__(self, limit: int, within_ms: int) -> None:
-        self.limit = limit
-        self.within_ms = within_ms
+        self.budget = RestartBudget[int](limit, within_ms, operator.sub)
         self.ticket: int | None = None
         """The restart that is running now."""
         self.has_given_up = limit == 0
         self.note = ""
         """Error of the last restart; "" if it succeeded."""
-        self._started_ms: deque[int] = deque()
 
     @property
     def count(self) -> int:
         """Number of restarts in the window; old ones are removed by `is_due`."""
-        return len(self._started_ms)
+        return len(self.budget.spent)
 
     def change(self, limit: int, within_ms: int) -> None:
         """Use other limits. Earlier restarts still count, and a check that gave up stays so."""
-        if not limit or not self.limit:
+        if not limit or not self.budget.limit:
             self.has_given_up = limit == 0
-        self.limit, self.within_ms = limit, within_ms
+        self.budget.limit, self.budget.window = limit, within_ms
 
     def is_due(self, now_ms: int) -> bool:
         """True if a service that is DOWN must be restarted now."""
         if self.ticket is not None or self.has_given_up:
             return False
-        while self._started_ms and self._started_ms[0] <= now_ms - self.within_ms:
-            self._started_ms.popleft()
-        self.has_given_up = len(self._started_ms) >= self.limit
+        self.has_given_up = self.budget.is_exhausted(now_ms)
         return not self.has_given_up
 
     def started(self, now_ms: int, ticket: int) -> None:
         """Record that restart `ticket` has begun."""
         self.ticket = ticket
-        self._started_ms.append(now_ms)
+        self.budget.spend(now_ms)
 
     def ended(self, ticket: int, *, ok: bool, detail: str) -> bool:
         """Record the end of a restart. False if `ticket` is not the one that runs now."""
@@ -56,11 +54,11 @@ class CheckRestarts:
 
     def service_is_up(self) -> None:
         """The service is UP. Earlier restarts still count in the window."""
-        self.has_given_up = self.limit == 0
+        self.has_given_up = self.budget.limit == 0
         self.note = ""
 
     def forget(self) -> None:
         """Clear the window, and ignore a restart that is still running."""
-        self._started_ms.clear()
+        self.budget.spent.clear()
         self.ticket = None
         self.service_is_up()

@@ -166,7 +166,7 @@ class CheckRunner:
             "restart_wanted",
             check=check.plan.name,
             reason=check.reason,
-            count=f"{check.restarts.count}/{check.restarts.limit}",
+            count=f"{check.restarts.count}/{check.restarts.budget.limit}",
         )
 
     def _restart_ended(self, packet: RestartEnded) -> None:

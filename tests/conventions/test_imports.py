@@ -155,6 +155,7 @@ PURE = (
     "watchdog.wire",
     "watchdog.system.slot_format",
     "watchdog.system.file_errors",
+    "watchdog.timing.restart_budget",
     "watchdog.timing.round_trips",
     "watchdog.timing.instant",
     "watchdog.wire.authkey",

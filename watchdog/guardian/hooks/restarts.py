@@ -18,10 +18,10 @@ from watchdog.guardian.loop import EventLoop, WakeupTimer
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.rules.due import Due
-from watchdog.guardian.rules.restart_limit import RestartLimit
 from watchdog.plan.model import CheckPlan, Plan
 from watchdog.timing import clock
-from watchdog.timing.instant import MS
+from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
+from watchdog.timing.restart_budget import RestartBudget
 
 EVENT: Final = "restart"
 
@@ -55,7 +55,7 @@ class RestartRunner:
         self._hooks = hooks
         self._starter = starter
         self._checks: dict[str, CheckPlan] = {}
-        self._limits: dict[str, RestartLimit] = {}
+        self._limits: dict[str, RestartBudget[Instant]] = {}
         """Also of checks that a reload has removed: their actions may still run or be asked for."""
         self._running: dict[str, _Running] = {}
         self._timed_out: set[str] = set()
@@ -73,8 +73,8 @@ class RestartRunner:
         checks = plan.node.lifecheck.checks
         self._checks = {check.name: check for check in checks if check.on_fail.kind == "restart"}
         for name, check in self._checks.items():
-            limits = check.on_fail.restarts, check.on_fail.within_ms * MS
-            self._limits.setdefault(name, RestartLimit(*limits)).change(*limits)
+            budget = self._limits.setdefault(name, RestartBudget(0, 0, elapsed_hi))
+            budget.limit, budget.window = check.on_fail.restarts, check.on_fail.within_ms * MS
         if not self._group.path and any(c.when == "always" for c in self._checks.values()):
             self._group = HookGroup(self._group_name, lambda _: True, is_used=True)
 
@@ -134,11 +134,18 @@ class RestartRunner:
             return "this node is not escalated, or its escalation hook has not succeeded"
         if self._starter.is_crowded:
             return "what earlier hooks left running still holds their output: let it log elsewhere"
-        return self._limits[check.name].fault(clock.now())
+        if check.name in self._running:
+            return "it runs already"
+        # Lifecheck counts too, but this limit also holds if lifecheck has a bug or was restarted.
+        budget = self._limits[check.name]
+        if budget.is_exhausted(clock.now()):
+            return f"it was run {budget.limit} times within {budget.window // SECOND} s already"
+        return ""
 
     def _start(self, check: CheckPlan, ticket: int) -> str:
         now = clock.now()
-        self._limits[check.name].begin(now)
+        is_allowed = self._limits[check.name].spend(now)
+        assert is_allowed, "a restart beyond its limit"
         facts = HookData(
             EVENT,
             epoch=self.epoch(),
@@ -150,7 +157,6 @@ class RestartRunner:
         try:
             pid = self._spawn(check, facts)
         except OSError as error:
-            self._limits[check.name].end()
             return str(error)
         self._logged_refusals.pop(check.name, None)
         self._log.info("restart_started", check=check.name, pid=pid)
@@ -172,7 +178,6 @@ class RestartRunner:
 
     def _on_exited(self, check: str, code: int) -> None:
         running = self._running.pop(check)
-        self._limits[check].end()
         detail = "not done within its bound; killed" if check in self._timed_out else explain(code)
         self._timed_out.discard(check)
         self._log.info("restart_ended", check=check, detail=detail)

@@ -4,10 +4,12 @@ A service is *held* while it does what only one node may do: while it runs, or, 
 node, while it is promoted. In doubt it counts as held. Times are milliseconds of BOOTTIME.
 """
 
+import operator
 from dataclasses import dataclass
 from typing import Final, Literal
 
 from watchdog.plan.services import MonitorPlan, ServicePlan
+from watchdog.timing.restart_budget import RestartBudget
 
 State = Literal["unknown", "stopped", "running", "promoted", "failed", "stop_failed"]
 Verb = Literal["monitor", "start", "stop", "promote", "demote", "follow"]
@@ -62,7 +64,7 @@ class ServiceState:
         self.retry_ms = 0
         """Until then it is not started here."""
         self.again_ms = 0
-        self._failures: list[int] = []
+        self._restarts = RestartBudget[int](plan.restarts, plan.restart_within_ms, operator.sub)
         self._bars = 0
         self._up_ms = 0
         self._due = dict.fromkeys(plan.monitors, 0)
@@ -119,7 +121,7 @@ class ServiceState:
     def reset(self) -> None:
         """Forget its failures."""
         self.fail_count = self._bars = self.barred_until_ms = self.retry_ms = self.again_ms = 0
-        self._failures, self.stray_ms = [], None
+        self._restarts.spent, self.stray_ms = [], None
         if self.state != "stop_failed":
             self.why = ""
 
@@ -149,10 +151,8 @@ class ServiceState:
         self.job, self.state, self.why, self.is_left_alone = None, "failed", why, is_paused
         if is_paused:
             return
-        since = now - self.plan.restart_within_ms
-        self._failures = [*(at for at in self._failures if at > since), now]
         self.fail_count += 1
-        if len(self._failures) > self.plan.restarts:
+        if not self._restarts.spend(now):
             self._bar(now, min(FIRST_PAUSE_MS, self.plan.failed_for_ms))
 
     def _monitored(self, state: State, why: str, now: int, *, is_paused: bool) -> None:
@@ -187,4 +187,4 @@ class ServiceState:
         self.barred_until_ms = now + (self.plan.failed_for_ms << doublings)
         self.retry_ms = now + (pause_ms << doublings)
         self._bars += 1
-        self._failures = []
+        self._restarts.spent = []
