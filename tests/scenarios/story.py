@@ -363,6 +363,17 @@ class Story:
         """`switchover-in 10s b`: an operator plans a switchover. `best`: to the best node."""
         self._plan("switchover", None if target == "best" else target, how_long, at)
 
+    def do_command(self, action: str, service: str, at: str) -> None:
+        """`command stop app a`, `command start app a`: the runner of a reports this command."""
+        asked, for_ms = self.machine(at), FOREVER_MS if action == "stop" else 0
+        command = MaintenanceEntry("stop", service, asked.wall_ms, "", for_ms, 0, "root", "story")
+        asked.post(ev.ServiceCommandsReported((command,)))
+
+    def do_expect_stopped(self, name: str, *services: str) -> None:
+        """`expect-stopped b app`: by the store of b, exactly these services are stopped."""
+        entries = self.machine(name).node._parts.planned.services
+        self.expect([one.node for one in entries if one.for_ms] == [*services], f"{services}")
+
     def do_wall_clock(self, name: str, by: str) -> None:
         """`wall-clock b -3600s`: set the wall clock of a machine wrong."""
         sign = -1 if by.startswith("-") else 1
