@@ -1,7 +1,4 @@
-"""`quorumdog drain`: keeps a node from leading for a while, so that one can work on it.
-
-Any node takes the command, about any node. If the node leads, it hands over first.
-"""
+"""`quorumdog drain`: makes a node temporarily ineligible to be the coordinator."""
 
 import time
 from typing import Final
@@ -32,7 +29,7 @@ WAIT_S: Final = 30.0
 @click.argument("name", metavar="NODE")
 @click.option("--for", "span", metavar="TIME", help=options.FOR_HELP)
 @click.option("--forever", is_flag=True, help=options.FOREVER_HELP)
-@click.option("--off", is_flag=True, help="End the drain: the node may lead again.")
+@click.option("--off", is_flag=True, help="Cancel the drain, so that the node is eligible again.")
 @click.option("--reason", default="", callback=options.reason, help=options.REASON_HELP)
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
@@ -50,15 +47,15 @@ def command(
     settings: tuple[str, ...],
     socket: str | None,
 ) -> None:
-    """Keep a node from leading while you work on it. It still votes.
+    """Keep a node from being the coordinator during maintenance. It still votes.
 
     Example: quorumdog drain beta --for 2h --reason "new disk"
 
-    When it is done earlier: quorumdog drain beta --off
+    To finish early: quorumdog drain beta --off
 
-    If NODE leads, it hands over first, and this command returns when another node leads. The drain
-    survives restarts of the daemon and of the machine. It is refused if no other node could lead.
-    Every node takes this command, about any node.
+    If NODE is the coordinator, it hands over first, and this command returns when another node has
+    taken over; if no other node is eligible, the drain is refused. A drain survives daemon restarts
+    and reboots. You can run this command on any node.
 
     Exit code: 0 done, 1 refused or still leading (the reason is printed), 3 the daemon is
     unreachable.
@@ -78,7 +75,7 @@ def command(
 
 
 def _wait(daemon: DaemonSocket, name: str) -> None:
-    """Wait until another node than `name` leads."""
+    """Wait until a node other than `name` is the coordinator."""
     body = daemon.status()
     bound_s = WAIT_S + body.get("handover_timeout_s", 0.0)  # services stop first
     for _ in range(int(bound_s / POLL_S)):
@@ -91,5 +88,5 @@ def _wait(daemon: DaemonSocket, name: str) -> None:
         REFUSED_CODE,
         f"{name} still leads: no other node was ready within {bound_s:g} s",
         "it hands over as soon as one is; `quorumdog status` has the reasons",
-        f"`quorumdog drain {name} --off` takes the drain back",
+        f"`quorumdog drain {name} --off` cancels the drain",
     )

@@ -1,6 +1,6 @@
-"""What the verbs for planned work have in common: how long, why, by whom; and how it is shown.
+"""The options that the maintenance commands share, and the display of maintenance in `status`.
 
-Rule: every order has an end, unless `--forever` was typed.
+Maintenance always has a duration, unless `--forever` is given.
 """
 
 import os
@@ -15,14 +15,14 @@ from watchdog.cli.common.times import SPAN_FORMS, read_span, short_moment
 
 REASON_MAX: Final = 200
 FOR_HELP: Final = "How long: 90s, 30m, 2h, 3d."
-FOREVER_HELP: Final = "Until it is ended by hand."
-REASON_HELP: Final = "For `status`, the log and the history of all nodes."
+FOREVER_HELP: Final = "Until it is cancelled manually."
+REASON_HELP: Final = "Shown in `status`, the log and the history of all nodes."
 ENDS: Final = {
     "drain": "quorumdog drain {node} --off",
     "pause": "quorumdog resume",
     "switchover": "quorumdog switchover --cancel",
 }
-"""The command that ends each kind of planned work."""
+"""The command that cancels each kind of maintenance."""
 
 
 def lasting(span: str | None, *, forever: bool) -> dict[str, object]:
@@ -55,7 +55,7 @@ def one_line(value: str) -> str:
 
 
 def user() -> str:
-    """Return who types: behind sudo the user who called it."""
+    """Return the name of the invoking user; under sudo, that of the original user."""
     try:
         name = os.environ.get("SUDO_USER") or pwd.getpwuid(os.getuid()).pw_name
     except KeyError:
@@ -64,7 +64,7 @@ def user() -> str:
 
 
 def until(row: Mapping[str, Any], now: datetime | None = None) -> str:
-    """Return the end of planned work in the local time: `until 14:00`."""
+    """Format the expiry of a maintenance entry in local time, such as `until 14:00`."""
     if row["until"] is None:
         return "without an end"
     at = datetime.fromisoformat(row["until"])
@@ -72,7 +72,7 @@ def until(row: Mapping[str, Any], now: datetime | None = None) -> str:
 
 
 def lines(body: Mapping[str, Any], now: datetime | None = None) -> Iterator[str]:
-    """Yield a sentence for each order in a status, with the command that ends it."""
+    """Yield a line for each maintenance entry in a status, with the command that cancels it."""
     for row in body.get("planned_work", ()):  # earlier versions do not have this field
         by = f"by {row['by']}: {row['reason']}" if row["reason"] else f"by {row['by']}"
         end = f"`{ENDS[row['kind']].format(node=row['node'])}` ends it"
@@ -93,7 +93,7 @@ def lines(body: Mapping[str, Any], now: datetime | None = None) -> Iterator[str]
 
 
 def _nobody_left(body: Mapping[str, Any]) -> str:
-    """Say that no node leads because of a drain, and how to end this."""
+    """Return a warning if a drain leaves the cluster without a coordinator, or ""."""
     if body["coordinator"] is not None or not body["quorum"]["ok"]:
         return ""
     reached = [row for row in body["nodes"] if row["reachable"]]

@@ -1,6 +1,6 @@
-"""`quorumdog pause`: checks, verdicts, priorities and failback do not move the VIPs for a while.
+"""`quorumdog pause`: temporarily keeps health checks, priorities and failback from moving the VIPs.
 
-The lease goes on: it is what keeps the VIPs from being on two nodes.
+Leases still apply, because they prevent two nodes from holding the VIPs.
 """
 
 from typing import Final
@@ -42,14 +42,14 @@ def command(
     settings: tuple[str, ...],
     socket: str | None,
 ) -> None:
-    """Let no check move the VIPs while you work on the services.
+    """Keep health checks from moving the VIPs while you work on the services.
 
     Example: quorumdog pause --for 30m --reason "new database version"
 
-    In the whole cluster checks, verdicts, priorities and failback move nothing. Elections go on: a
-    coordinator that dies or loses its lease still gives up the VIPs, because nothing else is safe,
-    and another node takes them, one with working checks first. `quorumdog switchover` and
-    `quorumdog drain` work as always.
+    During a pause, health checks, external health reports, priorities and failback cause no
+    failover. Elections continue: a coordinator that crashes or loses its lease still releases the
+    VIPs, and another node takes over, preferably one whose checks pass. `quorumdog switchover` and
+    `quorumdog drain` work as usual.
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """

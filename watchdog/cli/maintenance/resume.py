@@ -1,4 +1,4 @@
-"""`quorumdog resume`: ends a pause. Checks, verdicts, priorities and failback count again."""
+"""`quorumdog resume`: cancels a pause."""
 
 import click
 
@@ -22,9 +22,9 @@ from watchdog.cli.maintenance import options
 def command(
     *, config: str, node: str | None, settings: tuple[str, ...], socket: str | None
 ) -> None:
-    """End a pause of `quorumdog pause`, on any node.
+    """Cancel `quorumdog pause`. You can run this on any node.
 
-    Checks count again at once: a coordinator whose check is down hands over now.
+    Health checks apply again immediately: a coordinator with a failed check hands over.
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """

@@ -1,7 +1,7 @@
 """`quorumdog switchover`: moves the coordinator to another node, now or at a later time.
 
-Any node accepts the command and forwards it to the coordinator. The order for a later time is
-stored by all nodes, so you need not stay logged in for it.
+Any node accepts the command and forwards it to the coordinator. A scheduled switchover is
+stored on all nodes, and does not need a waiting client.
 """
 
 import time
@@ -33,7 +33,7 @@ ANSWER_S: Final = 35.0
 POLL_S: Final = 0.05
 WAIT_S: Final = 30.0
 SETTLED_S: Final = 0.5
-"""An alarm about an earlier attempt is gone after this time."""
+"""The time within which the alarm of an earlier handover attempt is cleared."""
 HANDOVER_FAILED: Final = "HANDOVER_FAILED"
 
 
@@ -43,17 +43,17 @@ HANDOVER_FAILED: Final = "HANDOVER_FAILED"
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 @click.option("--socket", metavar="PATH", help=SOCKET_HELP)
-@click.option("--to", help="The node that shall lead; without it the best of the others.")
+@click.option("--to", help="The new coordinator; by default the best other node.")
 @click.option(
     "--reason",
     default="operator",
     show_default=True,
     callback=text,
-    help="For the log and `status`.",
+    help="Shown in the log and in `status`.",
 )
-@click.option("--at", metavar="TIME", help="Not now, but then: 02:30, or 2026-01-31 02:30.")
-@click.option("--cancel", is_flag=True, help="Take back the switchover that --at has planned.")
-@click.option("--dry-run", is_flag=True, help="Only say what would happen.")
+@click.option("--at", metavar="TIME", help="Schedule it for 02:30, or 2026-01-31 02:30.")
+@click.option("--cancel", is_flag=True, help="Cancel the switchover scheduled with --at.")
+@click.option("--dry-run", is_flag=True, help="Only show what would happen.")
 @click.option("--wait", is_flag=True, help="Return when the other node has taken over completely.")
 def command(
     *,
@@ -70,9 +70,9 @@ def command(
 
     TO is the same as --to: a name from the configuration, or an address that `status` shows.
 
-    With --at the nodes do it later by themselves: `quorumdog switchover beta --at 02:30`. Until
-    then `quorumdog status` shows it, and `quorumdog switchover --cancel` takes it back. If the node
-    is not ready then, it is tried for a minute.
+    --at schedules the switchover: `quorumdog switchover beta --at 02:30`. Until then `quorumdog
+    status` shows it, and `quorumdog switchover --cancel` cancels it. If the target is not ready in
+    time, the cluster retries for a minute.
 
     With --wait this returns when the new coordinator has the VIPs and its escalation hook has
     succeeded, however long that takes within [hooks] escalation_timeout. It also waits for the
@@ -119,7 +119,7 @@ def command(
 
 
 def _moment(at: str) -> int:
-    """Return the time of a planned switchover, in ms since 1970."""
+    """Parse `--at`, and return Unix time in milliseconds."""
     try:
         return read_coming(at, datetime.now())  # noqa: DTZ005 the local time, as people mean it
     except click.BadParameter as error:
@@ -142,7 +142,7 @@ def _plan(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> None
 
 
 def wait_for_taker(daemon: DaemonSocket, before: str | None) -> str:
-    """Wait for another coordinator. The old one may have to end a database server first."""
+    """Wait for a new coordinator, and return its name. The old one may first stop PostgreSQL."""
     started_s = time.monotonic()
     while True:
         body = daemon.status()
@@ -151,7 +151,7 @@ def wait_for_taker(daemon: DaemonSocket, before: str | None) -> str:
             return str(now)
         passed_s = time.monotonic() - started_s
         if passed_s >= SETTLED_S and (why := _failure(body, before)):
-            fail(REFUSED_CODE, printable(why), "mend the cause, then try again")
+            fail(REFUSED_CODE, printable(why), "fix the cause, then try again")
         bound_s = WAIT_S + body.get("handover_timeout_s", 0.0)
         if passed_s >= bound_s:
             advice = "see `quorumdog status` and the log of the nodes for the reason"
@@ -160,7 +160,7 @@ def wait_for_taker(daemon: DaemonSocket, before: str | None) -> str:
 
 
 def _failure(body: Mapping[str, Any], before: str | None) -> str:
-    """Why the old coordinator leads on; "" if it may still hand over."""
+    """Return why the handover from `before` failed, or "" if it may still succeed."""
     rows = [row for row in body.get("nodes", ()) if row["name"] == before]
     if not rows or HANDOVER_FAILED not in rows[0].get("alarms", ()):
         return ""
@@ -169,9 +169,9 @@ def _failure(body: Mapping[str, Any], before: str | None) -> str:
 
 
 def wait_for_hook(daemon: DaemonSocket, taker: str) -> None:
-    """Wait until `taker` has the VIPs and its hook has succeeded; ends the program on a failure.
+    """Wait until `taker` has the VIPs and its hook has succeeded; exit on failure.
 
-    The guardian ends a hook that takes too long. Daemons of earlier versions do not report hooks.
+    The guardian kills a hook that times out. Daemons of earlier versions do not report hooks.
     """
     advice = f"`quorumdog status` and the log on {taker} have the reason"
     started_s = time.monotonic()

@@ -1,6 +1,6 @@
-"""`quorumdog takeover`: lets the PostgreSQL of this node lead although rows may be lost.
+"""`quorumdog takeover`: allows this node's standby to be promoted although commits may be lost.
 
-Rule: without --accept-loss nothing happens, and the answer says what may be lost.
+Without --accept-loss, the command only reports what may be lost.
 """
 
 import sys
@@ -27,7 +27,7 @@ ANSWER_S = 10.0
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 @click.option("--socket", metavar="PATH", help=SOCKET_HELP)
-@click.option("--accept-loss", is_flag=True, help="Do it, and lose what the answer names.")
+@click.option("--accept-loss", is_flag=True, help="Proceed, and accept the reported data loss.")
 def command(
     *,
     config: str,
@@ -36,11 +36,11 @@ def command(
     socket: str | None,
     accept_loss: bool,
 ) -> None:
-    """Let the standby of this node lead when no node may, because rows may be missing.
+    """Promote this node's PostgreSQL standby although commits may be lost.
 
-    The last primary is lost, and `quorumdog status` says that it is awaited. Type this on the node
-    that shall lead; --accept-loss confirms it. If the last primary returns, it becomes a standby,
-    and its last rows are gone.
+    Use this when the last primary is lost and `quorumdog status` shows that the cluster waits for
+    it. Run it on the node to promote, and confirm with --accept-loss. If the old primary returns,
+    it becomes a standby, and its unreplicated commits are discarded.
 
     Exit code: 0 the node stands for election, 1 refused or not confirmed (the reason is printed), 3
     the daemon is unreachable.

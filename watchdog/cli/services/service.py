@@ -1,7 +1,7 @@
 """`quorumdog service`: lists the services, and restarts, stops or starts one.
 
-Any node takes the commands.  The daemon answers when it has the order; the command then watches the
-status until the order is carried out, so that a script can rely on the exit code.
+The daemon replies when the cluster has stored a command. The client then polls the status until the
+command has taken effect, so that a script can rely on the exit code.
 """
 
 # ruff: noqa: ANN401 click passes the options by name
@@ -26,8 +26,8 @@ from watchdog.status.services import UP, ServiceStatus
 WIDTH: Final = 100
 POLL_S: Final = 0.05
 WAIT_S: Final = 30.0
-"""In addition to the timeouts of the services."""
-TELL_S: Final = 2.0
+"""How long to wait for a command, in addition to the services' own timeouts."""
+PROGRESS_AFTER_S: Final = 2.0
 WHERE: Final = (
     click.Option(
         ["--config"], default=local.CONFIG_FILE, show_default=True, help=local.CONFIG_HELP
@@ -40,7 +40,7 @@ JSON: Final = click.Option(["--json", "as_json"], is_flag=True, help="Print one 
 ORDER: Final = (
     click.Argument(["name"]),
     click.Option(["--reason"], default="", callback=planned.reason, help=planned.REASON_HELP),
-    click.Option(["--no-wait"], is_flag=True, help="Return as soon as the nodes have the order."),
+    click.Option(["--no-wait"], is_flag=True, help="Return as soon as the command is stored."),
     *WHERE,
 )
 
@@ -55,7 +55,7 @@ def command(ctx: click.Context, /, **options: Any) -> None:
     """
     if ctx.invoked_subcommand is None:
         ctx.invoke(show, **options)
-    else:  # options may stand before the word, too
+    else:  # options may also precede the subcommand
         given = {key: value for key, value in options.items() if value}
         ctx.default_map = {ctx.invoked_subcommand: given}
 
@@ -84,22 +84,22 @@ def restart(**options: Any) -> None:
     The services that are `after` it are restarted, too. This does not count as a failure. A service
     with where = "everywhere" is restarted on this node only.
     """
-    _carry_out("restart", **options)
+    _execute("restart", **options)
 
 
 @command.command(params=[*ORDER])
 def stop(**options: Any) -> None:
     """Stop a service on all nodes, until `start`.
 
-    The services that are `after` it stop, too. The VIPs stay. The order survives restarts.
+    The services that are `after` it stop, too. The VIPs stay. The stop survives reboots.
     """
-    _carry_out("stop", **options)
+    _execute("stop", **options)
 
 
 @command.command(params=[*ORDER])
 def start(**options: Any) -> None:
     """Start a service again after `stop`."""
-    _carry_out("start", **options)
+    _execute("start", **options)
 
 
 @command.command(params=[click.Argument(["name"], required=False), *WHERE])
@@ -116,7 +116,7 @@ def reset(name: str | None, **where: Any) -> None:
 
 @command.command(params=[click.Argument(["name"], metavar="NODE"), *WHERE])
 def fenced(name: str, **where: Any) -> None:
-    """Confirm that you have switched a node off.
+    """Confirm that you have powered off a node.
 
     The services then start without the fence agent. If NODE can still write to the shared storage,
     this destroys the data.
@@ -130,8 +130,8 @@ def fenced(name: str, **where: Any) -> None:
 def test(name: str, *, force: bool, **where: Any) -> None:
     """Test the agent of a service on this node.
 
-    It really starts the service, without the cluster: status, start twice, status, stop twice,
-    status. Each answer that breaks the conventions is explained. While the daemon runs, type
+    The test starts the service outside the cluster's control: status, start twice, status, stop
+    twice, status. Each result that breaks the conventions is explained. If the daemon is up, run
     `quorumdog service stop NAME` first.
     """
     from watchdog.cli.services.service_test import try_agent
@@ -140,7 +140,7 @@ def test(name: str, *, force: bool, **where: Any) -> None:
 
 
 def _known(body: Mapping[str, Any]) -> list[ServiceStatus]:
-    """Return the services; ends the program if the node knows none."""
+    """Return the services in a status; exit if there are none."""
     found = services.services(body)
     if not found:
         fail(
@@ -164,7 +164,7 @@ def _order(daemon: DaemonSocket, action: str, name: str, reason: str = "") -> st
     return daemon.order("service", fields | ({"name": name} if name else {}), f"service {action}")
 
 
-def _carry_out(action: str, *, name: str, reason: str, no_wait: bool, **where: Any) -> None:
+def _execute(action: str, *, name: str, reason: str, no_wait: bool, **where: Any) -> None:
     daemon = local.find(**where)
     body = daemon.status()
     before = _named(body, name)
@@ -172,7 +172,7 @@ def _carry_out(action: str, *, name: str, reason: str, no_wait: bool, **where: A
     if no_wait:
         return
     bound_s = WAIT_S + body.get("handover_timeout_s", 0) + body.get("hook_timeout_s", 0)
-    began, told = time.monotonic(), {""}
+    began, printed = time.monotonic(), {""}
     while (passed_s := time.monotonic() - began) < bound_s:
         body = daemon.status()
         now = _named(body, name)
@@ -182,13 +182,17 @@ def _carry_out(action: str, *, name: str, reason: str, no_wait: bool, **where: A
             return
         if failure := _failure(action, before, now):
             fail(REFUSED_CODE, printable(failure), "`quorumdog service` shows what happens next")
-        if passed_s > TELL_S and action == "start" and (cause := _hindrance(body, now)):
+        if (
+            passed_s > PROGRESS_AFTER_S
+            and action == "start"
+            and (cause := _start_blocker(body, now))
+        ):
             fail(REFUSED_CODE, printable(f"{name} cannot start yet: {cause}"))
-        if passed_s > TELL_S and (waiting := services.waiting(body)) not in told:
-            told.add(waiting)
+        if passed_s > PROGRESS_AFTER_S and (waiting := services.waiting(body)) not in printed:
+            printed.add(waiting)
             click.echo(printable(waiting), err=True)
         time.sleep(POLL_S)
-    advice = "the order stays; `quorumdog service` shows what is waited for"
+    advice = "the command stays in effect; `quorumdog service` shows what it is waiting for"
     fail(REFUSED_CODE, f"the {action} of {name} has not finished within {bound_s:g} s", advice)
 
 
@@ -200,8 +204,8 @@ def _is_done(action: str, before: ServiceStatus, now: ServiceStatus) -> bool:
     return now.is_up and (action == "start" or is_new)
 
 
-def _hindrance(body: Mapping[str, Any], now: ServiceStatus) -> str:
-    """Return why a start does not begin, if waiting would not help; otherwise ""."""
+def _start_blocker(body: Mapping[str, Any], now: ServiceStatus) -> str:
+    """Return why a service cannot start, if waiting would not help; otherwise ""."""
     place = now.places.get(body["local" if now.where == "everywhere" else "coordinator"])
     if place is None:
         return "" if body["quorum"]["ok"] else "there is no quorum"
@@ -214,7 +218,7 @@ def _hindrance(body: Mapping[str, Any], now: ServiceStatus) -> str:
 
 
 def _failure(action: str, before: ServiceStatus, now: ServiceStatus) -> str:
-    """Return what has gone wrong since the order; "" if it may still succeed."""
+    """Return the failure that has occurred since the command; "" if it may still succeed."""
     for node, place in now.places.items():
         if place.state == "stop_failed":
             return f"{now.name} could not be stopped on {node}: {place.why}"

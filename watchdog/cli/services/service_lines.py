@@ -1,4 +1,4 @@
-"""The table of the services and the sentences below it, for `status` and `service`."""
+"""Formats the service table and the notes below it, for `status` and `service`."""
 
 import math
 from collections.abc import Iterator, Mapping
@@ -14,13 +14,13 @@ AGENT_WIDTH_MIN: Final = 24
 
 
 def table(body: Mapping[str, Any], width: int) -> Iterator[str]:
-    """Yield the table; nothing without services. Its lines may be cut at the end."""
+    """Yield the lines of the service table, if any. The caller may truncate them."""
     if rows := [_row(service) for service in services.services(body)]:
         yield from fitted(HEADINGS, rows, width, SPARE, least=AGENT_WIDTH_MIN)
 
 
 def lines(body: Mapping[str, Any]) -> Iterator[str]:
-    """Yield what is waited for, what operators have stopped, and what has failed where."""
+    """Yield the notes on pending starts, operator stops and service failures."""
     if waiting := services.waiting(body):
         yield f"services: {waiting}"
     if checks := ", ".join(services.suspended_checks(body)):
@@ -35,17 +35,17 @@ def lines(body: Mapping[str, Any]) -> Iterator[str]:
             advice = "if the table is new, restart the daemon there"
             yield f"service {name}: the coordinator {leader} does not report it; {advice}"
         for node, place in service.places.items():
-            said = [place.why] if place.why else []
-            said += [f"fail count {place.fail_count}"] if place.fail_count else []
+            details = [place.why] if place.why else []
+            details += [f"fail count {place.fail_count}"] if place.fail_count else []
             if place.barred_s is not None:
                 end = f"`quorumdog service reset {name}` ends it"
-                said.append(f"it is not started there for {_pause(place.barred_s)} ({end})")
-            if said:
-                yield f"service {name} on {node}: {'; '.join(said)}"
+                details.append(f"it is not started there for {_pause(place.barred_s)} ({end})")
+            if details:
+                yield f"service {name} on {node}: {'; '.join(details)}"
 
 
 def nodes_of(service: ServiceStatus) -> str:
-    """Return where it runs; for one that is promoted, the other nodes follow in brackets."""
+    """Return the nodes on which a service runs; unpromoted instances follow in parentheses."""
     up = [node for node, place in service.places.items() if place.state in UP]
     if service.where == "everywhere" or not service.node or service.state == "stopped":
         return ", ".join(up)

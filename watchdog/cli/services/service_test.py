@@ -1,7 +1,7 @@
-"""`quorumdog service test`: runs the trial of an agent on this node, and prints its steps.
+"""`quorumdog service test`: exercises a service's agent on this node, and prints each step.
 
-Rule: the test must not make a service run twice.  If the daemon runs, the service must be
-stopped in the cluster.  If it does not, a service on shared storage needs --force.
+The test must not make a service run on two nodes. If the daemon is running, the service must be
+stopped in the cluster; otherwise a service on shared storage needs --force.
 """
 
 import asyncio
@@ -60,8 +60,8 @@ def try_agent(
     if service.after:
         click.echo(f"  the test does not start what it needs: {', '.join(service.after)}")
     addresses = {key: row.address for key, row in nodes.items() if row.role != "witness"}
-    with tempfile.TemporaryDirectory(prefix="quorumdog-service-") as folder:
-        site = AgentContext(here or next(iter(addresses)), addresses, folder)
+    with tempfile.TemporaryDirectory(prefix="quorumdog-service-") as directory:
+        site = AgentContext(here or next(iter(addresses)), addresses, directory)
         trial = AgentTrial(Agent(service, site), _print)
         with _unit_allowed(name, loaded.config.cluster.data_dir):
             asyncio.run(trial.run())

@@ -1,8 +1,8 @@
-"""Switchover, planned work, form, leave out and stop.
+"""Handles operator commands: switchover, maintenance, form, vote removal and stop.
 
-Every command gets exactly one Reply. If this node does not lead, it passes a switchover or an order
-about planned work on to the coordinator, and returns the answer. So of two orders that are typed at
-once on two nodes, the second is judged by what the first has changed. No wait is without a limit.
+Every command gets exactly one `CommandReply`. A standby forwards switchover and maintenance
+commands to the coordinator and relays its answer, so commands that are given at the same time on
+two nodes are validated one after the other. Every wait has a timeout.
 """
 
 from dataclasses import dataclass
@@ -39,21 +39,21 @@ NOTHING_TO_FORM: Final = (
 ANSWER_WAIT_NS: Final = 2 * SECOND
 WAITING_MAX: Final = 32
 TRY_GAP_NS: Final = 1 * SECOND
-"""Time between two offers of the lead for planned work."""
+"""The interval between handover attempts for a drain or a scheduled switchover."""
 LATE_MAX_NS: Final = 60 * SECOND
-"""How long a planned switchover is tried after its time."""
+"""How long a scheduled switchover is retried after it becomes due."""
 JUST_MOVED_NS: Final = 10 * SECOND
-"""A coordinator that is younger than this does not hand over to the best node for a planned
-switchover: it may have taken over because of it, and learn only now that its time has come."""
+"""A coordinator that escalated less than this long ago skips a scheduled switchover without a
+target: that very switchover may have made it the coordinator."""
 SPREADS_NS: Final = 1 * SECOND
-"""How long an operator waits until all reachable nodes know the order."""
+"""How long the reply waits for all reachable nodes to confirm a command."""
 UNPLANNED: Final = "SWITCHOVER_FAILED"
 NO_LEADER: Final = "no coordinator is known here; try again"
 
 
 @dataclass(frozen=True, slots=True)
 class _PendingReplication:
-    """An order that is valid, but that not all nodes know yet. The coordinator may die now."""
+    """An accepted command whose reply waits until all reachable nodes have confirmed it."""
 
     asker: str
     rid: int
@@ -63,7 +63,7 @@ class _PendingReplication:
 
 
 class OperatorHandler:
-    """Processes the commands of operators, on this node and on others."""
+    """Executes operator commands that were given on this node or forwarded by a peer."""
 
     def __init__(
         self, parts: NodeComponents, vote_removal: VoteRemoval, members: MemberChanges
@@ -73,20 +73,20 @@ class OperatorHandler:
         self._members = members
         self._waiting: dict[int, int] = {}
         """rid -> BOOTTIME until which this node waits for the coordinator's answer."""
-        self._spreading: list[_PendingReplication] = []
+        self._replicating: list[_PendingReplication] = []
         self._due: tuple[MaintenanceEntry, int] | None = None
-        """A planned switchover whose time has come, and BOOTTIME until which it is tried."""
-        self._objected = ""
-        """Why it has not happened yet."""
+        """The scheduled switchover that is due, and the BOOTTIME until which it is retried."""
+        self._last_error = ""
+        """Why the last attempt at that switchover failed."""
         self._try_ns = 0
-        """BOOTTIME from which the lead may be offered again for planned work."""
-        self._asked: str | None = None
-        """The node that was asked last."""
-        self._tried: tuple[int, str] | None = None
-        """The order for which the lead was offered last."""
+        """The earliest BOOTTIME for the next handover attempt."""
+        self._last_target: str | None = None
+        """The target of the last handover attempt."""
+        self._attempted_entry: tuple[int, str] | None = None
+        """Stamp and author of the entry that caused the last handover attempt."""
         self._wake_ns: int | None = None
-        """BOOTTIME at which planned work needs the next step; None if it needs none."""
-        self._kept: tuple[MaintenanceEntry, ...] = ()
+        """The BOOTTIME at which a pending handover needs the next step, if any."""
+        self._saved: tuple[MaintenanceEntry, ...] = ()
 
     def receive(self, command: CommandReceived, now: Instant) -> None:
         """Process a command that was given on this node."""
@@ -101,7 +101,7 @@ class OperatorHandler:
             case Command.STOP:
                 self._stop(command, now)
             case Command.PLAN:
-                assert command.work is not None, "a plan without work"
+                assert command.work is not None, "a PLAN command without an entry"
                 self._plan(command.rid, command.work, now)
             case Command.CHANGE_MEMBERS:
                 assert command.change is not None, "a change without members"
@@ -164,7 +164,7 @@ class OperatorHandler:
         return parts.handover.objection_to(target, lead, now)
 
     def resign_requested(self, peer: str, request: ResignRequest, now: Instant) -> None:
-        """A peer passes on a switchover, or withholds its grant because of verdicts."""
+        """Handle a forwarded switchover, or a peer that considers this coordinator unhealthy."""
         parts, lead = self._parts, self._parts.lead
         if not request.by_verdict:
             self._hand_over(request.target, request.reason, peer, request.rid, now)
@@ -175,21 +175,21 @@ class OperatorHandler:
             parts.resign("called_dead", now)
 
     def resign_answered(self, reply: ResignReply) -> None:
-        """Return the coordinator's answer to the operator."""
+        """Relay the coordinator's answer to the operator."""
         if self._waiting.pop(reply.rid, None) is not None:
             self._reply(reply.rid, reply.reason, ok=reply.ok)
 
-    # --- planned work: an order is given out
+    # --- maintenance: accepting commands
 
     def _plan(self, rid: int, work: MaintenanceEntry, now: Instant) -> None:
-        """An order that was typed here. The coordinator decides.
+        """Execute a maintenance command on the coordinator, forwarding it if necessary.
 
-        An end is obeyed without one, too, and if its version does not know planned work.
+        A cancellation is executed locally if there is no coordinator, or if it runs version 0.1.0.
         """
         parts, leader = self._parts, self._parts.coordinator()
         old = self._earlier_versions(now)
         if leader == parts.ctx.me or (has_ended(work) and leader in (None, *old)):
-            self._give_out(work, parts.ctx.me, rid, now)
+            self._accept(work, parts.ctx.me, rid, now)
         elif leader is None:
             self._reply(rid, NO_LEADER, ok=False)
         elif leader in old:
@@ -201,22 +201,22 @@ class OperatorHandler:
             parts.ctx.send(leader, WorkRequest(rid, work), now)
 
     def work_requested(self, peer: str, request: WorkRequest, now: Instant) -> None:
-        """A peer passes on an order about planned work."""
+        """Handle a maintenance command that a peer has forwarded."""
         if self._parts.coordinator() == self._parts.ctx.me:
-            self._give_out(request.work._replace(author=peer), peer, request.rid, now)
+            self._accept(request.work._replace(author=peer), peer, request.rid, now)
         else:
             text = "this node does not lead"
             self._parts.handover.answer(peer, request.rid, text, now, ok=False)
 
-    def _give_out(self, work: MaintenanceEntry, asker: str, rid: int, now: Instant) -> None:
-        """Make the order valid in the whole cluster, or say why not."""
+    def _accept(self, work: MaintenanceEntry, asker: str, rid: int, now: Instant) -> None:
+        """Validate a command and add it to the store, or reply with the reason for refusing it."""
         handover, planned = self._parts.handover, self._parts.planned
         before = planned.find(work.kind, work.node)
         if not has_ended(work):
             if objection := self._objection_to(work, now):
                 handover.answer(asker, rid, objection, now, ok=False)
                 return
-            text = self._accepted(work, now)
+            text = self._describe_effect(work, now)
             if before is not None:
                 text += f"; this replaces the order {told_by(before)}"
         elif before is not None:
@@ -226,29 +226,31 @@ class OperatorHandler:
             return
         work = work._replace(stamp=planned.next_stamp(work.stamp), age_ms=0)
         planned.learn(work, now)
-        self._spreading.append(
+        self._replicating.append(
             _PendingReplication(asker, rid, text, work, now.boot_ns + SPREADS_NS)
         )
 
-    def _answer_spread(self, now: Instant) -> None:
-        """Answer the operators whose order is known to all reachable nodes."""
-        waiting, self._spreading = self._spreading, []
+    def _reply_when_replicated(self, now: Instant) -> None:
+        """Reply to the commands that all reachable nodes have confirmed, or that timed out."""
+        waiting, self._replicating = self._replicating, []
         for order in waiting:
-            missing = [name for name in self._newer_versions(now) if not self._knows(name, order)]
+            missing = [
+                name for name in self._newer_versions(now) if not self._has_confirmed(name, order)
+            ]
             text = order.text
             if missing and now.boot_ns < order.until_ns:
-                self._spreading.append(order)
+                self._replicating.append(order)
                 continue
             if missing:
                 text += f"; {', '.join(missing)} did not confirm it yet"
             self._parts.handover.answer(order.asker, order.rid, text, now, ok=True)
 
-    def _knows(self, name: str, order: _PendingReplication) -> bool:
+    def _has_confirmed(self, name: str, order: _PendingReplication) -> bool:
         hello = self._parts.roster.peers[name].hello
         return hello is not None and includes(entries_of(hello), [order.work])
 
     def _newer_versions(self, now: Instant) -> list[str]:
-        """The reachable peers that know planned work."""
+        """Return the reachable peers whose version supports maintenance commands."""
         roster = self._parts.roster
         return [
             name
@@ -259,7 +261,7 @@ class OperatorHandler:
         ]
 
     def _objection_to(self, work: MaintenanceEntry, now: Instant) -> str:
-        """Why the order cannot be given out; "" if it can."""
+        """Return why a maintenance command must be refused, or ""."""
         parts, lead = self._parts, self._parts.lead
         members = {seat.name: seat for seat in parts.roster.membership.present}
         if old := self._earlier_versions(now):
@@ -284,7 +286,7 @@ class OperatorHandler:
         return why or "is not ready"
 
     def _earlier_versions(self, now: Instant) -> list[str]:
-        """The reachable nodes whose version does not know planned work."""
+        """Return the reachable peers whose version does not support maintenance commands."""
         roster = self._parts.roster
         return [
             name
@@ -292,14 +294,14 @@ class OperatorHandler:
             if peer.hello is not None and peer.hello.work is None and roster.is_reachable(name, now)
         ]
 
-    def _accepted(self, work: MaintenanceEntry, now: Instant) -> str:
-        """What follows from a new order."""
+    def _describe_effect(self, work: MaintenanceEntry, now: Instant) -> str:
+        """Return the reply to an accepted command, which describes its effect."""
         parts = self._parts
         if work.kind == PAUSE:
             return f"paused {lasting(work)}"
         if work.kind == SWITCHOVER:
             return f"switchover to {work.node or 'the best other node'} planned"
-        assert work.node is not None, "a drain of no node"
+        assert work.node is not None, "a drain without a node"
         text = f"{work.node} is drained {lasting(work)}"
         names = [name for name in parts.roster.peers if name != work.node]
         able = [name for name in names if parts.roster.is_candidate(name, now)]
@@ -312,30 +314,30 @@ class OperatorHandler:
         return text if able else f"{text}; then no node is left that could take over from {leader}"
 
     def work_loaded(self, event: MaintenanceLoaded, now: Instant) -> None:
-        """An earlier process has stored these orders. The log has them already."""
+        """Restore the stored entries, without logging them a second time."""
         for work in event.work:
             self._parts.planned.learn(work, now, is_from_disk=True)
         self._parts.planned.take_changes()
-        self._kept = self._parts.planned.stored
+        self._saved = self._parts.planned.stored
 
-    # --- planned work: an order is obeyed
+    # --- maintenance: acting on the store
 
-    def _follow_plans(self, now: Instant) -> None:
+    def _apply_maintenance(self, now: Instant) -> None:
         parts = self._parts
         for change in parts.planned.take_changes():
             self._log_change(change)
             if change.is_due and change.before is not None and change.before.kind == SWITCHOVER:
-                self._due, self._objected = (change.before, now.boot_ns + LATE_MAX_NS), ""
-        if parts.planned.stored is not self._kept:
-            self._kept = parts.planned.stored
-            parts.out.put(SaveMaintenance(self._kept))
+                self._due, self._last_error = (change.before, now.boot_ns + LATE_MAX_NS), ""
+        if parts.planned.stored is not self._saved:
+            self._saved = parts.planned.stored
+            parts.out.put(SaveMaintenance(self._saved))
         lead = parts.lead
         if parts.planned.drain is not None:
             parts.candidacy.abandon(now)
             if lead is not None and lead.phase is not LeadershipPhase.RESIGNING:
                 self._leave_for_drain(lead, parts.planned.drain, now)
         if self._due is not None:
-            self._switch_as_planned(lead, *self._due, now)
+            self._run_scheduled_switchover(lead, *self._due, now)
         is_leaving = parts.planned.drain is not None and lead is not None
         self._wake_ns = max(self._try_ns, now.boot_ns + TRY_GAP_NS // 4)
         if self._due is None and not is_leaving:
@@ -354,22 +356,22 @@ class OperatorHandler:
                 reason=after.reason,
             )
             return
-        assert before is not None, "the end of nothing"
+        assert before is not None, "a tombstone was reported without the entry that it ends"
         why = "its time is over" if change.is_due else f"ended by {after.by} on {after.author}"
         self._parts.out.note("planned_work_over", kind=before.kind, node=before.node, why=why)
 
     def _leave_for_drain(self, lead: Leadership, drain: MaintenanceEntry, now: Instant) -> None:
-        """Hand over in order. The VIPs stay here until another node is ready."""
+        """Hand over because of a drain. The VIPs stay here until another node is ready."""
         reason = f"drained {told_by(drain)}"
         if lead.phase is LeadershipPhase.ELECTED:
-            self._parts.resign(reason, now)  # nothing is on yet
+            self._parts.resign(reason, now)  # it holds no VIPs yet
         else:
             self._offer(lead, drain, None, reason, now)
 
-    def _switch_as_planned(
+    def _run_scheduled_switchover(
         self, lead: Leadership | None, work: MaintenanceEntry, until_ns: int, now: Instant
     ) -> None:
-        """The time of a planned switchover has come. Only the coordinator acts."""
+        """Attempt a scheduled switchover that is due, if this node is the coordinator."""
         parts = self._parts
         if lead is None or lead.phase is LeadershipPhase.RESIGNING or work.node == parts.ctx.me:
             self._due = None
@@ -380,10 +382,10 @@ class OperatorHandler:
             return
         if now.boot_ns >= until_ns and parts.preparation.plan is None:
             self._due = None
-            parts.out.alarm(UNPLANNED, f"the planned switchover did not happen: {self._objected}")
+            parts.out.alarm(UNPLANNED, f"the planned switchover did not happen: {self._last_error}")
         else:
             reason = f"planned switchover {told_by(work)}"
-            self._objected = self._offer(lead, work, work.node, reason, now) or self._objected
+            self._last_error = self._offer(lead, work, work.node, reason, now) or self._last_error
 
     def _offer(
         self,
@@ -393,11 +395,10 @@ class OperatorHandler:
         reason: str,
         now: Instant,
     ) -> str:
-        """Ask `target`, or the best node, to take over. Returns why that is not possible now.
+        """Ask `target`, or the best node, to take over. Return the error to report if it does not.
 
-        A node that was asked last, and still does not lead, was not ready: others come first. Only
-        the first offer counts as that of an operator: a preparation that fails is not repeated at
-        once.
+        The previous target was evidently not ready, so other nodes are tried first. Only the first
+        attempt counts as an operator's request, so that retries back off after a failed handover.
         """
         parts = self._parts
         is_early = lead.phase is not LeadershipPhase.ESCALATED or now.boot_ns < self._try_ns
@@ -406,14 +407,14 @@ class OperatorHandler:
         self._try_ns, is_named = now.boot_ns + TRY_GAP_NS, target is not None
         if target is None:
             able = [n for n in parts.roster.peers if parts.roster.is_candidate(n, now)]
-            able.sort(key=lambda name: (name != self._asked, parts.roster.order_of(name)))
+            able.sort(key=lambda name: (name != self._last_target, parts.roster.order_of(name)))
             target = able[-1] if able else None
         objection = self._objection(target, now)
         if target is None or objection:
             return objection
-        self._asked = target
-        tried, self._tried = self._tried, (work.stamp, work.author)
-        is_first = tried != self._tried
+        self._last_target = target
+        tried, self._attempted_entry = self._attempted_entry, (work.stamp, work.author)
+        is_first = tried != self._attempted_entry
         offer = TransferOffer(target, reason[:REASON_MAX], is_ordered=is_first, is_named=is_named)
         parts.handover.ask_ready(offer, lead, now)
         return f"{target} was not ready"
@@ -450,14 +451,14 @@ class OperatorHandler:
     # --- time
 
     def tick(self, now: Instant) -> None:
-        """End what has waited for too long, and hand the lead back to a better node."""
+        """Handle timeouts, act on maintenance entries, and fail back to a preferred node."""
         parts = self._parts
         if self._waiting:
-            self._end_waits(now)
+            self._expire_requests(now)
         parts.handover.expire(now)
-        if self._spreading:
-            self._answer_spread(now)
-        self._follow_plans(now)
+        if self._replicating:
+            self._reply_when_replicated(now)
+        self._apply_maintenance(now)
         lead = parts.lead
         if lead is None or lead.phase is LeadershipPhase.RESIGNING:
             return
@@ -471,22 +472,22 @@ class OperatorHandler:
                     TransferOffer(target, FAILBACK, is_pausable=True), lead, now
                 )
 
-    def _end_waits(self, now: Instant) -> None:
+    def _expire_requests(self, now: Instant) -> None:
         for rid, until_ns in list(self._waiting.items()):
             if now.boot_ns >= until_ns:
                 del self._waiting[rid]
                 self._reply(rid, "the coordinator did not answer", ok=False)
 
     def next_ns(self) -> int | None:
-        """BOOTTIME at which this part needs the next step; None if it needs none."""
-        if not self._waiting and not self._spreading:
+        """Return the BOOTTIME at which `tick` must run next, if any."""
+        if not self._waiting and not self._replicating:
             return self._wake_ns
-        ends = [*self._waiting.values(), *(order.until_ns for order in self._spreading)]
+        ends = [*self._waiting.values(), *(order.until_ns for order in self._replicating)]
         return min([*ends, self._wake_ns or NEVER_NS])
 
 
 def _too_old(names: list[str]) -> str:
-    """Why no planned work is possible while these nodes take part."""
+    """Return the error for a maintenance command that these older nodes would ignore."""
     verb = "runs" if len(names) == 1 else "run"
     return (
         f"{', '.join(names)} {verb} an earlier version, which would not obey: upgrade it first; "
