@@ -226,7 +226,7 @@ def supersedes(work: MaintenanceEntry, other: MaintenanceEntry | None) -> bool:
     return other is None or _rank(work) > _rank(other)
 
 
-def includes(entries: Iterable[MaintenanceEntry], wanted: Iterable[MaintenanceEntry]) -> bool:
+def has_entries(entries: Iterable[MaintenanceEntry], wanted: Iterable[MaintenanceEntry]) -> bool:
     """Return True if merging `wanted` into `entries` would change nothing."""
     known = {subject_of(work): work for work in entries}
     return not any(supersedes(work, known.get(subject_of(work))) for work in wanted)

@@ -23,7 +23,7 @@ from watchdog.core.maintenance import (
     MaintenanceChange,
     entries_of,
     has_ended,
-    includes,
+    has_entries,
     lasting,
     told_by,
 )
@@ -247,7 +247,7 @@ class OperatorHandler:
 
     def _has_confirmed(self, name: str, order: _PendingReplication) -> bool:
         hello = self._parts.roster.peers[name].hello
-        return hello is not None and includes(entries_of(hello), [order.work])
+        return hello is not None and has_entries(entries_of(hello), [order.work])
 
     def _newer_versions(self, now: Instant) -> list[str]:
         """Return the reachable peers whose version supports maintenance commands."""

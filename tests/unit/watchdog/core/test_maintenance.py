@@ -18,7 +18,7 @@ from watchdog.core.maintenance import (
     WORK_MAX,
     Maintenance,
     has_ended,
-    includes,
+    has_entries,
     lasting,
     split_for_0_2,
     told_by,
@@ -202,11 +202,11 @@ def test_only_tombstones_of_former_members_are_evicted():
 
 
 def test_whether_a_peer_has_an_entry():
-    assert not includes((), [order()])
-    assert not includes((order(stamp=4), order(PAUSE, None, 9)), [order()])
-    assert includes((order(PAUSE, None), order(age_ms=7)), [order()])
-    assert includes((order(stamp=6, for_ms=0),), [order()])
-    assert includes((order(SWITCHOVER, "b", 6),), [order(SWITCHOVER, "a")])
+    assert not has_entries((), [order()])
+    assert not has_entries((order(stamp=4), order(PAUSE, None, 9)), [order()])
+    assert has_entries((order(PAUSE, None), order(age_ms=7)), [order()])
+    assert has_entries((order(stamp=6, for_ms=0),), [order()])
+    assert has_entries((order(SWITCHOVER, "b", 6),), [order(SWITCHOVER, "a")])
 
 
 @pytest.mark.parametrize(
