@@ -28,6 +28,8 @@ from watchdog.core.messages import Release, Tenure
 from watchdog.core.resources import ResourceManagers
 from watchdog.core.settings import Settings
 from watchdog.core.states import NodeState
+from watchdog.status import legacy
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import Instant
 from watchdog.timing.lag import LagAccumulator
 
@@ -52,7 +54,7 @@ class NodeComponents:
         """The text of this node's keeper for other keepers. HELLO carries it."""
         self.inherited = 0
         """The last epoch whose coordinator prepared its resignation for this node; 0: none."""
-        self.last_end: tuple[str, str] | None = None
+        self.last_end: tuple[str, Reason] | None = None
         """(node, why) of the last tenure that is known to have ended."""
         self._settings = settings
         self._loaded = loaded
@@ -103,7 +105,7 @@ class NodeComponents:
 
     def leave(
         self,
-        reason: str,
+        reason: Reason,
         now: Instant,
         successor: str | None = None,
         *,
@@ -124,7 +126,7 @@ class NodeComponents:
 
     def resign(
         self,
-        reason: str,
+        reason: Reason,
         now: Instant,
         successor: str | None = None,
         *,
@@ -139,7 +141,7 @@ class NodeComponents:
         self.last_end = (self.ctx.me, reason)
         if lead.phase is not LeadershipPhase.RESIGNING:
             self.out.clear_alarm(PROMISE_REFUSED)
-            if reason == "not_escalated":
+            if reason.code is ReasonCode.NOT_ESCALATED:
                 self.fitness.start_penalty(now)
             self.handover.resign(lead, successor, reason, now, is_prepared=is_prepared)
         if not releases:
@@ -165,7 +167,7 @@ class NodeComponents:
     def promise_ended(self, holder: str, now: Instant) -> None:
         """The promise of this voter has expired, because its holder fell silent."""
         if holder != self.ctx.me:
-            self.last_end = (holder, "fell silent")
+            self.last_end = (holder, Reason(ReasonCode.SILENT, legacy.FELL_SILENT))
         self.candidacy.redraw()
         self.verdicts.promise_ended(holder, now)
         self.probe.holder_fell_silent(now)
@@ -174,7 +176,10 @@ class NodeComponents:
         """The holder has released the promise of this voter."""
         holder = release.tenure.node
         if release.was_on:
-            self.last_end = (holder, release.reason or "released")
+            self.last_end = (
+                holder,
+                legacy.reason(release.reason_code, release.reason or "released"),
+            )
             self.probe.holder_released()
         self.candidacy.redraw()
         self.verdicts.promise_ended(holder, now)

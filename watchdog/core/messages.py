@@ -107,6 +107,8 @@ class Hello:
     """The node knows TICKLE_REQUEST and TICKLE_REPLY. Others would close the link."""
     commands: tuple[MaintenanceEntry, ...] | None = None
     """The operator commands that do not fit into `work`; None before version 0.3.0."""
+    unfit_code: str = ""
+    """The `ReasonCode` of `unfit`. Versions before 0.3.0 send none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,6 +200,8 @@ class Release:
     """Why the tenure ended, as text for people. `status` shows it as the reason of the failover."""
     prepared: int = 0
     """The epoch of the tenure, if it ended after a preparation for `successor`; else 0."""
+    reason_code: str = ""
+    """The `ReasonCode` of `reason`. Versions before 0.3.0 send none."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,18 +1,29 @@
 """`Node.status()`: what a node knows, as plain data for `quorumdog status`. Changes nothing."""
 
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.leadership import LeadershipPhase
-from watchdog.core.health.sources import NOT_HERE
 from watchdog.core.maintenance import DRAIN, FOREVER_MS
 from watchdog.core.members.membership import FILE_OUTDATED, votes_of
+from watchdog.core.members.roster import LostReason
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.resources import whole_note
 from watchdog.core.states import State
+from watchdog.status import legacy
+from watchdog.status.reasons import ELSEWHERE_CODES, NO_REASON, Reason, ReasonCode
 from watchdog.timing.instant import MS, Instant
 
 Report = dict[str, Any]
+LOST_CODES: Final = {
+    LostReason.NEVER_SEEN: ReasonCode.NEVER_SEEN,
+    LostReason.SILENT: ReasonCode.SILENT,
+    LostReason.CLOSED: ReasonCode.DISCONNECTED,
+    LostReason.OTHER_MEMBERS: ReasonCode.OTHER_MEMBERS,
+    LostReason.OTHER_CLUSTER: ReasonCode.OTHER_CLUSTER,
+    LostReason.OTHER_PROTOCOL: ReasonCode.OTHER_PROTOCOL,
+    LostReason.GONE: ReasonCode.STOPPED,
+}
 
 
 class StatusSummary(NamedTuple):
@@ -157,6 +168,7 @@ def report(parts: NodeComponents, uplink_why: str, now: Instant) -> Report:
     lead, roster = parts.lead, parts.roster
     have = roster.reachable_weight(now)
     lease_left_ns = max(0, lead.lease.left_ns(now)) if lead else 0
+    unfit, end = parts.fitness.unfit_reason(now) or NO_REASON, parts.last_end
     return {
         "state": parts.state.now.value,
         "phase": _phase(parts),
@@ -179,9 +191,10 @@ def report(parts: NodeComponents, uplink_why: str, now: Instant) -> Report:
         "armed_epoch": _armed_epoch(parts),
         "coordinator_ready": _is_ready(parts),
         "hook_runs_ms": _hook_runs_ms(parts, now),
-        "last_end": parts.last_end and {"node": parts.last_end[0], "why": parts.last_end[1]},
+        "last_end": end and {"node": end[0], "why": end[1].text, "code": end[1].code},
         "called_dead": parts.sources.called_dead(),
-        "unfit": parts.fitness.unfit_reason(now),
+        "unfit": unfit.text,
+        "unfit_code": unfit.code,
         "uplink": "" if parts.fitness.has_uplink else uplink_why,
         "membership": _membership(parts, now),
         "planned_work": [_work(work) for work in parts.planned.valid(now)],
@@ -244,7 +257,7 @@ def _phase(parts: NodeComponents) -> str:
 
 
 def _own(parts: NodeComponents, now: Instant) -> Report:
-    me = parts.roster.me
+    me, reason = parts.roster.me, parts.fitness.unfit_reason(now) or NO_REASON
     return {
         "name": me.name,
         "state": parts.state.now.value,
@@ -259,7 +272,8 @@ def _own(parts: NodeComponents, now: Instant) -> Report:
         "reachable": True,
         "last_heard_ms": 0,
         "term": parts.ledger.term,
-        "reason": parts.fitness.unfit_reason(now),
+        "reason": reason.text,
+        "reason_code": reason.code,
         "verdicts": sorted(parts.verdicts.dead),
         "vetoed": parts.fitness.is_vetoed,
         "alarms": sorted(parts.out.alarms),
@@ -271,6 +285,8 @@ def _peer(parts: NodeComponents, name: str, now: Instant) -> Report:
     hello = peer.hello
     lost = parts.roster.lost_reason(name, now)
     heard_ms = None if peer.heard_ns is None else (now.boot_ns - peer.heard_ns) // MS
+    unfit = legacy.reason(hello.unfit_code, hello.unfit) if hello else NO_REASON
+    reason = Reason(LOST_CODES[lost], lost.value) if lost else unfit
     return {
         "name": name,
         "state": hello.state if hello and lost is None else None,
@@ -280,12 +296,13 @@ def _peer(parts: NodeComponents, name: str, now: Instant) -> Report:
         "eligible": bool(hello and hello.eligible and lost is None),
         "heir": bool(hello and hello.heir),
         "healthy": hello.healthy if hello else None,
-        "elsewhere": bool(hello and hello.unfit.startswith(NOT_HERE)),
+        "elsewhere": unfit.code in ELSEWHERE_CODES,
         "drained": parts.planned.find(DRAIN, name) is not None,
         "reachable": lost is None,
         "last_heard_ms": heard_ms,
         "term": hello.term if hello else None,
-        "reason": lost.value if lost else hello.unfit if hello else "",
+        "reason": reason.text,
+        "reason_code": reason.code,
         "verdicts": list(hello.verdicts) if hello else [],
         "vetoed": bool(hello and hello.vetoed),
         "alarms": list(hello.alarms) if hello else [],

@@ -71,7 +71,8 @@ def move_json(move: Move) -> dict[str, object]:
         "term": move.term,
         "from": move.giver or None,
         "to": move.taker,
-        "reason": move.reason,
+        "reason": move.reason.text,
+        "reason_code": move.reason.code,
     }
 
 

@@ -6,22 +6,24 @@ entry is looked up that explains this reason. What happened nearby and is not pa
 listed separately, and so is everything that could not be found out.
 """
 
+import re
 from collections.abc import Mapping, Sequence
-from itertools import pairwise
 from typing import Final, NamedTuple
 
 from watchdog.history.entry import HistoryEntry
 from watchdog.history.findings import ending, finding
 from watchdog.history.moves import (
     CHANGED,
-    FIRST_SEEN,
     WON,
     Move,
     NodeEvent,
     NodeHistory,
     find,
+    reason_of,
     tenure,
 )
+from watchdog.status import legacy
+from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
 
 BEFORE_MS: Final = 15_000
 """An entry explains a move if it is at most this much older than the end of the tenure."""
@@ -30,21 +32,11 @@ STEP_MS: Final = 30_000
 """A wall clock is rarely set by more than this while the daemon is started again."""
 DOUBT_MS: Final = 1_000
 """Wall clocks that differ by more than this are named."""
-WILL: Final = "its node process died"
-SILENT: Final = "fell silent"
-GUARDIAN_DEAD: Final = "the guardian is dead"
-"""The `why` of a sentinel that has removed everything in place of the guardian."""
 OPENED: Final = "history_opened"
 AT_START: Final = "start"
 """The `why` of a guardian that removes what an earlier one has left."""
 
 
-DATABASE: Final = "not here: PostgreSQL: "
-"""Begins the reason with which the keeper takes the VIPs away from a node."""
-SERVICE: Final = "not here: service "
-"""The same for the service runner; the name of the service follows."""
-PROMOTED: Final = "promote the server"
-"""The `order` of the keeper that makes a primary."""
 KILLED: Final = "the guardian of {giver} was killed or crashed; the machine itself went on"
 KILLED_LOOK: Final = "what killed it: `journalctl -k` and the unit's log on {giver}"
 
@@ -63,86 +55,93 @@ _SERVICE: Final = "the service on {giver}, and `quorumdog status` there"
 _GUARDIAN: Final = "the lines of the guardian in the log of {giver}"
 _NETWORK: Final = "the network between {giver} and the other nodes"
 _CLOCK: Final = "what the machine {giver} was doing, or its hypervisor: `scheduling` in its status"
-REASONS: Final[Mapping[str, ResignationReason]] = {
-    "unhealthy": ResignationReason(
+REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
+    ReasonCode.UNHEALTHY: ResignationReason(
         ("check_down", "inform_received"), "{giver} was called unhealthy: {rest}", _SERVICE
     ),
-    "not here": ResignationReason(
+    ReasonCode.ELSEWHERE: ResignationReason(
         ("check_elsewhere",),
         "the service was on another node than {giver}: {rest}",
         "what moves the service",
     ),
-    "priority lowered": ResignationReason(
+    ReasonCode.POSTGRESQL: ResignationReason(
+        (), "PostgreSQL on {giver} was unavailable: {rest}", "the log of PostgreSQL on {giver}"
+    ),
+    ReasonCode.FENCE_FAILED: ResignationReason(
+        (),
+        "fencing failed on {giver}: {rest}",
+        "the output of the fence agent in the log of {giver}",
+    ),
+    ReasonCode.PRIORITY_LOWERED: ResignationReason(
         ("check_down",),
         "a check lowered the priority of {giver}, and another node was better",
         _SERVICE,
     ),
-    "called_dead": ResignationReason(
+    ReasonCode.CALLED_DEAD: ResignationReason(
         ("inform_received",),
         "nodes of quorum weight called {giver} dead",
         "`event=verdict` in the logs of the other nodes",
     ),
-    "stop": ResignationReason(
+    ReasonCode.STOP: ResignationReason(
         ("stop_requested",),
         "the daemon of {giver} was stopped",
         "who stopped it: an upgrade, a shutdown, `journalctl -u quorumdog` on {giver}",
     ),
-    "network_lost": ResignationReason(
+    ReasonCode.NETWORK_LOST: ResignationReason(
         ("network_lost",),
         "{giver} lost its network",
         "`ip link`, cable and switch port of {giver}",
     ),
-    "vip_link_down": ResignationReason(
+    ReasonCode.VIP_LINK_DOWN: ResignationReason(
         (), "the interface of a VIP was down on {giver}: {rest}", "`ip link`, cable and switch"
     ),
-    "lease_lost": ResignationReason(
+    ReasonCode.LEASE_LOST: ResignationReason(
         ("guardian_stalled", "node_stalled"),
         "{giver} got no answers from a quorum any more, although its own interface worked{votes}",
         _NETWORK,
     ),
-    "guardian_went_off": ResignationReason(
+    ReasonCode.GUARDIAN_WENT_OFF: ResignationReason(
         ("guardian_stalled", "node_stalled", "vip_failed", "watchdog_failed", "sentinel_lost"),
         "the guardian of {giver} gave up the VIPs: {rest}",
         _GUARDIAN,
     ),
-    "guardian_silent": ResignationReason(
+    ReasonCode.GUARDIAN_SILENT: ResignationReason(
         ("guardian_stalled",), "the guardian of {giver} did not answer any more", _GUARDIAN
     ),
-    "guardian_lost": ResignationReason((), KILLED, KILLED_LOOK),
-    "hook_failed": ResignationReason(
+    ReasonCode.GUARDIAN_LOST: ResignationReason((), KILLED, KILLED_LOOK),
+    ReasonCode.HOOK_FAILED: ResignationReason(
         ("hook_ended",),
         "the escalation hook of {giver} failed",
         "`quorumdog hook test escalation` on {giver}",
     ),
-    "not_escalated": ResignationReason(
+    ReasonCode.NOT_ESCALATED: ResignationReason(
         ("ledger_failed", "vip_failed"), "{giver} could not take the VIPs in time", _GUARDIAN
     ),
-    "vip_conflict": ResignationReason(
+    ReasonCode.VIP_CONFLICT: ResignationReason(
         ("vip_claimed", "alarm"),
         "another machine answered for a VIP",
         "the machine with this hardware address",
     ),
-    "split_brain": ResignationReason(
+    ReasonCode.SPLIT_BRAIN: ResignationReason(
         (), "two coordinators met, and both gave up", "report it with the logs of all nodes"
     ),
-    "storage_bad": ResignationReason(
+    ReasonCode.STORAGE_BAD: ResignationReason(
         ("alarm",), "{giver} could not save its state", "`df` and `dmesg` on {giver}"
     ),
-    "members_changed": ResignationReason(
+    ReasonCode.MEMBERS_CHANGED: ResignationReason(
         ("members_changed",), "{giver} learnt of a newer list of members", "`quorumdog status`"
     ),
-    "clock_jumped": ResignationReason(
+    ReasonCode.CLOCK_JUMPED: ResignationReason(
         ("clock_jumped",),
         "the machine {giver} was suspended or paused",
         "suspend, live migration or snapshots of {giver}",
     ),
-    "failback": ResignationReason(
+    ReasonCode.FAILBACK: ResignationReason(
         (), "{giver} gave the VIPs back to a node of higher priority", "`failback` in the file"
     ),
 }
-"""The first words of the reason with which a coordinator resigns."""
-SAYS_LATE: Final = ("lease_lost", "guardian_went_off")
-"""These reasons end with `it woke ...` if a late wake-up may explain them. Otherwise none does."""
+REPORT_DELAYS: Final = (ReasonCode.LEASE_LOST, ReasonCode.GUARDIAN_WENT_OFF)
+"""If a scheduling delay may explain one of these reasons, its text reports the delay."""
 
 
 class Explanation(NamedTuple):
@@ -171,6 +170,8 @@ class _Cause(NamedTuple):
     text: str
     look: str
     used: tuple[HistoryEntry, ...] = ()
+    node: str = ""
+    """The node whose entries in `used` the text quotes."""
 
 
 class _MoveContext(NamedTuple):
@@ -219,12 +220,12 @@ def _cause(scene: _MoveContext) -> _Cause:
             continue  # the history does not reach back to the beginning of the tenure
         match entry.event:
             case "resigns":
-                return _resigned(scene, entry.text("reason"), entry)
+                return _resigned(scene, reason_of(entry), entry)
             case "node_exited":
                 text = f"on {move.giver}, {finding(entry)}"
                 look = f"`event=crashed` or the kernel's log on {move.giver}: what ended it?"
-                return _Cause(text, look, (entry,))
-            case "sentinel_acted" if entry.text("why") == GUARDIAN_DEAD:
+                return _Cause(text, look, (entry,), move.giver)
+            case "sentinel_acted" if reason_of(entry, "why").code is ReasonCode.GUARDIAN_LOST:
                 look = KILLED_LOOK.format(giver=move.giver)
                 return _Cause(KILLED.format(giver=move.giver), look, (entry,))
             case "guardian_started" if _last_before(scene.entries, index) is not None:
@@ -232,53 +233,45 @@ def _cause(scene: _MoveContext) -> _Cause:
     return _seen_from_outside(scene)
 
 
-def _resigned(scene: _MoveContext, reason: str, end: HistoryEntry | None) -> _Cause:
-    """The coordinator gave up in order, and said why."""
-    giver = scene.move.giver
-    if reason == f"{giver} leaves the cluster":
-        command = _command_with(scene, reason)
+def _resigned(scene: _MoveContext, reason: Reason, end: HistoryEntry | None) -> _Cause:
+    """Explain the reason that the coordinator gave when it stepped down."""
+    giver, command = scene.move.giver, _command_with(scene, reason.text)
+    if legacy.is_member_removal(reason.text, giver):
         text = f"an operator removed or replaced {giver} with `quorumdog node`"
         return _Cause(text, "", (command.entry,) if command else ())
-    if command := _command_with(scene, reason):
+    if command:
         text = f"on {command.history.name}, {finding(command.entry)}"
-        return _Cause(text, "", (command.entry,))
-    if reason.startswith(DATABASE):
-        why_not = reason.removeprefix(DATABASE)
-        text = "has ended" if why_not == "it does not run" else f"could not be used: {why_not}"
-        return _Cause(f"PostgreSQL on {giver} {text}", f"the log of PostgreSQL on {giver}")
-    if reason.startswith(SERVICE):
+        return _Cause(text, "", (command.entry,), command.history.name)
+    if reason.code in SERVICE_CODES:
         failures = tuple(entry for entry in scene.entries if entry.event == "service_failed")
         look = f"the log of the service on {giver}; after the repair: `quorumdog service reset`"
-        return _Cause(f"on {giver}, the service {reason.removeprefix(SERVICE)}", look, failures)
-    if reason.startswith("drained "):
-        return _Cause(f"{giver} was {reason}", "", _planned(scene, "drain"))
-    if reason.startswith("planned switchover "):
-        return _Cause(f"it was the time of the {reason}", "", _planned(scene, "switchover"))
-    word, _, rest = reason.partition("; it woke ")[0].partition(": ")
-    why = REASONS.get(word)
+        return _Cause(
+            f"on {giver}, the service {legacy.detail(reason.text)}", look, failures, giver
+        )
+    if reason.code is ReasonCode.DRAINED:
+        return _Cause(f"{giver} was {reason.text}", "", _planned(scene, "drain"))
+    if reason.code is ReasonCode.SCHEDULED_SWITCHOVER:
+        return _Cause(f"it was the time of the {reason.text}", "", _planned(scene, "switchover"))
+    why = REASONS.get(reason.code)
     if why is None:
-        return _Cause(f"{giver} gave up the lead: {reason}", f"the log of {giver}")
-    events = why.events
-    if word in SAYS_LATE and "; it woke " not in reason:
+        return _Cause(f"{giver} gave up the lead: {reason.text}", f"the log of {giver}")
+    events, delay = why.events, legacy.scheduling_delay(reason.text)
+    if reason.code in REPORT_DELAYS and not delay:
         events = tuple(name for name in events if not name.endswith("_stalled"))
     near = [e for e in _near(scene) if e.entry.event in events and finding(e.entry)]
     near.sort(key=lambda event: (why.events.index(event.entry.event), -event.entry.no))
     own = [event for event in near if event.history.name == giver]
-    best = next(iter(own or (near if word == "called_dead" else [])), None)
+    best = next(iter(own or (near if reason.code is ReasonCode.CALLED_DEAD else [])), None)
     look = why.look.format(giver=giver)
     if best is not None:
-        is_late = best.entry.event.endswith("_stalled")
-        text = (
-            f"on {best.history.name}, {finding(best.entry)}{_last_output(best)}{_how_ended(best)}"
-        )
-        return _Cause(text, _CLOCK.format(giver=giver) if is_late else look, (best.entry,))
-    if "; it woke " in reason:
-        late = reason.partition("; it woke ")[2]
-        text = f"{giver} did not run in time: it woke {late}"
-        return _Cause(text, _CLOCK.format(giver=giver))
+        node, is_late = best.history.name, best.entry.event.endswith("_stalled")
+        text = f"on {node}, {finding(best.entry)}{_last_output(best)}{_how_ended(best)}"
+        return _Cause(text, _CLOCK.format(giver=giver) if is_late else look, (best.entry,), node)
+    if delay:
+        return _Cause(f"{giver} did not run in time: it woke {delay}", _CLOCK.format(giver=giver))
     votes = next((e.text("why") for e in scene.entries if e.event == "lease_lost"), "")
     votes = f" ({votes})" if votes else ""
-    text = why.text.format(giver=giver, rest=rest or word, votes=votes)
+    text = why.text.format(giver=giver, rest=legacy.detail(reason.text), votes=votes)
     return _Cause(text, look, (end,) if end else ())
 
 
@@ -306,11 +299,10 @@ def _how_ended(event: NodeEvent) -> str:
     """For a check that lost a process: what ended it, if the kernel said so."""
     if event.entry.event != "check_down":
         return ""
-    words = event.entry.text("reason").replace(";", " ").split()
-    pids = {word for before, word in pairwise(words) if before == "pid"}
+    numbers = re.findall(r"\d+", event.entry.text("reason"))
     for entry in event.history.entries:
         is_near = abs(entry.at_ms - event.entry.at_ms) < BEFORE_MS
-        if entry.event == "process_ended" and entry.text("pid") in pids and is_near:
+        if entry.event == "process_ended" and entry.text("pid") in numbers and is_near:
             return f"; pid {entry.text('pid')} {ending(entry.text('how'))}"
     return ""
 
@@ -324,7 +316,7 @@ def _restarted(scene: _MoveContext, index: int) -> _Cause:
         text = f"the machine {giver} started again without a shutdown: its power was cut, it was"
         text += " reset, or its kernel crashed"
         return _Cause(text, f"power supply, remote console and kernel log of {giver}", used)
-    if scene.move.reason == WILL:
+    if scene.move.reason.code is ReasonCode.NODE_DIED:
         return _Cause(KILLED.format(giver=giver), KILLED_LOOK.format(giver=giver), used)
     text = f"all processes of the daemon on {giver} ended at once, without a stop"
     return _Cause(text, f"what killed them: `journalctl -k` and the unit's log on {giver}", used)
@@ -333,13 +325,13 @@ def _restarted(scene: _MoveContext, index: int) -> _Cause:
 def _seen_from_outside(scene: _MoveContext) -> _Cause:
     """The history of the coordinator does not say how its tenure ended."""
     giver, reason = scene.move.giver, scene.move.reason
-    if reason == WILL:
+    if reason.code is ReasonCode.NODE_DIED:
         text = f"the daemon of {giver} died: its guardian or its node process ended without a stop"
         return _Cause(text, f"the unit's log and `journalctl -k` on {giver}")
-    if reason.startswith(SILENT) or " is lost: " in reason:
+    if reason.code is ReasonCode.SILENT:
         text = f"{giver} fell silent: it had no power or no network, or its processes hung"
         return _Cause(text, f"power, cable and console of {giver}")
-    if reason and reason != FIRST_SEEN:
+    if reason.code not in (ReasonCode.NONE, ReasonCode.FIRST_SEEN):
         return _resigned(scene, reason, None)
     return _Cause("", f"the log of {giver}")
 
@@ -405,12 +397,16 @@ def _then(scene: _MoveContext) -> tuple[str, ...]:
     by_name = {history.name: history for history in scene.histories}
     for term, name in move.tried:
         entries = tenure(by_name.get(name, NodeHistory(name)), term + 1)
-        reason = next((e.text("reason") for e in entries if e.event == "resigns"), "")
+        reason = next((reason_of(e) for e in entries if e.event == "resigns"), NO_REASON)
         said.append(f"{name} was elected, but did not take the VIPs{_in_words(reason, name)}")
     won = next((e for e in _won(scene) if e.event == "elected"), None)
     votes = won.text("votes").replace(",", " and ") if won else ""
     said.append(f"{move.taker} was elected{f' with the votes of {votes}' if votes else ''}")
-    orders = (e for e in _won(scene) if e.event == "order_done" and e.text("order") == PROMOTED)
+    orders = (
+        e
+        for e in _won(scene)
+        if e.event == "order_done" and legacy.is_promotion(e.text("action"), e.text("order"))
+    )
     if promoted := next(orders, None):
         why = f", because {promoted.text('why')}" if promoted.text("why") else ""
         said.append(f"PostgreSQL on {move.taker} was promoted{why}")
@@ -445,15 +441,15 @@ def _services(scene: _MoveContext) -> tuple[str, ...]:
     return tuple(said.values())
 
 
-def _in_words(reason: str, giver: str) -> str:
+def _in_words(reason: Reason, giver: str) -> str:
     """The reason with which a node gave up the lead, as the end of a sentence."""
-    if reason == "not_escalated":
+    if reason.code is ReasonCode.NOT_ESCALATED:
         return " in time"
-    if reason.startswith(SERVICE):
-        return f": the service {reason.removeprefix(SERVICE)}"
-    word, _, rest = reason.partition(": ")
-    why = REASONS.get(word)
-    text = why.text.format(giver=giver, rest=rest or word, votes="") if why else reason
+    rest = legacy.detail(reason.text)
+    if reason.code in SERVICE_CODES:
+        return f": the service {rest}"
+    why = REASONS.get(reason.code)
+    text = why.text.format(giver=giver, rest=rest, votes="") if why else reason.text
     return f": {text}" if text else ""
 
 
@@ -490,7 +486,7 @@ def _away_ms(scene: _MoveContext) -> int | None:
     """
     up = _vips_up(scene)
     off = _gave_up(scene)
-    if up is None or (_has_left(scene) and not scene.move.reason.startswith(SILENT)):
+    if up is None or (_has_left(scene) and scene.move.reason.code is not ReasonCode.SILENT):
         return None
     off_ms = _last_heard_ms(scene) if off is None else scene.giver.at_ms(off)
     return None if off_ms is None else max(0, scene.taker.at_ms(up) - off_ms)
@@ -532,7 +528,7 @@ def _is_same(event: NodeEvent, found: _Cause) -> bool:
     """True if the cause has said this already, in an entry of another process."""
     kind = event.entry.event.removeprefix("guardian_").removeprefix("node_")
     kinds = [one.event.removeprefix("guardian_").removeprefix("node_") for one in found.used]
-    return kind in kinds and f"on {event.history.name}, " in found.text
+    return kind in kinds and event.history.name == found.node
 
 
 def _unknown(scene: _MoveContext, found: _Cause) -> tuple[str, ...]:

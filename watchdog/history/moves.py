@@ -6,13 +6,14 @@ clocks of the nodes may differ; they only serve to show a time, and to find what
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from watchdog.history.entry import HistoryEntry
 from watchdog.history.page import MOVES
+from watchdog.status import legacy
+from watchdog.status.reasons import NO_REASON, Reason
 
 WON, ESCALATED, CHANGED = MOVES
-FIRST_SEEN: Final = "first seen"
 
 
 class NodeHistory(NamedTuple):
@@ -39,7 +40,7 @@ class Move(NamedTuple):
     giver: str
     taker: str
     at_ms: int
-    reason: str
+    reason: Reason
     """Why the giver does not lead any more, as the other nodes saw it."""
     tried: tuple[tuple[int, str], ...] = ()
     """Elections in between (term, winner) after which the winner did not take the VIPs."""
@@ -64,7 +65,12 @@ class _Election(NamedTuple):
     has_vips: bool
     """The winner took the VIPs, as far as is known."""
     givers: Counter[str]
-    reasons: Counter[str]
+    reasons: Counter[Reason]
+
+
+def reason_of(entry: HistoryEntry, field: str = "reason") -> Reason:
+    """Return the reason whose text is in `field` of the entry."""
+    return legacy.reason(entry.text("reason_code"), entry.text(field))
 
 
 def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
@@ -86,7 +92,7 @@ def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
     for (term, taker), (at_ms, has_vips, givers, reasons) in sorted(elections.items()):
         seen = max(givers, key=lambda name: givers[name], default="")
         giver = seen or (moves[-1].taker if moves else "")
-        reason = max(reasons, key=lambda text: reasons[text], default="")
+        reason = max(reasons, key=lambda one: reasons[one], default=NO_REASON)
         if moves and not had_vips:
             failed = moves.pop()
             tried = (*failed.tried, (failed.term, failed.taker))
@@ -127,7 +133,7 @@ def _note(
         return  # this node has just started, and sees a coordinator that has led for long
     if giver:
         election.givers[giver] += 1
-        election.reasons[entry.text("reason")] += 1
+        election.reasons[reason_of(entry)] += 1
 
 
 def tenure(history: NodeHistory, term: int) -> tuple[HistoryEntry, ...]:

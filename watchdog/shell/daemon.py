@@ -385,9 +385,10 @@ class NodeDaemon:
                 "coordinator_changed",
                 coordinator=move.taker,
                 was=move.giver,
-                reason=move.reason,
+                reason=move.reason.text,
                 term=status["term"],
                 silent_ms=self._paths.silent_ms(move.giver or ""),
+                reason_code=move.reason.code.value,
             )
 
     def _load(self) -> RecordedStart:

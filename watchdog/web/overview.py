@@ -11,7 +11,8 @@ from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
 from watchdog.history.causes import Explanation
-from watchdog.status import postgresql, services
+from watchdog.status import legacy, postgresql, services
+from watchdog.status.reasons import ReasonCode
 from watchdog.web.status import HealthStatus, amount, rows, text
 
 STATES: Final = {
@@ -27,8 +28,6 @@ SETTLED: Final = ("COORDINATOR", "STANDBY")
 WITNESS: Final = "witness"
 ELSEWHERE: Final = "elsewhere"
 """With this on_fail, DOWN means that the VIP belongs to another node; it is not a fault."""
-POSTGRESQL: Final = "not here: PostgreSQL"
-"""Beginning of the reason for which the keeper of a node refuses the VIPs."""
 COUNTS: Final = ("no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine")
 
 
@@ -226,7 +225,7 @@ def _remarks(views: Iterable[NodeReport]) -> Iterator[ProblemRow]:
     for view in views:
         found = view.status.body.get("warnings") if view.status else None
         for warning in filter(None, map(text, found if isinstance(found, list) else [])):
-            if " has alarms: " not in warning and warning.partition(": ")[0] not in alarms:
+            if not legacy.repeats_alarm(warning, alarms):
                 said.setdefault(warning, []).append(view.name)
     for warning, names in said.items():
         yield ProblemRow(Severity.NOTE, warning, ", ".join(names))
@@ -243,12 +242,18 @@ def _leadership(base: HealthStatus, nodes: Sequence[Mapping[str, Any]]) -> Itera
     elif leader is None:
         reached = [row for row in nodes if row.get("reachable") and row.get("role") != WITNESS]
         reasons = {
-            text(row.get("name")): text(row.get("reason")).removeprefix(f"{POSTGRESQL}: ")
+            text(row.get("name")): legacy.reason(
+                text(row.get("reason_code")), text(row.get("reason"))
+            )
             for row in reached
         }
-        known = "; ".join(f"{name}: {reason}" for name, reason in reasons.items() if reason)
+        known = "; ".join(
+            f"{name}: {legacy.detail(why) if code is ReasonCode.POSTGRESQL else why}"
+            for name, (code, why) in reasons.items()
+            if why
+        )
         title = "No coordinator"
-        if any(text(row.get("reason")).startswith(POSTGRESQL) for row in reached):
+        if any(reason.code is ReasonCode.POSTGRESQL for reason in reasons.values()):
             title = "No coordinator, because PostgreSQL has no primary"
         elif reached and all(row.get(ELSEWHERE) for row in reached):
             title = "No coordinator, because the service that the VIPs follow is on no node"

@@ -107,6 +107,7 @@ LAYOUTS: Final = (
         sets_checks=added(FLAG),
         tickles=added(FLAG),
         commands=added(maybe(COMMANDS)),
+        unfit_code=added(TEXT),
     ),
     _layout(
         2,
@@ -163,6 +164,7 @@ LAYOUTS: Final = (
         was_on=FLAG,
         reason=TEXT,
         prepared=added(U64),
+        reason_code=added(TEXT),
     ),
     _layout(9, messages.Transfer, tenure=TENURE),
     _layout(10, messages.Ready, tenure=TENURE, ok=FLAG, reason=TEXT),

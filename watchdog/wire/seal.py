@@ -30,6 +30,7 @@ TAG_SIZE: Final = 16
 WILL_SIZE_MAX: Final = 256
 WILL_VERSION: Final = 1
 WILL_REASON: Final = "its node process died"
+"""Part of the format: receivers compare the whole message, so it also has no `reason_code`."""
 
 _HEAD: Final = struct.Struct(f">BB{INC_SIZE}s")
 """Header of an exit release: version, key ID, incarnation. The nonce follows."""

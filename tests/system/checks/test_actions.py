@@ -119,7 +119,7 @@ def test_a_failure_that_costs_priority_moves_the_vip_and_its_end_does_not(site: 
         try:
             following = cluster.wait_coordinator(other_than=worse)
             served_by(told, nginx.fleet, following)
-            assert cluster.status(following)["last_move"]["reason"] == "priority lowered"
+            assert cluster.status(following)["last_move"]["reason_code"] == "priority_lowered"
             assert cluster.status(worse)["unfit"] == ""
         finally:
             mend()

@@ -19,6 +19,7 @@ from ipc.client import RefusedError, UnreachableError
 from ipc.key import clean
 from watchdog.cli.common import clusters
 from watchdog.config.text import decode
+from watchdog.status import legacy
 
 CONFIG_FILE: Final = "/etc/quorumdog/quorumdog.conf"
 RUN_DIR: Final = "/run/quorumdog"
@@ -80,7 +81,7 @@ class DaemonSocket:
         except UnreachableError as error:
             self.give_up(error)
         except RefusedError as error:
-            if "unknown verb" in error.message:
+            if legacy.is_unknown_request(error.message):
                 advice = "restart it, one node after the other, standbys first"
                 fail(REFUSED_CODE, f"the daemon is of an earlier version: no {typed}", advice)
             fail(REFUSED_CODE, f"{typed} refused: {printable(error.message)}")
@@ -93,7 +94,7 @@ class DaemonSocket:
         try:
             body = client.call(self.socket, "history", fields, key=self.key)
         except RefusedError as error:
-            if "unknown verb" in error.message:
+            if legacy.is_unknown_request(error.message):
                 advice = "restart it, one node after the other, standbys first"
                 fail(REFUSED_CODE, "the daemon is of an earlier version: no history", advice)
             fail(REFUSED_CODE, f"history refused: {printable(error.message)}")
@@ -243,10 +244,10 @@ def _key(path: object) -> str | None:
 
 
 def _advice(error: UnreachableError, config: str) -> tuple[str, ...]:
-    if "ermission" in error.why:
+    if isinstance(error.__cause__, PermissionError):
         return (SUDO,)
     unit = clusters.unit_of(Path(config))
-    if "within" in error.why:
+    if isinstance(error.__cause__, TimeoutError):
         return (f"it is there but does not answer: see its log (`journalctl -u {unit}`)",)
     return (
         f"is it running? `systemctl status {unit}`, or in the foreground:",

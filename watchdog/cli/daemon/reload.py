@@ -24,6 +24,7 @@ from watchdog.cli.common import clusters, local
 from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printable
 from watchdog.config.text import decode
+from watchdog.status import legacy
 
 ANSWER_S: Final = 35.0
 """Longer than the daemon's own limit for an answer."""
@@ -107,7 +108,7 @@ def _ask(daemon: DaemonSocket, fields: dict[str, object]) -> dict[str, Any]:
     except client.UnreachableError as error:
         daemon.give_up(error)
     except client.RefusedError as error:
-        if "unknown verb" in error.message:
+        if legacy.is_unknown_request(error.message):
             what = "the daemon is of an earlier version, which cannot reload; nothing was changed"
             fail(REFUSED_CODE, what, "restart it, one node after the other, standbys first")
         fail(REFUSED_CODE, f"reload refused: {printable(error.message)}")

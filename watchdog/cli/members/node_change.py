@@ -13,6 +13,7 @@ import click
 from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printable
 from watchdog.cli.maintenance import options, switchover
 from watchdog.cli.monitoring.status import SETTLED
+from watchdog.status import legacy
 
 VERB: Final = "change_members"
 ANSWER_S: Final = 35.0
@@ -101,7 +102,7 @@ class MemberOperation:
     def _hand_over(self, successor: str) -> None:
         leader = self._daemon.status()["coordinator"]
         _say(f"{leader} is the coordinator, and hands over to {successor} first")
-        fields: dict[str, object] = {"to": successor, "reason": f"{leader} leaves the cluster"}
+        fields: dict[str, object] = {"to": successor, "reason": f"{leader}{legacy.LEAVES_CLUSTER}"}
         self._daemon.ask("switchover", fields, timeout_s=ANSWER_S)
         switchover.wait_for_hook(self._daemon, switchover.wait_for_taker(self._daemon, leader))
 

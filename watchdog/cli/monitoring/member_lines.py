@@ -1,10 +1,15 @@
 """The lines of `quorumdog status` about changes of the members. Usually there are none."""
 
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Any
 
-CLOSED: Final = ("closed by the peer", "connection reset by the peer")
-"""How a link ends if the peer has the same key, but does not know the name of this node."""
+from watchdog.status import legacy
+from watchdog.status.reasons import ReasonCode
+
+
+def reason_code(row: Mapping[str, Any]) -> ReasonCode:
+    """Return the code of a node's reason."""
+    return legacy.reason(row.get("reason_code", ""), row["reason"]).code
 
 
 def is_outside(body: Mapping[str, Any]) -> bool:
@@ -23,7 +28,9 @@ def lines(body: Mapping[str, Any]) -> Iterator[str]:
             "disable its service, or run `quorumdog node add` or `node replace` on a member"
         )
         return
-    if body["memory"] == "amnesiac" and any(row["reason"] in CLOSED for row in body["nodes"]):
+    if body["memory"] == "amnesiac" and any(
+        reason_code(row) is ReasonCode.CLOSED_BY_PEER for row in body["nodes"]
+    ):
         yield (
             "if this machine is new in a running cluster, run `quorumdog node add` or `node "
             "replace` on a member. Do not use `quorumdog form` then"

@@ -28,8 +28,8 @@ from watchdog.cli.common.table import columns, cut, fitted
 from watchdog.cli.maintenance import options
 from watchdog.cli.monitoring import member_lines, server_lines
 from watchdog.cli.services import service_lines
-from watchdog.history.causes import DATABASE
 from watchdog.status import postgresql, services
+from watchdog.status.reasons import ReasonCode
 
 WIDTH: Final = 100
 REFRESH_S: Final = 1.0
@@ -38,8 +38,8 @@ SETTLED: Final = ("STANDBY", "COORDINATOR")
 """Normal states. In others, for example after a start, a node does not count for a quorum."""
 LOADING: Final = "LOADING"
 STARTING: Final = {
-    "state lost": "it asks the others what it must not forget",
-    "sitting out": "it waits until what it promised before its start is over",
+    ReasonCode.STATE_LOST: "it asks the others what it must not forget",
+    ReasonCode.SITTING_OUT: "it waits until what it promised before its start is over",
 }
 """Explains the reasons of a node in state LOADING."""
 TEXT_LINES_MAX: Final = 6
@@ -350,15 +350,18 @@ def _reason(row: dict[str, Any]) -> str:
     """Return the reason of a node; after a start it would sound alarming without an explanation."""
     if row["state"] != LOADING:
         return str(row["reason"])
-    return f"starting: {STARTING.get(row['reason'], row['reason'])}"
+    return f"starting: {STARTING.get(member_lines.reason_code(row), row['reason'])}"
 
 
 def _is_said_elsewhere(row: dict[str, Any], body: dict[str, Any]) -> bool:
     """True if the reason repeats the role of the node, or a line about this node's memory."""
     is_forgetful = row["name"] == body["local"] and body["memory"] != "intact"
-    said = {row["role"], "state lost"} if is_forgetful else {row["role"]}
-    is_drained = row.get("drained") and row["reason"].startswith("drained ")
-    return is_drained or row["reason"] in said
+    repeated: dict[ReasonCode, bool] = {
+        ReasonCode.WITNESS: True,
+        ReasonCode.STATE_LOST: is_forgetful,
+        ReasonCode.DRAINED: bool(row.get("drained")),
+    }
+    return repeated.get(member_lines.reason_code(row), False)
 
 
 def _hook(body: dict[str, Any]) -> Iterator[str]:
@@ -396,7 +399,7 @@ def _missing_service(body: Mapping[str, Any]) -> Iterator[str]:
         return
     if body["coordinator"] is not None or any(row["eligible"] for row in reached):
         return
-    if any(row["reason"].startswith(DATABASE) for row in reached):
+    if any(member_lines.reason_code(row) is ReasonCode.POSTGRESQL for row in reached):
         yield (
             "no coordinator, because no server that is reached may become the primary: the reason"
             " of each is above"

@@ -15,6 +15,7 @@ from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.messages import Ready, Release, ResignReply, Tenure, Transfer
 from watchdog.core.settings import promise_covers
+from watchdog.status.reasons import NO_REASON, Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
 
 RELEASE_COPIES: Final = 3
@@ -23,7 +24,7 @@ REASON_MAX: Final = 128
 ANSWER_MAX: Final = 200
 """Characters of an answer that is sent to peers, such as what is wrong with a hook."""
 RELEASE_GAP_NS: Final = 20 * MS
-FAILBACK: Final = "failback"
+FAILBACK: Final = Reason.of(ReasonCode.FAILBACK)
 FAILBACK_DELAY_MAX_NS: Final = 3600 * SECOND
 FAILBACK_HOLDS_NS: Final = 60 * SECOND
 """A failback has worked if the other node kept the lead this long, plus the time for its hook."""
@@ -34,7 +35,7 @@ class TransferOffer:
     """A question to a successor: is it ready?"""
 
     target: str
-    reason: str
+    reason: Reason
     asker: str | None = None
     """The node whose operator waits for an answer, this one included; None if no operator does."""
     rid: int = 0
@@ -52,7 +53,7 @@ class Resignation:
     """A tenure that ends as soon as the guardian is off."""
 
     successor: str | None
-    reason: str
+    reason: Reason
     is_prepared: bool = False
     """`successor` has everything it needs from this node."""
 
@@ -102,12 +103,12 @@ class Handover:
 
     def ask_ready(self, offer: TransferOffer, lead: Leadership, now: Instant) -> None:
         """Ask the successor whether it is ready. It has two beacon intervals to answer."""
-        self._drop(f"gave way to {offer.reason}", now)
+        self._drop(f"gave way to {offer.reason.text}", now)
         offer.until_ns = now.boot_ns + 2 * self._ctx.timing.beacon_ns
         self.offer = offer
         self._ctx.send(offer.target, Transfer(lead.tenure), now)
 
-    def ask_best(self, lead: Leadership, reason: str, now: Instant) -> bool:
+    def ask_best(self, lead: Leadership, reason: Reason, now: Instant) -> bool:
         """Offer the lead to the best node, once per tenure. False if there is no answer to expect.
 
         If a handover is already in progress, its answer is waited for, whatever its reason.
@@ -187,7 +188,8 @@ class Handover:
     def transfer_asked(self, peer: str, tenure: Tenure, now: Instant) -> None:
         """Answer TRANSFER. The guardian checks this node before it says READY."""
         if not (self._fitness.is_eligible(now) or self._fitness.is_heir(now)):
-            reason = self._fitness.unfit_reason(now) or "its guardian is not off"
+            unfit = self._fitness.unfit_reason(now)
+            reason = unfit.text if unfit else "its guardian is not off"
             self._ctx.send(peer, Ready(tenure, ok=False, reason=reason[:200]), now)
             return
         self._check_rid += 1
@@ -207,7 +209,7 @@ class Handover:
         self,
         lead: Leadership,
         successor: str | None,
-        reason: str,
+        reason: Reason,
         now: Instant,
         *,
         is_prepared: bool = False,
@@ -215,27 +217,35 @@ class Handover:
         """Stop leading. The command to go off comes before everything else."""
         assert lead.phase is not LeadershipPhase.RESIGNING, "resigned twice"
         lead.phase = LeadershipPhase.RESIGNING
-        self._drop(f"resigned meanwhile: {reason}", now)
-        if reason == FAILBACK:
+        self._drop(f"resigned meanwhile: {reason.text}", now)
+        if reason.code is ReasonCode.FAILBACK:
             self._failed_back = now
         self.resignation = Resignation(successor, reason, is_prepared)
         self._fitness.stand_down(now)
-        self._ctx.out.note("resigns", term=lead.term, reason=reason, successor=successor)
+        self._ctx.out.note(
+            "resigns",
+            term=lead.term,
+            reason=reason.text,
+            successor=successor,
+            reason_code=reason.code.value,
+        )
         if not self._ctx.guard.is_off:
-            self._ctx.out.put(self._ctx.guard.deescalate(reason, now))
+            self._ctx.out.put(self._ctx.guard.deescalate(reason.text, now))
 
     def release(self, lead: Leadership, now: Instant) -> None:
         """The node is off and the tenure has ended: send its RELEASE, three times."""
         assert self._ctx.guard.is_off, "release before off"
         resignation, self.resignation = self.resignation, None
         successor = resignation.successor if resignation else None
+        reason = resignation.reason if resignation else NO_REASON
         release = Release(
             lead.tenure,
             lead.term,
             successor,
             gone=False,
             was_on=lead.was_on,
-            reason=resignation.reason[:REASON_MAX] if resignation else "",
+            reason=reason.text[:REASON_MAX],
+            reason_code=reason.code.value,
             prepared=lead.epoch if resignation and resignation.is_prepared else 0,
         )
         self._ctx.voter.release(release, now)

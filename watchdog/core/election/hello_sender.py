@@ -12,6 +12,7 @@ from watchdog.core.maintenance import split_for_0_2
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry
 from watchdog.core.resources import SHORT_NOTE_SIZE, rest_of
+from watchdog.status.reasons import NO_REASON, Reason
 from watchdog.timing.instant import Instant
 
 ALWAYS_EVERY: Final = 5
@@ -80,7 +81,7 @@ class HelloSender:
         self._count = 0
         self._next_ns = 0
         self._sent: Facts | None = None
-        self._hello: tuple[tuple[Facts, int, str, Marks], Hello] | None = None
+        self._hello: tuple[tuple[Facts, int, Reason, Marks], Hello] | None = None
         self._grace_ns = parts.ctx.timing.beacon_ns // GRACE_DIVISOR
 
     def _facts(self, now: Instant) -> Facts:
@@ -116,13 +117,13 @@ class HelloSender:
     def hello(self, now: Instant) -> Hello:
         """The present HELLO: the same object as long as it has the same contents."""
         announced, seq = self._facts(now), self._parts.ctx.ledger.durable_seq
-        unfit = self._parts.fitness.unfit_reason(now)[:UNFIT_SENT_MAX]
+        unfit = self._parts.fitness.unfit_reason(now) or NO_REASON
         facts = announced, seq, unfit, self._parts.hook_marks
         if self._hello is None or self._hello[0] != facts:
             self._hello = facts, self._make(Announced(*announced), seq, facts[2])
         return self._hello[1]
 
-    def _make(self, announced: Announced, seq: int, unfit: str) -> Hello:
+    def _make(self, announced: Announced, seq: int, unfit: Reason) -> Hello:
         ctx, membership = self._parts.ctx, announced.membership
         work, commands = split_for_0_2(announced.work)
         return Hello(
@@ -145,7 +146,8 @@ class HelloSender:
             verdicts=announced.verdicts,
             alarms=announced.alarms,
             config_digests=(*ctx.settings.config_digests, *self._parts.hook_marks),
-            unfit=unfit,
+            unfit=unfit.text[:UNFIT_SENT_MAX],
+            unfit_code=unfit.code.value,
             vetoed=announced.vetoed,
             # Without it, nodes of an earlier version would take missing heartbeats for a death.
             unwatched=True,

@@ -17,9 +17,9 @@ from watchdog.core.election.guardian_state import LeaseRound
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.health.vip_probe import VipProbe
 from watchdog.core.messages import Beacon, Grant, Nack, Tenure, Vote
+from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import SECOND, Instant, elapsed_hi
 
-LEASE_LOST: Final = "lease_lost"
 PROBE_GRACE_NS: Final = 2 * SECOND
 """Extra time for an escalation while another machine answers for the VIP."""
 
@@ -210,18 +210,18 @@ class Leadership:
             self.phase, self._refused = LeadershipPhase.ELECTED, self._extended_to
             self.act_on_lease(now)
 
-    def fault(self, now: Instant) -> str:
-        """Why this tenure must end now; "" if it may go on."""
+    def fault(self, now: Instant) -> ReasonCode | None:
+        """Return why this node must step down now, if it must."""
         timing = self._ctx.timing
         if self.phase is LeadershipPhase.RESIGNING:
-            return ""
+            return None
         if self.lease.start is not None and self.lease.left_ns(now) <= 0:
-            return LEASE_LOST
+            return ReasonCode.LEASE_LOST
         if self._ctx.guard.unanswered_ns(now) >= timing.soft_ns:
-            return "guardian_silent"
+            return ReasonCode.GUARDIAN_SILENT
         if self.phase is not LeadershipPhase.ESCALATED and now.boot_ns >= self._escalation_end_ns():
-            return "not_escalated"
-        return ""
+            return ReasonCode.NOT_ESCALATED
+        return None
 
     def _escalation_end_ns(self) -> int:
         timing = self._ctx.timing

@@ -13,6 +13,7 @@ from typing import Final
 
 from watchdog.core.context import NodeContext
 from watchdog.core.events import PreparationReported
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
 HANDOVER_FAILED: Final = "HANDOVER_FAILED"
@@ -27,7 +28,7 @@ class PendingResignation:
 
     no: int
     """Counts the preparations of this process."""
-    reason: str
+    reason: Reason
     successor: str | None
     """The node that shall lead next; None: the worker chooses one."""
     must: bool
@@ -70,7 +71,7 @@ class HandoverPreparation:
 
     def prepare(
         self,
-        reason: str,
+        reason: Reason,
         successor: str | None,
         now: Instant,
         *,
@@ -96,7 +97,7 @@ class HandoverPreparation:
         until_ns = now.boot_ns + self._ctx.settings.preparation_ns
         self.plan = PendingResignation(self._no, reason, successor, must, until_ns, is_pausable)
         self._ctx.out.clear_alarm(HANDOVER_FAILED)
-        self._ctx.out.note("prepares", reason=reason, successor=successor)
+        self._ctx.out.note("prepares", reason=reason.text, successor=successor)
         return True
 
     def finished(self, now: Instant) -> PendingResignation | None:
@@ -136,10 +137,10 @@ class HandoverPreparation:
         hello = roster.peers[name].hello if name in roster.peers else None
         return hello is not None and hello.eligible and roster.is_candidate(name, now)
 
-    def _fail(self, reason: str, why: str, now: Instant) -> None:
+    def _fail(self, reason: Reason, why: str, now: Instant) -> None:
         self._paused_until_ns = now.boot_ns + self._pause_ns
         self._pause_ns = min(2 * self._pause_ns, PAUSE_MAX_NS)
-        text = f"this node leads on, though it should hand over ({reason}): {why}"
+        text = f"this node leads on, though it should hand over ({reason.text}): {why}"
         self._ctx.out.alarm(HANDOVER_FAILED, text)
 
     def obey_pause(self) -> None:
@@ -148,7 +149,7 @@ class HandoverPreparation:
         if plan is None or not plan.is_pausable:
             return
         if plan.must:  # the daemon stops meanwhile, and only this reason is left
-            plan.reason = "stop"
+            plan.reason = Reason.of(ReasonCode.STOP)
         else:
             self.plan = None
 

@@ -25,6 +25,7 @@ from watchdog.core.effects import BLOCKED, SealExitRelease
 from watchdog.core.election.leadership import LeadershipPhase
 from watchdog.core.events import GuardianLost
 from watchdog.core.health.vip_probe import CLAIMED
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
 GUARDIAN_SILENT: Final = "GUARDIAN_SILENT"
@@ -162,8 +163,7 @@ class GuardianHandler:
         elif lead.phase is LeadershipPhase.ESCALATING:
             lead.refused(now)
         elif lead.phase is LeadershipPhase.ESCALATED:
-            why = f"guardian_went_off: {event.why}" if event.why else "guardian_went_off"
-            parts.resign(why, now)
+            parts.resign(Reason.of(ReasonCode.GUARDIAN_WENT_OFF, event.why), now)
 
     def _off_failed(self, event: OffFailed, now: Instant) -> None:
         parts = self._parts
@@ -185,7 +185,7 @@ class GuardianHandler:
         elif parts.lead.phase is not LeadershipPhase.RESIGNING:
             parts.out.alarm("HOOK_FAILED", f"the escalation hook failed: {event.detail}")
             parts.fitness.start_penalty(now)
-            parts.resign("hook_failed", now)
+            parts.resign(Reason.of(ReasonCode.HOOK_FAILED), now)
 
     def _probe_finished(self, event: ProbeFinished, now: Instant) -> None:
         parts = self._parts
@@ -197,7 +197,7 @@ class GuardianHandler:
             return
         if parts.probe.is_lost() and parts.lead.phase is LeadershipPhase.ELECTED:
             parts.fitness.start_penalty(now)
-            parts.resign("vip_conflict", now)
+            parts.resign(Reason.of(ReasonCode.VIP_CONFLICT), now)
         else:
             parts.lead.probe_ended(now)
 
@@ -214,6 +214,6 @@ class GuardianHandler:
         parts = self._parts
         parts.out.alarm("GUARDIAN_LOST", "the guardian is gone; this process ends")
         parts.candidacy.abandon(now)
-        parts.resign("guardian_lost", now, releases=False)
+        parts.resign(Reason.of(ReasonCode.GUARDIAN_LOST), now, releases=False)
         parts.guard.lost()
         parts.exit(1, "the guardian is gone")

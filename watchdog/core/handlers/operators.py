@@ -30,6 +30,8 @@ from watchdog.core.maintenance import (
 from watchdog.core.members.changes import MemberChanges
 from watchdog.core.members.vote_removal import ACCEPTING, VoteRemoval
 from watchdog.core.messages import MaintenanceEntry, ResignReply, ResignRequest, WorkRequest
+from watchdog.status import legacy
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
 NOTHING_TO_FORM: Final = (
@@ -146,7 +148,11 @@ class OperatorHandler:
             return
         is_named = target is not None
         parts.handover.ask_ready(
-            TransferOffer(chosen, reason, asker, rid, is_named=is_named), lead, now
+            TransferOffer(
+                chosen, Reason(ReasonCode.SWITCHOVER, reason), asker, rid, is_named=is_named
+            ),
+            lead,
+            now,
         )
 
     def _objection(self, target: str | None, now: Instant) -> str:
@@ -172,7 +178,7 @@ class OperatorHandler:
         if lead is None or lead.phase is LeadershipPhase.RESIGNING or request.rid != lead.tenure.no:
             return
         if parts.verdicts.resign_requested(peer, lead.tenure, now):
-            parts.resign("called_dead", now)
+            parts.resign(Reason.of(ReasonCode.CALLED_DEAD), now)
 
     def resign_answered(self, reply: ResignReply) -> None:
         """Relay the coordinator's answer to the operator."""
@@ -362,7 +368,7 @@ class OperatorHandler:
 
     def _leave_for_drain(self, lead: Leadership, drain: MaintenanceEntry, now: Instant) -> None:
         """Hand over because of a drain. The VIPs stay here until another node is ready."""
-        reason = f"drained {told_by(drain)}"
+        reason = Reason(ReasonCode.DRAINED, legacy.DRAINED + told_by(drain))
         if lead.phase is LeadershipPhase.ELECTED:
             self._parts.resign(reason, now)  # it holds no VIPs yet
         else:
@@ -384,7 +390,9 @@ class OperatorHandler:
             self._due = None
             parts.out.alarm(UNPLANNED, f"the planned switchover did not happen: {self._last_error}")
         else:
-            reason = f"planned switchover {told_by(work)}"
+            reason = Reason(
+                ReasonCode.SCHEDULED_SWITCHOVER, legacy.SCHEDULED_SWITCHOVER + told_by(work)
+            )
             self._last_error = self._offer(lead, work, work.node, reason, now) or self._last_error
 
     def _offer(
@@ -392,7 +400,7 @@ class OperatorHandler:
         lead: Leadership,
         work: MaintenanceEntry,
         target: str | None,
-        reason: str,
+        reason: Reason,
         now: Instant,
     ) -> str:
         """Ask `target`, or the best node, to take over. Return the error to report if it does not.
@@ -415,7 +423,8 @@ class OperatorHandler:
         self._last_target = target
         tried, self._attempted_entry = self._attempted_entry, (work.stamp, work.author)
         is_first = tried != self._attempted_entry
-        offer = TransferOffer(target, reason[:REASON_MAX], is_ordered=is_first, is_named=is_named)
+        reason = reason._replace(text=reason.text[:REASON_MAX])
+        offer = TransferOffer(target, reason, is_ordered=is_first, is_named=is_named)
         parts.handover.ask_ready(offer, lead, now)
         return f"{target} was not ready"
 
@@ -444,9 +453,11 @@ class OperatorHandler:
             return
         best = parts.roster.best(now)
         if best is None or parts.handover.objection_to(best, lead, now):
-            parts.leave("stop", now, must=True)
+            parts.leave(Reason.of(ReasonCode.STOP), now, must=True)
         else:
-            parts.handover.ask_ready(TransferOffer(best, "stop", is_named=False), lead, now)
+            parts.handover.ask_ready(
+                TransferOffer(best, Reason.of(ReasonCode.STOP), is_named=False), lead, now
+            )
 
     # --- time
 
@@ -463,7 +474,7 @@ class OperatorHandler:
         if lead is None or lead.phase is LeadershipPhase.RESIGNING:
             return
         if parts.fitness.is_stopping and parts.handover.offer is None:
-            parts.leave("stop", now, must=True)
+            parts.leave(Reason.of(ReasonCode.STOP), now, must=True)
             return
         if lead.phase is LeadershipPhase.ESCALATED and parts.preparation.plan is None:
             target = parts.handover.choose_failback(lead, now)

@@ -46,6 +46,7 @@ from watchdog.core.messages import (
     WorkRequest,
 )
 from watchdog.core.states import State
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import Instant
 
 SPLIT_BRAIN = "SPLIT_BRAIN"
@@ -292,7 +293,7 @@ class PeerHandler:
         if nack.reason != SPLIT_BRAIN:
             answer = Nack(nack.term + 1, leading=True, reason=SPLIT_BRAIN)
             self._ctx.send(peer, answer, now)
-        self._parts.resign("split_brain", now)
+        self._parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     def _hand_to_covered(self, now: Instant) -> None:
         parts, lead = self._parts, self._parts.lead
@@ -300,7 +301,9 @@ class PeerHandler:
             return
         target = parts.handover.target_covering_me(lead, now)
         if target is not None:
-            parts.handover.ask_ready(TransferOffer(target, "promises_too_short"), lead, now)
+            parts.handover.ask_ready(
+                TransferOffer(target, Reason.of(ReasonCode.PROMISES_TOO_SHORT)), lead, now
+            )
 
     def _rival_beaconed(self, peer: str, beacon: Beacon, now: Instant) -> None:
         """Another leader has sent a BEACON. Safety does not depend on this check.
@@ -320,7 +323,7 @@ class PeerHandler:
             nack = Nack(beacon.term + 1, leading=True, reason=SPLIT_BRAIN)
             self._ctx.send(peer, nack, now)
             ledger.adopt(max(ledger.term, beacon.term + 1))
-            parts.resign("split_brain", now)
+            parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     # --- releases and transfers
 

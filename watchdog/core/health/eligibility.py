@@ -14,6 +14,8 @@ from watchdog.core.maintenance import Maintenance, told_by
 from watchdog.core.members.membership import MemberRole
 from watchdog.core.members.roster import Order
 from watchdog.core.messages import Hello
+from watchdog.status import legacy
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
 HEALTHY_FOR_NS: Final = 1 * SECOND
@@ -38,11 +40,11 @@ class Eligibility:
         self.guardian_fault = ""
         """Why an escalation would fail here, according to the guardian of a standby; "" if it would
         not."""
-        self.elsewhere = ""
-        """Why the VIP belongs to another node, though this one is healthy; "" if it may be here."""
+        self.elsewhere: Reason | None = None
+        """Why the VIP belongs to another node, though this one is healthy."""
         self.is_waiting = False
         """The keeper waits for the coordinator's preparation. Nothing else speaks against us."""
-        self.elsewhere_prepared = ""
+        self.elsewhere_prepared: Reason | None = None
         """As `elsewhere`, but without the reason that ends with that preparation."""
         self.consent = 0
         """The last epoch in which the keeper lets the VIPs come here."""
@@ -80,57 +82,64 @@ class Eligibility:
         """True while this node ranks behind every other one."""
         return now.boot_ns < self._standdown_until_ns
 
-    def unfit_reason(self, now: Instant, *, is_prepared: bool = False) -> str:
-        """Why this node may not lead; "" if it may. Does not check that the guardian is off.
+    def unfit_reason(self, now: Instant, *, is_prepared: bool = False) -> Reason | None:
+        """Why this node may not lead; None if it may. Does not check that the guardian is off.
 
         `is_prepared`: judge as if the coordinator had prepared its resignation.
         """
         ctx, elsewhere = self._ctx, self.elsewhere_prepared if is_prepared else self.elsewhere
         if ctx.roster.me.witness:
-            return "witness"
+            return Reason(ReasonCode.WITNESS, "witness")
         if ctx.roster.standing is not MemberRole.MEMBER:
-            return str(ctx.roster.standing.value)
+            return Reason(ReasonCode.NOT_A_VOTER, str(ctx.roster.standing.value))
         if ctx.voter.is_amnesiac:
-            return "state lost"
+            return Reason(ReasonCode.STATE_LOST, "state lost")
         if ctx.voter.is_sitting_out(now):
-            return "sitting out"
+            return Reason(ReasonCode.SITTING_OUT, "sitting out")
         if self.planned.drain is not None:
-            return f"drained {told_by(self.planned.drain)}"
+            return Reason(ReasonCode.DRAINED, legacy.DRAINED + told_by(self.planned.drain))
         if not self.planned.is_paused:
             if not self.is_healthy:
-                return self.health_reason or "unhealthy"
+                return Reason(ReasonCode.UNHEALTHY, self.health_reason or "unhealthy")
             if elsewhere:
                 return elsewhere
         elif elsewhere and ctx.settings.has_keeper:
             return elsewhere  # it would be elected, and get no consent
         if now.boot_ns - self._healthy_since_ns < HEALTHY_FOR_NS:
-            return "healthy again only just now"
+            return Reason(ReasonCode.RECOVERING, "healthy again only just now")
         if self.vip_links.is_missing:
-            return self.vip_links.why
+            return Reason(ReasonCode.VIP_LINK_DOWN, self.vip_links.why)
         if self.is_vetoed and (veto := self.effective_veto(now)):
-            return veto
+            is_elsewhere = elsewhere is not None and veto == elsewhere.text  # during a pause
+            return elsewhere if is_elsewhere else Reason(ReasonCode.VETOED, veto)
         if now.boot_ns < self._penalty_until_ns:
-            return "its last escalation failed"
+            return Reason(ReasonCode.ESCALATION_FAILED, "its last escalation failed")
         if now.boot_ns < self._rival_until_ns:
-            return f"{self._rival} leads by another list of members"
+            return Reason(
+                ReasonCode.RIVAL_COORDINATOR, f"{self._rival} leads by another list of members"
+            )
         if not self.has_uplink:
-            return "no uplink"
+            return Reason(ReasonCode.NETWORK_LOST, "no uplink")
         if self.is_stopping:
-            return "stopping"
+            return Reason(ReasonCode.STOP, "stopping")
         if ctx.guard.unanswered_ns(now) >= ctx.timing.soft_ns:
-            return "its guardian does not answer"
+            return Reason(ReasonCode.GUARDIAN_SILENT, "its guardian does not answer")
         if ctx.ledger.is_bad(now):
-            return "storage is bad"
+            return Reason(ReasonCode.STORAGE_BAD, "storage is bad")
         if not ctx.roster.is_quorum_connected(now):
-            return "hears no quorum"
-        return "" if ctx.roster.is_covered(now) else "promises of the others are too short"
+            return Reason(ReasonCode.NO_QUORUM, "hears no quorum")
+        if not ctx.roster.is_covered(now):
+            return Reason(ReasonCode.PROMISES_TOO_SHORT, "promises of the others are too short")
+        return None
 
     @property
     def _paused_fault(self) -> str:
         """What checks and verdicts say against this node, while a pause makes it a mere veto."""
         if not self.planned.is_paused:
             return ""
-        return self.elsewhere if self.is_healthy else self.health_reason or "unhealthy"
+        if not self.is_healthy:
+            return self.health_reason or "unhealthy"
+        return self.elsewhere.text if self.elsewhere else ""
 
     def has_consent(self, epoch: int) -> bool:
         """True if the VIPs may be taken in this epoch, as far as the keeper is concerned."""

@@ -23,6 +23,8 @@ from watchdog.core.events import (
     StandingReported,
     VipLinksChanged,
 )
+from watchdog.status import legacy
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
 TARGETS_SILENT: Final = "TARGETS_SILENT"
@@ -179,24 +181,24 @@ class LocalHealth:
         else:
             self._offer_gap_ns = OFFER_GAP_NS
 
-    def _reason_to_leave(self, lead: Leadership, now: Instant) -> str:
+    def _reason_to_leave(self, lead: Leadership, now: Instant) -> Reason | None:
         fitness = self._parts.fitness
         if not self._parts.planned.is_paused:
             if not fitness.is_healthy:
-                return f"unhealthy: {fitness.health_reason}"
+                return Reason.of(ReasonCode.UNHEALTHY, fitness.health_reason)
             if fitness.elsewhere:
                 return fitness.elsewhere
         if lead.phase is LeadershipPhase.ELECTED and self._vetoed is not None:
             return self._why_replaced(now)  # nothing is on yet, so nothing is interrupted
         if lead.phase is not LeadershipPhase.ESCALATED or not lead.is_armed:
-            return ""
+            return None
         if not self._parts.services.is_steady:
-            return ""  # the service runner is at work, and decides itself whether to leave
+            return None  # the service runner is at work, and decides itself whether to leave
         fault = self._sources.own_fault(lead.epoch)
         if fault and self._penalised != lead.tenure.no:
             self._penalised = lead.tenure.no
             fitness.start_penalty(now)
-        return fault and f"unhealthy: {fault}"
+        return Reason.of(ReasonCode.UNHEALTHY, fault) if fault else None
 
     def _veto_settled_ns(self) -> int | None:
         """BOOTTIME from which a coordinator leaves for a better node."""
@@ -205,7 +207,7 @@ class LocalHealth:
         is_link = self._parts.fitness.vip_links.down > 0
         return self._vetoed.boot_ns + (LINK_SETTLES_NS if is_link else VETO_SETTLES_NS)
 
-    def _leave(self, lead: Leadership, reason: str, now: Instant) -> None:
+    def _leave(self, lead: Leadership, reason: Reason, now: Instant) -> None:
         is_on = lead.phase is LeadershipPhase.ESCALATED
         if not is_on or not self._parts.handover.ask_best(lead, reason, now):
             self._parts.leave(reason, now, is_pausable=True)
@@ -224,23 +226,23 @@ class LocalHealth:
                 parts.handover.ask_ready(TransferOffer(name, reason, is_pausable=True), lead, now)
                 return
 
-    def _reason_to_offer(self, name: str, now: Instant) -> str:
-        """Why `name` should lead in place of this node; "" if it should not."""
+    def _reason_to_offer(self, name: str, now: Instant) -> Reason | None:
+        """Why `name` should lead in place of this node; None if it should not."""
         fitness, hello = self._parts.fitness, self._parts.roster.peers[name].hello
         assert hello is not None, "a candidate has said HELLO"
         settled_ns = self._veto_settled_ns()
         # If the link is up again at this moment, it may stay up: do not move.
         is_steady = not fitness.vip_links.down or fitness.vip_links.is_down_now
         if settled_ns is not None and now.boot_ns >= settled_ns and is_steady:
-            return self._why_replaced(now) if fitness.is_worse_than(hello) else ""
+            return self._why_replaced(now) if fitness.is_worse_than(hello) else None
         is_lowered = fitness.handicap > 0 and hello.priority > fitness.priority
-        return "priority lowered" if is_lowered else ""
+        return Reason(ReasonCode.PRIORITY_LOWERED, legacy.PRIORITY_LOWERED) if is_lowered else None
 
-    def _why_replaced(self, now: Instant) -> str:
+    def _why_replaced(self, now: Instant) -> Reason:
         """The reason that is given for a move to a node that is better off."""
         fitness = self._parts.fitness
-        kind = "vip_link_down" if fitness.vip_links.down else "unhealthy"
-        return f"{kind}: {fitness.effective_veto(now)}"
+        code = ReasonCode.VIP_LINK_DOWN if fitness.vip_links.down else ReasonCode.UNHEALTHY
+        return Reason.of(code, fitness.effective_veto(now))
 
     def _alarm(self, now: Instant, *, is_outdone: bool) -> None:
         fitness, out = self._parts.fitness, self._parts.out

@@ -18,12 +18,12 @@ from watchdog.core.events import (
     StandingReported,
     Verdict,
 )
+from watchdog.status import legacy
+from watchdog.status.reasons import Reason, ReasonCode
 
 SOURCES_MAX: Final = 64
 """More than the clients that the control socket can have at once."""
-NOT_HERE: Final = "not here: "
-"""Start of the reason of a healthy node that may not lead, because the service is elsewhere."""
-NOT_SEEN: Final = "nothing has been looked at yet"
+NOT_SEEN: Final = Reason(ReasonCode.ELSEWHERE, f"{legacy.NOT_HERE}nothing has been looked at yet")
 ALWAYS: Final = 0
 """`LifecheckReported.epoch` of a verdict that counts wherever the VIP is."""
 
@@ -45,7 +45,7 @@ class HealthSources:
         """`deciding`: these sources know where the service is. The VIP waits for each of them."""
         self._me = me
         self._sources: dict[str, _Source] = {}
-        self._elsewhere = dict.fromkeys(deciding, NOT_SEEN)
+        self._elsewhere: dict[str, Reason | None] = dict.fromkeys(deciding, NOT_SEEN)
 
     def reported(self, event: LifecheckReported) -> bool:
         """Store a verdict; False if it changes nothing."""
@@ -65,7 +65,7 @@ class HealthSources:
         if verdicts is not None:
             verdicts.handicap, verdicts.veto = max(0, event.handicap), event.veto
             if event.elsewhere is not None:
-                self._elsewhere[event.source] = event.elsewhere
+                self._elsewhere[event.source] = _elsewhere_reason(event)
 
     def _source(self, name: str) -> _Source | None:
         if name not in self._sources and len(self._sources) >= SOURCES_MAX:
@@ -138,16 +138,23 @@ class HealthSources:
         return max((verdicts.handicap for verdicts in self._sources.values()), default=0)
 
     @property
-    def elsewhere(self) -> str:
-        """Why the VIP belongs to another node; "" if it may be here."""
+    def elsewhere(self) -> Reason | None:
+        """Why the VIP belongs to another node; None if it may be here."""
         return self.elsewhere_without("")
 
-    def elsewhere_without(self, source: str) -> str:
+    def elsewhere_without(self, source: str) -> Reason | None:
         """The same, but ignores what `source` says."""
         found = (why for name, why in self._elsewhere.items() if why and name != source)
-        return next((f"{NOT_HERE}{why}" for why in found), "")
+        return next(found, None)
 
     @property
     def veto(self) -> str:
         """Why another node should lead, if one can; "" if there is no reason."""
         return next((verdicts.veto for verdicts in self._sources.values() if verdicts.veto), "")
+
+
+def _elsewhere_reason(event: StandingReported) -> Reason | None:
+    if not event.elsewhere:
+        return None
+    code = event.code if event.code or event.source == KEEPER else ReasonCode.ELSEWHERE
+    return legacy.reason(code, legacy.NOT_HERE + event.elsewhere)

@@ -16,6 +16,7 @@ from watchdog.core.members.membership import FILE_OUTDATED, MemberRole, Membersh
 from watchdog.core.members.vote_removal import VoteRemoval
 from watchdog.core.messages import Hello
 from watchdog.core.settings import is_before_left_out
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import Instant
 
 NOT_A_MEMBER: Final = "NOT_A_MEMBER"
@@ -72,7 +73,7 @@ class MemberLists:
         elif lead is not None and self._was_abandoned(theirs, lead):
             self.confirm(lead, now)
         else:
-            parts.resign("members_changed", now)
+            parts.resign(Reason.of(ReasonCode.MEMBERS_CHANGED), now)
             self.use(theirs, now)
 
     def _has_left_out_since(self, theirs: Membership) -> bool:

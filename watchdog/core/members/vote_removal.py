@@ -15,6 +15,7 @@ from watchdog.core.election.bootstrap import RecoveryState
 from watchdog.core.members.membership import Membership, members_digest
 from watchdog.core.messages import Beacon, Hello, Vote
 from watchdog.core.settings import LEFT_OUT_STEP
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, Instant
 
 LEFT_OUT: Final = "LEFT_OUT"
@@ -151,7 +152,7 @@ class VoteRemoval:
         if parts.lead is not None:
             text = f"{peer} leads, though it was left out: this node gives up"
             parts.out.alarm(SPLIT_BRAIN, text)
-            parts.resign("split_brain", now)
+            parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     # --- storing the list, and the process that obeys it
 
@@ -167,7 +168,7 @@ class VoteRemoval:
     def _store(self, names: Collection[str], term: int, now: Instant) -> None:
         parts = self._parts
         parts.candidacy.abandon(now)
-        parts.resign("left_out", now)
+        parts.resign(Reason.of(ReasonCode.LEFT_OUT), now)
         if parts.formation.memory is RecoveryState.AMNESIAC:
             # The promises of this node are forgotten: its next process sits out for the longest.
             parts.ledger.promise(parts.voter.longest_ms, now)

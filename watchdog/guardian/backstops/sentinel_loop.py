@@ -250,7 +250,7 @@ class SentinelLoop:
             if looks > EAGER_LOOKS:
                 self._log_resisting(why)
             clock.pause((EAGER_NS if looks <= EAGER_LOOKS else RETRY_NS) / SECOND)
-        self._log.alarm("sentinel_acted", why="the guardian is dead")
+        self._log.alarm("sentinel_acted", why="the guardian is dead", reason_code="guardian_lost")
         self._send_will(self._node)
         if not self._had_vips:
             return

@@ -258,7 +258,9 @@ class Keeper:
         if failure:
             self._log.warning("order_failed", order=words_of(order), why=failure)
             return
-        more = {"why": order.why, "lost": order.lost} if isinstance(order, Promote) else {}
+        more = {}
+        if isinstance(order, Promote):
+            more = {"why": order.why, "lost": order.lost, "action": "promote"}
         self._log.info("order_done", order=words_of(order), **more)
 
     async def _allow_vips(self, hand: Controller) -> None:

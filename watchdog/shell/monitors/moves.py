@@ -8,6 +8,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from watchdog.status import legacy
+from watchdog.status.reasons import Reason, ReasonCode
+
 
 @dataclass(frozen=True, slots=True)
 class LastMove:
@@ -16,7 +19,7 @@ class LastMove:
     giver: str | None
     taker: str
     at: str
-    reason: str
+    reason: Reason
 
 
 class MoveTracker:
@@ -36,12 +39,14 @@ class MoveTracker:
         return self.last
 
     @staticmethod
-    def _reason(core: Mapping[str, Any], giver: str | None) -> str:
+    def _reason(core: Mapping[str, Any], giver: str | None) -> Reason:
         if giver is None:
-            return "first seen"
+            return Reason(ReasonCode.FIRST_SEEN, legacy.FIRST_SEEN)
         end = core["last_end"]
         if end and end["node"] == giver:
-            return str(end["why"])
+            return Reason(end["code"], end["why"])
         rows = (row for row in core["nodes"] if row["name"] == giver and not row["reachable"])
         lost = next((row["reason"] for row in rows), "")
-        return f"{giver} is lost: {lost}" if lost else f"{giver} handed over"
+        if lost:
+            return Reason(ReasonCode.SILENT, f"{giver}{legacy.IS_LOST}{lost}")
+        return Reason(ReasonCode.OTHER, f"{giver} handed over")

@@ -24,6 +24,8 @@ FRAME_TIMEOUT_S: Final = 2.0
 DISMISS_S: Final = 0.5
 UNSENT_SIZE_MAX: Final = 16_384
 """TCP_NOTSENT_LOWAT. Further data stays in the send queue, where a newer beacon can replace it."""
+CLOSED_BY_PEER: Final = "closed by the peer"
+RESET_BY_PEER: Final = "connection reset by the peer"
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,10 +187,10 @@ class Connection(asyncio.BufferedProtocol):
         except ProtocolError as error:
             self.close(CloseReason(f"protocol: {error.what}", RefusalKind.PROTOCOL))
         except TlsClosedError:
-            self.close(self._end_of_stream("closed by the peer"))
+            self.close(self._end_of_stream(CLOSED_BY_PEER))
 
     def eof_received(self) -> bool:
-        self.close(self._end_of_stream("closed by the peer"))
+        self.close(self._end_of_stream(CLOSED_BY_PEER))
         return False
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -280,7 +282,7 @@ def _reason(error: Exception | None) -> str:
         case TimeoutError():
             return "timed out"
         case ConnectionResetError() | BrokenPipeError():
-            return "connection reset by the peer"
+            return RESET_BY_PEER
         case OSError():
             return (error.strerror or str(error)).lower()
         case _:

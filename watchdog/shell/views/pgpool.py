@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from ipc.words import BOOL_VALUE, INT_VALUE
-from watchdog.core.members.roster import LostReason
 from watchdog.plan.model import MemberPlan, Plan
+from watchdog.status.reasons import ReasonCode
 
 CANDIDATE: Final = "candidate"
 """The phase of a node that stands for election. For pgpool this is a state."""
@@ -25,7 +25,7 @@ STANDING: Final = 6
 STANDBY: Final = 7
 NOT_REACHABLE: Final = 8
 STOPPED: Final = 10
-LOST_NUMBERS: Final = {LostReason.NEVER_SEEN.value: NEVER_SEEN, LostReason.GONE.value: STOPPED}
+LOST_NUMBERS: Final = {ReasonCode.NEVER_SEEN: NEVER_SEEN, ReasonCode.STOPPED: STOPPED}
 """The number of a member that is not counted, by its reason; all others: NOT_REACHABLE."""
 STATE_NAMES: Final = {
     0: "DEAD",
@@ -114,7 +114,7 @@ def quorum_status(core: Mapping[str, Any]) -> int:
 def state_number(row: Mapping[str, Any], phase: str) -> int:
     """pgpool's number for one row of Node.status(). `phase` is that of the node, if known."""
     if not row["reachable"]:
-        return LOST_NUMBERS.get(row["reason"], NOT_REACHABLE)
+        return LOST_NUMBERS.get(row["reason_code"], NOT_REACHABLE)
     if phase == CANDIDATE and row["state"] == "STANDBY":
         return STANDING
     return NUMBERS.get(row["state"], NOT_REACHABLE)

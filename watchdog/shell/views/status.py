@@ -11,10 +11,12 @@ from typing import Any, Final
 from watchdog.plan.model import Plan
 from watchdog.shell.monitors.hook_digests import HOOK
 from watchdog.shell.monitors.moves import LastMove
+from watchdog.shell.transport.connection import CLOSED_BY_PEER, RESET_BY_PEER
 from watchdog.shell.views import health as health_view
 from watchdog.shell.views.health import NOTHING, LifecheckState
-from watchdog.status import postgresql
+from watchdog.status import legacy, postgresql
 from watchdog.status.postgresql import NodeProblem
+from watchdog.status.reasons import ReasonCode
 from watchdog.timing.clock import timestamp
 from watchdog.timing.instant import SECOND
 
@@ -85,6 +87,7 @@ def view(
         "memory": core["memory"],
         "sitout_left_ms": core["sitout_left_ms"],
         "unfit": core["unfit"],
+        "unfit_code": core["unfit_code"],
         "uplink": core["uplink"],
         "waiting_for": core["waiting_for"],
         "may_form": core["may_form"],
@@ -137,7 +140,7 @@ def warnings(plan: Plan, core: Mapping[str, Any], around: ProcessState) -> list[
     found = [f"{name}: {text}" for name, text in core["alarms"]]
     for row in core["nodes"]:
         if row["name"] != plan.node.name and row["alarms"]:
-            found.append(f"{row['name']} has alarms: {', '.join(row['alarms'])}")
+            found.append(f"{row['name']}{legacy.HAS_ALARMS}{', '.join(row['alarms'])}")
         differing = row.get("config_differs", [])
         if groups := [name for name in differing if not name.startswith(HOOK)]:
             found.append(f"{row['name']} has another configuration in: {', '.join(groups)}")
@@ -192,7 +195,13 @@ def _work(row: Mapping[str, Any], wall_ms: int) -> dict[str, object]:
 
 
 def _move(move: LastMove) -> dict[str, str | None]:
-    return {"from": move.giver, "to": move.taker, "at": move.at, "reason": move.reason}
+    return {
+        "from": move.giver,
+        "to": move.taker,
+        "at": move.at,
+        "reason": move.reason.text,
+        "reason_code": move.reason.code,
+    }
 
 
 def _node(
@@ -207,6 +216,8 @@ def _node(
     is_local = member.name == plan.node.name
     # Without a link, show why there is none. Otherwise the core says why a member is not counted.
     error = "" if link.get("connected", True) else link["error"]
+    is_closed = error in (CLOSED_BY_PEER, RESET_BY_PEER)
+    link_code = ReasonCode.CLOSED_BY_PEER if is_closed else ReasonCode.DISCONNECTED
     return {
         "name": member.name,
         "id": number,
@@ -231,6 +242,7 @@ def _node(
         "vetoed": row["vetoed"],
         "config_differs": list(row.get("config_differs", ())),
         "reason": error or row["reason"],
+        "reason_code": link_code if error else row["reason_code"],
         "alarms": row["alarms"],
     }
 

@@ -8,20 +8,21 @@ from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
 from watchdog.core.messages import Release
+from watchdog.status.reasons import Reason, ReasonCode
 
 
 def test_resigning_without_a_tenure_changes_nothing() -> None:
     """Several reasons to resign may come in one step."""
     parts = fit_parts()
-    parts.resign("lease_lost", READY)
+    parts.resign(Reason.of(ReasonCode.LEASE_LOST), READY)
     assert parts.out.drain() == ()
 
 
 def test_resigning_twice_asks_the_guardian_once() -> None:
     """The second reason changes nothing."""
     rig = leader()
-    rig.parts.resign("one", rig.now)
-    rig.parts.resign("two", rig.now)
+    rig.parts.resign(Reason(ReasonCode.SWITCHOVER, "one"), rig.now)
+    rig.parts.resign(Reason(ReasonCode.SWITCHOVER, "two"), rig.now)
     assert len([e for e in rig.parts.out.drain() if isinstance(e, packets.Deescalate)]) == 1
 
 
@@ -37,7 +38,7 @@ def test_a_leader_that_was_never_on_releases_at_once() -> None:
     assert rig.parts.lead is not None
     rig.parts.guard.is_off = True
     rig.parts.guard.is_on = False
-    rig.parts.resign("stop", rig.now)
+    rig.parts.resign(Reason.of(ReasonCode.STOP), rig.now)
     effects = rig.parts.out.drain()
     assert len(sent(effects, Release)) == 2
     assert not [e for e in effects if isinstance(e, packets.Deescalate)]

@@ -85,6 +85,7 @@ def test_programs_get_everything_as_json() -> None:
         "from",
         "to",
         "reason",
+        "reason_code",
         "cause",
         "then",
         "away_ms",

@@ -56,7 +56,7 @@ def test_a_database_server_that_ended() -> None:
     cluster.b.say("order_done", part="keeper", **order)
     cluster.b.entries.insert(up, cluster.b.entries.pop())
     found = why(cluster)
-    assert found.cause == "PostgreSQL on a has ended"
+    assert found.cause == "PostgreSQL on a was unavailable: it does not run"
     assert found.then[1:] == (
         "b was elected with the votes of c",
         "PostgreSQL on b was promoted, because it is ahead on timeline 3",

@@ -16,7 +16,7 @@ def moved(**ahead_ms: int) -> Cluster:
 
 def names(moves: tuple[Move, ...]) -> list[tuple[str, str, str]]:
     """Giver, taker and reason of each move."""
-    return [(move.giver, move.taker, move.reason) for move in moves]
+    return [(move.giver, move.taker, move.reason.code) for move in moves]
 
 
 def test_all_nodes_together_give_each_move_once() -> None:

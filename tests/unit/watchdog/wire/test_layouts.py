@@ -38,6 +38,8 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "alarms"): (),
         ("Hello", "config_digests"): (),
         ("Hello", "unfit"): "",
+        ("Hello", "unfit_code"): "",
+        ("Release", "reason_code"): "",
         ("Hello", "vetoed"): False,
         ("Hello", "unwatched"): False,
         ("Hello", "vips_down"): 0,

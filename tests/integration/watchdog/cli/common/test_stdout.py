@@ -13,9 +13,15 @@ from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.cli.monitoring.test_status import body
 from watchdog.cli.common.stdout import NOT_WRITTEN_CODE
 from watchdog.shell.monitors.moves import LastMove
+from watchdog.status.reasons import Reason, ReasonCode
 
 QUORUMDOG = [sys.executable, "-c", "from watchdog.cli import main; main()"]
-MOVE = LastMove("beta", "alpha", "2026-01-02T03:04:05.678Z", "Wartung Köln \u2013 Kernel")
+MOVE = LastMove(
+    "beta",
+    "alpha",
+    "2026-01-02T03:04:05.678Z",
+    Reason(ReasonCode.SWITCHOVER, "Wartung Köln \u2013 Kernel"),
+)
 
 
 BUFFERING = ("", "1")

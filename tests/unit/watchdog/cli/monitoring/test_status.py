@@ -11,11 +11,14 @@ from watchdog.plan.model import LifecheckPlan
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.views.health import LifecheckState
 from watchdog.shell.views.status import ProcessState, view
+from watchdog.status.reasons import Reason, ReasonCode
 
 LINK = {"connected": True, "rtt_ms": 0.42, "error": ""}
 PATH = {"received": 9, "sent": 9, "copies": 0, "loss_in_percent": 0}
 AROUND = ProcessState({"beta": LINK, "gamma": LINK}, {}, "rt", paths={"beta": PATH})
-MOVE = LastMove("beta", "alpha", "2026-01-02T03:04:05.678Z", "kernel update")
+MOVE = LastMove(
+    "beta", "alpha", "2026-01-02T03:04:05.678Z", Reason(ReasonCode.SWITCHOVER, "kernel update")
+)
 
 
 def body(

@@ -283,7 +283,7 @@ def test_a_resigning_leader_counts_nothing_any_more() -> None:
     lead = rig.parts.lead
     assert lead is not None
     assert lead.phase is LeadershipPhase.RESIGNING
-    assert lead.fault(rig.now) == ""
+    assert lead.fault(rig.now) is None
 
 
 def test_a_leader_without_an_answer_of_its_guardian_for_soft_releases_nothing() -> None:

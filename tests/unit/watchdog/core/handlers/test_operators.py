@@ -44,6 +44,7 @@ from watchdog.core.messages import (
     Transfer,
     WorkRequest,
 )
+from watchdog.status.reasons import NO_REASON
 from watchdog.timing.instant import MS
 
 
@@ -665,4 +666,4 @@ def test_in_a_pause_a_node_with_a_failed_check_leads_if_no_better_one_can() -> N
         rig.step(ev.StandingReported("keeper", 0, "", elsewhere="on b"))
         rig.said_by = {name: {"vetoed": True} for name in "bc"}
         rig.advance(BEACON_MS)
-        assert rig.parts.fitness.unfit_reason(rig.now) == unfit
+        assert (rig.parts.fitness.unfit_reason(rig.now) or NO_REASON).text == unfit

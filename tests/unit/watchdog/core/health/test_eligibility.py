@@ -12,13 +12,14 @@ from tests.unit.watchdog.core.support import (
     settings,
 )
 from watchdog.core.health.eligibility import HEALTHY_FOR_NS, PENALTY_MAX_NS, PENALTY_MIN_NS
+from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS
 
 
 def test_a_fit_node_has_no_reason_against_it() -> None:
     """Each of the other tests changes one thing."""
     fitness = fit_parts().fitness
-    assert fitness.unfit_reason(READY) == ""
+    assert fitness.unfit_reason(READY) is None
     assert fitness.is_fit(READY)
     assert fitness.is_eligible(READY)
 
@@ -26,16 +27,16 @@ def test_a_fit_node_has_no_reason_against_it() -> None:
 def test_a_witness_never_leads() -> None:
     """It only votes."""
     given = settings(members=members("abc", a={"witness": True}))
-    assert fit_parts(given=given).fitness.unfit_reason(READY) == "witness"
+    assert fit_parts(given=given).fitness.unfit_reason(READY).code is ReasonCode.WITNESS
 
 
 def test_a_node_without_memory_or_in_its_sit_out_does_not_lead() -> None:
     """It must have recovered, and its sit-out must be over."""
     parts = fit_parts()
     parts.voter.restart_sitout(READY)
-    assert parts.fitness.unfit_reason(READY) == "sitting out"
+    assert parts.fitness.unfit_reason(READY).code is ReasonCode.SITTING_OUT
     parts.voter.is_amnesiac = True
-    assert parts.fitness.unfit_reason(READY) == "state lost"
+    assert parts.fitness.unfit_reason(READY).code is ReasonCode.STATE_LOST
 
 
 def test_an_unhealthy_node_does_not_lead_until_it_was_healthy_for_a_second() -> None:
@@ -43,13 +44,13 @@ def test_an_unhealthy_node_does_not_lead_until_it_was_healthy_for_a_second() -> 
     parts = fit_parts()
     fitness = parts.fitness
     fitness.report_health(healthy=False, reason="postgres", now=READY)
-    assert fitness.unfit_reason(READY) == "postgres"
+    assert fitness.unfit_reason(READY) == (ReasonCode.UNHEALTHY, "postgres")
     fitness.report_health(healthy=False, reason="", now=READY)
-    assert fitness.unfit_reason(READY) == "unhealthy"
+    assert fitness.unfit_reason(READY).code is ReasonCode.UNHEALTHY
     fitness.report_health(healthy=True, reason="", now=ready(100))
     hear_all(parts, ready(1000))
     just_now = fitness.unfit_reason(ready(100 + HEALTHY_FOR_NS / MS - 1))
-    assert just_now == "healthy again only just now"
+    assert just_now.code is ReasonCode.RECOVERING
     assert fitness.next_change_ns(ready(100)) == ready(100).boot_ns + HEALTHY_FOR_NS
     assert fitness.is_fit(ready(100 + HEALTHY_FOR_NS / MS))
 
@@ -71,7 +72,7 @@ def test_a_failed_escalation_makes_ineligible_for_a_time_that_doubles() -> None:
         end_ns = fitness.next_change_ns(ready(now_ms))
         assert end_ns is not None
         lengths.append((end_ns - ready(now_ms).boot_ns) // 1_000_000_000)
-        assert fitness.unfit_reason(ready(now_ms)) == "its last escalation failed"
+        assert fitness.unfit_reason(ready(now_ms)).code is ReasonCode.ESCALATION_FAILED
         now_ms = (end_ns - READY.boot_ns) / MS
         hear_all(parts, ready(now_ms))
         assert fitness.is_fit(ready(now_ms))
@@ -85,7 +86,7 @@ def test_a_failed_escalation_makes_ineligible_for_a_time_that_doubles() -> None:
 
 @pytest.mark.parametrize(
     ("field", "value", "reason"),
-    [("has_uplink", False, "no uplink"), ("is_stopping", True, "stopping")],
+    [("has_uplink", False, ReasonCode.NETWORK_LOST), ("is_stopping", True, ReasonCode.STOP)],
 )
 def test_a_node_without_uplink_or_that_stops_does_not_lead(
     field: str, value: bool, reason: str
@@ -93,28 +94,28 @@ def test_a_node_without_uplink_or_that_stops_does_not_lead(
     """It could not keep what it won."""
     fitness = fit_parts().fitness
     setattr(fitness, field, value)
-    assert fitness.unfit_reason(READY) == reason
+    assert fitness.unfit_reason(READY).code is reason
 
 
 def test_a_bad_disk_does_not_lead() -> None:
     """Its votes and terms would not be durable."""
     parts = fit_parts()
     parts.ledger.failed_at = READY
-    assert parts.fitness.unfit_reason(READY) == "storage is bad"
+    assert parts.fitness.unfit_reason(READY).code is ReasonCode.STORAGE_BAD
 
 
 def test_promises_too_short_for_this_nodes_hard_bound_make_it_unfit() -> None:
     """HELLO says how long the other nodes promise."""
     parts = fit_parts()
     hear_all(parts, READY, promise_ms=TIMING.hard_ms)
-    assert parts.fitness.unfit_reason(READY) == "promises of the others are too short"
+    assert parts.fitness.unfit_reason(READY).code is ReasonCode.PROMISES_TOO_SHORT
 
 
 def test_a_node_without_a_quorum_gives_this_as_its_reason() -> None:
     """The cause is a cable, so the reason must not point to the timing."""
     parts = fit_parts()
     parts.roster.forget_hellos()
-    assert parts.fitness.unfit_reason(READY) == "hears no quorum"
+    assert parts.fitness.unfit_reason(READY).code is ReasonCode.NO_QUORUM
 
 
 @pytest.mark.parametrize("field", ["is_connected", "is_off"])

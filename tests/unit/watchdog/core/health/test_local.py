@@ -37,6 +37,7 @@ from watchdog.core.health.local import (
 )
 from watchdog.core.health.vip_links import BACK_NS
 from watchdog.core.messages import Beacon, Hello, Ready, Release, ResignRequest, Transfer
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND
 
 DEAD = ev.Verdict.DEAD
@@ -275,7 +276,7 @@ def test_a_lowered_priority_moves_the_lead_to_a_node_with_a_higher_one(
     assert (rig.parts.lead is None) is moves
     assert rig.node.status()["nodes"][0]["priority"] == 3 - by
     if moves:
-        assert rig.parts.last_end == ("a", "priority lowered")
+        assert rig.parts.last_end == ("a", (ReasonCode.PRIORITY_LOWERED, "priority lowered"))
 
 
 def test_a_priority_never_falls_below_zero() -> None:
@@ -316,7 +317,7 @@ def test_a_dead_service_of_the_coordinator_moves_the_lead_and_is_punished() -> N
     rig.step(packets.HookEnded(rig.parts.guard._escalate_n, ok=True, detail=""))
     rig.step(ev.LifecheckReported("a", DEAD, "postgres: gone", epoch=on_epoch(rig)))
     assert rig.parts.lead is None
-    assert rig.parts.last_end == ("a", "unhealthy: postgres: gone")
+    assert rig.parts.last_end == ("a", (ReasonCode.UNHEALTHY, "unhealthy: postgres: gone"))
     assert rig.parts.fitness.is_healthy
     assert rig.node.status()["unfit"] == "its last escalation failed"
 
@@ -384,7 +385,7 @@ def test_a_coordinator_whose_vip_interface_is_dead_hands_over() -> None:
     assert sent(rig.advance(SETTLES_MS - 1), Transfer) == []
     effects = rig.advance(BEACON_MS)
     assert {message.successor for _, message in sent(effects, Release)} == {"b"}
-    assert rig.parts.last_end == ("a", f"vip_link_down: {CUT.why}")
+    assert rig.parts.last_end == ("a", Reason.of(ReasonCode.VIP_LINK_DOWN, CUT.why))
     assert rig.parts.out.alarms[VIP_LINK_DOWN] == CUT.why
 
 
@@ -537,7 +538,7 @@ def test_a_winner_that_cannot_reach_its_clients_resigns_before_it_goes_on() -> N
     rig = elected(Rig(settings(has_vip=True)), packets.ProbeVip)
     rig.step(CUT)
     assert rig.parts.lead is None
-    assert rig.parts.last_end == ("a", f"vip_link_down: {CUT.why}")
+    assert rig.parts.last_end == ("a", Reason.of(ReasonCode.VIP_LINK_DOWN, CUT.why))
     assert rig.node.status()["unfit"] == CUT.why
 
 

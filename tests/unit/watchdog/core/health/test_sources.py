@@ -3,7 +3,7 @@
 import pytest
 
 from watchdog.core.events import INFORM, LifecheckReported, StandingReported, Verdict
-from watchdog.core.health.sources import SOURCES_MAX, HealthSources
+from watchdog.core.health.sources import NOT_SEEN, SOURCES_MAX, HealthSources
 
 
 def said(
@@ -107,32 +107,32 @@ def place(elsewhere: str | None, source: str = "lifecheck") -> StandingReported:
 def test_the_last_place_of_the_service_stays_valid_while_the_lifecheck_is_gone() -> None:
     """The death of a lifecheck must move the VIP neither away nor here."""
     sources = HealthSources("a", ["lifecheck"])
-    assert sources.elsewhere == "not here: nothing has been looked at yet"
+    assert sources.elsewhere == NOT_SEEN
     sources.standing_reported(place(None))
     assert sources.elsewhere
     sources.standing_reported(place(""))
-    assert sources.elsewhere == ""
+    assert sources.elsewhere is None
     sources.standing_reported(place("db: status 503"))
     sources.forget("lifecheck")
-    assert sources.elsewhere == "not here: db: status 503"
+    assert sources.elsewhere.text == "not here: db: status 503"
 
 
 def test_the_vip_waits_for_every_source_that_knows_the_place_of_the_service() -> None:
     """One of them may start later than the other, or have another answer."""
     sources = HealthSources("a", ["lifecheck", "keeper"])
     sources.standing_reported(place("", "lifecheck"))
-    assert sources.elsewhere == "not here: nothing has been looked at yet"
+    assert sources.elsewhere == NOT_SEEN
     sources.standing_reported(place("a standby", "keeper"))
     sources.forget("keeper")
-    assert sources.elsewhere == "not here: a standby"
+    assert sources.elsewhere.text == "not here: a standby"
     sources.standing_reported(place("", "keeper"))
-    assert sources.elsewhere == ""
+    assert sources.elsewhere is None
 
 
 def test_the_place_reported_by_an_external_source_ends_with_it() -> None:
     """The source may never come back, and no other one could correct it."""
     sources = HealthSources("a")
     sources.standing_reported(place("moved", "mine#3"))
-    assert sources.elsewhere == "not here: moved"
+    assert sources.elsewhere.text == "not here: moved"
     sources.forget("mine#3")
-    assert sources.elsewhere == ""
+    assert sources.elsewhere is None

@@ -18,6 +18,7 @@ from tests.unit.watchdog.core.support import (
 from watchdog.core import events as ev
 from watchdog.core.effects import BLOCKED, CommandReply, Deescalate, Exit, Save
 from watchdog.core.members.membership import members_digest
+from watchdog.status.reasons import ReasonCode
 
 ALONE = (("a", 1), ("b", 0), ("c", 0))
 SILENT_MS = 20_000
@@ -164,7 +165,7 @@ def test_a_coordinator_gives_up_when_a_node_without_a_vote_stands_or_leads(ask: 
     rig.hear("b", replace(ask("b"), digest=b"1" * 32))
     assert "SPLIT_BRAIN" in alarms(rig)
     assert made(rig, Deescalate)
-    assert rig.parts.fitness.unfit_reason(rig.now) == "b leads by another list of members"
+    assert rig.parts.fitness.unfit_reason(rig.now).code is ReasonCode.RIVAL_COORDINATOR
     rig.cut.add("b")
     rig.advance(3000)
     assert rig.node.status()["phase"] == "escalated"

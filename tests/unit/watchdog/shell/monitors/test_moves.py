@@ -4,12 +4,18 @@ from typing import Any
 
 from tests.unit.watchdog.shell.samples import core_status
 from watchdog.shell.monitors.moves import LastMove, MoveTracker
+from watchdog.status.reasons import Reason, ReasonCode
+
+FIRST_SEEN = Reason(ReasonCode.FIRST_SEEN, "first seen")
 
 
 def led_by(name: str | None, end: str = "", **reasons: str) -> dict[str, Any]:
     """A core status with this coordinator, a latest end "node: why", and these lost members."""
     node, _, why = end.partition(": ")
-    core = core_status() | {"coordinator": name, "last_end": end and {"node": node, "why": why}}
+    core = core_status() | {
+        "coordinator": name,
+        "last_end": end and {"node": node, "why": why, "code": ReasonCode.SWITCHOVER},
+    }
     for row in core["nodes"]:
         row["reason"] = reasons.get(row["name"], "")
         row["reachable"] = not row["reason"]
@@ -20,7 +26,7 @@ def test_the_first_coordinator_is_a_move_without_a_giver() -> None:
     """A new process cannot know the coordinator before."""
     moves = MoveTracker()
     assert moves.look(led_by(None), lambda: "1") is None
-    assert moves.look(led_by("alpha"), lambda: "2") == LastMove(None, "alpha", "2", "first seen")
+    assert moves.look(led_by("alpha"), lambda: "2") == LastMove(None, "alpha", "2", FIRST_SEEN)
 
 
 def test_time_without_a_coordinator_is_no_move() -> None:
@@ -29,7 +35,7 @@ def test_time_without_a_coordinator_is_no_move() -> None:
     moves.look(led_by("alpha"), lambda: "1")
     assert moves.look(led_by(None), lambda: "2") is None
     assert moves.look(led_by("alpha"), lambda: "3") is None
-    assert moves.last == LastMove(None, "alpha", "1", "first seen")
+    assert moves.last == LastMove(None, "alpha", "1", FIRST_SEEN)
 
 
 def test_the_end_of_the_old_tenure_gives_the_reason_once() -> None:
@@ -37,9 +43,9 @@ def test_the_end_of_the_old_tenure_gives_the_reason_once() -> None:
     moves, end = MoveTracker(), "alpha: kernel update"
     moves.look(led_by("alpha"), lambda: "1")
     moved = moves.look(led_by("beta", end), lambda: "2")
-    assert moved == LastMove("alpha", "beta", "2", "kernel update")
+    assert moved == LastMove("alpha", "beta", "2", Reason(ReasonCode.SWITCHOVER, "kernel update"))
     back = moves.look(led_by("alpha", end), lambda: "3")
-    assert back == LastMove("beta", "alpha", "3", "beta handed over")
+    assert back == LastMove("beta", "alpha", "3", Reason(ReasonCode.OTHER, "beta handed over"))
 
 
 def test_lost_coordinator_is_the_reason_as_far_as_it_was_seen() -> None:
@@ -48,7 +54,7 @@ def test_lost_coordinator_is_the_reason_as_far_as_it_was_seen() -> None:
     moves.look(led_by("beta"), lambda: "1")
     move = moves.look(led_by("alpha", beta="connection closed"), lambda: "2")
     assert move is not None
-    assert move.reason == "beta is lost: connection closed"
+    assert move.reason == (ReasonCode.SILENT, "beta is lost: connection closed")
 
 
 def test_a_coordinator_that_is_there_and_unwell_is_not_lost() -> None:
@@ -58,4 +64,4 @@ def test_a_coordinator_that_is_there_and_unwell_is_not_lost() -> None:
     moves.look(led_by("beta"), lambda: "1")
     move = moves.look(core, lambda: "2")
     assert move is not None
-    assert move.reason == "beta handed over"
+    assert move.reason == Reason(ReasonCode.OTHER, "beta handed over")

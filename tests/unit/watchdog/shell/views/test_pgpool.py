@@ -7,6 +7,7 @@ import pytest
 from tests.unit.watchdog.shell.samples import core_status, plan
 from watchdog.core.members.roster import LostReason
 from watchdog.core.states import State
+from watchdog.core.status import LOST_CODES
 from watchdog.shell.views.pgpool import (
     LOST_NUMBERS,
     NUMBERS,
@@ -31,24 +32,24 @@ def nodes_of(body: dict[str, object]) -> list[dict[str, Any]]:
 
 def seen(**changes: object) -> dict[str, object]:
     """A row of Node.status() for a reachable standby, with changes."""
-    return {"state": "STANDBY", "reachable": True, "reason": ""} | changes
+    return {"state": "STANDBY", "reachable": True, "reason_code": ""} | changes
 
 
 @pytest.mark.parametrize(
     ("row", "phase", "number", "name"),
     [
-        (seen(reachable=False, state=None, reason="never seen"), "", 0, "DEAD"),
+        (seen(reachable=False, state=None, reason_code="never_seen"), "", 0, "DEAD"),
         (seen(state="LOADING"), "", 1, "LOADING"),
         (seen(state="WAITING_FOR_QUORUM"), "leaderless", 3, "INITIALIZING"),
         (seen(state="COORDINATOR"), "escalated", 4, "LEADER"),
         (seen(), "candidate", 6, "STANDING FOR LEADER"),
         (seen(), "prevote", 7, "STANDBY"),
-        (seen(reason="an own check is down"), "", 7, "STANDBY"),
-        (seen(reachable=False, reason="silent"), "", 8, "LOST"),
-        (seen(reachable=False, reason="connection closed"), "", 8, "LOST"),
+        (seen(reason_code="unhealthy"), "", 7, "STANDBY"),
+        (seen(reachable=False, reason_code="silent"), "", 8, "LOST"),
+        (seen(reachable=False, reason_code="disconnected"), "", 8, "LOST"),
         (seen(state=None), "", 8, "LOST"),
         (seen(state="IN_NW_TROUBLE"), "leaderless", 9, "IN NETWORK TROUBLE"),
-        (seen(reachable=False, reason="stopped"), "", 10, "SHUTDOWN"),
+        (seen(reachable=False, reason_code="stopped"), "", 10, "SHUTDOWN"),
     ],
 )
 def test_every_state_has_pgpools_number_and_its_name(
@@ -62,7 +63,7 @@ def test_every_state_has_pgpools_number_and_its_name(
 def test_no_state_of_ours_and_no_reason_is_forgotten() -> None:
     """Otherwise clients would see a new state as LOST."""
     assert set(NUMBERS) == {state.value for state in State}
-    assert set(LOST_NUMBERS) <= {reason.value for reason in LostReason}
+    assert set(LOST_NUMBERS) <= {LOST_CODES[reason] for reason in LostReason}
     assert {*NUMBERS.values(), *LOST_NUMBERS.values(), 6, 8} == set(STATE_NAMES)
     assert all(len(name) <= STATE_NAME_SIZE_MAX for name in STATE_NAMES.values())
 

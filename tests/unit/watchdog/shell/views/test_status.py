@@ -9,6 +9,7 @@ from tests.unit.watchdog.shell.samples import core_status, plan
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.views.health import LifecheckState
 from watchdog.shell.views.status import ProcessState, heartbeat, view, warnings
+from watchdog.status.reasons import Reason, ReasonCode
 
 AROUND = ProcessState(
     links={
@@ -28,6 +29,7 @@ def test_reply_has_every_field_that_is_documented() -> None:
     """docs/ipc.md and scripts of users use these names."""
     body = view(plan(), core_status(), AROUND, None)
     assert set(body) == {
+        "unfit_code",
         "schema", "cluster", "local", "state", "phase", "quorum", "coordinator", "term", "epoch",
         "lease_left_ms", "escalated", "watchdog", "memory", "waiting_for", "may_form",
         "sitout_left_ms",
@@ -40,6 +42,7 @@ def test_reply_has_every_field_that_is_documented() -> None:
     }  # fmt: skip
     rows: Any = body["nodes"]
     assert set(rows[0]) == {
+        "reason_code",
         "name", "id", "address", "port", "state", "role", "priority", "eligible", "reachable",
         "last_heard_s", "rtt_ms", "checks", "reason", "alarms", "healthy", "elsewhere",
         "called_dead_by", "vetoed", "udp", "last_round", "drained", "config_differs",
@@ -123,13 +126,17 @@ def test_an_alarm_that_is_over_has_the_time_at_which_it_was_raised() -> None:
 def test_last_move_is_shown_with_its_four_facts() -> None:
     """From, to, when and why: the questions after each failover."""
     body = view(
-        plan(), core_status(), AROUND, LastMove("beta", "alpha", "2026-01-02", "switchover")
+        plan(),
+        core_status(),
+        AROUND,
+        LastMove("beta", "alpha", "2026-01-02", Reason.of(ReasonCode.SWITCHOVER)),
     )
     assert body["last_move"] == {
         "from": "beta",
         "to": "alpha",
         "at": "2026-01-02",
         "reason": "switchover",
+        "reason_code": "switchover",
     }
 
 

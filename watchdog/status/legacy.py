@@ -1,0 +1,103 @@
+"""The only module that matches English text: the wording of quorumdog 0.1.0 and 0.2.0.
+
+Those versions send and store reasons without a code, so `reason` derives one from the text.
+
+They also match text in what they receive from this version: peer messages, history pages and status
+replies. The public constants below list that text. It must not be reworded while a cluster may
+contain such a node; whatever follows a prefix may be.
+"""
+
+from collections.abc import Collection
+from typing import Final
+
+from watchdog.status.reasons import Reason, ReasonCode
+
+NOT_HERE: Final = "not here: "
+POSTGRESQL: Final = f"{NOT_HERE}PostgreSQL: "
+SERVICE: Final = f"{NOT_HERE}service "
+DRAINED: Final = "drained "
+SCHEDULED_SWITCHOVER: Final = "planned switchover "
+PRIORITY_LOWERED: Final = "priority lowered"
+FIRST_SEEN: Final = "first seen"
+FELL_SILENT: Final = "fell silent"
+IS_LOST: Final = " is lost: "
+NODE_DIED: Final = "its node process died"
+LEAVES_CLUSTER: Final = " leaves the cluster"
+"""Follows the node's name in the reason of a switchover that `quorumdog node` requests."""
+WOKE_LATE: Final = "; it woke "
+"""Separates a reason from the scheduling delay that may explain it."""
+GUARDIAN_DEAD: Final = "the guardian is dead"
+"""The field `why` of the log event `sentinel_acted`."""
+PROMOTE: Final = "promote the server"
+"""The field `order` of the log event `order_done`."""
+HAS_ALARMS: Final = " has alarms: "
+"""Follows the peer's name in a warning of a status reply."""
+
+_PREFIXES: Final = {
+    POSTGRESQL: ReasonCode.POSTGRESQL,
+    SERVICE: ReasonCode.SERVICE_FAILED,
+    NOT_HERE: ReasonCode.ELSEWHERE,
+    DRAINED: ReasonCode.DRAINED,
+    SCHEDULED_SWITCHOVER: ReasonCode.SCHEDULED_SWITCHOVER,
+    FELL_SILENT: ReasonCode.SILENT,
+}
+_TEXTS: Final = {
+    PRIORITY_LOWERED: ReasonCode.PRIORITY_LOWERED,
+    FIRST_SEEN: ReasonCode.FIRST_SEEN,
+    NODE_DIED: ReasonCode.NODE_DIED,
+    GUARDIAN_DEAD: ReasonCode.GUARDIAN_LOST,
+    "state lost": ReasonCode.STATE_LOST,
+    "sitting out": ReasonCode.SITTING_OUT,
+    "hears no quorum": ReasonCode.NO_QUORUM,
+    "never seen": ReasonCode.NEVER_SEEN,
+    "closed by the peer": ReasonCode.CLOSED_BY_PEER,
+    "connection reset by the peer": ReasonCode.CLOSED_BY_PEER,
+}
+
+
+def reason(code: str, text: str) -> Reason:
+    """Return a received or stored reason. If `code` is empty, derive it from `text`."""
+    return Reason(ReasonCode(code) if code else _derive_code(text), text)
+
+
+def _derive_code(text: str) -> ReasonCode:
+    if text.startswith(SERVICE) and " could not be stopped" in text.split(": ")[1]:
+        return ReasonCode.SERVICE_STOP_FAILED
+    for prefix, code in _PREFIXES.items():
+        if text.startswith(prefix):
+            return code
+    if IS_LOST in text:
+        return ReasonCode.SILENT
+    return _TEXTS.get(text) or ReasonCode(text.partition(WOKE_LATE)[0].partition(": ")[0])
+
+
+def detail(text: str) -> str:
+    """Return the text of a reason without its prefix and its scheduling delay."""
+    text = text.partition(WOKE_LATE)[0]
+    prefix = next((prefix for prefix in _PREFIXES if text.startswith(prefix)), None)
+    return text.removeprefix(prefix) if prefix else text.partition(": ")[2] or text
+
+
+def scheduling_delay(text: str) -> str:
+    """Return the delay at the end of a reason, such as `900 ms late`; "" if there is none."""
+    return text.partition(WOKE_LATE)[2]
+
+
+def is_member_removal(text: str, node: str) -> bool:
+    """Return whether `text` is the reason of a switchover that precedes the removal of `node`."""
+    return text == node + LEAVES_CLUSTER
+
+
+def is_promotion(action: str, text: str) -> bool:
+    """Return whether an `order_done` event with these fields reports a PostgreSQL promotion."""
+    return action == "promote" or text == PROMOTE
+
+
+def repeats_alarm(warning: str, alarms: Collection[str]) -> bool:
+    """Return whether a warning of a status reply only repeats alarms."""
+    return HAS_ALARMS in warning or warning.partition(": ")[0] in alarms
+
+
+def is_unknown_request(refusal: str) -> bool:
+    """Return whether a daemon refused a request because it is too old to support it."""
+    return "unknown verb" in refusal

@@ -1,0 +1,100 @@
+"""Stable codes for why a node is ineligible, is unreachable, or has stepped down.
+
+Code branches on a `ReasonCode`, never on the text beside it. The values are public: they appear in
+peer messages, status replies and log events (docs/ipc.md, "Reason codes").
+"""
+
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+
+class ReasonCode(StrEnum):
+    """The kind of a reason."""
+
+    NONE = ""
+    OTHER = "other"
+    """Any reason for which this version has no code."""
+
+    # Why a node is ineligible.
+    WITNESS = "witness"
+    NOT_A_VOTER = "not_a_voter"
+    STATE_LOST = "state_lost"
+    SITTING_OUT = "sitting_out"
+    DRAINED = "drained"
+    UNHEALTHY = "unhealthy"
+    RECOVERING = "recovering"
+    VIP_LINK_DOWN = "vip_link_down"
+    VETOED = "vetoed"
+    ESCALATION_FAILED = "escalation_failed"
+    RIVAL_COORDINATOR = "rival_coordinator"
+    NETWORK_LOST = "network_lost"
+    STOP = "stop"
+    GUARDIAN_SILENT = "guardian_silent"
+    STORAGE_BAD = "storage_bad"
+    NO_QUORUM = "no_quorum"
+    PROMISES_TOO_SHORT = "promises_too_short"
+
+    # Why a check or a resource manager keeps the VIPs off a healthy node.
+    ELSEWHERE = "elsewhere"
+    POSTGRESQL = "postgresql"
+    SERVICE_FAILED = "service_failed"
+    SERVICE_STOP_FAILED = "service_stop_failed"
+    FENCE_FAILED = "fence_failed"
+
+    # Why a peer is unreachable.
+    NEVER_SEEN = "never_seen"
+    SILENT = "silent"
+    DISCONNECTED = "disconnected"
+    CLOSED_BY_PEER = "closed_by_peer"
+    OTHER_MEMBERS = "other_members"
+    OTHER_CLUSTER = "other_cluster"
+    OTHER_PROTOCOL = "other_protocol"
+    STOPPED = "stopped"
+
+    # Why the coordinator changed, in addition to the codes above.
+    FIRST_SEEN = "first_seen"
+    SWITCHOVER = "switchover"
+    SCHEDULED_SWITCHOVER = "scheduled_switchover"
+    FAILBACK = "failback"
+    PRIORITY_LOWERED = "priority_lowered"
+    CALLED_DEAD = "called_dead"
+    LEASE_LOST = "lease_lost"
+    GUARDIAN_WENT_OFF = "guardian_went_off"
+    GUARDIAN_LOST = "guardian_lost"
+    NODE_DIED = "node_died"
+    HOOK_FAILED = "hook_failed"
+    NOT_ESCALATED = "not_escalated"
+    VIP_CONFLICT = "vip_conflict"
+    SPLIT_BRAIN = "split_brain"
+    MEMBERS_CHANGED = "members_changed"
+    LEFT_OUT = "left_out"
+    CLOCK_JUMPED = "clock_jumped"
+
+    @classmethod
+    def _missing_(cls, _value: object) -> "ReasonCode":
+        return cls.OTHER  # a code of a newer version
+
+
+SERVICE_CODES: Final = (ReasonCode.SERVICE_FAILED, ReasonCode.SERVICE_STOP_FAILED)
+ELSEWHERE_CODES: Final = (
+    ReasonCode.ELSEWHERE,
+    ReasonCode.POSTGRESQL,
+    ReasonCode.FENCE_FAILED,
+    *SERVICE_CODES,
+)
+"""The node is healthy, but the VIPs belong on another one."""
+
+
+class Reason(NamedTuple):
+    """A code for programs, and a text for operators."""
+
+    code: ReasonCode
+    text: str
+
+    @classmethod
+    def of(cls, code: ReasonCode, detail: str = "") -> "Reason":
+        """Return a reason whose text is the code itself, followed by `detail` if there is one."""
+        return cls(code, f"{code}: {detail}" if detail else code.value)
+
+
+NO_REASON: Final = Reason(ReasonCode.NONE, "")
