@@ -222,7 +222,7 @@ def test_inform_sends_a_verdict_and_takes_it_back(cluster: SystemCluster) -> Non
 WRONG = {
     ("wait",): 2,
     ("wait", "--state", "leading"): 2,
-    ("wait", "--quorum", "yes", "--timeout", "30"): 2,
+    ("wait", "--quorum", "yes", "--timeout", "30x"): 2,
     ("wait", "--coordinator", "nobody"): 2,
     ("nodes", "--node", "nobody"): 3,
     ("nodes", "--socket", "/nowhere/socket"): 3,

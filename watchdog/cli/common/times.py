@@ -1,79 +1,108 @@
-"""Moments: reads points in time and spans as people type them, such as `03:12` or `2h`.
+"""Parses and formats durations and points in time, in this host's time zone."""
 
-Times are those of this machine's time zone.
-"""
-
+import math
 import re
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 import click
 
-from watchdog.timing import duration
-
 FORMS: Final = "write a time (03:12), a date with a time (2026-01-31 03:12), or how long ago (2h)"
-_clock: Final = re.compile(r"\d{1,2}:\d\d(:\d\d)?").fullmatch
 COMING_FORMS: Final = "write a time (02:30) or a date with a time (2026-01-31 02:30)"
-SPAN_FORMS: Final = "write how long, such as 90s, 30m, 2h, 1h30m or 3d"
-_span: Final = re.compile(
-    r"(\d{1,9}(?:\.\d{1,3})?) ?(days?|d|hours?|h|minutes?|min|m|seconds?|sec|s) ?"
-)
-SPAN_UNITS_MS: Final = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+SPAN_FORMS: Final = "write a duration such as 90s, 30m, 2h, 1h30m or 3d"
+DAY_MS: Final = 86_400_000
 SPAN_MIN_MS: Final = 1_000
 DAYS_MAX: Final = 31
-SPAN_MAX_MS: Final = DAYS_MAX * 86_400_000
-"""As long planned work can last, unless it has no end."""
-YEARS_MAX_MS: Final = 10 * 365 * 24 * 3_600_000
+SPAN_MAX_MS: Final = DAYS_MAX * DAY_MS
+"""The longest drain or pause that has an expiry time."""
+_UNITS_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": DAY_MS}
+_NUMBER: Final = r"(\d{1,12}(?:\.\d{1,6})?)"
+_PART: Final = _NUMBER + r" ?(ms|days?|d|hours?|h|minutes?|min|m|seconds?|sec|s) ?"
+_clock: Final = re.compile(r"\d{1,2}:\d\d(:\d\d)?").fullmatch
 
 
-def read_moment(text: str, now: datetime) -> int:
-    """The moment in ms since 1970. Raises click.BadParameter, which says what to type."""
-    text = text.strip()
-    ago_ms = duration.in_ms(text.removesuffix(" ago"))
+def parse_duration_ms(text: str) -> float | None:
+    """Parse a duration with units, such as `500ms`, `2 hours` or `1h30m`; None if invalid."""
+    text = text.strip().lower()
+    if not re.fullmatch(f"(?:{_PART})+", text):
+        return None
+    parts = re.findall(_PART, text)
+    return sum(float(count) * _UNITS_MS[unit if unit == "ms" else unit[0]] for count, unit in parts)
+
+
+class Duration(click.ParamType):  # type: ignore[type-arg]  # not generic in click 8.1
+    """The type of a `--timeout` option: a duration, converted to seconds. The default unit is s."""
+
+    name = "duration"
+
+    def __init__(self, *, allows_zero: bool = True, hours_max: float = math.inf) -> None:
+        self._allows_zero, self._hours_max = allows_zero, hours_max
+
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        text = str(value).strip()
+        ms = parse_duration_ms(f"{text}s" if re.fullmatch(_NUMBER, text) else text)
+        if ms is None:
+            self.fail(f"{text[:40]!r}: {SPAN_FORMS}", param, ctx)
+        if not ms and not self._allows_zero:
+            self.fail("the duration must be greater than zero", param, ctx)
+        if ms > self._hours_max * _UNITS_MS["h"]:
+            self.fail(f"the duration must be at most {self._hours_max}h", param, ctx)
+        return ms / 1000
+
+
+def read_moment(text: str, now: datetime | None = None) -> int:
+    """Parse a past point in time into ms since 1970. Raises click.BadParameter.
+
+    A naive `now` stands for local time, so each date gets the UTC offset that applied to it.
+    """
+    text, now = text.strip(), now or datetime.now()  # noqa: DTZ005
+    ago_ms = parse_duration_ms(text.removesuffix(" ago"))
     if ago_ms is not None:
-        if ago_ms > YEARS_MAX_MS:
+        if ago_ms > 3650 * DAY_MS:
             raise click.BadParameter(f"{text!r} is more than ten years ago")
-        return _ms(now - timedelta(milliseconds=ago_ms))
+        return int(_ms(now) - ago_ms)
     try:
         if _clock(text):
-            hour, minute, *second = (int(part) for part in text.split(":"))
-            found = now.replace(hour=hour, minute=minute, second=sum(second), microsecond=0)
-            return _ms(found if found <= now else found - timedelta(days=1))
+            # The latest occurrence. When daylight saving time ends, an hour occurs twice (`fold`).
+            days = _time_today(text, now), _time_today(text, now) - timedelta(days=1)
+            times_ms = [_ms(day.replace(fold=fold)) for day in days for fold in (0, 1)]
+            return max(ms for ms in times_ms if ms <= _ms(now))
         found = datetime.fromisoformat(text)
+        zone = now.tzinfo if 1 < found.year < 9999 else UTC  # local time overflows in those years
+        at_ms = _ms(found if found.tzinfo else found.replace(tzinfo=zone))
     except ValueError:
         raise click.BadParameter(f"{text!r}: {FORMS}") from None
-    found = found if found.tzinfo else found.replace(tzinfo=now.tzinfo)
-    if found > now:
+    if at_ms > _ms(now):
         raise click.BadParameter(f"{text!r} is in the future")
-    return _ms(found)
+    return at_ms
 
 
 def read_span(text: str) -> int:
-    """How long planned work lasts, in ms. Raises click.BadParameter, which says what to type."""
-    found, at, rest = 0.0, 0, text.strip().lower()
-    while at < len(rest):
-        match = _span.match(rest, at)
-        if match is None:
-            raise click.BadParameter(f"{text[:40]!r}: {SPAN_FORMS}")
-        found, at = found + float(match[1]) * SPAN_UNITS_MS[match[2][0]], match.end()
-    if found < SPAN_MIN_MS:
+    """Parse the length of a drain or pause into ms. Raises click.BadParameter.
+
+    The unit is required: a drain meant for 30 minutes must not expire after 30 seconds.
+    """
+    ms = parse_duration_ms(text)
+    if ms is None:
+        raise click.BadParameter(f"{text[:40]!r}: {SPAN_FORMS}")
+    if ms < SPAN_MIN_MS:
         raise click.BadParameter(f"{text[:40]!r} is less than a second; {SPAN_FORMS}")
-    if found > SPAN_MAX_MS:
-        why = f"is more than {DAYS_MAX} days; for work without an end there is --forever"
-        raise click.BadParameter(f"{text[:40]!r} {why}")
-    return int(found)
+    if ms > SPAN_MAX_MS:
+        raise click.BadParameter(f"{text[:40]!r} is more than {DAYS_MAX} days; use --forever")
+    return int(ms)
 
 
 def read_coming(text: str, now: datetime) -> int:
-    """The next such moment, in ms since 1970; `now` has no time zone: it is the local time.
+    """Parse a future point in time into ms since 1970. Raises click.BadParameter.
 
-    Raises click.BadParameter, which says what to type.
+    `now` is the naive local time. A time of day means its next occurrence.
     """
     text = text.strip()
     try:
         if _clock(text):
-            hour, minute, *second = (int(part) for part in text.split(":"))
-            found = now.replace(hour=hour, minute=minute, second=sum(second), microsecond=0)
+            found = _time_today(text, now)
             found = found if found > now else found + timedelta(days=1)
         else:
             found = datetime.fromisoformat(text)
@@ -88,19 +117,24 @@ def read_coming(text: str, now: datetime) -> int:
 
 
 def short_moment(at: datetime, now: datetime) -> str:
-    """The time of day here, with the date if it is not today. Both have a time zone."""
+    """Format `at` as local time, with the date unless it is today. Both arguments are aware."""
     here = at.astimezone()
     is_today = here.date() == now.astimezone().date()
     return f"{here:%H:%M}" if is_today else f"{here:%Y-%m-%d %H:%M}"
 
 
 def moment(ms: int) -> str:
-    """The date and time of day here, to a millisecond."""
+    """Format ms since 1970 as the local date and time, with milliseconds."""
     try:
         found = datetime.fromtimestamp(ms / 1000)  # noqa: DTZ006 the time of this machine
     except (ValueError, OverflowError, OSError):
         return "at an impossible time"
     return f"{found:%Y-%m-%d %H:%M:%S}.{ms % 1000:03}"
+
+
+def _time_today(text: str, now: datetime) -> datetime:
+    hour, minute, *second = (int(part) for part in text.split(":"))
+    return now.replace(hour=hour, minute=minute, second=sum(second), microsecond=0)
 
 
 def _ms(found: datetime) -> int:

@@ -22,11 +22,10 @@ from watchdog.cli.common.local import (
     find,
     printable,
 )
-from watchdog.timing import duration
+from watchdog.cli.common.times import Duration
 from watchdog.wire import authkey
 
 LOOK_S: Final = 0.05
-TIMEOUT_MAX_MS: Final = 86_400_000
 PKI: Final = """\
 This cluster has `pki`: the key seals only its datagrams, and the certificates stay valid.
 To lock out their holder, replace the CA ("Renewing certificates" in docs/operations.md)."""
@@ -36,18 +35,10 @@ The old key is still accepted. Next:
   quorumdog key save      on every node: writes the new key to authkey_file"""
 
 
-def _seconds(_: click.Context, __: click.Parameter, text: str) -> float:
-    """0 is allowed: it only gives the order."""
-    ms = duration.in_ms(f"{text}s" if text.isdecimal() else text)
-    if ms is None or ms > TIMEOUT_MAX_MS:
-        raise click.BadParameter(f"{text!r} is no time to wait; write it like 30s, at most 24h")
-    return float(ms) / 1000
-
-
 OPTIONS: Final[tuple[click.Parameter, ...]] = (
     click.Option(
         ["--timeout"],
-        callback=_seconds,
+        type=Duration(hours_max=24),
         default="10s",
         show_default=True,
         metavar="TIME",

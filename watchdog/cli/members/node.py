@@ -20,9 +20,9 @@ from watchdog.cli.common.local import (
     fail,
     find,
 )
+from watchdog.cli.common.times import Duration
 from watchdog.cli.members.node_change import MemberOperation
 from watchdog.config.local.addresses import broadcasts, interface_addresses
-from watchdog.timing import duration
 
 EXIT_CODES: Final = (
     "Exit code: 0 done, 1 refused or not finished in time (the reason is printed), 3 no daemon."
@@ -30,13 +30,6 @@ EXIT_CODES: Final = (
 TIE_HELP: Final = "The node whose vote decides a tie from now on."
 WAIT_HELP: Final = "Return only when the new machine runs and has its vote."
 TIMEOUT_HELP: Final = "How long to wait for upgrades of other nodes, and for a new machine."
-
-
-def _seconds(_: click.Context, __: click.Parameter, text: str) -> float:
-    ms = duration.in_ms(text) or duration.in_ms(f"{text}s")
-    if not ms:
-        raise click.BadParameter(f"{text!r} is no time to wait; write it like 30s or 10m")
-    return float(ms) / 1000
 
 
 def _shared() -> list[click.Parameter]:
@@ -48,7 +41,7 @@ def _shared() -> list[click.Parameter]:
             default="60s",
             show_default=True,
             metavar="TIME",
-            callback=_seconds,
+            type=Duration(allows_zero=False),
             help=TIMEOUT_HELP,
         ),
         click.Option(["--config"], default=CONFIG_FILE, show_default=True, help=CONFIG_HELP),

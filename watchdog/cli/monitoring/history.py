@@ -4,7 +4,6 @@ import contextlib
 import json
 import time
 from collections.abc import Iterator
-from datetime import datetime
 from typing import Final
 
 import click
@@ -67,7 +66,7 @@ def command(
     """
     if only_moves and follow:
         raise click.UsageError("--follow shows events; leave --moves out")
-    since_ms = read_moment(since, datetime.now().astimezone())
+    since_ms = read_moment(since)
     asker = HistoryFetcher(config, node, settings, socket)
     histories = run(everything(since_ms), asker)
     for one in histories:

@@ -25,7 +25,7 @@ from watchdog.cli.common.local import (
     find,
     printable,
 )
-from watchdog.timing import duration
+from watchdog.cli.common.times import Duration
 
 NAME: Final = "wait"
 USAGE_CODE: Final = 2
@@ -44,14 +44,6 @@ NOBODY: Final = "Not Set"
 
 Nodes = Mapping[str, Any]
 Condition = Callable[[Nodes], bool]
-
-
-def seconds(_: click.Context, __: click.Parameter, text: str) -> float:
-    """Read a duration with its unit, as in the configuration; click reports an invalid one."""
-    ms = duration.in_ms(text)
-    if ms is None:
-        raise click.BadParameter(f"{text!r}: write a number and ms, s, m or h, such as 30s")
-    return ms / 1000
 
 
 @click.command(cls=HintingCommand)
@@ -77,8 +69,8 @@ def seconds(_: click.Context, __: click.Parameter, text: str) -> float:
     default="30s",
     show_default=True,
     metavar="TIME",
-    callback=seconds,
-    help="How long at most, with its unit.",
+    type=Duration(),
+    help="How long to wait.",
 )
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)

@@ -5,7 +5,6 @@ The daemon collects the histories of all nodes; `watchdog.history.causes` finds 
 
 import json
 from collections.abc import Iterator
-from datetime import datetime
 from typing import Final
 
 import click
@@ -61,7 +60,7 @@ def command(
     Exit code: 0 explained, 1 no such move is known, or the cause is not, 3 the daemon is
     unreachable.
     """
-    at_ms = None if at is None else read_moment(at, datetime.now().astimezone())
+    at_ms = None if at is None else read_moment(at)
     steps = last_move(last) if at_ms is None else nearest_move(at_ms)
     move, known, is_first, histories = run(steps, HistoryFetcher(config, node, settings, socket))
     if move is None:

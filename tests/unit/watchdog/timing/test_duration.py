@@ -1,11 +1,10 @@
 """Durations mean the same wherever people write them."""
 
-import click
 import pytest
 
 from lifecheck import settings
 from watchdog.cli.checks import check_change
-from watchdog.cli.monitoring import wait
+from watchdog.cli.common.times import Duration
 from watchdog.config.values import read_duration
 from watchdog.timing.duration import format_ms, in_ms
 
@@ -36,5 +35,4 @@ def test_a_duration_means_the_same_wherever_it_is_written(text: str) -> None:
     any_probe = check_change._ANY
     (changed,) = settings.apply([any_probe], {"window": text})
     assert changed.window_ms == read_duration(text)
-    context = click.Context(wait.command)
-    assert wait.seconds(context, wait.command.params[0], text) * 1000 == read_duration(text)
+    assert Duration()(text) * 1000 == read_duration(text)

@@ -108,8 +108,8 @@ def test_a_typing_error_in_a_name_is_not_waited_for(tmp_path: Path) -> None:
         ([], "say for what: --state, --coordinator or --quorum"),
         (["--state", "leading"], "is not one of"),
         (["--quorum", "perhaps"], "is not one of"),
-        (["--quorum", "yes", "--timeout", "30"], "write a number and ms, s, m or h"),
-        (["--quorum", "yes", "--timeout", "-1s"], "write a number and ms, s, m or h"),
+        (["--quorum", "yes", "--timeout", "30x"], "write a duration"),
+        (["--quorum", "yes", "--timeout", "-1s"], "write a duration"),
     ],
 )
 def test_wrong_input_is_exit_2_with_a_sentence(
