@@ -3,12 +3,20 @@
 Rule: one HTTP/1.0 request, no redirects, and a limit on what is read; the body is read only if a
 pattern needs it. With https, certificates are not verified: the probe asks whether the service
 works, and a certificate rarely fits a loopback address.
+
+The head is parsed leniently, because hand-written health endpoints often send a malformed status
+line or conflicting headers, which h11 rejects. h11 decodes a chunked body. The pattern may also
+match the bytes as received, so that wrong chunking does not fail a check either.
 """
 
+import contextlib
+import re
 import ssl
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
+
+import h11
 
 from lifecheck.probes import ProbeOutcome, messages
 from lifecheck.probes.endpoint import ConnectError, Endpoint, join
@@ -18,6 +26,10 @@ from lifecheck.probes.stream import PlainStream, TlsStream, handshake
 HEAD_MAX: Final = 16 * 1024
 BODY_MAX: Final = 64 * 1024
 URL_MAX: Final = 2048
+FEED_SIZE: Final = 256
+"""Bytes given to h11 at a time: matching a header line can take 1000 times its size in memory."""
+INTERIM: Final = (100, *range(102, 200))
+"""Status codes that are followed by another response."""
 NO_TLS: Final = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 """Error names of OpenSSL for an answer that is not TLS."""
 
@@ -42,6 +54,28 @@ class Url(NamedTuple):
         """Host and port as in the header Host: the default port is left out."""
         full = join(self.host, self.port)
         return full.rpartition(":")[0] if self.port == (443 if self.tls else 80) else full
+
+
+class _Body:
+    """A response body, both as received and with any chunked encoding removed."""
+
+    def __init__(self, head: bytes) -> None:
+        self.raw = self.decoded = b""
+        self.is_complete = False
+        self._parser = h11.Connection(h11.CLIENT, max_incomplete_event_size=FEED_SIZE)
+        self._parser.receive_data(b"HTTP/1.1 200\r\nTransfer-Encoding: chunked\r\n\r\n")
+        self._is_chunked = bool(re.search(rb"(?i)\ntransfer-encoding:[ \t]*chunked", head))
+
+    def add(self, data: bytes) -> None:
+        self.raw += data
+        if not self._is_chunked:
+            return
+        with contextlib.suppress(h11.RemoteProtocolError):
+            for at in range(0, len(data), FEED_SIZE):
+                self._parser.receive_data(data[at : at + FEED_SIZE])
+                while isinstance(event := self._parser.next_event(), h11.Response | h11.Data):
+                    self.decoded += event.data if isinstance(event, h11.Data) else b""
+                self.is_complete |= isinstance(event, h11.EndOfMessage)
 
 
 class HttpProbe:
@@ -85,20 +119,23 @@ class HttpProbe:
         name = self._url.name
         self.doing = f"waiting for an answer of {name}"
         await stream.send(request(self._url))
-        received, head = b"", None
-        while head is None and len(received) < HEAD_MAX:
-            piece = await stream.recv(HEAD_MAX - len(received))
-            received += piece
-            head = split_head(received)
-            if head is None and not piece:
-                said = f"{name} closed after saying {messages.quoted(received)}"
-                return ProbeOutcome(False, messages.clean(said))
-        if head is None:
-            return ProbeOutcome(False, f"{name} sent more than {HEAD_MAX} bytes of headers")
-        return await self._judge(stream, *head)
+        received, room = b"", HEAD_MAX
+        while True:
+            if parts := split_head(received):
+                status = parse_status(parts[0])
+                if status not in INTERIM or status in self._statuses:
+                    return await self._judge(stream, *parts)
+                received = parts[1]
+            elif not room:
+                return ProbeOutcome(False, f"{name} sent more than {HEAD_MAX} bytes of headers")
+            elif piece := await stream.recv(room):
+                received, room = received + piece, room - len(piece)
+            else:
+                text = f"{name} closed after saying {messages.quoted(received)}"
+                return ProbeOutcome(False, messages.clean(text))
 
     async def _judge(
-        self, stream: PlainStream | TlsStream, head: bytes, body: bytes
+        self, stream: PlainStream | TlsStream, head: bytes, rest: bytes
     ) -> ProbeOutcome:
         name, status = self._url.name, parse_status(head)
         if status is None:
@@ -109,15 +146,16 @@ class HttpProbe:
             return ProbeOutcome(False, f"{name} answered {status}{_about(status)}")
         if self._body is None:
             return ProbeOutcome(True, f"{name} answered {status}")
-        length = min(BODY_MAX, content_length(head))
-        while len(body) < length:
-            self.doing = f"reading the body of {name}: {len(body)} bytes so far"
-            piece = await stream.recv(length - len(body))
-            if not piece:
+        body, length = _Body(head), min(BODY_MAX, content_length(head))
+        body.add(rest[:length])
+        while len(body.raw) < length and not body.is_complete:
+            self.doing = f"reading the body of {name}: {len(body.raw)} bytes so far"
+            if not (piece := await stream.recv(length - len(body.raw))):
                 break
-            body += piece
-        found = self._body.search(messages.decoded(body[:length])) is not None
-        what = f"{messages.clean(self._body.text, 60)!r} in {min(len(body), length)} bytes of body"
+            body.add(piece)
+        forms = dict.fromkeys((body.raw, body.decoded or body.raw))
+        found = any(self._body.search(messages.decoded(form)) is not None for form in forms)
+        what = f"{messages.clean(self._body.text, 60)!r} in {len(body.raw)} bytes of body"
         text = f"{name} answered {status}, {'found' if found else 'no'} {what}"
         return ProbeOutcome(found, messages.clean(text))
 

@@ -140,7 +140,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
         ("cryptography",),
     ),
     "ipc": ((), ()),
-    "lifecheck": ((*SHARED, "ipc"), ()),
+    "lifecheck": ((*SHARED, "ipc"), ("h11",)),
 }
 
 PURE = (

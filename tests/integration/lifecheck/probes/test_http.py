@@ -122,3 +122,55 @@ def test_a_listener_that_never_answers_is_waited_for_until_the_cancel() -> None:
             assert doing == f"reading the body of {url}: 4 bytes so far"
 
     asyncio.run(story())
+
+
+CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
+LENIENT = {
+    "HTTP/1.0": b"HTTP/1.0 200 OK\r\n\r\nready",
+    "bare LF": b"HTTP/1.1 200 OK\nContent-Length: 5\n\nready",
+    "mixed line ends": OK + b"Content-Length: 5\n\r\n\r\nready",
+    "no reason phrase": b"HTTP/1.1 200\r\n\r\nready",
+    "odd status line": b" HTTP/2  200\tOK\r\n\r\nready",
+    "folded header": OK + b"X: a\r\n b\r\n\r\nready",
+    "malformed headers": OK + b" x\r\nno colon\r\nA b : \0\r\n\r\nready",
+    "conflicting lengths": OK + b"Content-Length: 5\r\nContent-Length: 2\r\n\r\nready",
+    "invalid length": OK + b"Content-Length: five\r\n\r\nready",
+    "short body": OK + b"Content-Length: 50\r\n\r\nready",
+    "body after 204": b"HTTP/1.1 204 No Content\r\n\r\nready",
+    "unknown encoding": OK + b"Transfer-Encoding: identity\r\n\r\nready",
+    "chunked": CHUNKED + b"5\r\nready\r\n0\r\n\r\n",
+    "chunked with bare LF": CHUNKED + b"5\nready\n0\n\n",
+    "chunked in name only": CHUNKED + b"ready\r\n",
+    "match across chunks": CHUNKED + b"2\r\nre\r\n3\r\nady\r\n0\r\n\r\n",
+    "interim responses": b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103\r\n\r\n" + OK + b"\r\nready",
+}
+
+
+@pytest.mark.parametrize("response", LENIENT.values(), ids=LENIENT)
+def test_a_sloppy_or_unusual_response_passes(response):
+    assert _ask(saying(response), status=[200, 204])[0]
+    for pieces in ((response,), (response[:-5], response[-5:])):
+        assert _ask(saying(*pieces), status=[200, 204], body="ready")[0]
+    assert not _ask(saying(response), status=[200, 204], body="failed")[0]
+
+
+def test_an_interim_status_passes_if_it_is_configured():
+    assert _ask(saying(b"HTTP/1.1 100 Continue\r\n\r\n"), status=[100])[0]
+
+
+def test_interim_responses_count_against_the_header_limit():
+    response = b"HTTP/1.1 100 Continue\r\n\r\n" * 1000
+    assert "more than 16384 bytes" in _ask(saying(response))[1]
+
+
+@pytest.mark.parametrize("rest", [b"0\r\n\r\n", b"1\r\nx\r\n" * 20_000], ids=["end", "limit"])
+def test_a_chunked_body_is_read_to_its_end_or_the_limit_without_waiting_for_eof(rest):
+    async def serve(reader, writer):
+        writer.write(CHUNKED + b"5\r\nready\r\n" + rest)
+        await asyncio.sleep(60)
+
+    assert _ask(serve, body="^ready")[0]
+
+
+def test_a_pattern_may_match_an_empty_body():
+    assert _ask(saying(OK + b"Content-Length: 0\r\n\r\n"), body="^$")[0]
