@@ -60,6 +60,7 @@ for group in "$@"; do
         need modprobe kmod # its agent Filesystem needs these two
         need fuser psmisc
         need promtool prometheus
+        need /usr/sbin/pgbouncer pgbouncer
         set -- /usr/lib/postgresql/*/bin/postgres
         [ -x "$1" ] || missing="$missing postgresql"
         ;;
@@ -115,8 +116,8 @@ if [ -n "$missing" ]; then
     apt-get install -y -qq --no-install-recommends "$@" >/dev/null
     case " $* " in *" pacemaker "*) set -- "$@" logd ;; esac # pacemaker installs logd
     case " $* " in *" etcd-server "*) set -- "$@" etcd ;; esac
-    for unit in keepalived corosync pacemaker logd etcd; do
-        # They must not start at the next boot either: they are only for a comparison.
+    for unit in keepalived corosync pacemaker logd etcd pgbouncer; do
+        # They must not start at the next boot either: tests and benchmarks run their own.
         case " $* " in
         *" $unit "*) systemctl disable --no-reload "$unit" >/dev/null 2>&1 || true ;;
         esac
