@@ -68,7 +68,9 @@ def _peers(chosen: argparse.Namespace) -> dict[str, Any]:
 
 
 def _ha(chosen: argparse.Namespace) -> dict[str, Any]:
-    return ha.measure(chosen.reps or ha.REPS, chosen.buffers, frozenset(chosen.peer or ()))
+    return ha.measure(
+        chosen.reps or ha.REPS, chosen.buffers, frozenset(chosen.peer or ()), chosen.release
+    )
 
 
 MORE: Final = {
@@ -106,6 +108,12 @@ def options() -> argparse.Namespace:
         default=ha.BUFFERS_MIB,
         help="shared_buffers of postgres ha in MiB (%(default)s)",
     )
+    parser.add_argument(
+        "--release",
+        default="",
+        metavar="COMMIT",
+        help="also measure this version (outages, postgres ha)",
+    )
     parser.add_argument("--out", type=Path, default=FOLDER, help="folder of the raw figures")
     chosen = parser.parse_args()
     chosen.profiles = chosen.profile.split(",")
@@ -121,7 +129,10 @@ def parts(chosen: argparse.Namespace) -> dict[str, Part]:
     faults = {name: reps(chosen, name) for name in failover.FAULTS if name in wanted}
     for profile in chosen.profiles if faults else ():
         some = "failover" if len(faults) == len(failover.FAULTS) else "-".join(faults)
-        found[_file(f"{some}-{profile}")] = _outages(profile, faults)
+        found[_file(f"{some}-{profile}")] = _outages(profile, faults, "")
+        if chosen.release:
+            name = _file(f"{some}-{profile}-{chosen.release}")
+            found[name] = _outages(profile, faults, chosen.release)
     if {"idle", "status"} & set(wanted):
         seconds = chosen.idle if "idle" in wanted else 0.0
         found["idle" if seconds else "status"] = Part(lambda _: idle.measure(seconds), report.costs)
@@ -133,8 +144,8 @@ def _file(name: str) -> str:
     return name.replace(" ", "-")
 
 
-def _outages(profile: str, faults: Mapping[str, int]) -> Part:
-    return Part(lambda _: failover.measure(profile, faults), report.outages)
+def _outages(profile: str, faults: Mapping[str, int], release: str) -> Part:
+    return Part(lambda _: failover.measure(profile, faults, release), report.outages)
 
 
 def main() -> int:

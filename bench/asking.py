@@ -13,19 +13,18 @@ import select
 import signal
 import socket
 import struct
-import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from harness import pgwire
+from harness.hosts import Hosts
+from harness.postgresql import PORT, USER
+from harness.processes import HelperProcess
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.observer_loop import NICE
 
-PORT: Final = 5432
-USER: Final = "postgres"
 ASK: Final = "SELECT 1, current_setting('cluster_name')"
 """One, and who says so."""
 OPEN_MAX: Final = 200
@@ -156,26 +155,13 @@ class Asking:
 class Asker:
     """The other side: the process that asks; ends with `close`."""
 
-    def __init__(self, network: str) -> None:
-        command = ["ip", "netns", "exec", network, sys.executable, "-m", "bench.asking"]
-        self._process = subprocess.Popen(
-            command,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            start_new_session=True,
-            cwd=Path(__file__).parents[1],
-        )
+    def __init__(self, hosts: Hosts) -> None:
+        self._process = HelperProcess("bench.asking", enter=hosts.as_client())
 
     def ask(self, wanted: Wanted) -> Found:
         """Have it done; RuntimeError when no other node answered in time."""
-        assert self._process.stdin
-        assert self._process.stdout
-        self._process.stdin.write(json.dumps(wanted).encode() + b"\n")
-        self._process.stdin.flush()
-        line = self._process.stdout.readline()
-        if not line:
-            raise RuntimeError("the asking process ended; its error is above")
-        found = Found(*json.loads(line))
+        self._process.send(json.dumps(wanted))
+        found = Found(*json.loads(self._process.receive()))
         if not found.by:
             what = f"{wanted.host}: no answer of another node than {wanted.old or 'nobody'}"
             raise RuntimeError(f"{what} within {wanted.within_s:g} s, asked {found.asked} times")
@@ -187,12 +173,7 @@ class Asker:
 
     def close(self) -> None:
         """End it."""
-        assert self._process.stdin
-        assert self._process.stdout
-        self._process.stdin.close()
-        self._process.stdout.close()
-        self._process.kill()
-        self._process.wait()
+        self._process.close()
 
 
 def main() -> None:

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from bench.lab import running
+from bench.cluster import running
 from bench.outage import Outage, outages
 from harness.cluster import SystemCluster
 from watchdog.cli.demo.lab import run
@@ -81,10 +81,10 @@ FAULTS: Final[dict[str, Fault]] = {
 }
 
 
-def measure(profile: str, reps: Mapping[str, int]) -> dict[str, Any]:
+def measure(profile: str, reps: Mapping[str, int], release: str = "") -> dict[str, Any]:
     """Do each fault so many times; the outages in ms by fault, and what was to be expected."""
     rounds = max(reps.values())
-    with running(profile, ASK_EVERY_MS) as cluster:
+    with running(ASK_EVERY_MS, timing=profile, has_service=True, release=release) as cluster:
         for number in range(rounds):
             _say(f"{profile}: round {number + 1} of {rounds}")
             for name in (name for name, times in reps.items() if number < times):
@@ -97,6 +97,7 @@ def measure(profile: str, reps: Mapping[str, int]) -> dict[str, Any]:
         cluster.journal.write("end")
         return {
             "profile": profile,
+            "release": release,
             "scheduling": scheduling,
             "client_asks_every_ms": ASK_EVERY_MS,
             "holders_most": cluster.holders().most,

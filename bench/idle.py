@@ -12,11 +12,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from bench.lab import running
+from bench.cluster import running
 from harness.cluster import SystemCluster
 
-ASK_EVERY_MS: Final = 10_000
-"""Nobody uses the service: this measures the daemon, not its clients."""
 SETTLE_S: Final = 5.0
 STATUS_TIMES: Final = 20
 NS_PER_S: Final = 1_000_000_000
@@ -34,7 +32,7 @@ class Spent(NamedTuple):
 
 def measure(seconds: float) -> dict[str, Any]:
     """Watch a quiet cluster for so long (not at all when 0), then ask it for its status."""
-    with running("default", ASK_EVERY_MS) as cluster:
+    with running(has_service=True) as cluster:
         coordinator = cluster.wait_healthy()
         cluster.pause(SETTLE_S)
         idle = _watch(cluster, coordinator, seconds) if seconds else {}

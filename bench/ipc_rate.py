@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from bench.lab import running
+from bench.cluster import running
 from ipc.client import nodes
 
 QUESTIONS: Final = 2000
@@ -20,7 +20,7 @@ ASK_EVERY_MS: Final = 1000
 
 def measure(questions: int = QUESTIONS) -> dict[str, Any]:
     """Ask so many questions alone, and as many by several clients at once."""
-    with running("default", ASK_EVERY_MS) as cluster:
+    with running(ASK_EVERY_MS, has_service=True) as cluster:
         coordinator = cluster.wait_healthy()
         socket = cluster.cluster.socket(coordinator)
         alone_s, alone_ms = _ask(socket, questions, 1)

@@ -5,13 +5,16 @@ check of it. The time is from the kill to the first answer over the VIP, on a fr
 """
 
 from collections.abc import Sequence
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, Final
 
-from bench import postgres
 from bench.asking import Asker, Found, Wanted
-from bench.lab import NODES, QUIET_MS, Plan, running
+from bench.cluster import running
+from bench.idle import memory
 from harness.cluster import SystemCluster
+from harness.databases import Databases
+from harness.postgresql import postgresql
 from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.timeline import HolderChange
 
@@ -21,53 +24,37 @@ WAIT_S: Final = 60.0
 CALM_S: Final = 1.1
 """Before each kill; longer than a stand-down."""
 TRIES: Final = 5
-DATA: Final = "pgdata"
+SHARED_BUFFERS_MIB: Final = 128
+"""PostgreSQL's default. The kernel needs time to free the memory of a killed server."""
+SETTINGS: Final = f"fsync = on\nmax_connections = 300\nshared_buffers = {SHARED_BUFFERS_MIB}MB\n"
 NS_PER_MS: Final = 1_000_000
 
 
 def measure(reps: int) -> dict[str, Any]:
     """Kill it so often."""
-    check = f'[check.postgres]\nprocess = "{postgres.binary("postgres")} -D {{home}}/{DATA}"\n'
-    plan = Plan(tables=check, has_service=False, prepare=_prepare)
-    with running("default", QUIET_MS, plan) as cluster:
-        folder = cluster.cluster.folder
-        commands = {
-            name: cluster.lab.command(name, postgres.command(folder / name / DATA, name))
-            for name in cluster.names
-        }
-        servers = postgres.Postmasters(commands, folder)
-        asker = Asker(cluster.lab.network)
-        try:
+    check = f'[check.postgres]\nprocess = "{postgresql("postgres")} -D {{home}}/pg"\n'
+    with running(tables=check, start=False) as cluster, closing(Asker(cluster)) as asker:
+        servers = Databases(cluster, settings=SETTINGS)
+        servers.create_independent()
+        with ExitStack() as stack:
             for name in cluster.names:
-                servers.start(name)
+                stack.callback(servers.fleet.kill, name)
+            servers.fleet.start_all()
+            cluster.cluster.start_all()
             return _kills(cluster, servers, asker, reps)
-        finally:
-            asker.close()
-            servers.end()
 
 
-def _prepare(folder: Path) -> None:
-    first, *others = NODES
-    postgres.create(folder / first / DATA)
-    for name in others:
-        postgres.copy(folder / first / DATA, folder / name / DATA)
-
-
-def _kills(
-    cluster: SystemCluster, servers: postgres.Postmasters, asker: Asker, reps: int
-) -> dict[str, Any]:
+def _kills(cluster: SystemCluster, servers: Databases, asker: Asker, reps: int) -> dict[str, Any]:
     found: list[tuple[str, Found]] = []
-    for name in cluster.names:
-        asker.wait(cluster.lab.places[name].address)
     coordinator = cluster.wait_healthy(WAIT_S)
-    sizes = postgres.sizes(servers.pid(coordinator))
+    sizes = _sizes(servers.instance(coordinator).pids())
     for _ in range(reps):
         coordinator = _calm(cluster)
         cluster.mark("postgres killed")
-        wanted = Wanted(VIP, servers.pid(coordinator), coordinator, ASK_EVERY_MS, WITHIN_S)
+        wanted = Wanted(VIP, servers.fleet.pid(coordinator), coordinator, ASK_EVERY_MS, WITHIN_S)
         found.append((coordinator, asker.ask(wanted)))
         cluster.wait_coordinator(other_than=coordinator)
-        _revive(cluster, servers, asker, coordinator)
+        _revive(cluster, servers, coordinator)
     cluster.journal.write("end")
     return {
         "profile": "default",
@@ -87,15 +74,30 @@ def _calm(cluster: SystemCluster) -> str:
     raise RuntimeError("the VIP does not stay: this machine is too busy")
 
 
-def _revive(cluster: SystemCluster, servers: postgres.Postmasters, asker: Asker, name: str) -> None:
-    data = cluster.cluster.folder / name / DATA
+def _revive(cluster: SystemCluster, servers: Databases, name: str) -> None:
+    """A new postmaster refuses to start while a child of the old one has its shared memory."""
+    cluster.wait(f"the server of {name} exits", lambda: not servers.instance(name).pids(), WITHIN_S)
+    servers.fleet.start(name)
+    servers.fleet.wait(name)
 
-    def is_over() -> bool:
-        return servers.has_ended(name) and not postgres.is_left(data)
 
-    cluster.cluster.interrupt.wait(f"the end of the PostgreSQL of {name}", is_over, WITHIN_S)
-    servers.start(name)
-    asker.wait(cluster.lab.places[name].address)
+def _sizes(family: Sequence[int]) -> dict[str, float]:
+    """What the kernel has to tear down: memory of the postmaster, and of it with its helpers."""
+    rollups = [Path(f"/proc/{p}/smaps_rollup").read_text(encoding="ascii") for p in family]
+    return {
+        "shared_buffers_mib": SHARED_BUFFERS_MIB,
+        "postmaster_rss_mib": rss_mib(
+            Path(f"/proc/{family[0]}/status").read_text(encoding="ascii")
+        ),
+        "all_pss_mib": round(sum(memory(rollup)["pss_mib"] for rollup in rollups), 1),
+        "processes": len(family),
+    }
+
+
+def rss_mib(status: str) -> float:
+    """Resident memory from the text of /proc/PID/status."""
+    line = next(line for line in status.splitlines() if line.startswith("VmRSS:"))
+    return round(int(line.split()[1]) / 1024, 1)
 
 
 def kill(old: str, found: Found, changes: Sequence[HolderChange]) -> dict[str, Any]:

@@ -12,16 +12,17 @@ import signal
 import subprocess
 import textwrap
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from bench import postgres
-from bench.asking import PORT, USER, Asker, Wanted
-from bench.lab import NODES, QUIET_MS, Plan, running
+from bench.asking import Asker, Wanted
+from bench.cluster import running
 from bench.postgres_killed import kill
 from harness.cluster import SystemCluster
-from watchdog.cli.demo.lab import VIP, run
+from harness.hosts import NODES
+from harness.postgresql import AS_OWNER, PORT, USER, Instance, postgresql, psql
+from watchdog.cli.demo.lab import SUBNET, VIP, run
 
 THEN_S: Final = {"30 s monitor": 26.0, "1 s polling": 10.2}
 """Of procd, 2008."""
@@ -36,6 +37,7 @@ ASK_EVERY_MS: Final = 10.0
 WITHIN_S: Final = 120.0
 WAIT_S: Final = 60.0
 SHARED: Final = "shared/data"
+WITNESS: Final = {NODES[-1]: 'role = "witness"'}
 
 
 class Way(NamedTuple):
@@ -47,13 +49,13 @@ class Way(NamedTuple):
 
 def ways() -> dict[str, Way]:
     """The three; `{data}` stands for the data."""
-    ready = [postgres.binary("pg_isready"), "-q", "-t", "10", "-h", "127.0.0.1", "-p", str(PORT)]
-    look = ["/usr/bin/pgrep", "-f", f"^{postgres.binary('postgres')} -D {{data}}"]
+    ready = [postgresql("pg_isready"), "-q", "-t", "10", "-h", "127.0.0.1", "-p", str(PORT)]
+    look = ["/usr/bin/pgrep", "-f", f"^{postgresql('postgres')} -D {{data}}"]
     pace = "fails = 1\nrises = 1\ntimeout = "
     return {
         "30 s monitor": Way(30.0, f'command = {ready}\nevery = "30s"\n{pace}"20s"'),
         "1 s polling": Way(1.0, f'command = {look}\nevery = "1s"\n{pace}"1s"'),
-        "process check": Way(0.0, f'process = "{postgres.binary("postgres")} -D {{data}}"'),
+        "process check": Way(0.0, f'process = "{postgresql("postgres")} -D {{data}}"'),
     }
 
 
@@ -61,7 +63,12 @@ def measure(kills: int) -> dict[str, Any]:
     """Kill it so often for each way; the load is found once and is the same for all."""
     rate, found, most = 0, {}, 0
     for name, way in ways().items():
-        with running("default", QUIET_MS, _plan(way)) as cluster, _asker(cluster) as asker:
+        with (
+            running(tables=_tables(way), nodes=WITNESS, start=False) as cluster,
+            closing(Asker(cluster)) as asker,
+        ):
+            _prepare(cluster.folder)
+            cluster.cluster.start_all()
             asker.wait(VIP)
             _fill(cluster)
             rate = rate or _calibrate(cluster)
@@ -77,26 +84,30 @@ def measure(kills: int) -> dict[str, Any]:
     }
 
 
-def _plan(way: Way) -> Plan:
-    check = way.check.replace("{data}", f"{{folder}}/{SHARED}")
-    tables = f"""
+def _tables(way: Way) -> str:
+    check = way.check.replace("{data}", f"{{shared}}/{SHARED}")
+    return f"""
 [hooks]
-escalation = "{{folder}}/escalation"
-de_escalation = "{{folder}}/de_escalation"
+escalation = "{{shared}}/escalation"
+de_escalation = "{{shared}}/de_escalation"
 escalation_timeout = "60s"
 [check.postgres]
 when = "escalated"
 {check}
 """
-    return Plan(tables, {NODES[-1]: 'role = "witness"'}, has_service=False, prepare=_prepare)
 
 
 def _prepare(folder: Path) -> None:
     data = folder / SHARED
-    postgres.create(data)
+    server = Instance(data)
+    server.initdb()
+    server.configure(
+        "listen_addresses = '*'\nunix_socket_directories = ''\nmax_connections = 300\n"
+    )
+    server.trust(f"{SUBNET}.0/24")
     for name, text in {"escalation": ESCALATION, "de_escalation": DE_ESCALATION}.items():
         hook = folder / name
-        pg_ctl = " ".join([*postgres.AS_USER, postgres.binary("pg_ctl"), "-D", str(data)])
+        pg_ctl = " ".join([*AS_OWNER, postgresql("pg_ctl"), "-D", str(data)])
         lines = textwrap.dedent(text).replace("{data}", str(data)).replace("{pg_ctl}", pg_ctl)
         hook.write_text(lines.lstrip(), encoding="utf-8")
         hook.chmod(0o755)
@@ -135,36 +146,17 @@ DE_ESCALATION: Final = """
 """
 
 
-@contextmanager
-def _asker(cluster: SystemCluster) -> Iterator[Asker]:
-    asker = Asker(cluster.lab.network)
-    try:
-        yield asker
-    finally:
-        asker.close()
-
-
 def _pgbench(cluster: SystemCluster, *options: str) -> list[str]:
     where = ("-h", VIP, "-p", str(PORT), "-U", USER)
-    inside = [
-        "ip",
-        "netns",
-        "exec",
-        cluster.lab.network,
-        "env",
-        f"PGDATABASE={USER}",
-        "PGCONNECT_TIMEOUT=2",
-    ]
-    return [*inside, postgres.binary("pgbench"), *where, *options]
+    environment = "env", f"PGDATABASE={USER}", "PGCONNECT_TIMEOUT=2"
+    return cluster.as_client(*environment, postgresql("pgbench"), *where, *options)
 
 
 def _fill(cluster: SystemCluster) -> None:
     """Make the tables, and have them written: what is replayed later is the same each time."""
     cluster.wait_healthy(WAIT_S)
     run(_pgbench(cluster, "-i", "-q", "-s", str(SCALE)))
-    where = ("-h", VIP, "-p", str(PORT), "-U", USER)
-    inside = ("ip", "netns", "exec", cluster.lab.network)
-    run([*inside, postgres.binary("psql"), *where, "-d", USER, "-c", "CHECKPOINT"])
+    run(cluster.as_client(*psql(f"host={VIP}", "CHECKPOINT")))
 
 
 def _calibrate(cluster: SystemCluster) -> int:
@@ -210,7 +202,7 @@ def _kills(
         for number in range(kills):
             coordinator, busy = _calm(cluster, way, number, kills)
             cluster.mark("postgres killed")
-            pid = postgres.postmaster(data)
+            pid = Instance(data).postmaster_pid()
             wanted = Wanted(VIP, pid, coordinator, ASK_EVERY_MS, WITHIN_S)
             found.append((coordinator, busy, asker.ask(wanted)))
             cluster.wait_coordinator(other_than=coordinator, seconds=WAIT_S)

@@ -19,6 +19,7 @@ SECONDS_PER_MINUTE: Final = 60
 def outages(run: Mapping[str, Any]) -> str:
     """The table of one timing."""
     title = f"outage as a client sees it; timing {run['profile']}, scheduling {run['scheduling']}"
+    title += f", commit {run['release']}" if run.get("release") else ""
     head = f"{'':16}{'n':>4}{'median':>9}{'worst':>9}{'goal':>10}{'expected':>14}{'ratio':>7}"
     lines = [_outage(name, gaps, run) for name, gaps in run["outage_ms"].items()]
     most = f"largest number of holders at any instant: {run['holders_most']}"

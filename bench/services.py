@@ -17,13 +17,12 @@ from typing import Any, Final
 
 from bench.peers import pacemaker
 from bench.peers.judge import judge
-from bench.peers.stage import NODES, Stage, stage
+from bench.peers.stage import Stage, stage
+from harness.hosts import NODES
 from ipc.client import call
-from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.lab import VIP, LabError
 from watchdog.cli.demo.processes import RunningNode
-from watchdog.cli.setup.privileges import best_scheduling
 from watchdog.system.libc import PR_SET_CHILD_SUBREAPER
 
 REPS: Final = 5
@@ -44,9 +43,7 @@ class Ours:
 
     def __init__(self, where: Stage) -> None:
         self._stage = where
-        addresses = {name: place.address for name, place in where.lab.places.items()}
-        layout = ClusterLayout(addresses, (f"{VIP}/24",), best_scheduling(), tables=SERVICE)
-        self._cluster = DemoCluster(where.folder, layout, where.lab, where.interrupt)
+        self._cluster = where.install(vips=(f"{VIP}/24",), tables=SERVICE)
 
     def start_all(self) -> None:
         """Start the nodes, without root's profile, as those of Pacemaker."""
@@ -94,7 +91,7 @@ def _row(settings: pacemaker.Settings | None, reps: int, interrupt: Interrupt) -
     spread_s = monitor_s if settings else 0.1  # quorumdog does not wait for its monitor
     outages: dict[str, list[float]] = {case: [] for case in CASES}
     two_holders_s = 0.0
-    with stage(f"qs{os.getpid()}{peer[0]}{monitor_s}", interrupt) as where:
+    with stage(interrupt) as where:
         cluster = pacemaker.Pacemaker(where, settings, is_group=True) if settings else Ours(where)
         try:
             where.ask(ASK_MS)

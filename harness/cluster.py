@@ -1,35 +1,32 @@
-"""Clusters of real daemons for the system tests: the demo's laboratory, with faults by name.
+"""A cluster of real daemons, for system tests, the nemesis and benchmarks.
 
 Claims are checked with the observing process. It reads the address events of all kernels in one
 queue, so it finds any overlap of two holders, however short. The status of the nodes is only used
 to see when to continue.
 """
 
-import itertools
 import os
-import shutil
 import signal
-import tempfile
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, nullcontext, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
 from harness.deadlines import daemon_logs
-from harness.safety import SafetyViolation, check_too, watched
+from harness.hosts import NAMES, Hosts, create_hosts
+from harness.safety import Check, SafetyViolation, guarded
 from watchdog.cli.demo import timeline
-from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
+from watchdog.cli.demo.cluster import DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.journal import Journal, read
-from watchdog.cli.demo.lab import VIP, VIP6, Lab
-from watchdog.cli.demo.namespaces import laboratory, observed
+from watchdog.cli.demo.lab import VIP, VIP6
+from watchdog.cli.demo.namespaces import ASK_MS, ObserverProcess
+from watchdog.cli.demo.observer_loop import ObserverSpec
 from watchdog.cli.demo.processes import RunningNode
 from watchdog.cli.demo.services import DemoServices
-from watchdog.cli.setup.privileges import best_scheduling
 from watchdog.guardian import history_process
 from watchdog.guardian.programs import run_record
 
-NAMES: Final = ("alpha", "beta", "gamma", "delta", "epsilon")
 VIPS: Final = (f"{VIP}/24", f"{VIP6}/64")
 LOG_LINES: Final = 40
 
@@ -39,17 +36,13 @@ def names_of(count: int) -> tuple[str, ...]:
     return (*NAMES[:count], *(f"n{number:02}" for number in range(len(NAMES) + 1, count + 1)))
 
 
-_count = itertools.count()
+class SystemCluster(Hosts):
+    """The daemons, their faults, and the observations from outside."""
 
-
-class SystemCluster:
-    """A running cluster, its faults, and the observations from outside."""
-
-    def __init__(self, cluster: DemoCluster, lab: Lab, journal: Journal) -> None:
+    def __init__(self, hosts: Hosts, cluster: DemoCluster) -> None:
+        super().__init__(**vars(hosts))
         self.cluster = cluster
-        self.lab = lab
-        self.journal = journal
-        self.names = cluster.names
+        self.journal = Journal(self.folder / "observations.jsonl")
         self.may_hold: int | None = 1
         """How many nodes may hold at the same time; None: a test breaks this on purpose."""
         self.services = DemoServices(cluster, (VIP,) if cluster.layout.vips else ())
@@ -64,6 +57,14 @@ class SystemCluster:
         """SIGTERM to the guardian, as systemd does; its exit code."""
         return self.cluster.stop(name, seconds)
 
+    def stop_all(self) -> list[str]:
+        """Resume and stop all daemons. Returns those that had to be killed."""
+        for node in self.cluster.running.values():
+            for pid in node.family() if node.exit_code is None else ():
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGCONT)
+        return self.cluster.stop_all()
+
     def guardian_pid(self, name: str) -> int:
         """The guardian of a node."""
         return self.cluster.running[name].pid
@@ -76,7 +77,7 @@ class SystemCluster:
 
     def sentinel_pid(self, name: str) -> int:
         """The sentinel of a node."""
-        home = self.cluster.folder / name
+        home = self.home(name)
         note = Path(run_record.file_of(str(home / "run"), str(home / "data")))
         return run_record.RunRecord(*map(int, note.read_text(encoding="ascii").split())).sentinel
 
@@ -163,10 +164,6 @@ class SystemCluster:
         """Wait until there is a coordinator that is on."""
         return self.cluster.wait_coordinator(other_than, seconds)
 
-    def pause(self, seconds: float) -> None:
-        """Let time pass."""
-        self.cluster.interrupt.pause(seconds)
-
     # --- observations from outside
 
     def mark(self, title: str) -> None:
@@ -229,77 +226,70 @@ def _is_history(pid: int) -> bool:
 
 
 @contextmanager
+def open_cluster(hosts: Hosts, **options: Any) -> Iterator[SystemCluster]:
+    """Configure the daemons (see `Hosts.install`) and follow their logs. Stop them on exit."""
+    cluster = SystemCluster(hosts, hosts.install(**options))
+    try:
+        with daemon_logs.following(map(cluster.cluster.log, cluster.names)):
+            yield cluster
+    finally:
+        cluster.journal.write("end")
+        cluster.stop_all()
+        cluster.services.end()
+        cluster.journal.close()
+
+
+@contextmanager
 def run_cluster(
     count: int = 3,
     *,
     start: bool = True,
     vips: tuple[str, ...] = VIPS,
-    scheduling: str | None = None,
-    timing: str = "default",
-    nodes: Mapping[str, str] | None = None,
-    cluster: str = "",
-    tables: str = "",
     watched: tuple[str, ...] = (),
     has_service: bool = False,
+    serves: bool = True,
+    ask_every_ms: int = ASK_MS,
+    cgroups: bool = False,
+    interrupt: Interrupt | None = None,
+    **options: Any,
 ) -> Iterator[SystemCluster]:
-    """Run `count` nodes in their own namespaces, observed. Everything is removed at the end.
+    """Run `count` nodes, with an observer and its client. After a failure, print their logs.
 
-    `watched`: addresses that hooks hold, so they are in no [vip] table. `nodes`, `cluster` and
-    `tables`: more lines of the configuration, as in `ClusterLayout`; `{home}` in them stands for
-    the node's folder. `has_service`: each node watches a process of its own that answers on the VIP
-    (`services`), instead of the observer's.
+    `watched`: addresses that hooks hold, so they are in no [vip] table. `has_service`: each node
+    checks a process of its own that answers on the VIP (`services`). Otherwise the observer
+    answers for the nodes, if `serves`. `options` go to `Hosts.install`.
     """
-    folder = Path(tempfile.mkdtemp(prefix="quorumdog-test-"))
-    folder.chmod(0o755)
-    prefix = f"qt{os.getpid()}x{next(_count)}"
     addresses = (*(vip.partition("/")[0] for vip in vips), *watched)
-    try:
-        with laboratory(prefix, names_of(count)) as lab:
-            plan = ClusterLayout(
-                {name: place.address for name, place in lab.places.items()},
-                vips=vips,
-                scheduling=scheduling or best_scheduling(),
-                timing=timing,
-                nodes=nodes or {},
-                cluster=cluster,
-                tables=tables,
-                has_service=has_service,
-            )
-            made = DemoCluster(folder, plan, lab, Interrupt(()))
-            journal = Journal(folder / "observations.jsonl")
-            outside = observed(lab, journal.path, addresses, serves=not has_service)
-            with outside if addresses else nullcontext():
-                journal.write(
-                    "start", mode="test", vips=list(addresses), nodes=list(plan.addresses)
-                )
-                yield from _running(SystemCluster(made, lab, journal), start=start)
-            journal.close()
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
-
-
-def _running(made: SystemCluster, *, start: bool) -> Iterator[SystemCluster]:
-    """Run the nodes around the test. After a failure print their logs, and check the holders."""
-    try:
-        if made.cluster.layout.has_service:
-            made.services.start_all()
-        if start:
-            made.cluster.start_all()
-        logs = map(made.cluster.log, made.names)
-        with watched(made.expect_not_too_many), daemon_logs.following(logs):
+    with ExitStack() as stack:
+        hosts = stack.enter_context(
+            create_hosts(names_of(count), cgroups=cgroups, interrupt=interrupt)
+        )
+        observer = stack.enter_context(ExitStack())  # it outlives the daemons
+        made = stack.enter_context(
+            open_cluster(hosts, vips=vips, has_service=has_service, **options)
+        )
+        if addresses:
+            nodes = {at.nsid: (at.name, at.namespace) for at in hosts.lab.places.values()}
+            where = str(made.journal.path), hosts.lab.network, nodes
+            spec = ObserverSpec(*where, addresses, ask_every_ms, serves and not has_service)
+            observer.callback(ObserverProcess(spec).close)
+        made.journal.write("start", mode="test", vips=list(addresses), nodes=list(made.names))
+        with diagnosed(made, made.expect_not_too_many):
+            if has_service:
+                made.services.start_all()
+            if start:
+                made.cluster.start_all()
             yield made
-    except BaseException as failure:
-        for name in made.cluster.running:
-            print(
-                f"--- {name}, the last lines:", *made.log(name).splitlines()[-LOG_LINES:], sep="\n"
-            )
-        check_too(failure, made.expect_not_too_many)
-        raise
-    finally:
-        for node in made.cluster.running.values():
-            for pid in node.family():
-                with suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGCONT)
-        made.journal.write("end")
-        made.cluster.stop_all()
-        made.services.end()
+
+
+@contextmanager
+def diagnosed(cluster: SystemCluster, check: Check) -> Iterator[None]:
+    """After a failure, print the end of each log and run the safety check."""
+    with guarded(check):
+        try:
+            yield
+        except BaseException:
+            for name in cluster.cluster.running:
+                lines = cluster.log(name).splitlines()[-LOG_LINES:]
+                print(f"--- {name}, the last lines:", *lines, sep="\n")
+            raise

@@ -1,26 +1,25 @@
-"""A PostgreSQL primary with standbys, one on each node, for tests of the keeper.
+"""A PostgreSQL server on each host: a primary with standbys, or independent servers.
 
 The servers ask for no password. Each has the name of its node, as `cluster_name` and for
 `synchronous_standby_names`.
 """
 
-import shutil
 import subprocess
 import time
 from pathlib import Path
 from typing import Final
 
-from harness.cluster import SystemCluster
 from harness.deadlines import expect_in_time
+from harness.fleet import PATIENCE_S, Fleet
+from harness.hosts import Hosts
+from harness.postgresql import AS_OWNER, Instance, make_directory, postgresql, psql, run_as_owner
 from harness.safety import expect_rows, expect_safe
-from tests.system.fleet import PATIENCE_S, Fleet, binary, home
-from tests.system.programs import postgresql
 from watchdog.cli.demo.lab import SUBNET, VIP
 
 PROBE_S: Final = 5.0
 SETTINGS: Final = """
 listen_addresses = '0.0.0.0'
-unix_socket_directories = '{sockets}'
+unix_socket_directories = '{home}/sockets'
 fsync = off
 max_connections = 30
 shared_buffers = 16MB
@@ -37,91 +36,87 @@ class Databases:
 
     def __init__(
         self,
-        cluster: SystemCluster,
+        hosts: Hosts,
         synchronous: str = "",
         witnesses: int = 0,
         folder: str = "pg",
+        settings: str = "",
     ) -> None:
-        """`folder`: the data directory below the folder of each node."""
-        self._cluster = cluster
-        self._place = folder
-        self.names = cluster.names[: len(cluster.names) - witnesses]
+        """`folder` is the data directory, relative to the host's. `settings` extend SETTINGS."""
+        self._hosts = hosts
+        self._folder = folder
+        self._settings = SETTINGS + settings
         self._synchronous = synchronous
+        self.names = hosts.names[: len(hosts.names) - witnesses]
+        self.address = hosts.address
         self.acknowledged: set[int] = set()
         """The committed values of `n` in the table `rows`."""
         self.is_lossless = bool(synchronous)
         """Whether all of them must survive what the test does."""
-        user = "--reuid=postgres", "--regid=postgres", "--clear-groups"
-        self._as_user = [binary("setpriv"), *user]
 
         def argv(name: str) -> list[str]:
-            return [*self._as_user, postgresql("postgres"), "-D", str(self.data(name))]
+            return [*AS_OWNER, postgresql("postgres"), "-D", str(self.data(name))]
 
-        self.fleet = Fleet(cluster, argv, self.name_at)
+        self.fleet = Fleet(hosts, argv, self.name_at)
 
     def data(self, name: str) -> Path:
         """The data directory of a node."""
-        return home(self._cluster, name) / self._place
+        return self._hosts.home(name) / self._folder
+
+    def instance(self, name: str) -> Instance:
+        return Instance(self.data(name), self._hosts.lab.command(name, []))
 
     def create(self) -> None:
-        """Make the primary, copy it to all other nodes, and start all of them."""
+        """Start the primary, then clone and start the standbys."""
         first, *others = self.names
-        data = self._folder(first)
-        self.run(first, postgresql("initdb"), "-D", str(data), "-A", "trust", "--no-sync")
-        with (data / "pg_hba.conf").open("a") as file:
-            file.write(f"host all,replication all {SUBNET}.0/24 trust\n")
-        self._configure(first)
-        self.fleet.start(first)
-        self.fleet.wait(first)
+        self._initdb(first)
+        self._start(first)
         for name in others:
             self.copy(first, name)
+
+    def create_independent(self) -> None:
+        """Give each node a primary of its own. `fleet` starts them."""
+        first, *others = self.names
+        self._initdb(first)
+        for name in others:
+            self.instance(name).copy_from(self.instance(first))
+        for name in self.names:
+            self._configure(name)
 
     def copy(self, source: str, name: str) -> None:
         """Make the server of `name` a standby of `source`, whatever it was before."""
         self.fleet.kill(name)
-        data = self._folder(name)
-        place = f"host={self._cluster.lab.places[source].address} user=postgres"
-        copy = [postgresql("pg_basebackup"), "-D", str(data), "-R", "-c", "fast", "-d", place]
-        self.run(name, *copy)
+        self.instance(name).clone(f"host={self.address(source)} user=postgres")
+        self._start(name)
+
+    def _initdb(self, name: str) -> None:
+        self.instance(name).initdb()
+        self.instance(name).trust(f"{SUBNET}.0/24")
+
+    def _configure(self, name: str) -> None:
+        home = self._hosts.home(name)
+        make_directory(home / "sockets")
+        text = self._settings.format(name=name, home=home, synchronous=self._synchronous)
+        self.instance(name).configure(text)
+
+    def _start(self, name: str) -> None:
         self._configure(name)
         self.fleet.start(name)
         self.fleet.wait(name)
 
-    def _folder(self, name: str) -> Path:
-        data = self.data(name)
-        for folder in (data, self._sockets(name)):
-            shutil.rmtree(folder, ignore_errors=True)
-            folder.mkdir(mode=0o700)
-            shutil.chown(folder, "postgres", "postgres")
-        return data
-
-    def _sockets(self, name: str) -> Path:
-        return home(self._cluster, name) / "sockets"
-
-    def _configure(self, name: str) -> None:
-        with (self.data(name) / "postgresql.conf").open("a") as file:
-            values = {"sockets": self._sockets(name), "synchronous": self._synchronous}
-            file.write(SETTINGS.format(name=name, **values))
-
     def run(self, name: str, *argv: str) -> None:
         """Run a program on a node, as the owner of the data."""
-        command = self._cluster.lab.command(name, [*self._as_user, *argv])
-        done = subprocess.run(
-            command, capture_output=True, text=True, timeout=PATIENCE_S, check=False, cwd="/"
-        )
-        assert done.returncode == 0, done.stderr
+        run_as_owner(*argv, enter=self._hosts.lab.command(name, []))
 
     def start_as_standby(self, name: str) -> None:
-        """Start a server that was a primary, so that it follows another one."""
-        file = self.data(name) / "standby.signal"
-        file.touch()
-        shutil.chown(file, "postgres", "postgres")
+        """Start a former primary so that it follows another one."""
+        self.instance(name).configure("", "standby.signal")
         self.fleet.start(name)
         self.fleet.wait(name)
 
     def name_at(self, address: str) -> str:
         """The name of the server that answers there."""
-        return self.ask(address, "show cluster_name")
+        return Path(self.ask(address, "show cluster_name")).name
 
     def ask(self, address: str, question: str) -> str:
         """Ask from the client's machine. Returns the answer, or "" if there is none."""
@@ -142,10 +137,6 @@ class Databases:
             time.sleep(0.1)
         return result
 
-    def address(self, name: str) -> str:
-        """The node's own address."""
-        return self._cluster.lab.places[name].address
-
     def primaries(self) -> set[str]:
         """The servers that answer and are not in recovery."""
         sql = "select pg_is_in_recovery()"
@@ -164,10 +155,8 @@ class Databases:
             expect_rows(acknowledged, map(int, found.split()))
 
     def _psql(self, address: str, question: str, timeout_s: float) -> str | None:
-        place = f"host={address} user=postgres dbname=postgres connect_timeout=1"
-        words = [postgresql("psql"), "-XAtq", "-v", "ON_ERROR_STOP=1", "-c", question, place]
         asked = subprocess.run(
-            ["ip", "netns", "exec", self._cluster.lab.network, *words],
+            self._hosts.as_client(*psql(f"host={address} connect_timeout=1", question)),
             capture_output=True,
             text=True,
             timeout=timeout_s,

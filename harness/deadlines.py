@@ -8,10 +8,11 @@ measured during the test, and a line in which the daemon reports the missed dead
 
 import re
 import subprocess
-from collections.abc import Iterable, Iterator
+import time
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from watchdog.cli.demo.interrupt import TooLateError
 
@@ -27,6 +28,15 @@ def expect_in_time(is_in_time: object, message: object = "a time limit was excee
     __tracebackhide__ = True
     if not is_in_time:
         raise TooLateError(str(message))
+
+
+def until(what: str, condition: Callable[[], Any], seconds: float = 15.0) -> Any:
+    """Poll until `condition` returns a true value, and return it."""
+    deadline = time.monotonic() + seconds
+    while not (found := condition()):
+        expect_in_time(time.monotonic() < deadline, f"did not happen within {seconds} s: {what}")
+        time.sleep(0.02)
+    return found
 
 
 def is_timeout(failure: BaseException | None) -> bool:

@@ -6,8 +6,6 @@ clusters of Patroni run beside each other, because they wait most of the time; b
 at a time has load and a fault, for as long as that takes less than `ALONE_S`.
 """
 
-import itertools
-import os
 import shutil
 import statistics
 import subprocess
@@ -38,7 +36,6 @@ ALONE_S: Final = 5.0
 BEGINS_S: Final = 480.0
 """A cluster begins no fault later than that."""
 CLUSTERS_MAX: Final = 3
-_number = itertools.count()
 
 
 class Peer(Protocol):
@@ -112,9 +109,14 @@ class Work:
         return bool(self.tasks) and time.monotonic() < self.until
 
 
-def measure(reps: int, buffers_mib: int, wanted: frozenset[str] = frozenset()) -> dict[str, Any]:
-    """Measure all variants, or those of the wanted peers."""
+def measure(
+    reps: int, buffers_mib: int, wanted: frozenset[str] = frozenset(), release: str = ""
+) -> dict[str, Any]:
+    """Measure all variants, or those of the wanted peers. `release` adds a commit of ours."""
     waves = [[one for one in wave if not wanted or one.peer in wanted] for wave in WAVES]
+    if release:
+        make = partial(quorumdog.Quorumdog, timing="default", release=release)
+        waves.insert(1, [OURS._replace(name=release, make=make)])
     require([one for wave in waves for one in wave])
     if not wanted or "patroni" in wanted:
         patroni.install()
@@ -178,7 +180,7 @@ def _clusters(work: Work, template: Path, alone: threading.Lock, interrupt: Inte
     for _ in range(CLUSTERS_MAX):
         if not work.is_on():
             break
-        with opened(f"qh{os.getpid()}x{next(_number)}", interrupt) as site:
+        with opened(interrupt) as site:
             peer = work.variant.make(site)
             try:
                 site.copy(template)

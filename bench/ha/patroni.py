@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from bench.asking import PORT, USER
-from bench.ha.site import NODES, Site
-from bench.postgres import AS_USER, binary
+from bench.ha.site import Site
+from harness.hosts import NODES
+from harness.postgresql import AS_OWNER, PORT, USER, postgresql
 from watchdog.cli.demo.lab import LabError
 from watchdog.cli.demo.processes import RunningNode
 
@@ -71,7 +71,7 @@ class Patroni:
             shutil.chown(home, USER, USER)
             file = home / "patroni.json"
             file.write_text(json.dumps(self._configuration(node), indent=1), encoding="utf-8")
-            self._run(node, "patroni", [*AS_USER, str(PROGRAM), str(file)])
+            self._run(node, "patroni", [*AS_OWNER, str(PROGRAM), str(file)])
             if node == NODES[0]:
                 self._site.wait("Patroni's leader", lambda: self._leader() == NODES[0], 60.0)
                 self._site.wait("Patroni's settings", self._are_settings_stored, 60.0)
@@ -122,7 +122,7 @@ class Patroni:
                 "listen": f"0.0.0.0:{PORT}",
                 "connect_address": f"{address}:{PORT}",
                 "data_dir": str(self._site.data(node)),
-                "bin_dir": binary("postgres").rpartition("/")[0],
+                "bin_dir": postgresql("postgres").rpartition("/")[0],
                 "pgpass": str(home / "pgpass"),
                 "authentication": {
                     "superuser": {"username": USER},
@@ -156,7 +156,7 @@ class Patroni:
         url = f"http://{self._site.address(node)}:{API}/{what}"
         words = ["curl", "-sS", "-f", "-m", str(ANSWER_S), "-X", method, url]
         words += ["-d", json.dumps(body)] if body is not None else []
-        command = ["ip", "netns", "exec", self._site.lab.network, *words]
+        command = self._site.as_client(*words)
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         if done.returncode:
             raise LabError(f"{method} {url}: {done.stderr.strip()}")

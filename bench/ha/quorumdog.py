@@ -3,10 +3,9 @@
 from collections.abc import Sequence
 from typing import Final
 
-from bench.ha.site import NODES, Site
-from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
+from bench.ha.site import Site
+from harness.hosts import NODES
 from watchdog.cli.demo.lab import VIP, run
-from watchdog.cli.setup.privileges import best_scheduling
 
 TABLE: Final = '[postgresql]\ndata = "{home}/pg"\nfailover = "auto"\n'
 
@@ -17,21 +16,14 @@ class Quorumdog:
     packages: Sequence[str] = ()
     hosts: Sequence[str] = (VIP,)
 
-    def __init__(self, site: Site, timing: str) -> None:
+    def __init__(self, site: Site, timing: str, release: str = "") -> None:
         self._site = site
-        layout = ClusterLayout(
-            {node: site.address(node) for node in NODES},
-            (f"{VIP}/24",),
-            scheduling=best_scheduling(),
-            timing=timing,
-            tables=TABLE,
-        )
-        self._cluster = DemoCluster(site.folder, layout, site.lab, site.interrupt)
+        self._cluster = site.install(release, vips=(f"{VIP}/24",), timing=timing, tables=TABLE)
 
     def start(self) -> None:
         """Start the servers, then the daemons."""
         for node in NODES:
-            self._site.start_server(node)
+            self._site.server(node).start()
         self._cluster.start_all()
 
     def is_ready(self) -> bool:

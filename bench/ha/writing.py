@@ -10,7 +10,6 @@ takes the row. The process ends when its standard input is closed.
 import json
 import os
 import select
-import subprocess
 import sys
 import time
 from collections.abc import Sequence
@@ -18,8 +17,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from bench.asking import USER, Attempt
+from bench.asking import Attempt
 from harness import pgwire
+from harness.postgresql import USER
+from harness.processes import HelperProcess
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.observer_loop import NICE
 
@@ -31,7 +32,6 @@ GIVEN_UP_S: Final = 2.0
 IDLE_MS: Final = 250.0
 """Time between two INSERTs while nothing is measured."""
 LATELY_S: Final = 0.1
-END_S: Final = 5.0
 _ASKED: Final = pgwire.start_up(USER, USER) + pgwire.question(INSERT)
 
 
@@ -105,21 +105,13 @@ class Writing:
 class Writer:
     """The other side: the process, and what it has noted."""
 
-    def __init__(self, network: str, journal: Path, hosts: Sequence[str]) -> None:
+    def __init__(self, enter: Sequence[str], journal: Path, hosts: Sequence[str]) -> None:
         self._journal = journal
-        words = [sys.executable, "-m", "bench.ha.writing", str(journal), *hosts]
-        self._process = subprocess.Popen(
-            ["ip", "netns", "exec", network, *words],
-            stdin=subprocess.PIPE,
-            start_new_session=True,
-            cwd=Path(__file__).parents[2],
-        )
+        self._process = HelperProcess("bench.ha.writing", str(journal), *hosts, enter=enter)
 
     def every(self, ms: float) -> None:
         """Begin an INSERT so often."""
-        assert self._process.stdin
-        self._process.stdin.write(f"{ms}\n".encode())
-        self._process.stdin.flush()
+        self._process.send(str(ms))
 
     def commits(self, since_ns: int) -> list[Commit]:
         """The rows confirmed since then."""
@@ -130,13 +122,7 @@ class Writer:
 
     def close(self) -> None:
         """End it."""
-        assert self._process.stdin
-        self._process.stdin.close()
-        try:
-            self._process.wait(END_S)
-        except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
+        self._process.close()
 
 
 def main() -> None:

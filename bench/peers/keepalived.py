@@ -9,7 +9,8 @@ preempts. Nobody has a quorum: that is VRRP.
 
 from typing import Final, NamedTuple
 
-from bench.peers.stage import NODES, Stage
+from bench.peers.stage import Stage
+from harness.hosts import NODES
 from watchdog.cli.demo.lab import INTERFACE, VIP
 from watchdog.cli.demo.processes import RunningNode
 

@@ -4,8 +4,6 @@ What fails in one cluster is told in its row and stops no other. A cluster that 
 back from a fault is thrown away and made anew: the next fault meets a well one.
 """
 
-import itertools
-import os
 import shutil
 import subprocess
 import threading
@@ -19,8 +17,9 @@ from bench import machine
 from bench.peers import cost
 from bench.peers.faults import FAULTS, Fault
 from bench.peers.judge import judge
-from bench.peers.stage import NODES, Stage, stage
+from bench.peers.stage import Stage, stage
 from bench.peers.variants import WAVES, Cluster, Variant
+from harness.hosts import NODES
 from watchdog import __version__
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.lab import VIP, LabError
@@ -40,7 +39,6 @@ FAILURES_MAX: Final = 3
 """Clusters of a copy that may fail."""
 BEGINS_S: Final = 360.0
 """A wave begins no fault later than that: the command ends in time on a slow machine too."""
-_number = itertools.count()
 Task = tuple[str, int]
 
 
@@ -164,7 +162,7 @@ def _clusters(work: Work, *, measures_idle: bool) -> None:
 @contextmanager
 def _cluster(work: Work, make: Callable[[Stage], Cluster]) -> Iterator[tuple[Stage, Cluster]]:
     """A well cluster on a stage of its own."""
-    with stage(f"qp{os.getpid()}x{next(_number)}", work.interrupt) as where:
+    with stage(work.interrupt) as where:
         cluster = make(where)
         try:
             where.ask(WATCH_MS)

@@ -11,7 +11,8 @@ import time
 from typing import Final, NamedTuple
 from xml.etree import ElementTree as ET
 
-from bench.peers.stage import NODES, Stage
+from bench.peers.stage import Stage
+from harness.hosts import NODES
 from watchdog.cli.demo.lab import VIP, LabError, run
 from watchdog.cli.demo.processes import RunningNode
 

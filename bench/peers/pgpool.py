@@ -13,7 +13,8 @@ import signal
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from bench.peers.stage import NODES, Stage
+from bench.peers.stage import Stage
+from harness.hosts import NODES
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, INTERFACE, VIP, LabError
 from watchdog.cli.demo.processes import RunningNode
 

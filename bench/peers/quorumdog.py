@@ -2,11 +2,10 @@
 
 from typing import Final
 
-from bench.peers.stage import NODES, PIDFILE, Stage
+from bench.peers.stage import PIDFILE, Stage
+from harness.hosts import NODES
 from watchdog.cli.demo.cluster import PIDFILE as WATCHED
-from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.lab import VIP, run
-from watchdog.cli.setup.privileges import best_scheduling
 
 PACKAGES: Final = ()
 assert PIDFILE == WATCHED
@@ -17,15 +16,7 @@ class Quorumdog:
 
     def __init__(self, stage: Stage, timing: str) -> None:
         self._stage = stage
-        addresses = {name: place.address for name, place in stage.lab.places.items()}
-        layout = ClusterLayout(
-            addresses,
-            (f"{VIP}/24",),
-            scheduling=best_scheduling(),
-            timing=timing,
-            has_service=True,
-        )
-        self._cluster = DemoCluster(stage.folder, layout, stage.lab, stage.interrupt)
+        self._cluster = stage.install(vips=(f"{VIP}/24",), timing=timing, has_service=True)
 
     def start_all(self) -> None:
         """Everything, from nothing."""

@@ -6,74 +6,45 @@ except the answering process, so killing or freezing `daemons` spares no helper 
 
 import json
 import os
-import shutil
 import signal
-import subprocess
 import sys
-import tempfile
-import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
 from bench.peers.judge import State
 from bench.peers.watching import Spec
+from harness.hosts import NODES, Hosts, create_hosts
+from harness.processes import HelperProcess
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import Journal, now_ns, read
-from watchdog.cli.demo.lab import NETNS_FOLDER, VIP, Lab, LabError
+from watchdog.cli.demo.lab import NETNS_FOLDER, VIP, LabError
 from watchdog.cli.demo.processes import RunningNode
 
-NODES: Final = ("alpha", "beta", "gamma")
-REPOSITORY: Final = Path(__file__).parents[2]
 END_S: Final = 5.0
-AGAIN_S: Final = 2.0
 PIDFILE: Final = "service.pid"
 
 
-class Stage:
-    """Three nodes on a bridge, watched; `folder` has a folder for each node."""
+class Stage(Hosts):
+    """Three hosts, and the observer."""
 
-    def __init__(self, lab: Lab, folder: Path, interrupt: Interrupt) -> None:
-        self.lab = lab
-        self.folder = folder
-        self.interrupt = interrupt
-        self.journal = Journal(folder / "observations")
+    def __init__(self, hosts: Hosts) -> None:
+        super().__init__(**vars(hosts))
+        self.journal = Journal(self.folder / "observations")
         self._reading = self.journal.path.open("rb")
         self._rest = b""
         self._state = State(VIP, set(), set())
         self._last: dict[str, Any] = {}
         self._services: dict[str, RunningNode] = {}
-        self._watching = self._watch()
-
-    def _watch(self) -> subprocess.Popen[bytes]:
         nodes = {place.nsid: (place.name, f"p-{place.name}") for place in self.lab.places.values()}
         spec = Spec(str(self.journal.path), self.lab.network, nodes, VIP)
-        started = subprocess.Popen(
-            [sys.executable, "-m", "bench.peers.watching", spec.to_json()],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            start_new_session=True,
-            cwd=REPOSITORY,
-        )
-        assert started.stdout
-        if not started.stdout.readline():
-            started.kill()
-            raise LabError("the observing process did not start; its error is above")
-        return started
+        self._watching = HelperProcess("bench.peers.watching", spec.to_json())
+        self._watching.receive()
 
     def close(self) -> None:
-        """End what watches and what answers."""
-        assert self._watching.stdin
-        assert self._watching.stdout
-        with suppress(BrokenPipeError):
-            self._watching.stdin.close()
-        try:
-            self._watching.wait(END_S)
-        except subprocess.TimeoutExpired:
-            self._watching.kill()
-            self._watching.wait()
-        self._watching.stdout.close()
+        """Stop the observer and the services."""
+        self._watching.close()
         for service in self._services.values():
             service.kill()
         self._reading.close()
@@ -83,9 +54,7 @@ class Stage:
 
     def ask(self, every_ms: float) -> None:
         """Have the client ask so often; 0: not at all."""
-        assert self._watching.stdin
-        self._watching.stdin.write(f"ask {every_ms}\n".encode())
-        self._watching.stdin.flush()
+        self._watching.send(f"ask {every_ms}")
 
     def mark(self, title: str) -> int:
         """Note a moment in the journal; its time."""
@@ -127,10 +96,6 @@ class Stage:
         """A folder for each node."""
         for node in NODES:
             self.home(node).mkdir(mode=0o755)
-
-    def home(self, node: str) -> Path:
-        """The folder of a node."""
-        return self.folder / node
 
     def pidfile(self, node: str) -> Path:
         """Where the answering process of a node says its number."""
@@ -203,22 +168,7 @@ def _pids_in(inode: int) -> Iterator[int]:
 
 
 @contextmanager
-def stage(prefix: str, interrupt: Interrupt) -> Iterator[Stage]:
+def stage(interrupt: Interrupt) -> Iterator[Stage]:
     """Make a stage; nothing of it is left afterwards."""
-    folder = Path(tempfile.mkdtemp(prefix="quorumdog-peers-"))
-    folder.chmod(0o755)
-    lab = Lab(prefix, NODES)
-    lab.keeps_cgroups = True
-    try:
-        lab.build()
-        made = Stage(lab, folder, interrupt)
-        try:
-            yield made
-        finally:
-            made.close()
-    finally:
-        if lab.destroy():
-            time.sleep(AGAIN_S)
-            for fault in lab.destroy():  # a busy machine takes its time with them
-                print(f"could not clean up: {fault}", file=sys.stderr)
-        shutil.rmtree(folder, ignore_errors=True)
+    with create_hosts(interrupt=interrupt, cgroups=True) as hosts, closing(Stage(hosts)) as made:
+        yield made

@@ -11,10 +11,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from harness.cluster import run_cluster
+from harness.processes import put_script
 from ipc import client
 from tests.system.interfaces import health
 from tests.system.postgresql.test_cluster import site
-from tests.system.programs import put_script
 from tests.system.services.managed import managed, table
 from watchdog.guardian.programs import run_record as predecessor
 

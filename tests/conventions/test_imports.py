@@ -420,3 +420,16 @@ def test_what_tests_and_benchmarks_import_exists() -> None:
         for target in sorted(set(aliases(module).values()))
         if target.startswith(ours) and not _is_there(target)
     )
+
+
+def test_tests_and_benchmarks_share_code_only_through_the_harness() -> None:
+    """The unit tests of the benchmarks are the one exception."""
+    banned = {"harness": ("tests", "bench"), "bench": ("tests",), "tests": ("bench",)}
+    banned |= dict.fromkeys(PRODUCT, ("harness", "tests", "bench"))
+    none(
+        f"{module.path}:{found.line}: imports {found.target}"
+        for module in modules(*PYTHON)
+        if not within(module.name, "tests.unit.bench")
+        for found in imports(module)
+        if found.target.partition(".")[0] in banned.get(module.name.partition(".")[0], ())
+    )

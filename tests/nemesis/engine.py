@@ -79,12 +79,12 @@ class Run:
     def play(self, steps: Sequence[Step], say: Callable[[Result], None]) -> None:
         """Inject all faults. `say` is called with each result. Raises SafetyViolation."""
         waiting = list(steps)
-        for number in range(len(steps)):  # each cluster gets at least one fault
+        for _ in steps:  # each cluster gets at least one fault
             if not waiting:
                 return
             shape = replace(self.shape, kind=waiting[0].kind)
             try:
-                with opened(shape, number) as stage:
+                with opened(shape) as stage:
                     self._on(stage, waiting, say)
             except (*TIMEOUTS, LabError, OSError) as error:
                 if is_broken(error) or not waiting:

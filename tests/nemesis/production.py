@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from harness.databases import Databases
-from tests.system.programs import postgresql
+from harness.postgresql import make_directory, postgresql
 from watchdog.cli.demo.lab import SUBNET, VIP, run
 
 KEEP_MIB: Final = 32
@@ -61,18 +61,16 @@ class ProductionDatabases(Databases):
 
     @property
     def _shared(self) -> Path:
-        return self._cluster.cluster.folder
+        return self._hosts.folder
 
     def create(self) -> None:
         """Set up replication as an operator would, before quorumdog runs."""
-        self._as_user.append("--reset-env")  # libpq looks for client certificates in $HOME
-        (self._shared / "archive").mkdir()
-        shutil.chown(self._shared / "archive", "postgres", "postgres")
+        make_directory(self._shared / "archive")
         (self._shared / "wal.sh").write_text(SCRIPT, encoding="ascii")
         _certificate(self._shared / "ca", "nemesis")
         first, *others = self.names
-        data, source = self._folder(first), self.address(first)
-        self.run(first, postgresql("initdb"), "-N", "-k", "--wal-segsize=1", str(data))
+        data, source = self.data(first), self.address(first)
+        self.instance(first).initdb("-k", "--wal-segsize=1")
         rules = [
             "local all,replication postgres trust",  # from a private checkout, the keeper is root
             f"hostssl postgres,replication repl {SUBNET}.0/24 scram-sha-256",
@@ -84,22 +82,16 @@ class ProductionDatabases(Databases):
         self.query(source, SCHEMA)
         login = f"user=repl password=nemesis sslmode=verify-full sslrootcert={self._shared}/ca.crt"
         for name in others:
-            options = "-R", "-c", "fast", "-C", "-S", f"slot_{name}", "-D", str(self._folder(name))
-            self.run(name, postgresql("pg_basebackup"), *options, "-d", f"host={source} {login}")
+            self.instance(name).clone(f"host={source} {login}", "-C", "-S", f"slot_{name}")
             self._start(name)
         self.set(first, "primary_conninfo", f"'{login}'")
 
-    def _start(self, name: str) -> None:
-        data, authority = self.data(name), self._shared / "ca"
-        self._configure(name)
-        with (data / "postgresql.conf").open("a") as file:
-            file.write(
-                SETTINGS.format(keep=KEEP_MIB, slot=SLOT_MIB, script=self._shared / "wal.sh")
-            )
+    def _configure(self, name: str) -> None:
+        super()._configure(name)
+        script, authority = self._shared / "wal.sh", self._shared / "ca"
+        self.instance(name).configure(SETTINGS.format(keep=KEEP_MIB, slot=SLOT_MIB, script=script))
         signed = "-CA", f"{authority}.crt", "-CAkey", f"{authority}.key"
-        _certificate(data / "server", self.address(name), *signed)
-        self.fleet.start(name)
-        self.fleet.wait(name)
+        _certificate(self.data(name) / "server", self.address(name), *signed)
 
     def set(self, name: str, setting: str, value: str) -> None:
         """ALTER SYSTEM, and reload."""
@@ -108,7 +100,7 @@ class ProductionDatabases(Databases):
 
     def flag(self, name: str, flag: str) -> Path:
         """A file that changes what SCRIPT does on one node."""
-        return self._sockets(name) / flag
+        return self._hosts.home(name) / "sockets" / flag
 
     @contextmanager
     def flagged(self, flag: str, *names: str) -> Iterator[None]:
@@ -136,14 +128,14 @@ class ProductionDatabases(Databases):
     def blocked_replay(self, *names: str, seconds: float = 300) -> Iterator[None]:
         """Run a query on these standbys that holds a lock which replay needs."""
         sql = f"SELECT count(*) FROM report; SELECT pg_sleep({seconds})"
-        psql = ["ip", "netns", "exec", self._cluster.lab.network, postgresql("psql"), "-Xc", sql]
+        psql = self._hosts.as_client(postgresql("psql"), "-Xc", sql)
         quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         clients = {
             address: subprocess.Popen([*psql, "-U", "postgres", "-h", address], **quiet)
             for address in map(self.address, names)
         }
         try:
-            self._cluster.cluster.interrupt.wait(
+            self._hosts.wait(
                 "the long queries", lambda: all(self.ask(at, REPORTING) for at in clients), 30
             )
             self.query(VIP, "TRUNCATE report")

@@ -15,7 +15,6 @@ from typing import Final
 from tests.nemesis.faults import FAULTS, MUST, NEVER, SERVERS, Does, Fault, Injection
 from tests.nemesis.victims import NotInjectedError
 from tests.nemesis.writer import Client, Target
-from tests.system.programs import postgresql
 
 FREE: Final = (0, 3)
 """The VIP may move, or come back: what counts are the rows."""
@@ -25,15 +24,7 @@ STEPS: Final = 100
 
 def processes(it: Injection) -> list[int]:
     """All processes of the victim's server, the postmaster first."""
-    data = it.stage.site.databases.data(it.victim)
-    found = []
-    for folder in Path("/proc").iterdir():
-        with suppress(OSError):  # it has ended
-            if folder.name.isdigit() and (folder / "cwd").readlink() == data:
-                found.append(int(folder.name))
-    with suppress(OSError, ValueError):
-        first = int((data / "postmaster.pid").read_text(encoding="ascii").split()[0])
-        found.sort(key=lambda pid: pid != first)
+    found = it.stage.site.databases.instance(it.victim).pids()
     if not found:
         raise NotInjectedError(f"the server of {it.victim} does not run")
     return found
@@ -84,10 +75,8 @@ def backend_killed(it: Injection) -> Iterator[None]:
 @contextmanager
 def restarted(it: Injection) -> Iterator[None]:
     """`pg_ctl restart`, as after a change of the configuration."""
-    databases = it.stage.site.databases
-    data = str(databases.data(it.victim))
-    log = f"{data}/log"
-    databases.run(it.victim, postgresql("pg_ctl"), "restart", "-w", "-D", data, "-l", log)
+    server = it.stage.site.databases.instance(it.victim)
+    server.run("pg_ctl", "restart", "-w", "-l", str(server.data / "log"))
     yield
 
 

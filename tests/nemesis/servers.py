@@ -19,7 +19,6 @@ from harness.databases import Databases
 from tests.nemesis import rows
 from tests.nemesis.production import ProductionDatabases
 from tests.nemesis.writer import CREATE, SELECT, Target, Writer
-from tests.system.fleet import home
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import VIP, run
@@ -176,7 +175,7 @@ class Site:
     def logs(self) -> Iterator[str]:
         """The last lines of the servers."""
         for name in self.databases.names:
-            files = home(self._cluster, name) / "service.log", self.databases.data(name) / STARTED
+            files = self._cluster.home(name) / "service.log", self.databases.data(name) / STARTED
             for file in files:
                 if file.exists():
                     yield f"--- {name}, {file.name}:"

@@ -6,19 +6,18 @@ that still answers. All namespaces, mounts, processes and folders are removed at
 
 import json
 import os
-import shutil
-import subprocess
+import signal
 import sys
-import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from harness.cluster import NAMES, VIPS, SystemCluster
-from harness.deadlines import daemon_logs
+from harness.cluster import VIPS, SystemCluster, open_cluster
+from harness.hosts import NAMES, create_hosts
+from harness.processes import HelperProcess
 from harness.safety import expect_safe, guarded, is_broken
 from tests.nemesis.disks import Disk
 from tests.nemesis.judge import Spec
@@ -28,19 +27,15 @@ from tests.nemesis.verdict import Edge, Record, Span, holding, overlaps
 from tests.nemesis.wires import Wires
 from tests.support import REPOSITORY
 from tests.system.releases import ReleasedNodes
-from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
-from watchdog.cli.demo.interrupt import Interrupt, TooLateError
-from watchdog.cli.demo.journal import Journal, now_ns
+from watchdog.cli.demo.interrupt import TooLateError
+from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError, pids
-from watchdog.cli.demo.namespaces import laboratory
 from watchdog.cli.demo.processes import RunningNode
 from watchdog.cli.monitoring.status import exit_code
-from watchdog.cli.setup.privileges import best_scheduling
 
 CLIENT: Final = "client"
 JUDGE: Final = "judge"
 LOG_LINES: Final = 60
-END_S: Final = 5.0
 SETTLE_S: Final = 0.7
 """After this time no answer is on its way any more."""
 POLL_S: Final = 0.1
@@ -235,6 +230,13 @@ class Stage:
         """All processes of a node."""
         return pids(self.cluster.lab.places[name].namespace)
 
+    def signal(self, name: str, number: int) -> None:
+        """Signal all processes of a node."""
+        with suppress(LabError):
+            for pid in self.pids(name):
+                with suppress(ProcessLookupError):
+                    os.kill(pid, number)
+
 
 def is_healthy(body: dict[str, Any]) -> bool:
     """True if the node reports no problem. Alarms of past faults do not count."""
@@ -245,49 +247,33 @@ def is_healthy(body: dict[str, Any]) -> bool:
     )
 
 
-def layout(shape: Shape, addresses: dict[str, str]) -> ClusterLayout:
-    """The configuration of every node."""
-    return ClusterLayout(
-        addresses,
-        vips=VIPS,
-        scheduling=best_scheduling(),
-        timing=shape.timing,
-        nodes={shape.witness: 'role = "witness"'} if shape.witness else {},
-        cluster=f'on_conflict = "takeover"\ngate = "{shape.gate}"',
-        tables=CHECK
-        + (HOOKS if shape.kind == "hooks" else "")
-        + (TABLE if shape.postgresql else "")
-        + (f"wal_keep_mib = {KEEP_MIB}\n" if shape.is_production else ""),
-    )
-
-
 @contextmanager
-def opened(shape: Shape, number: int) -> Iterator[Stage]:
+def opened(shape: Shape) -> Iterator[Stage]:
     """A running, healthy cluster."""
-    folder = Path(tempfile.mkdtemp(prefix="quorumdog-nemesis-"))
-    folder.chmod(0o755)
-    made: list[Disk] = []
-    try:
-        with laboratory(f"qn{os.getpid()}x{number}", (*shape.names, CLIENT, JUDGE)) as lab:
-            # Otherwise each node keeps a copy of all mounts, and no disk can be unmounted.
-            lab.keeps_cgroups = shape.kind == "disk"
-            addresses = {name: lab.places[name].address for name in shape.names}
-            cluster = DemoCluster(folder, layout(shape, addresses), lab, Interrupt(()))
-            journal = Journal(folder / "observations.jsonl")
-            system = SystemCluster(cluster, lab, journal)
-            vips = tuple(vip.partition("/")[0] for vip in VIPS)
-            stage = Stage(shape, system, Wires(lab), Record(vips, shape.names))
-            if shape.release:
-                stage.released = ReleasedNodes(cluster, shape.release)
-            with _judged(stage, vips):
-                yield from _running(stage, made)
-    finally:
-        for disk in made:
-            disk.remove()
-        shutil.rmtree(folder, ignore_errors=True)
+    tables = CHECK + (HOOKS if shape.kind == "hooks" else "") + (TABLE if shape.postgresql else "")
+    tables += f"wal_keep_mib = {KEEP_MIB}\n" if shape.is_production else ""
+    vips = tuple(vip.partition("/")[0] for vip in VIPS)
+    # Without `cgroups` each node keeps a copy of all mounts, and no disk can be unmounted.
+    with (
+        create_hosts(shape.names, outsiders=(CLIENT, JUDGE), cgroups=shape.kind == "disk") as hosts,
+        ExitStack() as disks,
+        open_cluster(
+            hosts,
+            vips=VIPS,
+            timing=shape.timing,
+            nodes={shape.witness: 'role = "witness"'} if shape.witness else {},
+            cluster=f'on_conflict = "takeover"\ngate = "{shape.gate}"',
+            tables=tables,
+        ) as cluster,
+    ):
+        stage = Stage(shape, cluster, Wires(hosts.lab), Record(vips, shape.names))
+        if shape.release:
+            stage.released = ReleasedNodes(cluster.cluster, shape.release)
+        with closing(_start_judge(stage, vips)):
+            yield from _running(stage, disks)
 
 
-def _running(stage: Stage, disks: list[Disk]) -> Iterator[Stage]:
+def _running(stage: Stage, disks: ExitStack) -> Iterator[Stage]:
     for name in stage.names:
         home = stage.home(name)
         (home / "wall").write_text("+0", encoding="ascii")
@@ -295,7 +281,7 @@ def _running(stage: Stage, disks: list[Disk]) -> Iterator[Stage]:
         (home / "hook").chmod(0o755)
         if stage.shape.kind == "disk":
             stage.disks[name] = Disk(home / "disk", home / "data")
-            disks.append(stage.disks[name])
+            disks.callback(stage.disks[name].remove)
             stage.disks[name].make()
     places = stage.cluster.lab.places
     site = Site(
@@ -310,8 +296,7 @@ def _running(stage: Stage, disks: list[Disk]) -> Iterator[Stage]:
             )
         for name in stage.names:
             stage.start(name)
-        logs = map(stage.cluster.cluster.log, stage.names)
-        with guarded(stage.expect_safe), daemon_logs.following(logs):
+        with guarded(stage.expect_safe):
             stage.wait_healthy(START_S)
             if stage.site is not None:
                 site.begin()
@@ -321,19 +306,17 @@ def _running(stage: Stage, disks: list[Disk]) -> Iterator[Stage]:
             print(*stage.logs({}), sep="\n")
         raise
     finally:
-        for disk in disks:
+        for disk in stage.disks.values():
             disk.thaw()
         for name in stage.names:
-            with suppress(LabError):
-                for pid in stage.pids(name):
-                    subprocess.run(["kill", "-CONT", str(pid)], check=False, capture_output=True)
-        stage.cluster.cluster.stop_all()
+            stage.signal(name, signal.SIGCONT)
+        stage.cluster.stop_all()
         site.close()
+        for name in stage.names:  # a disk cannot be unmounted while a process uses it
+            stage.signal(name, signal.SIGKILL)
 
 
-@contextmanager
-def _judged(stage: Stage, vips: tuple[str, ...]) -> Iterator[None]:
-    """Run the observing process."""
+def _start_judge(stage: Stage, vips: tuple[str, ...]) -> HelperProcess:
     lab = stage.cluster.lab
     nodes = [
         (place.nsid, name, place.namespace, stage.wires.mac(name))
@@ -350,24 +333,6 @@ def _judged(stage: Stage, vips: tuple[str, ...]) -> Iterator[None]:
         vips=vips,
         nodes=nodes,
     )
-    process = subprocess.Popen(
-        [sys.executable, "-m", "tests.nemesis.judge", spec.to_json()],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        cwd=REPOSITORY,
-        start_new_session=True,
-    )
-    assert process.stdin is not None
-    assert process.stdout is not None
-    try:
-        if not process.stdout.readline():
-            raise LabError("the judge did not start; its error is above")
-        yield
-    finally:
-        process.stdin.close()
-        try:
-            process.wait(END_S)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
-        process.stdout.close()
+    process = HelperProcess("tests.nemesis.judge", spec.to_json())
+    process.receive()
+    return process

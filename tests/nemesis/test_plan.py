@@ -202,8 +202,8 @@ def test_a_failure_gets_a_new_cluster_and_a_violation_stops_the_run(
     opened: list[int] = []
 
     @contextmanager
-    def cluster(shape: Shape, number: int) -> Iterator[SimpleNamespace]:
-        opened.append(number)
+    def cluster(shape: Shape) -> Iterator[SimpleNamespace]:
+        opened.append(len(opened))
         yield SimpleNamespace(shape=shape)
 
     def inject(_: object, step: plan.Step) -> Result:

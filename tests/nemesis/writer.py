@@ -8,7 +8,6 @@ sent. The process ends when its standard input is closed.
 
 import json
 import socket
-import subprocess
 import sys
 import threading
 import time
@@ -18,18 +17,16 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from harness import pgwire
+from harness.postgresql import PORT, USER
+from harness.processes import HelperProcess
 from tests.nemesis.rows import Outcome, Place, Write
-from tests.support import REPOSITORY
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.observer_loop import inside
 
-PORT: Final = 5432
-USER: Final = "postgres"
 CONNECT_S: Final = 0.3
 ANSWER_S: Final = 3.0
 """A row without an answer for so long is given up: its outcome is unknown."""
 PAUSE_S: Final = 0.02
-END_S: Final = 5.0
 CREATE: Final = (
     "CREATE TABLE rows (number bigint, folder text, timeline int, system bigint);"
     " CREATE INDEX ON rows (number)"
@@ -179,12 +176,7 @@ class Writer:
         self._writes: list[Write] = []
         self._offset = 0
         file.touch()
-        self._process = subprocess.Popen(
-            [sys.executable, "-m", "tests.nemesis.writer", json.dumps([str(file), targets])],
-            stdin=subprocess.PIPE,
-            cwd=REPOSITORY,
-            start_new_session=True,
-        )
+        self._process = HelperProcess("tests.nemesis.writer", json.dumps([str(file), targets]))
 
     def writes(self) -> list[Write]:
         """All rows that have an outcome."""
@@ -204,13 +196,7 @@ class Writer:
 
     def close(self) -> None:
         """End the process."""
-        assert self._process.stdin
-        self._process.stdin.close()
-        try:
-            self._process.wait(END_S)
-        except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
+        self._process.close()
 
 
 def main() -> None:

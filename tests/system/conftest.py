@@ -13,9 +13,9 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from harness.servers import Servers
 from tests.support import REPOSITORY
 from tests.system.failures import FailureClassifier
+from tests.system.postgresql.servers import Servers
 from tests.system.versions import VersionSelector
 
 FOLDER = Path(__file__).parent

@@ -4,127 +4,21 @@ Each program answers with the name of its node, so an answer over the VIP shows 
 test starts the programs, not the daemon, and ends all of them. A missing program is a failure.
 """
 
-import os
-import shutil
-import signal
 import socket
-import subprocess
-import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from typing import Any, Final
 
 from harness.cluster import SystemCluster
+from harness.fleet import PATIENCE_S, Fleet, Mend
 from tests.system.prober import QUIET_S, Story
 from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.observer_loop import inside
 
-PATIENCE_S: Final = 30.0
 ANSWER_S: Final = 1.0
 ANSWER_MAX: Final = 4096
 CALM_S: Final = 0.6
 """How long a repaired node is watched: three beacons, in which it could be offered the lead."""
-Argv = Callable[[str], Sequence[str]]
-Ask = Callable[[str], str]
-Mend = Callable[[], None]
-
-
-def binary(name: str, folder: str | None = None) -> str:
-    """The path of a program."""
-    found = shutil.which(name, path=folder)
-    assert found, f"{name} is not installed: packaging/prerequisites.sh installs it"
-    return found
-
-
-def home(cluster: SystemCluster, name: str) -> Path:
-    """The folder of a node."""
-    return cluster.cluster.folder / name
-
-
-class Fleet:
-    """A program on each node. `ask(address)`: the node whose program answers there, or ""."""
-
-    def __init__(self, cluster: SystemCluster, argv: Argv, ask: Ask) -> None:
-        self._cluster = cluster
-        self._argv = argv
-        self.ask = ask
-        self._running: dict[str, subprocess.Popen[bytes]] = {}
-
-    def start(self, name: str) -> None:
-        """Start it on a node, in a session of its own.
-
-        A thread waits for its end: PostgreSQL takes a zombie for a server that still runs.
-        """
-        self.kill(name)
-        with (home(self._cluster, name) / "service.log").open("ab") as log:
-            self._running[name] = subprocess.Popen(
-                self._cluster.lab.command(name, self._argv(name)),
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                cwd="/",
-                start_new_session=True,
-            )
-        threading.Thread(target=self._running[name].wait, daemon=True).start()
-
-    def wait(self, name: str) -> None:
-        """Wait until it answers."""
-        place = self._cluster.lab.places[name]
-        self._cluster.cluster.interrupt.wait(
-            f"the service of {name}", lambda: self.ask(place.address) == name, PATIENCE_S
-        )
-
-    def start_all(self) -> None:
-        """Start it on every node, and wait until each answers."""
-        for name in self._cluster.names:
-            self.start(name)
-        for name in self._cluster.names:
-            self.wait(name)
-
-    def pid(self, name: str) -> int:
-        """The pid of its first process."""
-        return self._running[name].pid
-
-    def tell(self, name: str, number: int) -> None:
-        """Signal only its first process."""
-        self._running[name].send_signal(number)
-
-    def tell_all(self, name: str, number: int) -> None:
-        """Signal every process of its group."""
-        with suppress(ProcessLookupError):
-            os.killpg(self._running[name].pid, number)
-
-    def kill(self, name: str) -> None:
-        """SIGKILL its group, if it runs."""
-        if name in self._running:
-            self.tell_all(name, signal.SIGKILL)
-            self._running.pop(name).wait()
-
-    def stop(self, name: str, number: int = signal.SIGTERM) -> None:
-        """Stop it in order, or kill it if it does not stop."""
-        self.tell_all(name, signal.SIGCONT)
-        self.tell(name, number)
-        with suppress(subprocess.TimeoutExpired):
-            self._running[name].wait(PATIENCE_S)
-        self.kill(name)
-
-    def end(self) -> None:
-        """Kill everything that is left."""
-        for name in list(self._running):
-            self.stop(name)
-
-    # --- faults: each returns the function that undoes it
-
-    def killed(self, name: str) -> Mend:
-        """SIGKILL of all its processes."""
-        self.kill(name)
-        return lambda: self.start(name)
-
-    def stopped(self, name: str) -> Mend:
-        """SIGSTOP of all its processes: its sockets go on to accept."""
-        self.tell_all(name, signal.SIGSTOP)
-        return lambda: self.tell_all(name, signal.SIGCONT)
 
 
 @contextmanager

@@ -6,21 +6,19 @@ are in the node's folder.
 
 import os
 import shlex
-import shutil
 import signal
-import subprocess
-from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from harness.cluster import SystemCluster
-from tests.system.fleet import PATIENCE_S, Fleet, Mend, binary, home, say
-from watchdog.cli.demo.lab import SUBNET
+from harness.databases import Databases
+from harness.fleet import Fleet, Mend
+from harness.processes import binary, put_script
+from tests.system.fleet import say
 
 HTTP_PORT: Final = 80
 REDIS_PORT: Final = 6379
-POSTGRESQL: Final = os.environ.get("POSTGRESQL", "/usr/lib/postgresql")
-"""The folder with the versions; `make databases` sets another one."""
 
 _NGINX: Final = """
 daemon off;
@@ -56,7 +54,7 @@ class Nginx:
         program = binary("nginx")
 
         def argv(name: str) -> list[str]:
-            return [program, "-p", str(home(cluster, name)), "-c", str(self._file(name))]
+            return [program, "-p", str(cluster.home(name)), "-c", str(self._file(name))]
 
         def ask(address: str) -> str:
             heard = say(cluster, address, HTTP_PORT, "GET /health HTTP/1.0\r\n\r\n")
@@ -77,10 +75,10 @@ class Nginx:
         return lambda: self.answers(name)
 
     def _file(self, name: str) -> Path:
-        return home(self._cluster, name) / "nginx.conf"
+        return self._cluster.home(name) / "nginx.conf"
 
     def _configure(self, name: str, health: int = 200, report: int = 200) -> None:
-        folder = home(self._cluster, name)
+        folder = self._cluster.home(name)
         text = _NGINX.format(folder=folder, port=HTTP_PORT, name=name, health=health, report=report)
         self._file(name).write_text(text, encoding="utf-8")
 
@@ -106,7 +104,7 @@ def redis_fleet(cluster: SystemCluster) -> Fleet:
     """A Redis on each node."""
 
     def argv(name: str) -> list[str]:
-        return redis_command(str(home(cluster, name)))
+        return redis_command(str(cluster.home(name)))
 
     return Fleet(cluster, argv, lambda address: ask_redis(cluster, address))
 
@@ -114,23 +112,17 @@ def redis_fleet(cluster: SystemCluster) -> Fleet:
 def redis_pid(cluster: SystemCluster, name: str) -> int | None:
     """The pid that a node's Redis has written; None if there is none."""
     try:
-        return int((home(cluster, name) / "redis.pid").read_text(encoding="utf-8"))
+        return int((cluster.home(name) / "redis.pid").read_text(encoding="utf-8"))
     except (OSError, ValueError):
         return None
 
 
 def put_redis_script(cluster: SystemCluster, name: str, path: str) -> None:
     """Write a hook that starts a node's Redis, and ends when it answers."""
-    start = shlex.join(redis_command(str(home(cluster, name))))
+    start = shlex.join(redis_command(str(cluster.home(name))))
     ready = f"{binary('redis-cli')} -p {REDIS_PORT} ping"
     waiting = f"until {ready}; do sleep 0.05; done"
-    put_script(home(cluster, name) / path, f"{start} --daemonize yes", waiting)
-
-
-def put_script(file: Path, *lines: str) -> None:
-    """Write an executable script."""
-    file.write_text("\n".join(["#!/bin/sh", *lines, ""]), encoding="utf-8")
-    file.chmod(0o755)
+    put_script(cluster.home(name) / path, f"{start} --daemonize yes", waiting)
 
 
 def redis_locked(cluster: SystemCluster, name: str) -> Mend:
@@ -149,75 +141,20 @@ def redis_locked(cluster: SystemCluster, name: str) -> Mend:
 # --- PostgreSQL
 
 
-def postgresql(name: str) -> str:
-    """A program of the newest installed PostgreSQL."""
-    folders = sorted(Path(POSTGRESQL).glob("*/bin"))
-    assert folders, f"PostgreSQL is not installed below {POSTGRESQL}"
-    return binary(name, str(folders[-1]))
-
-
-_SETTINGS: Final = """
-listen_addresses = '0.0.0.0'
-unix_socket_directories = ''
-fsync = off
-max_connections = 20
-shared_buffers = 16MB
-cluster_name = '{folder}'
-"""
-
-
-class Postgresql:
-    """A PostgreSQL on each node, with a database of its own. `cluster_name` is the folder."""
+class Postgresql(Databases):
+    """An independent server on each node. Its `cluster_name` is the node's directory."""
 
     def __init__(self, cluster: SystemCluster) -> None:
-        self._cluster = cluster
-        self._as_user = [
-            binary("setpriv"),
-            "--reuid=postgres",
-            "--regid=postgres",
-            "--clear-groups",
-        ]
-        self._make_data()
-
-        def argv(name: str) -> list[str]:
-            return [*self._as_user, postgresql("postgres"), "-D", str(self._data(name))]
-
-        self.fleet = Fleet(cluster, argv, self._ask)
-
-    def _data(self, name: str) -> Path:
-        return home(self._cluster, name) / "pg"
-
-    def _make_data(self) -> None:
-        first, *others = self._cluster.names
-        data = self._data(first)
-        data.mkdir(mode=0o700)
-        shutil.chown(data, "postgres", "postgres")
-        initdb = [postgresql("initdb"), "-D", str(data), "-A", "trust", "--no-sync"]
-        _run(*self._as_user, *initdb)
-        with (data / "pg_hba.conf").open("a") as file:
-            file.write(f"host all all {SUBNET}.0/24 trust\n")
-        for other in others:
-            _run("cp", "-a", str(data), str(self._data(other)))
-        for name in self._cluster.names:
-            with (self._data(name) / "postgresql.conf").open("a") as file:
-                file.write(_SETTINGS.format(folder=home(self._cluster, name)))
-
-    def _ask(self, address: str) -> str:
-        place = f"host={address} user=postgres dbname=postgres connect_timeout=2"
-        words = [postgresql("psql"), "-XAt", "-c", "show cluster_name", place]
-        asked = subprocess.run(
-            ["ip", "netns", "exec", self._cluster.lab.network, *words],
-            capture_output=True,
-            text=True,
-            timeout=PATIENCE_S,
-            check=False,
-        )
-        return Path(asked.stdout.strip()).name
+        super().__init__(cluster, settings="cluster_name = '{home}'\n")
+        self.create_independent()
 
     def checkpointer(self, name: str) -> int | None:
         """The process with that title; None if there is none."""
-        title = f"postgres: {home(self._cluster, name)}: checkpointer"
-        return next((pid for pid, line in _commands() if line.startswith(title)), None)
+        for pid in self.instance(name).pids():
+            with suppress(OSError):
+                if b": checkpointer" in Path(f"/proc/{pid}/cmdline").read_bytes():
+                    return pid
+        return None
 
     def postmaster_killed(self, name: str) -> Mend:
         """SIGKILL only the first process. The others notice that and exit."""
@@ -231,7 +168,7 @@ class Postgresql:
 
     def broken(self, name: str) -> Mend:
         """Restart it with a configuration with which it cannot start."""
-        file = self._data(name) / "postgresql.conf"
+        file = self.data(name) / "postgresql.conf"
         good = file.read_text(encoding="utf-8")
         file.write_text(good + "shared_preload_libraries = 'no_such'\n", encoding="utf-8")
         self.fleet.stop(name, signal.SIGINT)
@@ -245,7 +182,7 @@ class Postgresql:
 
     def shut_out(self, name: str) -> Mend:
         """Reload it with rules that refuse every user. It still accepts connections."""
-        file = self._data(name) / "pg_hba.conf"
+        file = self.data(name) / "pg_hba.conf"
         good = file.read_text(encoding="utf-8")
         file.write_text("host all all all reject\n", encoding="utf-8")
         self.fleet.tell(name, signal.SIGHUP)
@@ -255,20 +192,3 @@ class Postgresql:
             self.fleet.tell(name, signal.SIGHUP)
 
         return mend
-
-
-def _run(*argv: str) -> None:
-    done = subprocess.run(
-        argv, capture_output=True, text=True, timeout=PATIENCE_S, check=False, cwd="/"
-    )
-    assert done.returncode == 0, done.stderr
-
-
-def _commands() -> Iterator[tuple[int, str]]:
-    for folder in Path("/proc").iterdir():
-        if folder.name.isdigit():
-            try:
-                words = (folder / "cmdline").read_bytes()
-            except OSError:
-                continue
-            yield int(folder.name), words.replace(b"\0", b" ").decode(errors="replace")

@@ -58,7 +58,7 @@ def test_the_judge_sees_two_nodes_that_answer_when_there_is_no_gate(tmp_path: Pa
 
 def test_two_holders_that_a_bug_made_are_found() -> None:
     """A voter forgets its promises, so two nodes have a lease and an open gate."""
-    with opened(Shape(nodes="2w"), 0) as stage:
+    with opened(Shape(nodes="2w")) as stage:
         cluster = stage.cluster
         assert cluster.stop(LIAR) == 0
         start_with_the_bug(cluster, LIAR)

@@ -51,7 +51,7 @@ def fail_over(stage: Stage, leader: str) -> None:
 
 def test_a_cluster_of_the_last_release_upgrades_without_losing_a_row() -> None:
     """While versions are mixed, the primary fails over and switches over in both directions."""
-    with opened(Shape(postgresql="sync", release=V0_2_0), 0) as stage:
+    with opened(Shape(postgresql="sync", release=V0_2_0)) as stage:
         first, second, third = stage.names
         assert stage.released.installed(first) == stage.released.source
         move_to(stage, first)

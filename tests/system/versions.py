@@ -7,7 +7,7 @@ from typing import Final
 
 import pytest
 
-from tests.system.programs import postgresql
+from harness.postgresql import postgresql
 
 FILES: Final = ("system/postgresql/test_*.py", "system/*/test_*postgresql*.py")
 """Their tests get the marker `postgresql` without declaring it."""

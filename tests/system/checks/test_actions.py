@@ -14,15 +14,8 @@ from typing import Final
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.fleet import (
-    Fleet,
-    check,
-    comes_back,
-    moved_once,
-    nothing_moves,
-    served_by,
-    started,
-)
+from harness.fleet import Fleet
+from tests.system.fleet import check, comes_back, moved_once, nothing_moves, served_by, started
 from tests.system.operating import quorumdog
 from tests.system.prober import Story, story
 from tests.system.programs import Nginx, put_redis_script, redis_fleet, redis_pid

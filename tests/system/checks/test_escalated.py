@@ -13,10 +13,12 @@ from typing import Final
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.fleet import PATIENCE_S, check, comes_back, home, moved_once, row
+from harness.fleet import PATIENCE_S
+from harness.processes import put_script
+from tests.system.fleet import check, comes_back, moved_once, row
 from tests.system.operating import quorumdog
 from tests.system.prober import Story, story
-from tests.system.programs import ask_redis, put_redis_script, put_script, redis_pid
+from tests.system.programs import ask_redis, put_redis_script, redis_pid
 from watchdog.cli.demo.lab import VIP
 
 pytestmark = pytest.mark.root
@@ -49,8 +51,8 @@ def cluster() -> Iterator[SystemCluster]:
     with run_cluster(3, start=False, tables=TABLES) as made:
         for name in made.names:
             put_redis_script(made, name, "up")
-            pidfile = home(made, name) / "redis.pid"
-            put_script(home(made, name) / "down", f'read -r pid < {pidfile} && kill "$pid" || true')
+            pidfile = made.home(name) / "redis.pid"
+            put_script(made.home(name) / "down", f'read -r pid < {pidfile} && kill "$pid" || true')
         made.cluster.start_all()
         made.wait_healthy()
         yield made

@@ -12,7 +12,8 @@ from typing import Final
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.fleet import PATIENCE_S, comes_back, moved_once, nothing_moves, row
+from harness.fleet import PATIENCE_S
+from tests.system.fleet import comes_back, moved_once, nothing_moves, row
 from tests.system.prober import Story, story
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, run
 

@@ -13,9 +13,10 @@ from typing import Final
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
+from harness.postgresql import postgresql
 from tests.system.fleet import check, moves, nothing_moves, served_by, started
 from tests.system.prober import Story, story
-from tests.system.programs import Postgresql, postgresql
+from tests.system.programs import Postgresql
 
 pytestmark = pytest.mark.root
 CHECKS: Final = """

@@ -21,25 +21,14 @@ from typing import Any, Final
 import pytest
 
 from harness.deadlines import expect_in_time
+from harness.postgresql import Instance, postgresql
+from harness.processes import binary
 from lifecheck.probes import Probe, ProbeOutcome
 from tests.integration.probing import look, probe
 
 pytestmark = pytest.mark.root
 Make = Callable[[], Probe]
 PATIENCE_S: Final = 30.0
-POSTGRESQL: Final = "/usr/lib/postgresql"
-
-
-def _binary(name: str, folder: str | None = None) -> str:
-    found = shutil.which(name, path=folder)
-    assert found, f"{name} is not installed: packaging/prerequisites.sh installs it"
-    return found
-
-
-def _postgresql(name: str) -> str:
-    folders = sorted(Path(POSTGRESQL).glob("*/bin"))
-    assert folders, f"PostgreSQL is not installed below {POSTGRESQL}"
-    return _binary(name, str(folders[-1]))
 
 
 def _free_port() -> int:
@@ -134,7 +123,7 @@ def test_http_notices_every_state_of_a_real_nginx(tmp_path: Path) -> None:
         return partial(probe, "http", url=url, status=[200], body="^ready$")
 
     configure("return 200 'ready\\n';")
-    with _started(_binary("nginx"), "-p", str(tmp_path), "-c", str(file)) as nginx:
+    with _started(binary("nginx"), "-p", str(tmp_path), "-c", str(file)) as nginx:
         assert "found '^ready$' in 6 bytes of body" in _becomes(subject("/health"), True)
         moved = _once(subject("/moved"))
         assert moved.detail.endswith("/moved answered 302: redirects are not followed")
@@ -155,7 +144,7 @@ def test_http_notices_every_state_of_a_real_nginx(tmp_path: Path) -> None:
 
 def _redis(folder: Path, port: int, *more: str) -> tuple[str, ...]:
     words = ("--bind", "127.0.0.1", "--port", str(port), "--dir", str(folder), "--save", "")
-    return (_binary("redis-server"), *words, "--daemonize", "no", "--logfile", "log", *more)
+    return (binary("redis-server"), *words, "--daemonize", "no", "--logfile", "log", *more)
 
 
 def test_tcp_sees_whether_a_real_redis_answers(tmp_path: Path) -> None:
@@ -185,9 +174,7 @@ def data() -> Iterator[Path]:
     folder = Path(tempfile.mkdtemp(prefix="quorumdog-postgresql-"))
     try:
         shutil.chown(folder, "postgres", "postgres")
-        initdb = (_postgresql("initdb"), "-D", str(folder / "data"), "-A", "trust", "--no-sync")
-        with _started(*initdb, user="postgres") as making:
-            assert making.wait(PATIENCE_S) == 0
+        Instance(folder / "data").initdb()
         yield folder / "data"
     finally:
         shutil.rmtree(folder)
@@ -197,10 +184,10 @@ def data() -> Iterator[Path]:
 def test_command_sees_whether_a_real_postgresql_is_ready(data: Path) -> None:
     """With its own pg_isready: working, stopped by a signal, gone, and badly configured."""
     port = _free_port()
-    argv = [_postgresql("pg_isready"), "-h", "127.0.0.1", "-p", str(port), "-t", "30"]
+    argv = [postgresql("pg_isready"), "-h", "127.0.0.1", "-p", str(port), "-t", "30"]
     ready = partial(probe, "command", argv=argv, style="exit", output="accepting connections")
     settings = ("-p", str(port), "-k", str(data), "-c", "listen_addresses=127.0.0.1")
-    command = (_postgresql("postgres"), "-D", str(data), *settings)
+    command = (postgresql("postgres"), "-D", str(data), *settings)
     with _started(*command, user="postgres") as postmaster:
         said = _becomes(ready, True)
         assert said == f"exit code 0: 127.0.0.1:{port} - accepting connections"

@@ -12,7 +12,8 @@ from typing import Final
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.fleet import Fleet, Mend, comes_back, moves, served_by, started
+from harness.fleet import Fleet, Mend
+from tests.system.fleet import comes_back, moves, served_by, started
 from tests.system.operating import quorumdog
 from tests.system.prober import Story, story
 from tests.system.programs import Nginx, redis_fleet, redis_locked

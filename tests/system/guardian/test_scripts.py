@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from harness.deadlines import until
 from tests.support import REPOSITORY
 from tests.system.guardian.bench import Bench, ip, is_alive
 from tests.system.guardian.test_hooks import TIMING
-from tests.system.yard import until
 from watchdog.child.packets import Deescalate, HookEnded, Off
 
 SCRIPTS = REPOSITORY / "scripts"

@@ -15,8 +15,8 @@ from typing import Any, Final
 
 import pytest
 
+from harness.deadlines import until
 from tests.integration.plans import plan_json
-from tests.system.yard import until
 
 pytestmark = pytest.mark.root
 MB: Final = 1000

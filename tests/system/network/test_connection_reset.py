@@ -9,8 +9,8 @@ from typing import Final
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
+from harness.deadlines import until
 from tests.system.operating import quorumdog
-from tests.system.yard import until
 from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6
 from watchdog.cli.demo.observer_loop import inside
 from watchdog.guardian.network import tcp_reset

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from types import SimpleNamespace
 from typing import Any, Final
 
-from harness.servers import Servers, wait
+from tests.system.postgresql.servers import Servers, wait
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.client.session import PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from harness.servers import Servers
+from tests.system.postgresql.servers import Servers
 from watchdog.resources.postgresql import monitor
 from watchdog.resources.postgresql.admin.rejoin import NEW, OLD
 from watchdog.resources.postgresql.admin.standby import SIGNAL

@@ -12,10 +12,10 @@ import pytest
 from harness.cluster import SystemCluster
 from harness.databases import Databases
 from harness.deadlines import expect_in_time
+from harness.postgresql import postgresql
 from tests.system.guardian.bench import is_alive
 from tests.system.postgresql.test_cluster import site, wait_for_insert
 from tests.system.prober import timing
-from tests.system.programs import postgresql
 from watchdog.timing import clock
 
 pytestmark = pytest.mark.root

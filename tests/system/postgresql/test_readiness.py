@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from harness.servers import Servers, wait
 from tests.system.operating import quorumdog
+from tests.system.postgresql.servers import Servers, wait
 from tests.system.postgresql.test_cluster import site
 from watchdog.cli.monitoring.status import exit_code
 from watchdog.log.writer import LogWriter

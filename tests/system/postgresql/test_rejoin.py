@@ -7,9 +7,10 @@ import subprocess
 
 import pytest
 
-from harness.servers import KILLED, wait
+from tests.system.postgresql.servers import KILLED, wait
 from tests.system.postgresql.test_admin import ROWS, diverged
 from tests.system.versions import major_version
+from watchdog.cli.demo.lab import LabError
 from watchdog.resources.postgresql import diverged_wal, files, postmaster
 
 pytestmark = pytest.mark.root
@@ -68,7 +69,7 @@ def test_an_interrupted_rejoin_keeps_the_nodes_files_and_its_diverged_wal(how, s
     for step in steps:
         assert servers.work("start", "a", "b", how, CRASH.format(*step)) == KILLED, step
         if not (data / "standby.signal").exists():
-            with pytest.raises(AssertionError, match="could not start server"):
+            with pytest.raises(LabError, match="could not start server"):
                 servers.start("a")
     assert servers.work("start", "a", "b", how) == ""
     servers.wait("a", ROWS, "1 3")
@@ -138,7 +139,7 @@ def test_a_start_keeps_the_options_and_raises_limits_to_those_of_the_primary(mak
                 not servers.work("start", "b", "a")
                 and servers.ask("b", "show max_connections") == "33"
             )
-        except AssertionError:  # version 13 exits when it replays the change
+        except LabError:  # version 13 exits when it replays the change
             return False
 
     wait("the primary's limit", has_the_new_limit)

@@ -7,9 +7,9 @@ from contextlib import contextmanager
 
 import pytest
 
+from harness.postgresql import postgresql
 from harness.safety import expect_safe
 from tests.system.postgresql.test_cluster import lose, site, wait_for_insert
-from tests.system.programs import postgresql
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql import postmaster
 

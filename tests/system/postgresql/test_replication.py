@@ -11,10 +11,10 @@ from random import Random
 
 import pytest
 
+from harness.postgresql import postgresql
 from harness.safety import expect_safe
-from harness.servers import Servers
 from tests.system.postgresql.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
-from tests.system.programs import postgresql
+from tests.system.postgresql.servers import Servers
 from watchdog.resources.postgresql import alter_system, shutdown
 from watchdog.resources.postgresql.client import host_lookup, upstream
 from watchdog.resources.postgresql.rules import archive, conninfo, slots, topology

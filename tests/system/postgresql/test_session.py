@@ -9,8 +9,8 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from harness.servers import PATIENCE_S, Servers
-from tests.system.programs import postgresql
+from harness.postgresql import postgresql
+from tests.system.postgresql.servers import PATIENCE_S, Servers
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 

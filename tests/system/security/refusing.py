@@ -4,7 +4,8 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from tests.system.yard import Yard, until
+from harness.deadlines import until
+from tests.system.security.yard import Yard
 
 CLOSED_S: Final = 6.0
 """After this time a stranger's connection must be closed. A handshake alone may take two seconds.

@@ -9,7 +9,7 @@ from typing import Final
 
 import pytest
 
-from tests.system.yard import Shape, Yard, opened
+from tests.system.security.yard import Shape, Yard, opened
 from watchdog.cli.demo import lab as labs
 
 pytestmark = pytest.mark.root
@@ -19,9 +19,9 @@ SUBJECT: Final = "alpha"
 
 
 @pytest.fixture(scope="module")
-def yard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
+def yard() -> Iterator[Yard]:
     """Namespaces in which nothing runs."""
-    with opened(tmp_path_factory.mktemp("config"), MEMBERS, Shape(MEMBERS)) as made:
+    with opened(MEMBERS, Shape(MEMBERS)) as made:
         yield made
 
 

@@ -14,8 +14,9 @@ from typing import Final
 
 import pytest
 
+from harness.deadlines import until
 from tests.system.security.refusing import steady
-from tests.system.yard import Shape, Yard, make_folder, opened, until
+from tests.system.security.yard import Shape, Yard, make_folder, opened
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.interrupt import TooLateError
 
@@ -60,9 +61,9 @@ def shaped(yard: Yard, name: str) -> Shape:
 
 
 @pytest.fixture(scope="module")
-def yard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
+def yard() -> Iterator[Yard]:
     """Three nodes with good hooks. The state_change hook of charlie always hangs."""
-    with opened(tmp_path_factory.mktemp("hooks"), MEMBERS, Shape(MEMBERS)) as made:
+    with opened(MEMBERS, Shape(MEMBERS)) as made:
         for name in MEMBERS:
             hook(made, name, "").mkdir(mode=0o755)
             for kind in ("escalation", "de_escalation"):

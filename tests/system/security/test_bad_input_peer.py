@@ -13,10 +13,12 @@ from typing import Final
 
 import pytest
 
+from harness.deadlines import until
 from tests.system.security.attackers import Crowd, Insider, dial, hello
 from tests.system.security.refusing import CLOSED_S, refused, steady
-from tests.system.yard import CLUSTER, PORT, Shape, Yard, opened, until
+from tests.system.security.yard import CLUSTER, Shape, Yard, opened
 from watchdog.cli.demo import lab as labs
+from watchdog.cli.demo.cluster import PORT
 from watchdog.cli.demo.lab import INTERFACE, SUBNET
 from watchdog.cli.demo.observer_loop import inside
 from watchdog.shell.transport.admission import PER_ADDRESS_MAX
@@ -37,10 +39,9 @@ GARBAGE: Final = random.Random(3).randbytes(4_000)
 
 
 @pytest.fixture(scope="module")
-def yard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
+def yard() -> Iterator[Yard]:
     """Alpha and bravo run. Charlie is a member with a stopped daemon; mallory is no member."""
-    root = tmp_path_factory.mktemp("peer")
-    with opened(root, (*MEMBERS, OUTSIDER), Shape(MEMBERS, scheduling="nice")) as made:
+    with opened((*MEMBERS, OUTSIDER), Shape(MEMBERS, scheduling="nice")) as made:
         made.form(MEMBERS)
         assert made.stop(LEGIT) == 0
         made.led()

@@ -18,10 +18,12 @@ from typing import Final
 
 import pytest
 
+from harness.deadlines import until
 from tests.support import REPOSITORY
 from tests.system.security.refusing import steady
-from tests.system.yard import PORT, Shape, Yard, make_folder, opened, until
+from tests.system.security.yard import Shape, Yard, make_folder, opened
 from watchdog.cli.demo import lab as labs
+from watchdog.cli.demo.cluster import PORT
 from watchdog.cli.demo.observer_loop import inside
 
 pytestmark = pytest.mark.root
@@ -33,11 +35,10 @@ NOBODY: Final = 65534
 
 
 @pytest.fixture(scope="module")
-def yard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
+def yard() -> Iterator[Yard]:
     """Three nodes have formed a cluster; the subject has stopped. The newcomer is in no file."""
-    root = tmp_path_factory.mktemp("start")
     shape = Shape(MEMBERS, first="alpha")
-    with opened(root, (*MEMBERS, NEWCOMER), shape) as made:
+    with opened((*MEMBERS, NEWCOMER), shape) as made:
         made.form(MEMBERS)
         assert made.stop(SUBJECT) == 0
         yield made
@@ -168,7 +169,7 @@ def test_a_user_without_the_right_to_add_addresses_is_refused(yard: Yard) -> Non
     at = command.index(sys.executable)
     result = Yard.ended([*command[:at], *user, *rights, "--", *command[at:]])
     expect(
-        result, 2, "[vip.db] needs the right to add addresses", "CAP_NET_ADMIN", "run it as root"
+        result, 2, "[vip.v0] needs the right to add addresses", "CAP_NET_ADMIN", "run it as root"
     )
     key.unlink()
 
@@ -264,9 +265,9 @@ def test_with_a_file_that_only_adds_a_member_the_stored_list_is_obeyed(yard: Yar
         assert yard.stop(SUBJECT) == 0
 
 
-def test_accepted_members_take_over_only_together(tmp_path: Path) -> None:
+def test_accepted_members_take_over_only_together() -> None:
     """One node that has accepted alone changes nothing. Together they become a cluster of four."""
-    with opened(tmp_path, (*MEMBERS, NEWCOMER), Shape(MEMBERS)) as yard:
+    with opened((*MEMBERS, NEWCOMER), Shape(MEMBERS)) as yard:
         yard.form(MEMBERS)
         yard.stop_together()
         wider = replace(yard.shape, members=(*MEMBERS, NEWCOMER))

@@ -15,8 +15,9 @@ from typing import Final
 
 import pytest
 
+from harness.deadlines import until
 from tests.system.security.refusing import steady
-from tests.system.yard import CLUSTER, Shape, Yard, opened, until
+from tests.system.security.yard import CLUSTER, Shape, Yard, opened
 from watchdog.cli.demo import lab as labs
 from watchdog.config.derived import cluster_id
 from watchdog.system import slot_format
@@ -35,13 +36,13 @@ Plant = Callable[[Path, Yard], object]
 
 
 @pytest.fixture(scope="module")
-def yard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
+def yard() -> Iterator[Yard]:
     """Three nodes have formed a cluster.
 
     The subject has stopped, with valid records in both slots.
     """
     shape = Shape(MEMBERS, first="alpha")
-    with opened(tmp_path_factory.mktemp("state"), MEMBERS, shape) as made:
+    with opened(MEMBERS, shape) as made:
         made.form(MEMBERS)
         assert made.stop(SUBJECT) == 0
         # Its second process writes the second slot. Only then does cutting the file lose a record.
@@ -299,10 +300,10 @@ def test_a_restored_old_copy_is_noticed_by_the_peers(yard: Yard) -> None:
         assert yard.stop(SUBJECT) == 0
 
 
-def test_two_damaged_nodes_never_elect_a_coordinator(tmp_path: Path) -> None:
+def test_two_damaged_nodes_never_elect_a_coordinator() -> None:
     """They are a quorum, but both have lost their state. They wait for the third, and say so."""
     shape = Shape(MEMBERS, first="alpha")
-    with opened(tmp_path, MEMBERS, shape) as yard:
+    with opened(MEMBERS, shape) as yard:
         yard.form(MEMBERS)
         term = yard.told("alpha")["term"]
         yard.stop_together()

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import pytest
 
+from harness.deadlines import until
 from tests.support import REPOSITORY
 from tests.system.security.attackers import (
     Insider,
@@ -25,7 +26,8 @@ from tests.system.security.attackers import (
     tapped,
 )
 from tests.system.security.refusing import CLOSED_S, refused
-from tests.system.yard import CLUSTER, PORT, Shape, Yard, make_key, opened, until
+from tests.system.security.yard import CLUSTER, Shape, Yard, make_key, opened
+from watchdog.cli.demo.cluster import PORT
 
 pytestmark = pytest.mark.root
 
@@ -63,10 +65,9 @@ class Scene:
 
 
 @pytest.fixture(scope="module")
-def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
+def scene() -> Iterator[Scene]:
     """Alpha and bravo run. Charlie is a member with a stopped daemon; mallory is no member."""
-    root = tmp_path_factory.mktemp("wire")
-    with opened(root, (*MEMBERS, OUTSIDER), Shape(MEMBERS, timing="fast")) as yard:
+    with opened((*MEMBERS, OUTSIDER), Shape(MEMBERS, timing="fast")) as yard:
         with tapped(yard.lab.network) as tap:
             yard.form(MEMBERS)
             tape = tap.listen(1.0)

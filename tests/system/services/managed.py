@@ -12,11 +12,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.cluster import SystemCluster, run_cluster
+from harness.processes import put_script
 from harness.safety import expect_safe, guarded
 from ipc.client import RefusedError, UnreachableError, call
-from tests.system.fleet import home
 from tests.system.operating import configure, members_only, quorumdog
-from tests.system.programs import put_script
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.lab import run
 from watchdog.guardian.resources import service_groups
@@ -73,14 +72,14 @@ class Managed:
 
     def __init__(self, cluster: SystemCluster) -> None:
         self.cluster = cluster
-        self.shared = home(cluster, cluster.names[0]).parent
+        self.shared = cluster.folder
         self._seen = 0
         self._logged: dict[str, int] = {}
         (self.shared / "events").touch()
 
     def file(self, node: str, name: str) -> Path:
         """A file of a node, such as the flag `app.slow_stop`."""
-        return home(self.cluster, node) / name
+        return self.cluster.home(node) / name
 
     def events(self) -> list[str]:
         """What the agents have done since `forget`."""
@@ -234,7 +233,7 @@ def managed(
         lab = Managed(made)
         put_script(lab.shared / "fence", FENCE)
         for name in made.names:
-            put_script(home(made, name) / "agent", AGENT)
+            put_script(made.home(name) / "agent", AGENT)
             # On a busy disk, a successor that needs 0.5 s to store its vote loses the switchover.
             data = lab.file(name, "data")
             data.mkdir(exist_ok=True)
@@ -243,8 +242,6 @@ def managed(
             lab.clear(name)  # a new tmpfs may have the tag of one from an interrupted run
             if spare:
                 configure(made, name, members_only(made.cluster.layout, made.names[:3]))
-            file = home(made, name) / "quorumdog.conf"
-            file.write_text(file.read_text().replace("{shared}", str(lab.shared)))
         made.cluster.names = made.names[:3]
         before_start(lab)
         made.cluster.start_all()

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from harness.cluster import run_cluster
+from harness.processes import put_script
 from tests.system.operating import quorumdog
-from tests.system.programs import put_script
 from tests.system.services.managed import AGENT, FENCE, Managed, table
 from watchdog.cli.demo.lab import VIP, LabError, run
 from watchdog.cli.demo.processes import RunningNode

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.system.programs import put_script
+from harness.processes import put_script
 from tests.system.services.managed import Managed, managed, table
 
 pytestmark = pytest.mark.root

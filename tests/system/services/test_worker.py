@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.system.programs import put_script
+from harness.processes import put_script
 from watchdog.guardian.resources import service_groups
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.log.writer import LogWriter

@@ -1,14 +1,13 @@
 """What a command line measures, and into which file."""
 
 import argparse
-from pathlib import Path
 
 from bench.__main__ import parts, reps
 
 
 def _chosen(*only: str, profiles: tuple[str, ...] = ("default",)) -> argparse.Namespace:
     return argparse.Namespace(
-        only=list(only), profiles=list(profiles), reps=None, idle=60.0, out=Path("nowhere")
+        only=list(only), profiles=list(profiles), reps=None, idle=60.0, release=""
     )
 
 
@@ -31,6 +30,12 @@ def test_outages_are_measured_with_each_timing() -> None:
     """Each in a cluster of its own."""
     wanted = _chosen("silent cut", profiles=("default", "fast"))
     assert list(parts(wanted)) == ["silent-cut-default", "silent-cut-fast"]
+
+
+def test_a_release_is_measured_after_the_checkout() -> None:
+    chosen = _chosen("switchover")
+    chosen.release = "abc"
+    assert list(parts(chosen)) == ["switchover-default", "switchover-default-abc"]
 
 
 def test_what_has_a_goal_of_its_own_is_done_more_often() -> None:

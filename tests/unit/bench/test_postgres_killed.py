@@ -1,7 +1,7 @@
 """One kill of PostgreSQL as a row."""
 
 from bench.asking import Found
-from bench.postgres_killed import kill
+from bench.postgres_killed import kill, rss_mib
 from watchdog.cli.demo.timeline import HolderChange
 
 MS = 1_000_000
@@ -25,3 +25,8 @@ def test_the_move_counts_from_the_kill_to_the_next_node() -> None:
 def test_a_move_that_was_not_seen_is_no_figure() -> None:
     """The answer is there all the same."""
     assert kill("alpha", FOUND, [])["moved_ms"] is None
+
+
+def test_resident_memory_is_read_from_its_own_line() -> None:
+    """VmHWM is the most that it ever was."""
+    assert rss_mib("VmHWM:\t 99999 kB\nVmRSS:\t 36352 kB\n") == 35.5

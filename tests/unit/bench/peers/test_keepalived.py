@@ -1,7 +1,7 @@
 """What keepalived is told."""
 
 from bench.peers import keepalived
-from bench.peers.stage import NODES
+from harness.hosts import NODES
 
 
 def test_keepalived_is_told_its_adverts() -> None:

@@ -3,18 +3,15 @@
 The work that the keeper orders is done to them as on a node: with the program of the guardian.
 """
 
-import shutil
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from harness.deadlines import expect_in_time
-from tests.system.fleet import binary
-from tests.system.programs import postgresql
+from harness.deadlines import until
+from harness.postgresql import Instance, make_directory, postgresql, psql, run_as_owner
 from tests.system.versions import major_version
 from watchdog.resources.postgresql import postmaster
 
@@ -45,12 +42,10 @@ class Servers:
             if parent.is_relative_to("/tmp") and parent != Path("/tmp"):
                 parent.chmod(parent.stat().st_mode | 0o011)
         for name in ("a", "b"):
-            self._home(name).mkdir()
-            shutil.chown(self._home(name), "postgres", "postgres")
+            make_directory(self._home(name), 0o755)
         if major_version() >= 18 and "-k" not in options:
             options += ("--no-data-checksums",)  # as by default in earlier versions
-        words = "-D", str(self.data("a")), "-A", "trust", "--no-sync", *options
-        self.run("initdb", *words)
+        Instance(self.data("a")).initdb(*options)
         self.configure("a")
         self.start("a")
 
@@ -67,45 +62,30 @@ class Servers:
 
     def configure(self, name: str) -> None:
         """Add the settings of a server."""
-        with (self.data(name) / "postgresql.conf").open("a") as file:
-            values = {"folder": self._home(name), "address": self.address(name), "port": self.port}
-            file.write(SETTINGS.format(name=name, more=self._more, **values))
+        values = {"folder": self._home(name), "address": self.address(name), "port": self.port}
+        Instance(self.data(name)).configure(SETTINGS.format(name=name, more=self._more, **values))
 
     def run(self, program: str, *words: str) -> str:
         """Run one of PostgreSQL's programs as the owner of the data."""
-        user = "--reuid=postgres", "--regid=postgres", "--init-groups", "--reset-env"
-        done = subprocess.run(
-            [binary("setpriv"), *user, postgresql(program), *words],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=PATIENCE_S,
-            check=False,
-            cwd="/",
-        )
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
+        return run_as_owner(postgresql(program), *words)
 
     def start(self, name: str) -> None:
         """Start it as an operator would."""
-        log = str(self._home(name) / "log")
-        self.run("pg_ctl", "-D", str(self.data(name)), "-w", "-s", "-l", log, "start")
+        Instance(self.data(name)).start(log=self._home(name) / "log")
 
     def stop(self, name: str, how: str = "fast") -> None:
         """Stop it; `immediate` is like a kill."""
-        self.run("pg_ctl", "-D", str(self.data(name)), "-w", "-s", "-m", how, "stop")
+        Instance(self.data(name)).stop(how)
 
     def copy(self) -> None:
         """Make `b` a standby of `a`."""
-        place = f"host={self.address('a')} port={self.port} user=postgres"
-        self.run("pg_basebackup", "-D", str(self.data("b")), "-R", "-c", "fast", "-d", place)
+        Instance(self.data("b")).clone(f"host={self.address('a')} port={self.port} user=postgres")
         self.configure("b")
         self.start("b")
 
     def ask(self, name: str, question: str) -> str:
         """The answer of a server."""
-        place = "-h", str(self._home(name)), "-p", str(self.port), "-U", "postgres"
-        return self.run("psql", "-XAtq", "-c", question, *place).strip()
+        return run_as_owner(*psql(f"host={self._home(name)} port={self.port}", question)).strip()
 
     def wait(self, name: str, question: str, answer: str) -> None:
         """Wait for an answer."""
@@ -159,9 +139,4 @@ def _free_port() -> int:
         return int(server.getsockname()[1])
 
 
-def wait(what: str, fact: Callable[[], bool]) -> None:
-    """Wait until it is so."""
-    end = time.monotonic() + PATIENCE_S
-    while not fact():
-        expect_in_time(time.monotonic() < end, f"not within {PATIENCE_S} s: {what}")
-        time.sleep(0.05)
+wait = partial(until, seconds=PATIENCE_S)

@@ -1,46 +1,31 @@
-"""Yard: real daemons in namespaces, for the security tests: files, start, status, and clean-up.
+"""A cluster for the security tests, in which each start may use another configuration file.
 
-A yard is a Lab with a directory for each node. Each daemon is started by the real command, and
-asked over its real socket. `close` stops everything, and then *checks*: there must be no VIP on any
-interface, and no process in any namespace. Otherwise the test fails.
+`close` stops all daemons, and then checks that no VIP and no process is left.
 """
 
-import itertools
 import json
-import os
 import secrets
 import subprocess
-import sys
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from harness.deadlines import daemon_logs, expect_in_time
-from harness.safety import SafetyViolation, check_too, watched
+from harness.cluster import SystemCluster, diagnosed, open_cluster
+from harness.deadlines import until
+from harness.hosts import create_hosts
+from harness.safety import SafetyViolation
 from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.demo import lab as labs
-from watchdog.cli.demo.lab import INTERFACE, VIP, Lab
+from watchdog.cli.demo.cluster import ClusterLayout
+from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.processes import RunningNode, stop_all
 from watchdog.cli.setup.privileges import best_scheduling
 
-CLUSTER: Final = "security-yard"
-PORT: Final = 9000
-PATIENCE_S: Final = 15.0
+CLUSTER: Final = "demo"
 STOP_S: Final = 10.0
 KEY_SIZE: Final = 32
-_NUMBERS: Final = itertools.count()
-
-
-def until(what: str, fact: Callable[[], Any], patience_s: float = PATIENCE_S) -> Any:
-    """Wait until there is a true value, and return it. Fails with its name."""
-    end = time.monotonic() + patience_s
-    while not (found := fact()):
-        expect_in_time(time.monotonic() < end, f"did not happen within {patience_s} s: {what}")
-        time.sleep(0.02)
-    return found
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,10 +33,8 @@ class Shape:
     """The settings in the files of the nodes."""
 
     members: tuple[str, ...]
-    cluster: str = CLUSTER
     timing: str = "default"
     hooks: str = ""
-    vip: bool = True
     authkey: Path | None = None
     options: str = ""
     """More lines of [cluster]."""
@@ -63,20 +46,16 @@ class Shape:
 class Yard:
     """Namespaces, files and daemons of one test."""
 
-    def __init__(self, root: Path, names: Sequence[str], shape: Shape) -> None:
-        self.root = root
+    def __init__(self, cluster: SystemCluster, shape: Shape) -> None:
+        self.cluster = cluster
         self.shape = shape
-        self.lab = Lab(f"qs{os.getpid()}-{next(_NUMBERS)}", names)
-        self.authkey = make_key(root / "authkey")
-        self._running: dict[str, RunningNode] = {}
-        for name in names:
-            self.home(name).mkdir()
+        self.lab = cluster.lab
+        self.home = cluster.home
+        self.log = cluster.log
+        self.authkey = cluster.folder / "authkey"
+        self._running = cluster.cluster.running
 
     # -- files ---------------------------------------------------------------------------------
-
-    def home(self, name: str) -> Path:
-        """The directory of one node."""
-        return self.root / name
 
     def state(self, name: str) -> Path:
         """Its state file."""
@@ -85,42 +64,25 @@ class Yard:
     def write(self, name: str, shape: Shape | None = None) -> Path:
         """Write its configuration. It is complete and valid, unless the shape says otherwise."""
         made = shape or self.shape
-        nodes = [self._row(n, made) for n in made.members]
-        vip = f'[vip.db]\naddress = "{VIP}/24"\ninterface = "{INTERFACE}"' if made.vip else ""
-        lines = [
-            "[cluster]",
-            f'name = "{made.cluster}"',
-            f'authkey_file = "{made.authkey or self.authkey}"',
-            f'timing = "{made.timing}"',
-            f'scheduling = "{made.scheduling}"',
-            f'data_dir = "{self.home(name) / "data"}"',
-            f'run_dir = "{self.home(name) / "run"}"',
-            made.options,
-            "[nodes]",
-            *nodes,
-            vip,
-            made.hooks,
-        ]
-        file = self.home(name) / "quorumdog.conf"
-        file.write_text("\n".join(lines) + "\n", encoding="utf-8")
+        layout = ClusterLayout(
+            {member: self.cluster.address(member) for member in made.members},
+            vips=(f"{VIP}/24",),
+            scheduling=made.scheduling,
+            timing=made.timing,
+            nodes={n: f"priority = {9 if n == made.first else 1}" for n in made.members},
+            cluster=made.options,
+            tables=made.hooks,
+        )
+        file = self.cluster.cluster.config(name)
+        file.write_text(layout.text(made.authkey or self.authkey, self.home(name)), "utf-8")
         return file
-
-    def _row(self, name: str, shape: Shape) -> str:
-        priority = 9 if name == shape.first else 1
-        address = self.lab.places[name].address
-        return f'{name} = {{ address = "{address}", priority = {priority} }}'
-
-    def log(self, name: str) -> str:
-        """The whole log of its daemon."""
-        return (self.home(name) / "log").read_text(encoding="utf-8", errors="replace")
 
     # -- daemons -------------------------------------------------------------------------------
 
     def command(self, name: str, *words: str) -> list[str]:
         """`quorumdog WORDS` with the node's file, in its namespace."""
-        file = str(self.home(name) / "quorumdog.conf")
-        python = [sys.executable, "-I", "-m", "watchdog"]
-        return self.lab.command(name, [*python, *words, "--config", file])
+        daemons = self.cluster.cluster
+        return daemons.command(name, *words, "--config", str(daemons.config(name)))
 
     def start(
         self,
@@ -132,9 +94,7 @@ class Yard:
         """Write its file again, and start its daemon."""
         assert name not in self._running, f"{name} runs already"
         self.write(name, shape)
-        run = self.command(name, "run", "--node", name, *words)
-        self._running[name] = RunningNode(run, self.home(name) / "log", env or {})
-        return self._running[name]
+        return self.cluster.start(name, *words, **(env or {}))
 
     def form(self, names: Sequence[str]) -> str:
         """Start all members of a new cluster.
@@ -203,9 +163,8 @@ class Yard:
 
     def status(self, name: str) -> dict[str, Any]:
         """The status of its daemon; empty if it does not answer."""
-        socket = self.home(name) / "run" / f".s.PGPOOLWD_CMD.{PORT}"
         with suppress(UnreachableError, RefusedError, OSError):
-            return call(socket, "status")
+            return call(self.cluster.cluster.socket(name), "status")
         return {}
 
     def told(self, name: str) -> dict[str, Any]:
@@ -253,15 +212,13 @@ class Yard:
 
     def close(self) -> None:
         """Stop all daemons, and check that nothing of them is left."""
-        late = stop_all(list(self._running.values()), STOP_S)
+        late = self.cluster.cluster.stop_all(STOP_S)
         holders = self.holders()
         left = {name: labs.pids(place.namespace) for name, place in self.lab.places.items()}
-        stuck = self.lab.destroy()
         if holders:  # no process could remove it before another node has it
             raise SafetyViolation(f"the VIP was left behind on {holders}")
         assert not any(left.values()), f"processes were left behind: {left}"
         assert not late, f"had to be killed: {late}"
-        assert not stuck, stuck
 
 
 def make_folder(path: Path) -> None:
@@ -278,20 +235,9 @@ def make_key(path: Path) -> Path:
 
 
 @contextmanager
-def opened(root: Path, names: Sequence[str], shape: Shape) -> Iterator[Yard]:
-    """A yard inside of a `with` block."""
-    root.chmod(0o700)
-    yard = Yard(root, names, shape)
-    try:
-        yard.lab.build()
-        logs = (yard.home(name) / "log" for name in names)
-        with watched(yard.expect_not_two), daemon_logs.following(logs):
+def opened(names: Sequence[str], shape: Shape) -> Iterator[Yard]:
+    """Hosts on which nothing runs yet."""
+    with create_hosts(names) as hosts, open_cluster(hosts) as cluster:
+        yard = Yard(cluster, shape)
+        with closing(yard), diagnosed(cluster, yard.expect_not_two):
             yield yard
-    except BaseException as failure:
-        for name in names:
-            if (yard.home(name) / "log").exists():
-                print(f"--- log of {name}\n{yard.log(name)}")
-        check_too(failure, yard.expect_not_two)
-        raise
-    finally:
-        yard.close()
