@@ -67,18 +67,18 @@ def _watchdog(cluster: ClusterConfig) -> str:
 
 def _check(name: str, check: CheckConfig) -> str:
     """Return how long after a failure the check is DOWN at the latest, for each probe."""
-    kind, by = check.reaction()
-    times = ", ".join(f"{probe.kind} {_seen_after(probe)}" for probe in check.probes)
+    kind, by = check.failure_action()
+    times = ", ".join(f"{probe.kind} {_detection_time(probe)}" for probe in check.probes)
     return f"check {name}: DOWN by {times}; then {kind}{f':-{by}' if by else ''}"
 
 
-def _seen_after(probe: ProbeConfig) -> str:
-    rhythm = probe.rhythm()
-    if isinstance(probe.options, ProcessOptions) and rhythm.fails == 1:
+def _detection_time(probe: ProbeConfig) -> str:
+    timing = probe.timing()
+    if isinstance(probe.options, ProcessOptions) and timing.fails == 1:
         absent_for = probe.options.absent_for
         return f"after {format_ms(absent_for)}" if absent_for else "at once"
-    again = max(min(rhythm.every, AGAIN_MS), rhythm.timeout)
-    worst = rhythm.every + rhythm.fails * again
+    again = max(min(timing.every, AGAIN_MS), timing.timeout)
+    worst = timing.every + timing.fails * again
     if isinstance(probe.options, LogGrowthOptions):
         worst += probe.options.within
     return f"within {worst / 1000:g} s"

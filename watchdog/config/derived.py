@@ -42,18 +42,18 @@ def final_weights(cluster: ClusterConfig, nodes: Mapping[str, NodeConfig]) -> di
 
 def overrides_ms(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig) -> dict[str, int]:
     """Return the numbers in the file that replace those of the profile, by name."""
-    given: dict[str, int] = {}
+    explicit: dict[str, int] = {}
     for name in table.model_fields_set - {"retry"}:
         value = getattr(table, name)
         if value is not None:
-            given[name] = value
+            explicit[name] = value
     if table.retry is not None:
-        given["retry_min"], given["retry_max"] = table.retry
+        explicit["retry_min"], explicit["retry_max"] = table.retry
     if hooks.de_escalation_timeout is not None and hooks.de_escalation is not None:
-        given["deesc"] = hooks.de_escalation_timeout
-    given["failback_delay"] = cluster.failback_delay
-    given["escalation_timeout"] = hooks.escalation_timeout
-    return given
+        explicit["deesc"] = hooks.de_escalation_timeout
+    explicit["failback_delay"] = cluster.failback_delay
+    explicit["escalation_timeout"] = hooks.escalation_timeout
+    return explicit
 
 
 def counts_gate(cluster: ClusterConfig) -> bool:

@@ -11,7 +11,7 @@ from typing import Final
 Path = tuple[str, ...]
 """A key with all tables around it: ("nodes", "alpha", "priority")."""
 
-EXIT_FAULTS: Final = 2
+EXIT_INVALID: Final = 2
 EXIT_UNREADABLE: Final = 3
 
 
@@ -35,10 +35,10 @@ class ConfigDiagnostic:
 class ConfigError(Exception):
     """The configuration cannot be used; `faults` lists everything that is wrong."""
 
-    def __init__(self, faults: Iterable[ConfigDiagnostic], exit_code: int = EXIT_FAULTS) -> None:
-        self.faults = tuple(faults)
+    def __init__(self, errors: Iterable[ConfigDiagnostic], exit_code: int = EXIT_INVALID) -> None:
+        self.errors = tuple(errors)
         self.exit_code = exit_code
-        super().__init__("\n".join(str(fault) for fault in self.faults))
+        super().__init__("\n".join(str(error) for error in self.errors))
 
 
 @dataclass(frozen=True, slots=True)

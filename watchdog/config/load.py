@@ -1,6 +1,6 @@
 """Loads a file: the result is a valid configuration, or the list of all its faults.
 
-`examine` returns faults in the file; `load` raises them all as one ConfigError.
+`validate` returns faults in the file; `load` raises them all as one ConfigError.
 """
 
 from collections.abc import Iterable, Mapping
@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from watchdog.config import rules
 from watchdog.config.diagnostics.odd_values import odd_values
 from watchdog.config.errors import ConfigDiagnostic, ConfigError, OptionProblem, Path
-from watchdog.config.partial import draft
+from watchdog.config.partial import validate_tables
 from watchdog.config.schema import Config
 from watchdog.config.source import DEFAULT_FILE, RawConfig, read_source
 
-__all__ = ["DEFAULT_FILE", "LoadedConfig", "ValidationResult", "examine", "load"]
+__all__ = ["DEFAULT_FILE", "LoadedConfig", "ValidationResult", "load", "validate"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,32 +31,34 @@ class LoadedConfig:
         """The name of the file as given."""
         return self.source.file
 
-    def fault(self, problem: OptionProblem) -> ConfigDiagnostic:
+    def locate(self, problem: OptionProblem) -> ConfigDiagnostic:
         """Add the place in the file to a problem."""
-        return _placed(self.source, problem)
+        return _locate(self.source, problem)
 
 
 @dataclass(frozen=True, slots=True)
 class ValidationResult:
-    """The result of `examine`: faults, or a valid configuration."""
+    """The result of `validate`: faults, or a valid configuration."""
 
-    faults: tuple[ConfigDiagnostic, ...]
+    errors: tuple[ConfigDiagnostic, ...]
     loaded: LoadedConfig | None
 
 
-def examine(
+def validate(
     file: str, *, env: Mapping[str, str] | None = None, flags: Mapping[str, str] | None = None
 ) -> ValidationResult:
     """Validate `file`. Raises ConfigError only if it cannot be read or is not TOML."""
     source = read_source(file, env or {}, flags or {})
-    made = draft(source.data)
-    made.faults += rules.faults(made)
-    if made.faults:
-        return ValidationResult(_sorted(source, made.faults), None)
-    config = made.config()
-    warnings = [*rules.warnings(made), *odd_values(source.data)]
-    notices = _sorted(source, rules.notices(made))
-    loaded = LoadedConfig(config, source, (*source.strays, *_sorted(source, warnings)), notices)
+    partial = validate_tables(source.data)
+    partial.errors += rules.errors(partial)
+    if partial.errors:
+        return ValidationResult(_sorted(source, partial.errors), None)
+    config = partial.config()
+    warnings = [*rules.warnings(partial), *odd_values(source.data)]
+    notices = _sorted(source, rules.notices(partial))
+    loaded = LoadedConfig(
+        config, source, (*source.ignored_variables, *_sorted(source, warnings)), notices
+    )
     return ValidationResult((), loaded)
 
 
@@ -64,9 +66,9 @@ def load(
     file: str, *, env: Mapping[str, str] | None = None, flags: Mapping[str, str] | None = None
 ) -> LoadedConfig:
     """Return a valid configuration. ConfigError has all faults; exit code 2, or 3 if unreadable."""
-    found = examine(file, env=env, flags=flags)
+    found = validate(file, env=env, flags=flags)
     if found.loaded is None:
-        raise ConfigError(found.faults)
+        raise ConfigError(found.errors)
     return found.loaded
 
 
@@ -74,9 +76,9 @@ def _sorted(source: RawConfig, found: Iterable[OptionProblem]) -> tuple[ConfigDi
     def order(problem: OptionProblem) -> tuple[int, Path]:
         return source.lines.line(problem.path), problem.path
 
-    return tuple(_placed(source, problem) for problem in sorted(found, key=order))
+    return tuple(_locate(source, problem) for problem in sorted(found, key=order))
 
 
-def _placed(source: RawConfig, problem: OptionProblem) -> ConfigDiagnostic:
+def _locate(source: RawConfig, problem: OptionProblem) -> ConfigDiagnostic:
     where = source.where(problem.path) if problem.path else source.file
     return ConfigDiagnostic(where, problem.what, problem.why, problem.hint)

@@ -108,7 +108,7 @@ def _all() -> Iterator[Option]:
 
 OPTIONS: Final = {option.path: option for option in _all()}
 """All options of the file, by path."""
-FAMILIAR: Final = {
+KEY_HINTS: Final = {
     "deesc": "it is `de_escalation_timeout` in [hooks]",
     "sitout": "it always equals `promise`",
     "rho": "the bound on clock errors is fixed at 1 %",
@@ -139,7 +139,7 @@ FAMILIAR: Final = {
     "witness": 'write role = "witness" in the table of the node',
 }
 """Option names of other programs, and what to write here instead."""
-FAMILIAR_IN: Final[dict[str, dict[str, str]]] = {
+KEY_HINTS_BY_TABLE: Final[dict[str, dict[str, str]]] = {
     "http": {
         **dict.fromkeys(("port", "address", "host"), 'write listen = "127.0.0.1:8780"'),
         **dict.fromkeys(
@@ -243,9 +243,9 @@ def hint_for_unknown(path: Path) -> str:
     word = path[-1]
     if word in SECRETS:
         return "keys stand in files only: `authkey_file` names one made by `quorumdog key gen`"
-    familiar = FAMILIAR_IN.get(path[0], {}).get(word) or FAMILIAR.get(word)
-    if familiar is not None:
-        return familiar
+    known_hint = KEY_HINTS_BY_TABLE.get(path[0], {}).get(word) or KEY_HINTS.get(word)
+    if known_hint is not None:
+        return known_hint
     if word.startswith("notify"):
         return "it is a hook in [hooks]: escalation, de_escalation or state_change"
     if len(path) > 1 and word in (*TABLES, *NAMED):

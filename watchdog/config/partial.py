@@ -59,11 +59,11 @@ class PartialConfig:
     service: dict[str, ServiceConfig] = field(default_factory=dict)
     service_names: tuple[str, ...] = ()
     """Also those of invalid services."""
-    faults: list[OptionProblem] = field(default_factory=list)
+    errors: list[OptionProblem] = field(default_factory=list)
 
     def config(self) -> Config:
         """Return the whole configuration; only for a draft without faults."""
-        assert not self.faults
+        assert not self.errors
         return Config.model_construct(
             cluster=self.cluster,
             nodes=self.nodes,
@@ -79,30 +79,32 @@ class PartialConfig:
         )
 
 
-def draft(data: Mapping[str, Any]) -> PartialConfig:
+def validate_tables(data: Mapping[str, Any]) -> PartialConfig:
     """Validate all tables of the raw data."""
-    made = PartialConfig()
-    made.faults += [] if data else [_empty_file()]
-    made.faults += [_unknown_table(t, data[t]) for t in data if t not in TABLES and t not in NAMED]
-    made.cluster = _table(made, "cluster", data)
-    made.hooks = _table(made, "hooks", data)
-    made.timing = _table(made, "timing", data)
-    made.ipc = _table(made, "ipc", data)
-    made.lifecheck = _table(made, "lifecheck", data)
-    made.http = _table(made, "http", data) if "http" in data else None
+    partial = PartialConfig()
+    partial.errors += [] if data else [_empty_file()]
+    partial.errors += [
+        _unknown_table(t, data[t]) for t in data if t not in TABLES and t not in NAMED
+    ]
+    partial.cluster = _table(partial, "cluster", data)
+    partial.hooks = _table(partial, "hooks", data)
+    partial.timing = _table(partial, "timing", data)
+    partial.ipc = _table(partial, "ipc", data)
+    partial.lifecheck = _table(partial, "lifecheck", data)
+    partial.http = _table(partial, "http", data) if "http" in data else None
     if "postgresql" in data:
-        made.postgresql = _table(made, "postgresql", data)
-    made.check = _checks(made, data)
-    made.vip = _named(made, "vip", data, VIPS_MAX)
-    made.service = _named(made, "service", data, SERVICES_MAX)
-    if made.service:
-        made.service_names = tuple(data["service"])
-    before = len(made.faults)
+        partial.postgresql = _table(partial, "postgresql", data)
+    partial.check = _checks(partial, data)
+    partial.vip = _named(partial, "vip", data, VIPS_MAX)
+    partial.service = _named(partial, "service", data, SERVICES_MAX)
+    if partial.service:
+        partial.service_names = tuple(data["service"])
+    before = len(partial.errors)
     if not data.get("nodes"):
-        made.faults.append(_no_nodes())
-    made.nodes = _named(made, "nodes", data, NODES_MAX)
-    made.nodes_are_valid = len(made.faults) == before
-    return made
+        partial.errors.append(_no_nodes())
+    partial.nodes = _named(partial, "nodes", data, NODES_MAX)
+    partial.nodes_are_valid = len(partial.errors) == before
+    return partial
 
 
 def _empty_file() -> OptionProblem:
@@ -129,33 +131,35 @@ def _no_nodes() -> OptionProblem:
     )
 
 
-def _table(made: PartialConfig, name: str, data: Mapping[str, Any]) -> Any:  # noqa: ANN401
+def _table(partial: PartialConfig, name: str, data: Mapping[str, Any]) -> Any:  # noqa: ANN401
     value = data.get(name, {})
     if not isinstance(value, dict):
-        made.faults.append(wrong_type((name,), "a table", value))
+        partial.errors.append(wrong_type((name,), "a table", value))
         return None
-    return _validated(made, TABLES[name], (name,), value)
+    return _validated(partial, TABLES[name], (name,), value)
 
 
-def _validated(made: PartialConfig, model: type[BaseModel], path: Path, value: object) -> Any:  # noqa: ANN401
+def _validated(partial: PartialConfig, model: type[BaseModel], path: Path, value: object) -> Any:  # noqa: ANN401
     try:
         return model.model_validate(value)
     except ValidationError as error:
-        made.faults += with_suggestions(problems(error, path), model, path, value)
+        partial.errors += with_suggestions(problems(error, path), model, path, value)
         return None
 
 
-def _named(made: PartialConfig, table: str, data: Mapping[str, Any], most: int) -> dict[str, Any]:
+def _named(
+    partial: PartialConfig, table: str, data: Mapping[str, Any], most: int
+) -> dict[str, Any]:
     found, model = {}, NAMED[table]
-    for name, value in _entries(made, table, data, most):
+    for name, value in _entries(partial, table, data, most):
         if rest := _rest_of_name(model, value):
             path, whole = (table, name, rest), f"{name}.{rest}"
             hint = f'write the name in quotes: "{whole}" = {{ ... }} or [{table}."{whole}"]'
-            made.faults.append(
+            partial.errors.append(
                 OptionProblem(path, unknown(path).what, "a dot begins a new table", hint)
             )
             continue
-        entry = _validated(made, model, (table, name), value)
+        entry = _validated(partial, model, (table, name), value)
         if entry is not None:
             found[name] = entry
     return found
@@ -172,18 +176,18 @@ def _rest_of_name(model: type[BaseModel], value: Mapping[str, Any]) -> str:
     return ".".join(rest) if rest and value.keys() & model.model_fields.keys() else ""
 
 
-def _checks(made: PartialConfig, data: Mapping[str, Any]) -> dict[str, CheckConfig]:
+def _checks(partial: PartialConfig, data: Mapping[str, Any]) -> dict[str, CheckConfig]:
     found: dict[str, CheckConfig] = {}
-    for name, value in _entries(made, "check", data, CHECKS_MAX):
-        check, faults = read_check(name, value)
-        made.faults += faults
+    for name, value in _entries(partial, "check", data, CHECKS_MAX):
+        check, errors = read_check(name, value)
+        partial.errors += errors
         if check is not None:
             found[name] = check
     return found
 
 
 def _entries(
-    made: PartialConfig, table: str, data: Mapping[str, Any], most: int
+    partial: PartialConfig, table: str, data: Mapping[str, Any], most: int
 ) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield each named table. Report entries that are no tables, wrong names, and too many entries.
 
@@ -193,19 +197,19 @@ def _entries(
     entries = data.get(table, {})
     if not isinstance(entries, dict):
         hint = f"write a table for each, with its name: [{table}.{_EXAMPLES[table]}]"
-        made.faults.append(replace(wrong_type((table,), "a table", entries), hint=hint))
+        partial.errors.append(replace(wrong_type((table,), "a table", entries), hint=hint))
         return
     if len(entries) > most:
         what = f"[{table}] has {len(entries)} entries; there may be at most {most}"
-        made.faults.append(
+        partial.errors.append(
             OptionProblem((table,), what, "messages and records have a bounded size")
         )
     for name, value in islice(entries.items(), most):
-        made.faults += _bad_name(table, name)
+        partial.errors += _bad_name(table, name)
         if isinstance(value, dict):
             yield name, value
         else:
-            made.faults.append(_no_table(table, name, value))
+            partial.errors.append(_no_table(table, name, value))
 
 
 def _no_table(table: str, name: str, value: object) -> OptionProblem:

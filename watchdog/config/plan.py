@@ -68,7 +68,7 @@ def resolve(
         "timing_ms": timing_ms(config),
         "gate": cluster.gate,
         "reset_connections": cluster.reset_connections == "auto",
-        **_last_resorts(config, node),
+        **_reset_settings(config, node),
         "lifecheck": lifecheck_part(config, node),
         "http": http_part(config),
         "postgresql": server and encode(server),
@@ -83,7 +83,7 @@ def resolve(
     }
 
 
-def _last_resorts(config: Config, node: str) -> dict[str, Any]:
+def _reset_settings(config: Config, node: str) -> dict[str, Any]:
     """Return the settings that can reset this machine; a witness never holds a VIP, so has none."""
     cluster = config.cluster
     is_witness = config.nodes[node].role == "witness"
@@ -150,7 +150,7 @@ def _node_process(config: Config, node: str, env: Mapping[str, str]) -> dict[str
         "digest": digest.hex(),
         "members": members,
         "file_members": _members(config),
-        "config_digests": group_digests(config) | option_digests(plain_options(config)),
+        "config_digests": table_digests(config) | option_digests(plain_options(config)),
         "lifecheck": expectation(config, node),
         "ipc": {
             "path": socket_path(cluster),
@@ -191,7 +191,7 @@ def _members(config: Config) -> list[dict[str, Any]]:
     ]
 
 
-def group_digests(config: Config) -> dict[str, str]:
+def table_digests(config: Config) -> dict[str, str]:
     """Return a digest for each group of options that all nodes share, to name differences."""
     groups = {
         "cluster": _shared(config.cluster),

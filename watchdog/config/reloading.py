@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from watchdog.config.checks.plan import check_row, http_part
 from watchdog.config.errors import OptionProblem
 from watchdog.config.options import kind_of
-from watchdog.config.plan import digest_of, field_of, group_digests, option_digests
+from watchdog.config.plan import digest_of, field_of, option_digests, table_digests
 from watchdog.config.schema import Config
 from watchdog.plan.codec import LIVE
 
@@ -98,13 +98,13 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     plan["timing_ms"] |= {key: wanted["timing_ms"][key] for key in _LIVE_TIMING}
     plan["hooks"]["de_escalation_timeout_ms"] = plan["timing_ms"]["deesc"]
     plan["source"] |= {"options": new | kept, "number": running["source"]["number"] + 1}
-    part, given = plan["node_process"], wanted["node_process"]
-    part |= {key: given[key] for key in _LIVE_NODE_KEYS}
-    part["ipc"] = given["ipc"] | {"path": part["ipc"]["path"]} | _of_table("ipc", kept)
+    part, wanted_part = plan["node_process"], wanted["node_process"]
+    part |= {key: wanted_part[key] for key in _LIVE_NODE_KEYS}
+    part["ipc"] = wanted_part["ipc"] | {"path": part["ipc"]["path"]} | _of_table("ipc", kept)
     services = {key: one for key, one in part["config_digests"].items() if key == "service"}
     part["config_digests"] = _digests(config, kept, plan["timing_ms"]) | services
-    part["file_members"] = [row | {"port": plan["port"]} for row in given["file_members"]]
-    in_file = {member["name"]: member for member in given["members"]}
+    part["file_members"] = [row | {"port": plan["port"]} for row in wanted_part["file_members"]]
+    in_file = {member["name"]: member for member in wanted_part["members"]}
     for member in part["members"]:
         member |= {key: in_file.get(member["name"], member)[key] for key in _LIVE_MEMBER_KEYS}
     restart = [_line(name, old.get(name), new.get(name)) for name in kept]
@@ -164,7 +164,7 @@ def _digests(config: Config, kept: Options, timing: Mapping[str, Any]) -> dict[s
         table: getattr(config, table).model_copy(update=_of_table(table, kept))
         for table in ("cluster", "hooks", "ipc")
     }
-    return group_digests(config.model_copy(update=tables)) | {"timing": digest_of(timing)}
+    return table_digests(config.model_copy(update=tables)) | {"timing": digest_of(timing)}
 
 
 def _line(name: str, was: object, now: object) -> str:

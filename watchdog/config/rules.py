@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from watchdog.config.checks.rules import (
-    check_faults,
+    check_errors,
     check_warnings,
     http_warnings,
     lifecheck_notices,
     lifecheck_warnings,
-    table_faults,
+    port_errors,
 )
 from watchdog.config.derived import (
     SOCKET_PATH_MAX,
@@ -29,7 +29,7 @@ from watchdog.config.errors import OptionProblem, Path
 from watchdog.config.options import did_you_mean
 from watchdog.config.partial import PartialConfig
 from watchdog.config.schema import ClusterConfig, HooksConfig, NodeConfig, TimingConfig, VipConfig
-from watchdog.config.services.rules import fence_faults, service_faults
+from watchdog.config.services.rules import fence_errors, service_errors
 from watchdog.config.timing import violations
 
 NAMES_SIZE_MAX: Final = 1890
@@ -42,56 +42,58 @@ WIDEST_IPV6: Final = 32
 _MOVED_BY_DEESC: Final = {"deesc", "ticket", "hard", "promise"}
 
 
-def faults(made: PartialConfig) -> Iterator[OptionProblem]:
+def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
     """Find contradictions between valid tables; each prevents the start."""
-    yield from _addresses(made)
-    yield from check_faults(made.check)
-    yield from service_faults(made.service, made.service_names)
-    if made.postgresql is not None and (made.service or (made.cluster and made.cluster.fence)):
+    yield from _addresses(partial)
+    yield from check_errors(partial.check)
+    yield from service_errors(partial.service, partial.service_names)
+    if partial.postgresql is not None and (
+        partial.service or (partial.cluster and partial.cluster.fence)
+    ):
         yield OptionProblem(
             ("postgresql",),
             "[postgresql] cannot be used together with [service.NAME] or `fence`",
             "each of them decides on which node the VIPs belong",
             "run the services in a second cluster (`quorumdog init --name NAME`), or use hooks",
         )
-    if made.nodes_are_valid:
-        yield from _roles(made.nodes)
-        yield from _names(made.nodes)
-        yield from _interfaces(made.nodes, made.vip)
-    if made.cluster is not None:
-        yield from _directories(made.cluster)
-        yield from _watchdog(made.cluster)
-        yield from table_faults(made.cluster, made.http)
-        if made.nodes_are_valid:
-            yield from _tie_breaker(made.cluster, made.nodes)
-            yield from fence_faults(made.cluster, made.nodes, made.service)
-        if made.hooks is not None and made.timing is not None:
-            yield from _timing(made.cluster, made.hooks, made.timing)
+    if partial.nodes_are_valid:
+        yield from _roles(partial.nodes)
+        yield from _names(partial.nodes)
+        yield from _interfaces(partial.nodes, partial.vip)
+    if partial.cluster is not None:
+        yield from _directories(partial.cluster)
+        yield from _watchdog(partial.cluster)
+        yield from port_errors(partial.cluster, partial.http)
+        if partial.nodes_are_valid:
+            yield from _tie_breaker(partial.cluster, partial.nodes)
+            yield from fence_errors(partial.cluster, partial.nodes, partial.service)
+        if partial.hooks is not None and partial.timing is not None:
+            yield from _timing(partial.cluster, partial.hooks, partial.timing)
 
 
-def warnings(made: PartialConfig) -> Iterator[OptionProblem]:
+def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
     """Find what is safe but probably not intended, in a draft without faults."""
-    assert made.cluster is not None
-    assert made.hooks is not None
-    yield from _quorum(made.cluster, made.nodes)
-    yield from check_warnings(made.check, made.hooks, made.nodes)
-    yield from http_warnings(made.http)
-    if made.lifecheck is not None:
-        yield from lifecheck_warnings(made.lifecheck, made.check)
-    if not made.vip and not made.service and made.hooks.escalation is None:
+    assert partial.cluster is not None
+    assert partial.hooks is not None
+    yield from _quorum(partial.cluster, partial.nodes)
+    yield from check_warnings(partial.check, partial.hooks, partial.nodes)
+    yield from http_warnings(partial.http)
+    if partial.lifecheck is not None:
+        yield from lifecheck_warnings(partial.lifecheck, partial.check)
+    if not partial.vip and not partial.service and partial.hooks.escalation is None:
         yield OptionProblem(
             (),
             "there is neither a [vip.NAME] nor an escalation hook",
             "a coordinator will be elected, but it has nothing to do",
         )
-    if made.hooks.de_escalation_timeout is not None and made.hooks.de_escalation is None:
+    if partial.hooks.de_escalation_timeout is not None and partial.hooks.de_escalation is None:
         yield OptionProblem(
             ("hooks", "de_escalation_timeout"),
             "`hooks.de_escalation_timeout` has no effect without `hooks.de_escalation`",
         )
-    yield from _unused_watchdog(made.cluster)
-    yield from _wide_networks(made.vip)
-    yield from _address_families(made.cluster, made.nodes)
+    yield from _unused_watchdog(partial.cluster)
+    yield from _wide_networks(partial.vip)
+    yield from _address_families(partial.cluster, partial.nodes)
 
 
 def _address_families(
@@ -122,12 +124,12 @@ def _family(address: str) -> str:
     return "IPv6" if ":" in address else "IPv4"
 
 
-def notices(made: PartialConfig) -> Iterator[OptionProblem]:
+def notices(partial: PartialConfig) -> Iterator[OptionProblem]:
     """Find remarks that need no change of the file."""
-    if made.lifecheck is not None:
-        is_watched = bool(made.check or made.service) or made.postgresql is not None
-        yield from lifecheck_notices(made.lifecheck, made.check, is_watched=is_watched)
-    server, cluster = made.postgresql, made.cluster
+    if partial.lifecheck is not None:
+        is_watched = bool(partial.check or partial.service) or partial.postgresql is not None
+        yield from lifecheck_notices(partial.lifecheck, partial.check, is_watched=is_watched)
+    server, cluster = partial.postgresql, partial.cluster
     is_ended = server is not None and server.failover == "auto"
     if is_ended and cluster is not None and not cluster.watchdog_device:
         yield OptionProblem(
@@ -170,35 +172,35 @@ def _unused_watchdog(cluster: ClusterConfig) -> Iterator[OptionProblem]:
         )
 
 
-def _addresses(made: PartialConfig) -> Iterator[OptionProblem]:
+def _addresses(partial: PartialConfig) -> Iterator[OptionProblem]:
     seen: dict[str, Path] = {}
-    for name, node in made.nodes.items():
+    for name, node in partial.nodes.items():
         path = ("nodes", name, "address")
         if node.address in seen:
             yield _duplicate(path, node.address, seen[node.address])
         seen.setdefault(node.address, path)
-    yield from _vip_addresses(made, seen)
-    loopback = [n for n, node in made.nodes.items() if _is_loopback(node.address)]
-    if loopback and len(loopback) < len(made.nodes):
+    yield from _vip_addresses(partial, seen)
+    loopback = [n for n, node in partial.nodes.items() if _is_loopback(node.address)]
+    if loopback and len(loopback) < len(partial.nodes):
         yield OptionProblem(
             ("nodes", loopback[0], "address"),
-            f"`{loopback[0]}` has the loopback address {made.nodes[loopback[0]].address}",
+            f"`{loopback[0]}` has the loopback address {partial.nodes[loopback[0]].address}",
             "the other nodes are on other machines and cannot dial it",
             "write the address of its network interface",
         )
 
 
-def _vip_addresses(made: PartialConfig, seen: dict[str, Path]) -> Iterator[OptionProblem]:
+def _vip_addresses(partial: PartialConfig, seen: dict[str, Path]) -> Iterator[OptionProblem]:
     """Find addresses used twice. A link-local one may be used once on each network."""
     on_links: dict[tuple[str, str], Path] = {}
-    for name, vip in made.vip.items():
+    for name, vip in partial.vip.items():
         path, address = ("vip", name, "address"), vip.address.partition("/")[0]
         if address in seen:
             yield _duplicate(path, address, seen[address])
         elif not ipaddress.ip_address(address).is_link_local:
             seen[address] = path
         else:
-            places = {(address, vip.interface_on(node)) for node in made.nodes or ("",)}
+            places = {(address, vip.interface_on(node)) for node in partial.nodes or ("",)}
             first = next((on_links[place] for place in places if place in on_links), None)
             if first:
                 yield _duplicate(path, address, first)

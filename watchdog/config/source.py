@@ -29,7 +29,7 @@ class RawConfig:
     data: dict[str, Any]
     lines: KeyPositions = field(default_factory=KeyPositions)
     origins: dict[Path, str] = field(default_factory=dict)
-    strays: tuple[ConfigDiagnostic, ...] = ()
+    ignored_variables: tuple[ConfigDiagnostic, ...] = ()
     """Variables that look like options but are not."""
 
     def where(self, path: Path) -> str:
@@ -53,18 +53,18 @@ def read_source(file: str, env: Mapping[str, str], flags: Mapping[str, str]) -> 
     for name in sorted(env):
         if name.startswith(PREFIX):
             words = name.removeprefix(PREFIX).lower().split("__")
-            _lay_over(source, _known_names(source.data, words), env[name], f"environment {name}")
+            _override(source, _known_names(source.data, words), env[name], f"environment {name}")
     for key, value in flags.items():
         path = tuple(part.strip() for part in key.split("."))
         text = (
             value if key == key.strip() else value.strip()
         )  # the flag was written with blanks: "cluster.port = 9001"
-        _lay_over(source, path, text, f"flag {key.strip()}")
-    source.strays = tuple(_strays(env))
+        _override(source, path, text, f"flag {key.strip()}")
+    source.ignored_variables = tuple(_ignored_variables(env))
     return source
 
 
-def _strays(env: Mapping[str, str]) -> Iterator[ConfigDiagnostic]:
+def _ignored_variables(env: Mapping[str, str]) -> Iterator[ConfigDiagnostic]:
     """Find ignored variables such as `QUORUMDOG_CLUSTER_PORT`, with one underscore too few."""
     for name in sorted(env):
         right = "" if name.startswith(PREFIX) else variable_for(name.upper())
@@ -91,10 +91,10 @@ def parse(file: str, text: str) -> dict[str, Any]:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         cause = explain(text, str(error))
-        fault = ConfigDiagnostic(
+        found = ConfigDiagnostic(
             f"{file}:{cause.line}", f"is no valid TOML: {cause.what}", hint=cause.hint
         )
-        raise ConfigError([fault]) from None
+        raise ConfigError([found]) from None
     except ValueError as error:  # for example an integer with thousands of digits
         raise ConfigError(
             [ConfigDiagnostic(file, f"has a value that cannot be: {error}")]
@@ -121,19 +121,19 @@ def _read(file: str) -> str:
     try:
         return decode(raw)
     except EncodingError as error:
-        fault = ConfigDiagnostic(f"{file}:{error.line}", error.what, hint=error.hint)
-        raise ConfigError([fault], EXIT_UNREADABLE) from None
+        found = ConfigDiagnostic(f"{file}:{error.line}", error.what, hint=error.hint)
+        raise ConfigError([found], EXIT_UNREADABLE) from None
 
 
-def _lay_over(source: RawConfig, path: Path, raw: str, origin: str) -> None:
+def _override(source: RawConfig, path: Path, raw: str, origin: str) -> None:
     if not raw.isascii() and not _is_text(raw):
         raise ConfigError([ConfigDiagnostic(origin, "is no UTF-8 text")])
     table: Any = source.data
     for part in path[:-1]:
         table = table.setdefault(part, {})
         if not isinstance(table, dict):
-            fault = ConfigDiagnostic(origin, f"`{part}` is a single value in the file, not a table")
-            raise ConfigError([fault])
+            found = ConfigDiagnostic(origin, f"`{part}` is a single value in the file, not a table")
+            raise ConfigError([found])
     table[path[-1]] = _value(path, raw)
     source.origins[path] = origin
 

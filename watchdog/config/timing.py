@@ -102,26 +102,26 @@ def timing_for(
 
     `watchdog_ms`: the timeout of the hardware watchdog, if it differs from that of the profile.
     """
-    given = dict(overrides_ms or {})
-    _refuse_unknown(profile, scheduling, given)
+    explicit = dict(overrides_ms or {})
+    _refuse_unknown(profile, scheduling, explicit)
     row = PROFILES[profile]
     ms = {name: getattr(row, name) for name in FIELDS if name not in DERIVED}
     ms["deesc"] = row.deesc if hook else 0
     ms["slack"] = max(row.slack, SLACK_RAISED_MS[scheduling])
-    ms.update(given)
+    ms.update(explicit)
     if row.watchdog and watchdog_ms is not None:
         row = replace(row, watchdog=watchdog_ms)
     _derive(ms, row, scheduling, gate=gate)
-    ms.update(given)
+    ms.update(explicit)
     return Timing(**{f"{name}_ns": value * MS for name, value in ms.items()})
 
 
-def _refuse_unknown(profile: str, scheduling: str, given: Mapping[str, int]) -> None:
+def _refuse_unknown(profile: str, scheduling: str, explicit: Mapping[str, int]) -> None:
     if profile not in PROFILES:
         raise ValueError(f"unknown timing profile {profile!r}; there are {', '.join(PROFILES)}")
     if scheduling not in SCHEDULINGS:
         raise ValueError(f"unknown scheduling {scheduling!r}; there are {', '.join(SCHEDULINGS)}")
-    if unknown := sorted(given.keys() - set(FIELDS)):
+    if unknown := sorted(explicit.keys() - set(FIELDS)):
         raise ValueError(f"unknown timing {', '.join(unknown)}; there are {', '.join(FIELDS)}")
 
 

@@ -68,12 +68,12 @@ class PlanFeed:
         self._number = number
         self.on_outcome: Callable[[dict[str, Any]], None] = lambda _: None
 
-    def listen(self, loop: Readers, take: Callable[[PlanUpdate], None]) -> None:
-        """Call `take` with each new plan, and confirm it to the guardian afterwards."""
-        loop.add_reader(self._socket.fileno(), lambda: self._receive(loop, take))
-        self.tell(TAKEN, self._number)
+    def listen(self, loop: Readers, apply: Callable[[PlanUpdate], None]) -> None:
+        """Call `apply` with each new plan, and confirm it to the guardian afterwards."""
+        loop.add_reader(self._socket.fileno(), lambda: self._receive(loop, apply))
+        self.notify(TAKEN, self._number)
 
-    def tell(self, kind: int, number: int) -> None:
+    def notify(self, kind: int, number: int) -> None:
         """Send a packet. If it is lost, the reload ends at its time limit."""
         with contextlib.suppress(OSError):
             self._socket.send(PACKET.pack(kind, number), socket.MSG_NOSIGNAL)
@@ -82,7 +82,7 @@ class PlanFeed:
         """Close this end."""
         self._socket.close()
 
-    def _receive(self, loop: Readers, take: Callable[[PlanUpdate], None]) -> None:
+    def _receive(self, loop: Readers, apply: Callable[[PlanUpdate], None]) -> None:
         try:
             data, fds, _, _ = socket.recv_fds(self._socket, MESSAGE_SIZE_MAX, DESCRIPTORS_MAX)
         except BlockingIOError:
@@ -103,8 +103,8 @@ class PlanFeed:
         opened: dict[str, list[int]] = {}
         for name, fd in zip(message.get("opened", ()), fds[1:], strict=True):
             opened.setdefault(name, []).append(fd)
-        take(PlanUpdate(plan, opened, message.get("ipc_key")))
-        self.tell(TAKEN, plan.node.number)
+        apply(PlanUpdate(plan, opened, message.get("ipc_key")))
+        self.notify(TAKEN, plan.node.number)
 
 
 def feed_of(descriptor: int | None, plan: Plan) -> PlanFeed | None:

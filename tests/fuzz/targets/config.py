@@ -18,7 +18,7 @@ from watchdog.config import rules
 from watchdog.config.diagnostics.positions import positions
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import LoadedConfig, _sorted
-from watchdog.config.partial import draft
+from watchdog.config.partial import validate_tables
 from watchdog.config.plan import resolve
 from watchdog.config.source import RawConfig, parse
 from watchdog.plan.model import parse_plan
@@ -153,15 +153,15 @@ def _judge(data: bytes) -> int:
 
 
 def _examine(source: RawConfig) -> int:
-    """Validate as `examine` does, but without a file."""
-    made = draft(source.data)
-    made.faults += rules.faults(made)
-    assert len(made.faults) < FAULTS_MAX, "too many faults to be read"
-    if made.faults:
-        for fault in _sorted(source, made.faults):
+    """Validate as `load.validate` does, but without a file."""
+    partial = validate_tables(source.data)
+    partial.errors += rules.errors(partial)
+    assert len(partial.errors) < FAULTS_MAX, "too many faults to be read"
+    if partial.errors:
+        for fault in _sorted(source, partial.errors):
             assert str(fault)
         return PAST
-    loaded = LoadedConfig(made.config(), source, _sorted(source, rules.warnings(made)))
+    loaded = LoadedConfig(partial.config(), source, _sorted(source, rules.warnings(partial)))
     return _resolve(loaded)
 
 

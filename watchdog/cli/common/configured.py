@@ -43,9 +43,9 @@ def loaded_or_exit(file: str, settings: Iterable[str] = ()) -> LoadedConfig:
 
 def refuse(error: ConfigError) -> NoReturn:
     """Print all faults, and end the program with the exit code of the error."""
-    for fault in error.faults:
+    for fault in error.errors:
         click.echo(str(fault), err=True)
-    count = len(error.faults)
+    count = len(error.errors)
     click.echo(f"{count} fault{'s' if count != 1 else ''}; nothing was done", err=True)
     sys.exit(error.exit_code)
 

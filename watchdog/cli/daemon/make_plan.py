@@ -48,12 +48,12 @@ def plan_or_exit(
     warn(loaded.warnings)
     try:
         name = local_node(loaded, node)
-        _refuse_unfit(loaded, name)
-        warn(loaded.fault(problem) for problem in key_warnings(loaded.config, os.environ))
-        warn(loaded.fault(problem) for problem in hook_warnings(loaded.config, name))
-        warn(loaded.fault(problem) for problem in check_warnings(loaded.config, name))
-        warn(loaded.fault(problem) for problem in postgresql_warnings(loaded.config, name))
-        warn(loaded.fault(problem) for problem in service_warnings(loaded.config, name))
+        _check_machine(loaded, name)
+        warn(loaded.locate(problem) for problem in key_warnings(loaded.config, os.environ))
+        warn(loaded.locate(problem) for problem in hook_warnings(loaded.config, name))
+        warn(loaded.locate(problem) for problem in check_warnings(loaded.config, name))
+        warn(loaded.locate(problem) for problem in postgresql_warnings(loaded.config, name))
+        warn(loaded.locate(problem) for problem in service_warnings(loaded.config, name))
         plan = resolve(
             loaded, name, env=os.environ, accept_membership=accept_membership, record=record
         )
@@ -88,19 +88,19 @@ def local_node(loaded: LoadedConfig, wanted: str | None) -> str:
     name, problem = find_node(loaded.config.nodes, wanted, machine_addresses())
     if name is None:
         assert problem is not None
-        raise ConfigError([loaded.fault(problem)])
+        raise ConfigError([loaded.locate(problem)])
     if problem is not None:
-        warn([loaded.fault(problem)])
+        warn([loaded.locate(problem)])
     return name
 
 
-def _refuse_unfit(loaded: LoadedConfig, node: str) -> None:
-    found = [loaded.fault(problem) for problem in _unfit(loaded, node)]
+def _check_machine(loaded: LoadedConfig, node: str) -> None:
+    found = [loaded.locate(problem) for problem in _machine_problems(loaded, node)]
     if found:
         raise ConfigError(found)
 
 
-def _unfit(loaded: LoadedConfig, node: str) -> Iterator[OptionProblem]:
+def _machine_problems(loaded: LoadedConfig, node: str) -> Iterator[OptionProblem]:
     yield from key_problems(loaded.config, os.environ)
     yield from pki_problems(loaded.config)
     yield from service_problems(loaded.config, node)

@@ -29,9 +29,9 @@ from watchdog.status import legacy
 ANSWER_S: Final = 35.0
 """Longer than the daemon's own limit for an answer."""
 PID_MAX: Final = 1 << 22
-START_LOOKS: Final = 100
+START_POLLS: Final = 100
 START_PAUSE_S: Final = 0.1
-_PLACE: Final = re.compile(r"^\s*(?:run_dir|port)\s*=.*$", re.MULTILINE)
+_SOCKET_OPTION: Final = re.compile(r"^\s*(?:run_dir|port)\s*=.*$", re.MULTILINE)
 
 
 @click.command(cls=HintingCommand)
@@ -116,7 +116,7 @@ def _ask(daemon: DaemonSocket, fields: dict[str, object]) -> dict[str, Any]:
 
 def _wait_for(socket: Path) -> None:
     """Wait a moment: for systemd the daemon has started before it has its control socket."""
-    for _ in range(START_LOOKS):
+    for _ in range(START_POLLS):
         if os.access(socket, os.F_OK):
             return
         time.sleep(START_PAUSE_S)
@@ -143,8 +143,8 @@ def _find(config: str, settings: tuple[str, ...], socket: str | None) -> DaemonS
     path = Path(socket) if socket else local.socket_in(tables, config, settings)
     if not socket and not os.access(path, os.F_OK):
         # The port or run_dir may be new. A daemon of another file refuses the request.
-        for folder in (str(path.parent), clusters.run_dir_of(Path(config))):
-            other = Path(folder, f"{clusters.SOCKET}{clusters.port_in(folder)}")
+        for directory in (str(path.parent), clusters.run_dir_of(Path(config))):
+            other = Path(directory, f"{clusters.SOCKET}{clusters.port_in(directory)}")
             if os.access(other, os.F_OK):
                 path = other
                 break
@@ -163,7 +163,7 @@ def _tables(config: str) -> dict[str, Any]:
     with contextlib.suppress(ValueError, RecursionError):
         return tomllib.loads(text)
     cluster: dict[str, Any] = {}
-    for line in _PLACE.findall(text):
+    for line in _SOCKET_OPTION.findall(text):
         with contextlib.suppress(ValueError, RecursionError):
             cluster = tomllib.loads(line.strip()) | cluster
     return {"cluster": cluster} if cluster else {}

@@ -20,9 +20,9 @@ from typing import Any, Final
 
 from watchdog.cli.common.configured import flags_of
 from watchdog.cli.daemon.make_plan import source_of
-from watchdog.cli.setup.check_file import RELOAD_LOOKS, ConfigReport
+from watchdog.cli.setup.check_file import RELOAD_VALIDATORS, ConfigReport
 from watchdog.config import reloading
-from watchdog.config.errors import EXIT_FAULTS, ConfigError, OptionProblem
+from watchdog.config.errors import EXIT_INVALID, ConfigError, OptionProblem
 from watchdog.config.load import load
 from watchdog.config.local.files import (
     USER,
@@ -50,19 +50,19 @@ FIRST_FREE_PORT: Final = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str, Any]]:
     """Return the next plan, or None if the file has a fault, and the report."""
     try:
-        found = _checked(running)
-        made = _next(running, found)
+        checked = _checked(running)
+        result = _next(running, checked)
     except ConfigError as error:
         return None, _refusal(error)
-    key = socket_key(found.config, os.environ)
-    return made.plan, {
+    key = socket_key(checked.config, os.environ)
+    return result.plan, {
         "code": 0,
-        "changes": _lines(made.changes),
-        "restart": _lines(made.restart),
-        "warnings": _lines(found.warnings),
+        "changes": _lines(result.changes),
+        "restart": _lines(result.restart),
+        "warnings": _lines(checked.warnings),
         "members": [
             [row["name"], row["address"], row["weight"], row["witness"]]
-            for row in made.plan["node_process"]["file_members"]
+            for row in result.plan["node_process"]["file_members"]
         ],
         "ipc_key": None if key is None else key.decode(),
     }
@@ -70,9 +70,9 @@ def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str,
 
 def _refusal(error: ConfigError) -> dict[str, Any]:
     """A fault may quote a password, and the health port shows status and history to everyone."""
-    report = {"code": error.exit_code, "faults": _lines(error.faults)}
-    if error.exit_code == EXIT_FAULTS:
-        first = error.faults[0].where
+    report = {"code": error.exit_code, "faults": _lines(error.errors)}
+    if error.exit_code == EXIT_INVALID:
+        first = error.errors[0].where
         report["public_faults"] = [f"{first}: has a fault; see `quorumdog reload --dry-run`"]
     return report
 
@@ -84,35 +84,35 @@ def _checked(running: Mapping[str, Any]) -> ConfigReport:
     if name not in loaded.config.nodes:
         what = f"this daemon is the node {name}, which is not in [nodes]"
         hint = "put it back; if it has left the cluster, stop this daemon"
-        raise ConfigError([loaded.fault(OptionProblem(("nodes",), what, hint=hint))])
-    found = ConfigReport(loaded, name, is_here=True, is_reload=True, warnings=[*loaded.warnings])
-    for look in RELOAD_LOOKS:
-        look(found)
-    if not found.faults:
+        raise ConfigError([loaded.locate(OptionProblem(("nodes",), what, hint=hint))])
+    checked = ConfigReport(loaded, name, is_here=True, is_reload=True, warnings=[*loaded.warnings])
+    for validator in RELOAD_VALIDATORS:
+        validator(checked)
+    if not checked.errors:
         # `check` only warns of these. Here they would lock out all clients of a running daemon.
-        found.refuse(socket_key_warnings(found.config, os.environ))
-    if found.faults:
-        raise ConfigError(found.faults)
-    return found
+        checked.refuse(socket_key_warnings(checked.config, os.environ))
+    if checked.errors:
+        raise ConfigError(checked.errors)
+    return checked
 
 
-def _next(running: Mapping[str, Any], found: ConfigReport) -> reloading.ReloadResult:
-    wanted = resolve(found.loaded, running["node"], env=os.environ)
-    wanted["source"] = source_of(found.loaded, ())
-    wanted["node_process"]["hook_marks"] = hook_marks(found.config)
-    found.refuse(reloading.obstacles(running, wanted))
-    found.refuse(_dead_links(running, wanted))
-    found.refuse(_broken_checks(running, wanted, found.config))
-    found.refuse(_bad_ports(running["http"], wanted["http"]))
-    if found.faults:
-        raise ConfigError(found.faults, EXIT_REFUSED)
-    made = reloading.reloaded(running, wanted, found.config)
-    if len(json.dumps(made.plan)) > PLAN_SIZE_MAX:
+def _next(running: Mapping[str, Any], checked: ConfigReport) -> reloading.ReloadResult:
+    wanted = resolve(checked.loaded, running["node"], env=os.environ)
+    wanted["source"] = source_of(checked.loaded, ())
+    wanted["node_process"]["hook_marks"] = hook_marks(checked.config)
+    checked.refuse(reloading.obstacles(running, wanted))
+    checked.refuse(_dead_links(running, wanted))
+    checked.refuse(_broken_checks(running, wanted, checked.config))
+    checked.refuse(_bad_ports(running["http"], wanted["http"]))
+    if checked.errors:
+        raise ConfigError(checked.errors, EXIT_REFUSED)
+    result = reloading.reloaded(running, wanted, checked.config)
+    if len(json.dumps(result.plan)) > PLAN_SIZE_MAX:
         problem = OptionProblem(
             (), "is too large for the daemon", hint="use fewer or shorter checks"
         )
-        raise ConfigError([found.loaded.fault(problem)], EXIT_FAULTS)
-    return made
+        raise ConfigError([checked.loaded.locate(problem)], EXIT_INVALID)
+    return result
 
 
 def _broken_checks(
@@ -142,8 +142,8 @@ def _dead_links(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterat
 
 def _is_dead(interface: str) -> bool:
     try:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
-            answer = fcntl.ioctl(asking, SIOCGIFFLAGS, IFREQ.pack(interface.encode(), 0))
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            answer = fcntl.ioctl(sock, SIOCGIFFLAGS, IFREQ.pack(interface.encode(), 0))
     except OSError:
         return False  # the guardian refuses an interface that does not exist
     return not IFREQ.unpack(answer)[1] & IFF_RUNNING
@@ -153,8 +153,8 @@ def _bad_ports(
     old: Mapping[str, Any] | None, new: Mapping[str, Any] | None
 ) -> Iterator[OptionProblem]:
     """Find new ports of [http] that cannot be opened: the old ones would close for nothing."""
-    ours = {port for _, port in _places(old).values()}
-    for option, (address, port) in _places(new).items():
+    ours = {port for _, port in _listeners(old).values()}
+    for option, (address, port) in _listeners(new).items():
         if port not in ours and _is_taken(address, port):
             what = f"another program listens on {address} port {port}"
             hint = f"choose another port, or see which program it is: `ss -ltnp sport = {port}`"
@@ -173,7 +173,7 @@ def _least_port() -> int:
         return 0
 
 
-def _places(http: Mapping[str, Any] | None) -> dict[str, tuple[str, int]]:
+def _listeners(http: Mapping[str, Any] | None) -> dict[str, tuple[str, int]]:
     tables = {"listen": http, "agent_check": http and http.get("agent")}
     return {option: (at["address"], at["port"]) for option, at in tables.items() if at}
 

@@ -25,7 +25,7 @@ from watchdog.guardian.storage import locks
 from watchdog.system import file_errors
 
 EXIT_REFUSED: Final = 2
-EXIT_FAULT: Final = 1
+EXIT_FAILED: Final = 1
 PARTS: Final = ("guardian", "shell", "core", "wire")
 
 
@@ -59,14 +59,14 @@ def command(
             accept_membership=accept_membership,
             record=None if record is None else str(Path(record).absolute()),
         )
-        notices = [text for text in (notice, remember(plan)) if text is not None]
+        notices = [text for text in (notice, store_addresses(plan)) if text is not None]
         plan["node_process"]["notices"] = notices
         for text in notices:
             click.echo(f"warning: {text}", err=True)
     become_guardian(plan)
 
 
-def remember(plan: Mapping[str, Any]) -> str | None:
+def store_addresses(plan: Mapping[str, Any]) -> str | None:
     """Create the data directory, and store the addresses of the members there.
 
     The addresses only help to notice a member that moves, so a failure gives a warning and the node
@@ -78,18 +78,18 @@ def remember(plan: Mapping[str, Any]) -> str | None:
     try:
         Path(data_dir).mkdir(mode=0o750, parents=True, exist_ok=True)
     except OSError as error:
-        way = "the node keeps its vote there: make the directory, or set [cluster] data_dir"
+        remedy = "the node keeps its vote there: make the directory, or set [cluster] data_dir"
         fail(
             EXIT_REFUSED,
             f"cannot make {data_dir}: {error.strerror}",
-            file_errors.remedy(error, way),
+            file_errors.remedy(error, remedy),
         )
     try:
         membership.write_addresses(plan)
     except OSError as error:
-        way = "the daemon must be able to write there"
+        remedy = "the daemon must be able to write there"
         return (
-            f"cannot write to {data_dir}: {error.strerror}; {file_errors.remedy(error, way)}. "
+            f"cannot write to {data_dir}: {error.strerror}; {file_errors.remedy(error, remedy)}. "
             "Until then a member whose address changes in the file is not noticed"
         )
     return None
@@ -101,7 +101,7 @@ def check_package() -> None:
     if has_ours and importlib.util.find_spec("watchdog.observers") is None:
         return
     fail(
-        EXIT_FAULT,
+        EXIT_FAILED,
         "the package `watchdog` of this environment is (partly) another project's",
         "why: PyPI's `watchdog` (file system events) installs into the same directory",
         f"do:  {sys.executable} -m pip uninstall watchdog, then install quorumdog again;",

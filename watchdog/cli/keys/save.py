@@ -76,7 +76,7 @@ def _compare(daemon: DaemonSocket, fingerprint: str) -> None:
 def _keys(loaded: LoadedConfig) -> LocalKeys:
     cluster = loaded.config.cluster
     if problems := list(key_problems(loaded.config, os.environ)):
-        refuse(ConfigError([loaded.fault(problem) for problem in problems]))
+        refuse(ConfigError([loaded.locate(problem) for problem in problems]))
     try:
         return keys_of(loaded.config)
     except PermissionError as error:

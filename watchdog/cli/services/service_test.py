@@ -50,7 +50,7 @@ def try_agent(
     if node is not None and here is None and unknown is not None:
         problems.append(unknown)
     if problems:
-        refuse(ConfigError(map(loaded.fault, problems)))
+        refuse(ConfigError(map(loaded.locate, problems)))
     service = service_plan(name, known[name])
     if not force:
         _refuse_if_in_use(

@@ -29,7 +29,7 @@ EXCLUDE_LIST: Final = 5
 MESSAGE_TYPE: Final = 12
 IS_EQUAL: Final = 0x40000000
 FIELDS_MAX: Final = 64
-BYTES_OF_A_RENEWAL: Final = 1150
+BYTES_PER_RENEWAL: Final = 1150
 """Size in the log of auditd 3.0: three tables, the system call, and the command line."""
 TIMEOUT_S: Final = 1.0
 _STATUS: Final = struct.Struct("=II")
@@ -43,7 +43,7 @@ class AuditRule(NamedTuple):
     conditions: tuple[tuple[int, int, int], ...]
 
     @property
-    def leaves_out_the_gate(self) -> bool:
+    def excludes_gate(self) -> bool:
         """True if the rule excludes at least some records of changed nftables rules."""
         wanted = (MESSAGE_TYPE, IS_EQUAL, NETFILTER_CFG)
         return self.kernel_list == EXCLUDE_LIST and wanted in self.conditions
@@ -70,7 +70,7 @@ def is_recorded() -> bool:
 def records(kernel: socket.socket) -> bool:
     """Ask the kernel. Raises OSError."""
     kernel.settimeout(TIMEOUT_S)
-    return _is_on(kernel) and not any(rule.leaves_out_the_gate for rule in _rules(kernel))
+    return _is_on(kernel) and not any(rule.excludes_gate for rule in _rules(kernel))
 
 
 def _is_on(kernel: socket.socket) -> bool:
@@ -93,9 +93,9 @@ def _rules(kernel: socket.socket) -> Iterator[AuditRule]:
 
 
 def _has_daemon() -> bool:
-    for folder in Path("/proc").iterdir():
+    for directory in Path("/proc").iterdir():
         with suppress(OSError):  # it is no process, or has ended
-            if (folder / "comm").read_bytes() == b"auditd\n":
+            if (directory / "comm").read_bytes() == b"auditd\n":
                 return True
     return False
 
@@ -103,7 +103,7 @@ def _has_daemon() -> bool:
 def audit_problem(config: Config) -> OptionProblem:
     """Return the warning for an audited machine, with the audit rule to add."""
     beacon_ms = in_ms(timing_of(config.cluster, config.hooks, config.timing))["beacon"]
-    a_day = 86_400_000 / beacon_ms * BYTES_OF_A_RENEWAL / 1e9
+    a_day = 86_400_000 / beacon_ms * BYTES_PER_RENEWAL / 1e9
     program = os.path.realpath(sys.executable)
     rule = f"-a always,exclude -F msgtype=NETFILTER_CFG -F auid=unset -F exe={program}"
     return OptionProblem(

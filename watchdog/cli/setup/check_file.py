@@ -31,8 +31,8 @@ from watchdog.cli.setup.privileges import (
 )
 from watchdog.config.budget import budget
 from watchdog.config.derived import final_weights, socket_path
-from watchdog.config.errors import EXIT_FAULTS, ConfigDiagnostic, ConfigError, OptionProblem
-from watchdog.config.load import LoadedConfig, examine
+from watchdog.config.errors import EXIT_INVALID, ConfigDiagnostic, ConfigError, OptionProblem
+from watchdog.config.load import LoadedConfig, validate
 from watchdog.config.local.addresses import (
     find_node,
     interface_addresses,
@@ -78,7 +78,7 @@ class ConfigReport:
     """Judge as `run --accept-membership` would."""
     is_reload: bool = False
     """A reload changes no membership, so other nodes in the file are no fault."""
-    faults: list[ConfigDiagnostic] = field(default_factory=list)
+    errors: list[ConfigDiagnostic] = field(default_factory=list)
     warnings: list[ConfigDiagnostic] = field(default_factory=list)
     unread: list[str] = field(default_factory=list)
     """What could not be checked, and why."""
@@ -99,11 +99,13 @@ class ConfigReport:
 
     def refuse(self, problems: Iterable[OptionProblem | None]) -> None:
         """Add faults."""
-        self.faults += [self.loaded.fault(problem) for problem in problems if problem is not None]
+        self.errors += [self.loaded.locate(problem) for problem in problems if problem is not None]
 
     def warn(self, problems: Iterable[OptionProblem | None]) -> None:
         """Add warnings."""
-        self.warnings += [self.loaded.fault(problem) for problem in problems if problem is not None]
+        self.warnings += [
+            self.loaded.locate(problem) for problem in problems if problem is not None
+        ]
 
     def refuse_as_root(self, problems: Iterable[OptionProblem | None]) -> None:
         """Add missing permissions: faults for root, otherwise warnings, as `run` may be by root."""
@@ -119,47 +121,45 @@ def check_file(
     accepts: bool = False,
 ) -> NoReturn:
     """Print all faults, or the warnings and the time budget; then exit with the code."""
-    found = _begin(file, node, settings, accepts=accepts)
-    for look in LOOKS:
-        look(found)
-    if found.faults:
-        _end(found.faults, EXIT_FAULTS)
-    click.echo(_headline(found.loaded, found.name))
-    if not _is_key_hidden(found.config):
-        fingerprint = key_fingerprint(found.config, os.environ)
+    report = _load(file, node, settings, accepts=accepts)
+    for validator in VALIDATORS:
+        validator(report)
+    if report.errors:
+        _exit_with_errors(report.errors, EXIT_INVALID)
+    click.echo(_headline(report.loaded, report.name))
+    if not _is_key_hidden(report.config):
+        fingerprint = key_fingerprint(report.config, os.environ)
         click.echo(f"authkey: fingerprint {fingerprint}, the same on every node of this cluster")
-    for text in found.unread:
+    for text in report.unread:
         click.echo(f"not looked at: {text}")
-    warn(found.warnings, err=False)
-    note(found.loaded.notices)
-    _print_budget(found.loaded)
-    sys.exit(STRICT_CODE if strict and found.warnings else 0)
+    warn(report.warnings, err=False)
+    note(report.loaded.notices)
+    _print_budget(report.loaded)
+    sys.exit(STRICT_CODE if strict and report.warnings else 0)
 
 
-def _begin(
-    file: str, node: str | None, settings: tuple[str, ...], *, accepts: bool
-) -> ConfigReport:
+def _load(file: str, node: str | None, settings: tuple[str, ...], *, accepts: bool) -> ConfigReport:
     """Read the file and find the local node; ends the program if the file has faults."""
     try:
-        examined = examine(file, env=os.environ, flags=flags_of(settings))
+        validated = validate(file, env=os.environ, flags=flags_of(settings))
     except ConfigError as error:
-        _end(error.faults, error.exit_code)
-    loaded = examined.loaded
+        _exit_with_errors(error.errors, error.exit_code)
+    loaded = validated.loaded
     if loaded is None:
-        _end(examined.faults, EXIT_FAULTS)
+        _exit_with_errors(validated.errors, EXIT_INVALID)
     machine = machine_addresses()
     name, finding = find_node(loaded.config.nodes, node, machine)
     is_here = name is not None and is_local(loaded.config.nodes[name].address, machine)
-    found = ConfigReport(loaded, name, is_here, accepts, warnings=[*loaded.warnings])
+    report = ConfigReport(loaded, name, is_here, accepts, warnings=[*loaded.warnings])
     is_misspelt = node is not None and name is None
-    (found.refuse if is_misspelt else found.warn)([finding])
-    return found
+    (report.refuse if is_misspelt else report.warn)([finding])
+    return report
 
 
-def _end(faults: Sequence[ConfigDiagnostic], code: int) -> NoReturn:
-    for fault in faults:
-        click.echo(str(fault))
-    click.echo(f"{len(faults)} fault{'s' if len(faults) != 1 else ''}")
+def _exit_with_errors(errors: Sequence[ConfigDiagnostic], code: int) -> NoReturn:
+    for error in errors:
+        click.echo(str(error))
+    click.echo(f"{len(errors)} fault{'s' if len(errors) != 1 else ''}")
     sys.exit(code)
 
 
@@ -175,31 +175,31 @@ def _headline(loaded: LoadedConfig, name: str | None) -> str:
 # --- the tests
 
 
-def _key(found: ConfigReport) -> None:
-    if _is_key_hidden(found.config):
-        found.unread.append("the authkey, which this user may not read; run it as root")
+def _key(report: ConfigReport) -> None:
+    if _is_key_hidden(report.config):
+        report.unread.append("the authkey, which this user may not read; run it as root")
         return
-    problems = list(key_problems(found.config, os.environ))
-    found.refuse(problems)
+    problems = list(key_problems(report.config, os.environ))
+    report.refuse(problems)
     if not problems:
-        found.warn(key_warnings(found.config, os.environ))
-        _rotated_key(found)
+        report.warn(key_warnings(report.config, os.environ))
+        _rotated_key(report)
 
 
-def _rotated_key(found: ConfigReport) -> None:
-    path, file = ("cluster", "authkey_file"), found.config.cluster.authkey_file
+def _rotated_key(report: ConfigReport) -> None:
+    path, file = ("cluster", "authkey_file"), report.config.cluster.authkey_file
     try:
-        keys = keys_of(found.config)
+        keys = keys_of(report.config)
     except (OSError, KeyringError):
         return  # the daemon starts with the key file then, and `status` warns
     except RetiredKeyError:
         why = "the cluster has a newer key, and the node would not start"
-        found.refuse([OptionProblem(path, f"the authkey {file} was retired", why, authkey.FETCH)])
+        report.refuse([OptionProblem(path, f"the authkey {file} was retired", why, authkey.FETCH)])
         return
     if keys.used != keys.configured:
         what = f"the authkey {file} is old: this node uses {authkey.fingerprint(keys.used)}"
         why = "a node that has only this file cannot join"
-        found.warn([OptionProblem(path, what, why, "run `quorumdog key save`")])
+        report.warn([OptionProblem(path, what, why, "run `quorumdog key save`")])
 
 
 def _is_key_hidden(config: Config) -> bool:
@@ -215,114 +215,114 @@ def _is_key_hidden(config: Config) -> bool:
     return False
 
 
-def _certificates(found: ConfigReport) -> None:
-    problems = list(pki_problems(found.config))
-    found.refuse(problems)
+def _certificates(report: ConfigReport) -> None:
+    problems = list(pki_problems(report.config))
+    report.refuse(problems)
     if not problems:
-        found.warn(pki_warnings(found.config))
+        report.warn(pki_warnings(report.config))
 
 
-def _rights(found: ConfigReport) -> None:
-    found.refuse_as_root([vip_problem(found.config, found.name)])
-    found.refuse_as_root([cgroup_problem(found.config, found.name)])
-    if found.is_here and os.geteuid() == 0:
-        found.refuse([scheduling_problem(found.config)])
+def _privileges(report: ConfigReport) -> None:
+    report.refuse_as_root([vip_problem(report.config, report.name)])
+    report.refuse_as_root([cgroup_problem(report.config, report.name)])
+    if report.is_here and os.geteuid() == 0:
+        report.refuse([scheduling_problem(report.config)])
 
 
-def _programs(found: ConfigReport) -> None:
-    found.warn(hook_warnings(found.config, found.name))
-    found.warn(check_warnings(found.config, found.name))
-    found.warn(postgresql_warnings(found.config, found.name))
-    found.refuse(service_problems(found.config, found.name))
-    found.warn(service_warnings(found.config, found.name))
+def _programs(report: ConfigReport) -> None:
+    report.warn(hook_warnings(report.config, report.name))
+    report.warn(check_warnings(report.config, report.name))
+    report.warn(postgresql_warnings(report.config, report.name))
+    report.refuse(service_problems(report.config, report.name))
+    report.warn(service_warnings(report.config, report.name))
 
 
-def _interfaces(found: ConfigReport) -> None:
-    if found.may_lead_here and found.name is not None:
-        found.warn(interface_problems(found.config, found.name, interface_addresses()))
+def _interfaces(report: ConfigReport) -> None:
+    if report.may_lead_here and report.name is not None:
+        report.warn(interface_problems(report.config, report.name, interface_addresses()))
 
 
-def _neighbours(found: ConfigReport) -> None:
-    if found.is_here:
-        file = Path(found.loaded.file).absolute()
-        found.warn(shared(found.config, file, clusters.known()))
+def _neighbours(report: ConfigReport) -> None:
+    if report.is_here:
+        file = Path(report.loaded.file).absolute()
+        report.warn(shared(report.config, file, clusters.known()))
 
 
-def _audit(found: ConfigReport) -> None:
-    has_gate = found.config.cluster.gate != "none" and found.config.vip
-    if found.may_lead_here and has_gate and is_recorded():
-        found.warn([audit_problem(found.config)])
+def _audit(report: ConfigReport) -> None:
+    has_gate = report.config.cluster.gate != "none" and report.config.vip
+    if report.may_lead_here and has_gate and is_recorded():
+        report.warn([audit_problem(report.config)])
 
 
-def _resets(found: ConfigReport) -> None:
-    if found.may_lead_here:
-        found.refuse_as_root(reset_problems(found.config))
+def _resets(report: ConfigReport) -> None:
+    if report.may_lead_here:
+        report.refuse_as_root(reset_problems(report.config))
 
 
-def _folders(found: ConfigReport) -> None:
+def _directories(report: ConfigReport) -> None:
     """Find paths that should be directories but are not."""
-    if not found.is_here:
+    if not report.is_here:
         return
-    cluster = found.config.cluster
+    cluster = report.config.cluster
     for option, directory in (("data_dir", cluster.data_dir), ("run_dir", cluster.run_dir)):
         if os.access(directory, os.F_OK) and not Path(directory).is_dir():
             what = f"{directory} is no directory"
             hint = f"move away what is there, or set another {option}"
-            found.refuse([OptionProblem(("cluster", option), what, "", hint)])
+            report.refuse([OptionProblem(("cluster", option), what, "", hint)])
 
 
-def _socket_group(found: ConfigReport) -> None:
-    group = found.config.ipc.group
-    if group is None or not found.is_here:
+def _socket_group(report: ConfigReport) -> None:
+    group = report.config.ipc.group
+    if group is None or not report.is_here:
         return
     try:
         grp.getgrnam(group)
     except KeyError:
         what = f"no group is called {group} on this machine"
         hint = f"make it (`groupadd --system {group}`), or name another one"
-        found.refuse([OptionProblem(("ipc", "group"), what, "the daemon would not start", hint)])
+        report.refuse([OptionProblem(("ipc", "group"), what, "the daemon would not start", hint)])
 
 
-def _measured(found: ConfigReport) -> None:
+def _measured(report: ConfigReport) -> None:
     """Warn of what only the running daemon knows: distances, and its database server."""
-    if not found.is_here:
+    if not report.is_here:
         return
     try:
-        path = Path(socket_path(found.config.cluster))
+        path = Path(socket_path(report.config.cluster))
         body: dict[str, Any] = call(path, "status", timeout_s=ASK_S)
     except (UnreachableError, RefusedError):
         return
     measured = {row["name"]: row["rtt_ms"] for row in body["nodes"]}
-    what = too_long(measured, timing_ms(found.config)["rtt_max"])
-    found.warn([OptionProblem(("cluster", "timing"), what)] if what else [])
-    said = (text for text in body.get("warnings", []) if "PostgreSQL" in text)
-    found.warn(OptionProblem(("postgresql",), text) for text in said)
+    what = too_long(measured, timing_ms(report.config)["rtt_max"])
+    report.warn([OptionProblem(("cluster", "timing"), what)] if what else [])
+    warnings = (text for text in body.get("warnings", []) if "PostgreSQL" in text)
+    report.warn(OptionProblem(("postgresql",), text) for text in warnings)
     server = body.get("postgresql") or {}  # earlier versions do not have this field
-    found.warn(OptionProblem(("postgresql",), text) for text in server.get("advice", []))
-    found.warn(
+    report.warn(OptionProblem(("postgresql",), text) for text in server.get("advice", []))
+    report.warn(
         OptionProblem(("postgresql",), f"PostgreSQL on {one.node}: {one.cause}", "", one.remedy)
         for one in postgresql.in_status(body)
     )
 
 
-def _membership(found: ConfigReport) -> None:
+def _membership(report: ConfigReport) -> None:
     """Compare the members in the file with those that this node has stored and uses."""
-    if not found.is_here or found.name is None:
+    if not report.is_here or report.name is None:
         return
-    file, accepts = found.loaded.file, found.accepts
-    plan = resolve(found.loaded, found.name, env=os.environ, accept_membership=accepts)
+    file, accepts = report.loaded.file, report.accepts
+    plan = resolve(report.loaded, report.name, env=os.environ, accept_membership=accepts)
     memory = memory_of(plan)
     if memory.hidden:
-        found.unread.append(f"the stored membership: {memory.hidden}; run it as root")
+        report.unread.append(f"the stored membership: {memory.hidden}; run it as root")
     if memory.foreign:
         hint = (
             "correct [cluster] name, data_dir or --node; or, if this machine now belongs here for "
             "good, move the file away"
         )
-        found.faults.append(
+        report.errors.append(
             ConfigDiagnostic(file, memory.foreign, "the daemon would not start", hint)
         )
-    if found.is_reload:
+    if report.is_reload:
         return
     if is_accepted(plan, memory.members, memory.term, memory.listed):
         plan["node_process"]["accept_membership"] = True
@@ -330,28 +330,30 @@ def _membership(found: ConfigReport) -> None:
     try:
         _, alarm = reconcile(plan, memory.members, addresses, memory.listed)
     except ConfigError as error:
-        found.faults += error.faults
+        report.errors += error.errors
         return
     if alarm is not None:
-        found.warnings.append(ConfigDiagnostic(file, alarm))
+        report.warnings.append(ConfigDiagnostic(file, alarm))
 
 
-LOOKS: Final[tuple[Callable[[ConfigReport], None], ...]] = (
+VALIDATORS: Final[tuple[Callable[[ConfigReport], None], ...]] = (
     _key,
     _certificates,
-    _rights,
+    _privileges,
     _programs,
     _interfaces,
     _neighbours,
     _audit,
     _resets,
-    _folders,
+    _directories,
     _socket_group,
     _membership,
     _measured,
 )
 """All tests; each adds its findings."""
-RELOAD_LOOKS: Final = tuple(look for look in LOOKS if look is not _measured)
+RELOAD_VALIDATORS: Final = tuple(
+    validator for validator in VALIDATORS if validator is not _measured
+)
 """Those for a reload, whose reader must not wait for the daemon."""
 
 

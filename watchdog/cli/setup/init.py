@@ -25,9 +25,9 @@ from watchdog.cli.common.local import fail
 from watchdog.cli.common.repeated_options import RepeatedOptionsCommand, once
 from watchdog.cli.keys.key import write_key
 from watchdog.cli.setup.privileges import best_scheduling
-from watchdog.cli.setup.unit import starting
+from watchdog.cli.setup.unit import start_commands
 from watchdog.config.errors import ConfigDiagnostic, ConfigError
-from watchdog.config.load import LoadedConfig, examine
+from watchdog.config.load import LoadedConfig, validate
 from watchdog.config.local.addresses import interface_addresses, is_local, machine_addresses
 from watchdog.config.timing import PROFILES
 from watchdog.config.values import is_name
@@ -110,26 +110,26 @@ def command(
     members = _members(_split(nodes))
     roles = _witnesses(_split(witnesses), members)
     floating = _vips(_split(vips))
-    folder = _folder(directory, name)
-    file, key = folder / clusters.FILE_NAME, folder / KEY_NAME
+    target = _directory(directory, name)
+    file, key = target / clusters.FILE_NAME, target / KEY_NAME
     for existing in (file, key):
         if os.path.lexists(existing):
             _refuse_existing(existing, is_named=name is not None)
-    others = list(clusters.known(others=clusters.siblings(folder)))
-    resources = clusters.free_resources(name or NAME, folder, others)
+    others = list(clusters.known(others=clusters.siblings(target)))
+    resources = clusters.free_resources(name or NAME, target, others)
     _refuse_taken(floating, resources)
     check = CHECK if watch is None else _check(watch)
     text = render(
         name or NAME, key, timing, best_scheduling(), members, roles, floating, resources, check
     )
-    loaded = _examined(text)
-    _refuse_unwritable(folder)
+    loaded = _validated_text(text)
+    _refuse_unwritable(target)
     _write(file, key, text)
     click.echo(f"wrote {file} and {key}")
     warn(ConfigDiagnostic(str(file), w.what, w.why, w.hint) for w in loaded.warnings)
     note(ConfigDiagnostic(str(file), n.what, n.why, n.hint) for n in loaded.notices)
     _print_resources(resources)
-    _print_rest(members, file, key)
+    _print_next_steps(members, file, key)
 
 
 def render(
@@ -271,7 +271,7 @@ def _networks() -> list[tuple[str, Network]]:
     return list(found)
 
 
-def _folder(directory: str | None, name: str | None) -> Path:
+def _directory(directory: str | None, name: str | None) -> Path:
     """Return the directory for the files of the new cluster."""
     if directory is not None:
         return Path(directory).expanduser().absolute()
@@ -282,17 +282,17 @@ def _folder(directory: str | None, name: str | None) -> Path:
     return clusters.DIRECTORY / name
 
 
-def _refuse_unwritable(folder: Path) -> None:
+def _refuse_unwritable(directory: Path) -> None:
     """End the program before anything is written, if the directory is not writable."""
-    existing = folder
+    existing = directory
     while not os.path.lexists(existing):
         existing = existing.parent
     if not existing.is_dir():
         fail(FAILED_CODE, f"{existing} is no directory", "choose another place with --dir")
     if not os.access(existing, os.W_OK | os.X_OK):
-        way = "its file system is read-only" if os.geteuid() == 0 else as_root()
+        remedy = "its file system is read-only" if os.geteuid() == 0 else as_root()
         advice = "or choose another place with --dir"
-        fail(FAILED_CODE, f"{existing} cannot be written to; nothing was done", way, advice)
+        fail(FAILED_CODE, f"{existing} cannot be written to; nothing was done", remedy, advice)
 
 
 def _refuse_existing(file: Path, *, is_named: bool) -> None:
@@ -314,24 +314,24 @@ def _refuse_taken(vips: Iterable[tuple[str, str]], resources: clusters.ClusterDe
                 )
 
 
-def _examined(text: str) -> LoadedConfig:
+def _validated_text(text: str) -> LoadedConfig:
     """Validate the text before it is written; with faults the program ends (2)."""
-    with tempfile.TemporaryDirectory() as folder:
-        draft = Path(folder, clusters.FILE_NAME)
-        draft.write_text(text, encoding="utf-8")
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory, clusters.FILE_NAME)
+        file.write_text(text, encoding="utf-8")
         try:
-            found = examine(str(draft))
+            found = validate(str(file))
         except ConfigError as error:
-            refuse(_unplaced(error.faults))
+            refuse(_without_lines(error.errors))
     if found.loaded is None:
-        refuse(_unplaced(found.faults))
+        refuse(_without_lines(found.errors))
     return found.loaded
 
 
-def _unplaced(faults: Iterable[ConfigDiagnostic]) -> ConfigError:
+def _without_lines(errors: Iterable[ConfigDiagnostic]) -> ConfigError:
     """Remove the line numbers from faults: the user has never seen this text."""
     return ConfigError(
-        ConfigDiagnostic("init", fault.what, fault.why, fault.hint) for fault in faults
+        ConfigDiagnostic("init", error.what, error.why, error.hint) for error in errors
     )
 
 
@@ -348,8 +348,8 @@ def _write(file: Path, key: Path, text: str) -> None:
                 undo.callback(file.unlink)
                 opened.write(text)
         except OSError as error:
-            way = file_errors.remedy(error, "choose another place with --dir")
-            fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", way)
+            remedy = file_errors.remedy(error, "choose another place with --dir")
+            fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", remedy)
         undo.pop_all()
 
 
@@ -362,7 +362,7 @@ def _print_resources(resources: clusters.ClusterDefaults) -> None:
     click.echo(f"open between the nodes: port {resources.port} (TCP and UDP)")
 
 
-def _print_rest(members: dict[str, str], file: Path, key: Path) -> None:
+def _print_next_steps(members: dict[str, str], file: Path, key: Path) -> None:
     here = machine_addresses()
     others = [address for address in members.values() if not is_local(address, here)]
     click.echo("what remains:" if others else "what remains, on this only node:")
@@ -375,13 +375,13 @@ def _print_rest(members: dict[str, str], file: Path, key: Path) -> None:
         click.echo("then on every node:")
     instance = clusters.instance_of(file)
     if instance:
-        say, unit = f"quorumdog --cluster {instance} {{}}", f"{clusters.unit_of(file)}.service"
+        template, unit = f"quorumdog --cluster {instance} {{}}", f"{clusters.unit_of(file)}.service"
     elif file.parent == clusters.DIRECTORY:
-        say, unit = "quorumdog {}", "quorumdog.service"
+        template, unit = "quorumdog {}", "quorumdog.service"
     else:
-        say, unit = f"quorumdog {{}} --config {shlex.quote(str(file))}", ""
-    click.echo(f"  {say.format('check')}")
-    run = say.format("run")
-    for start in starting(unit, run) if unit else [run]:
+        template, unit = f"quorumdog {{}} --config {shlex.quote(str(file))}", ""
+    click.echo(f"  {template.format('check')}")
+    run = template.format("run")
+    for start in start_commands(unit, run) if unit else [run]:
         click.echo(f"  {start}")
-    click.echo(f"and look: {say.format('status')}")
+    click.echo(f"and look: {template.format('status')}")

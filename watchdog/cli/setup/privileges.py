@@ -120,11 +120,11 @@ def vip_problem(config: Config, node: str | None) -> OptionProblem | None:
 def reset_problems(config: Config, trigger: str = SYSRQ_TRIGGER) -> Iterator[OptionProblem]:
     """Find configured ways to reset this machine that cannot work."""
     device = config.cluster.watchdog_device
-    fault = _device_fault(device) if device else ""
-    if fault:
+    error = _device_error(device) if device else ""
+    if error:
         yield OptionProblem(
             ("cluster", "watchdog_device"),
-            f"{device} {fault}",
+            f"{device} {error}",
             "this node would refuse to start",
             "load the driver of the machine's watchdog; `wdctl` shows what there is",
         )
@@ -137,7 +137,7 @@ def reset_problems(config: Config, trigger: str = SYSRQ_TRIGGER) -> Iterator[Opt
         )
 
 
-def _device_fault(path: str) -> str:
+def _device_error(path: str) -> str:
     try:
         mode = Path(path).stat().st_mode
     except OSError as error:

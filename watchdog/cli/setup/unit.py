@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 UNIT: Final = "quorumdog.service"
-FOLDERS: Final = (
+DIRECTORIES: Final = (
     "/etc/systemd/system",
     "/usr/local/lib/systemd/system",
     "/usr/lib/systemd/system",
@@ -21,7 +21,7 @@ INSTALLER: Final = "share/quorumdog/units.sh"
 
 def has_unit(name: str = UNIT) -> bool:
     """True if systemd finds this unit; for an instance, ask for its template."""
-    return any(Path(folder, name).exists() for folder in FOLDERS)
+    return any(Path(directory, name).exists() for directory in DIRECTORIES)
 
 
 def installer() -> Path | None:
@@ -31,7 +31,7 @@ def installer() -> Path | None:
     return next((place for place in places if place.exists()), None)
 
 
-def starting(unit: str = UNIT, run: str = "quorumdog run") -> list[str]:
+def start_commands(unit: str = UNIT, run: str = "quorumdog run") -> list[str]:
     """Return the commands that start the daemon here: with `unit`, if it is or can be installed."""
     template = f"{unit.partition('@')[0]}@.service" if "@" in unit else unit
     enable = f"systemctl enable --now {unit.removesuffix('.service')}"

@@ -28,8 +28,8 @@ from watchdog.config.options import did_you_mean
 
 Model = TypeVar("Model", bound=BaseModel)
 
-_OWN = frozenset(CheckOptions.model_fields)
-_PACE = frozenset(ProbeTimingOptions.model_fields)
+_CHECK_KEYS = frozenset(CheckOptions.model_fields)
+_TIMING_KEYS = frozenset(ProbeTimingOptions.model_fields)
 _WHY_ONE = "each probe has its own pace, so two of them need a table each"
 _EXAMPLE = 'write for example process = "/usr/bin/postgres -D" or tcp = "127.0.0.1:5432"'
 
@@ -38,126 +38,130 @@ _EXAMPLE = 'write for example process = "/usr/bin/postgres -D" or tcp = "127.0.0
 class _CheckParser:
     """Collects the faults."""
 
-    faults: list[OptionProblem] = field(default_factory=list)
+    errors: list[OptionProblem] = field(default_factory=list)
 
     def validated(self, model: type[Model], path: Path, value: object) -> Model | None:
         """Return the validated model; None if it has faults, which are recorded."""
         try:
             return model.model_validate(value)
         except ValidationError as error:
-            self.faults += with_suggestions(problems(error, path), model, path, value)
+            self.errors += with_suggestions(problems(error, path), model, path, value)
             return None
 
-    def fault(self, path: Path, what: str, why: str = "", hint: str = "") -> None:
+    def report(self, path: Path, what: str, why: str = "", hint: str = "") -> None:
         """Record a fault."""
-        self.faults.append(OptionProblem(path, what, why, hint))
+        self.errors.append(OptionProblem(path, what, why, hint))
 
 
 def read_check(name: str, raw: Mapping[str, Any]) -> tuple[CheckConfig | None, list[OptionProblem]]:
     """Read `[check.NAME]` with its probes. The check is None if there are faults."""
-    reading, path = _CheckParser(), ("check", name)
-    own = {key: value for key, value in raw.items() if key in _OWN}
-    options = reading.validated(CheckOptions, path, own)
-    rest = {key: value for key, value in raw.items() if key not in _OWN}
+    parser, path = _CheckParser(), ("check", name)
+    own = {key: value for key, value in raw.items() if key in _CHECK_KEYS}
+    options = parser.validated(CheckOptions, path, own)
+    rest = {key: value for key, value in raw.items() if key not in _CHECK_KEYS}
     several = rest.pop("probe", None)
     if several is None:
-        probes = [_inline(reading, path, rest)]
+        probes = [_inline(parser, path, rest)]
     else:
-        probes = _tables(reading, path, several)
-        _refuse_mixture(reading, path, rest)
-    if options is None or reading.faults:
-        return None, reading.faults
+        probes = _tables(parser, path, several)
+        _refuse_mixture(parser, path, rest)
+    if options is None or parser.errors:
+        return None, parser.errors
     return CheckConfig(options, tuple(probe for probe in probes if probe is not None)), []
 
 
-def _inline(reading: _CheckParser, path: Path, raw: Mapping[str, Any]) -> ProbeConfig | None:
+def _inline(parser: _CheckParser, path: Path, raw: Mapping[str, Any]) -> ProbeConfig | None:
     keys = [key for key in raw if key in KIND_KEYS]
     kinds = list(dict.fromkeys(KIND_KEYS[key] for key in keys))
     if len(kinds) == 1:
-        return _probe(reading, path, kinds[0], raw)
+        return _probe(parser, path, kinds[0], raw)
     if kinds:
         name = dotted(path)
         shown = " and ".join(f"`{key}`" for key in keys)
         hint = f'write a [[{name}.probe]] with kind = "..." for each of them'
-        reading.fault((*path, keys[1]), f"[{name}] has {shown} side by side", _WHY_ONE, hint)
-    _of_no_kind(reading, path, raw, told=bool(kinds))
+        parser.report((*path, keys[1]), f"[{name}] has {shown} side by side", _WHY_ONE, hint)
+    _report_without_kind(parser, path, raw, is_reported=bool(kinds))
     return None
 
 
-def _of_no_kind(reading: _CheckParser, path: Path, raw: Mapping[str, Any], *, told: bool) -> None:
+def _report_without_kind(
+    parser: _CheckParser, path: Path, raw: Mapping[str, Any], *, is_reported: bool
+) -> None:
     """Report the faults that can be found although the kind of the probe is unknown."""
-    reading.validated(
-        ProbeTimingOptions, path, {key: value for key, value in raw.items() if key in _PACE}
+    parser.validated(
+        ProbeTimingOptions, path, {key: value for key, value in raw.items() if key in _TIMING_KEYS}
     )
     for key in raw:
-        if key not in _PACE and not _kinds_with(key):
-            reading.faults.append(unknown((*path, key)))
-    if not told:
+        if key not in _TIMING_KEYS and not _kinds_with(key):
+            parser.errors.append(unknown((*path, key)))
+    if not is_reported:
         what = f"[{dotted(path)}] has no probe"
-        reading.fault(path, what, "a check without a probe would always be UP", _EXAMPLE)
+        parser.report(path, what, "a check without a probe would always be UP", _EXAMPLE)
 
 
-def _tables(reading: _CheckParser, path: Path, several: object) -> list[ProbeConfig | None]:
+def _tables(parser: _CheckParser, path: Path, several: object) -> list[ProbeConfig | None]:
     name = dotted(path)
     if isinstance(several, dict):
         hint = f"write it with two brackets: [[{name}.probe]]"
-        reading.fault((*path, "probe"), f"[{name}.probe] is one table, not an array", "", hint)
+        parser.report((*path, "probe"), f"[{name}.probe] is one table, not an array", "", hint)
         return []
     if not isinstance(several, list):
-        reading.faults.append(wrong_type((*path, "probe"), "an array of tables", several))
+        parser.errors.append(wrong_type((*path, "probe"), "an array of tables", several))
         return []
     if not 1 <= len(several) <= PROBES_MAX:
         what = f"[{name}] has {len(several)} probes; there may be 1 to {PROBES_MAX}"
-        reading.fault((*path, "probe"), what, "each of them runs on its own and costs something")
+        parser.report((*path, "probe"), what, "each of them runs on its own and costs something")
     found = []
     for place, raw in enumerate(several[:PROBES_MAX], 1):
         inside = (*path, f"probe[{place}]")
         if isinstance(raw, dict):
-            found.append(_with_kind(reading, inside, raw))
+            found.append(_with_kind(parser, inside, raw))
         else:
-            reading.faults.append(wrong_type(inside, "a table", raw))
+            parser.errors.append(wrong_type(inside, "a table", raw))
     return found
 
 
-def _with_kind(reading: _CheckParser, path: Path, raw: Mapping[str, Any]) -> ProbeConfig | None:
+def _with_kind(parser: _CheckParser, path: Path, raw: Mapping[str, Any]) -> ProbeConfig | None:
     rest = dict(raw)
     if "kind" not in rest:
         known = [KIND_KEYS[key] for key in rest if key in KIND_KEYS]
         hint = f'add kind = "{known[0] if known else "tcp"}"'
         what = f"`{dotted(path)}.kind` is missing"
-        reading.fault(path, what, "it says what the probe looks at", hint)
-        _of_no_kind(reading, path, rest, told=True)
+        parser.report(path, what, "it says what the probe looks at", hint)
+        _report_without_kind(parser, path, rest, is_reported=True)
         return None
-    kind = reading.validated(ProbeKind, path, {"kind": rest.pop("kind")})
+    kind = parser.validated(ProbeKind, path, {"kind": rest.pop("kind")})
     if kind is None:
-        _of_no_kind(reading, path, rest, told=True)
+        _report_without_kind(parser, path, rest, is_reported=True)
         return None
-    return _probe(reading, path, kind.kind, rest)
+    return _probe(parser, path, kind.kind, rest)
 
 
 def _probe(
-    reading: _CheckParser, path: Path, kind: str, raw: Mapping[str, Any]
+    parser: _CheckParser, path: Path, kind: str, raw: Mapping[str, Any]
 ) -> ProbeConfig | None:
-    before = len(reading.faults)
+    before = len(parser.errors)
     known = KINDS[kind].model_fields
-    pace = reading.validated(ProbeTimingOptions, path, {k: v for k, v in raw.items() if k in _PACE})
-    options = reading.validated(KINDS[kind], path, {k: v for k, v in raw.items() if k in known})
+    timing_options = parser.validated(
+        ProbeTimingOptions, path, {k: v for k, v in raw.items() if k in _TIMING_KEYS}
+    )
+    options = parser.validated(KINDS[kind], path, {k: v for k, v in raw.items() if k in known})
     for key in raw:
-        if key not in _PACE and key not in known:
-            reading.faults.append(_foreign_key(path, kind, key))
+        if key not in _TIMING_KEYS and key not in known:
+            parser.errors.append(_foreign_key(path, kind, key))
     if kind == "process" and not any(key in raw for key in PROCESS_KEYS):
         hint = f"add one of {', '.join(PROCESS_KEYS)}; all that are given must hold"
-        reading.fault(path, f"[{dotted(path)}] names no process", "", hint)
-    if pace is None or options is None or len(reading.faults) > before:
+        parser.report(path, f"[{dotted(path)}] names no process", "", hint)
+    if timing_options is None or options is None or len(parser.errors) > before:
         return None
-    return ProbeConfig(kind, pace, options, path)
+    return ProbeConfig(kind, timing_options, options, path)
 
 
 def _foreign_key(path: Path, kind: str, key: str) -> OptionProblem:
     """Return the fault for a key that this kind of probe does not have."""
     owners = _kinds_with(key)
-    known = [*KINDS[kind].model_fields, *_PACE]
-    if not owners or (key in _OWN and len(path) > 2):
+    known = [*KINDS[kind].model_fields, *_TIMING_KEYS]
+    if not owners or (key in _CHECK_KEYS and len(path) > 2):
         return unknown((*path, key))
     what = f"`{key}` does not belong to the {kind} probe of [{dotted(path)}]"
     why = f"it belongs to {', '.join(owners)} probes"
@@ -169,13 +173,13 @@ def _kinds_with(key: str) -> list[str]:
     return [kind for kind, model in KINDS.items() if key in model.model_fields]
 
 
-def _refuse_mixture(reading: _CheckParser, path: Path, rest: Mapping[str, Any]) -> None:
+def _refuse_mixture(parser: _CheckParser, path: Path, rest: Mapping[str, Any]) -> None:
     """Report keys of a probe in [check.NAME] itself if there is a [[check.NAME.probe]] too."""
     name = dotted(path)
     for key in rest:
-        if key in _PACE or _kinds_with(key):
+        if key in _TIMING_KEYS or _kinds_with(key):
             what = f"`{key}` stands in [{name}] itself, which has [[{name}.probe]] tables"
             why = "a check has one probe inline, or several in tables of their own"
-            reading.fault((*path, key), what, why, f"move it into one of [[{name}.probe]]")
+            parser.report((*path, key), what, why, f"move it into one of [[{name}.probe]]")
         else:
-            reading.faults.append(unknown((*path, key)))
+            parser.errors.append(unknown((*path, key)))

@@ -45,7 +45,7 @@ def expectation(config: Config, node: str) -> dict[str, Any]:
     """Return what the node process must know about its lifecheck."""
     table = config.lifecheck
     checks = () if config.nodes[node].role == "witness" else config.check.values()
-    follows = any(check.reaction()[0] == "elsewhere" for check in checks)
+    follows = any(check.failure_action()[0] == "elsewhere" for check in checks)
     return {
         **({"follows": True} if follows else {}),
         "expected": lifecheck_part(config, node) is not None,
@@ -84,7 +84,7 @@ def shared_row(name: str, check: CheckConfig) -> dict[str, Any]:
 
 
 def _on_fail(check: CheckConfig) -> dict[str, Any]:
-    kind, by = check.reaction()
+    kind, by = check.failure_action()
     options = check.options
     if kind == "priority":
         return {"kind": kind, "by": by}
@@ -101,54 +101,54 @@ def _on_fail(check: CheckConfig) -> dict[str, Any]:
 
 
 def _probe_row(probe: ProbeConfig) -> dict[str, Any]:
-    rhythm = probe.rhythm()
+    timing = probe.timing()
     return {
         "kind": probe.kind,
-        "every_ms": rhythm.every,
-        "timeout_ms": rhythm.timeout,
-        "fails": rhythm.fails,
-        "rises": rhythm.rises,
-        "window_ms": probe.pace.window,
-        "start_delay_ms": probe.pace.start_delay,
+        "every_ms": timing.every,
+        "timeout_ms": timing.timeout,
+        "fails": timing.fails,
+        "rises": timing.rises,
+        "window_ms": probe.timing_options.window,
+        "start_delay_ms": probe.timing_options.start_delay,
         "options": _options(probe.options),
     }
 
 
-def _options(given: BaseModel) -> dict[str, Any]:
-    match given:
+def _options(options: BaseModel) -> dict[str, Any]:
+    match options:
         case ProcessOptions():
-            return _process(given)
+            return _process(options)
         case TcpOptions(tcp=(host, port)):
-            return {"host": host, "port": port, "send": given.send, "expect": given.expect}
+            return {"host": host, "port": port, "send": options.send, "expect": options.expect}
         case HttpProbeOptions():
-            return {"url": given.http, "status": list(given.status), "body": given.body}
+            return {"url": options.http, "status": list(options.status), "body": options.body}
         case CommandOptions():
-            return {"argv": list(given.command), "style": given.style, "output": given.output}
+            return {"argv": list(options.command), "style": options.style, "output": options.output}
         case LogGrowthOptions():
-            return {"path": given.log_growth, "within_ms": given.within}
+            return {"path": options.log_growth, "within_ms": options.within}
         case LogMatchOptions():
-            return {"path": given.log_match, "pattern": given.pattern, "hold_ms": given.hold}
+            return {"path": options.log_match, "pattern": options.pattern, "hold_ms": options.hold}
         case FileOptions():
-            return {"path": given.file, "age_max_ms": given.age_max}
+            return {"path": options.file, "age_max_ms": options.age_max}
         case PingOptions():
-            return {"addresses": list(given.ping)}
+            return {"addresses": list(options.ping)}
         case LoadOptions():
-            return {"max": given.load, "clear": given.clear or default_clear(given.load)}
+            return {"max": options.load, "clear": options.clear or default_clear(options.load)}
         case MemoryOptions():
-            return _percents(given.memory, given.clear)
+            return _percents(options.memory, options.clear)
         case DiskOptions():
-            return {"path": given.disk, **_percents(given.used_max, given.clear)}
-    raise AssertionError(f"a probe without a row: {given!r}")
+            return {"path": options.disk, **_percents(options.used_max, options.clear)}
+    raise AssertionError(f"a probe without a row: {options!r}")
 
 
-def _process(given: ProcessOptions) -> dict[str, Any]:
+def _process(options: ProcessOptions) -> dict[str, Any]:
     return {
-        "prefixes": list(given.process or ()),
-        "pidfile": given.pidfile,
-        "exe": given.exe,
-        "unit": given.unit,
-        "absent_for_ms": given.absent_for,
-        "min_count": given.min_count,
+        "prefixes": list(options.process or ()),
+        "pidfile": options.pidfile,
+        "exe": options.exe,
+        "unit": options.unit,
+        "absent_for_ms": options.absent_for,
+        "min_count": options.min_count,
     }
 
 

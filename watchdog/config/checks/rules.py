@@ -17,7 +17,7 @@ from watchdog.config.checks.schema import (
     ProbeConfig,
     TcpOptions,
 )
-from watchdog.config.checks.values import AGENT_PORT, HTTP_PORT, HostPort, is_of_one_link
+from watchdog.config.checks.values import AGENT_PORT, HTTP_PORT, HostPort, is_ipv6_link_local
 from watchdog.config.errors import OptionProblem, Path, dotted
 from watchdog.config.schema import (
     ClusterConfig,
@@ -30,7 +30,7 @@ from watchdog.timing.duration import format_ms
 
 RETIRED: Final = ("heartbeat_port", "interval")
 """Options of [lifecheck] that earlier versions used for heartbeats; now without effect."""
-OF_CHECKS: Final = {"deadtime", "on_loss", "accelerators"}
+CHECK_ONLY: Final = {"deadtime", "on_loss", "accelerators"}
 """Options of [lifecheck] that have no effect without a check."""
 _FIRST_CHECK: Final = (
     'add [check.postgres] with process = "/usr/lib/postgresql/15/bin/postgres -D", or whatever '
@@ -41,13 +41,13 @@ AGAIN_MS: Final = 1_000
 _RESTART_KEYS: Final = ("restart", "restarts", "restart_within", "restart_timeout")
 
 
-def check_faults(checks: Mapping[str, CheckConfig]) -> Iterator[OptionProblem]:
+def check_errors(checks: Mapping[str, CheckConfig]) -> Iterator[OptionProblem]:
     """Find contradictions within one check."""
     for name, check in checks.items():
         yield from _restart(("check", name), check.options)
         yield from _elsewhere(("check", name), check)
         for probe in check.probes:
-            yield from _pace(probe)
+            yield from _probe_timing(probe)
             yield from _options(probe)
 
 
@@ -60,20 +60,20 @@ def _restart(path: Path, options: CheckOptions) -> Iterator[OptionProblem]:
             "nothing would be restarted",
             'add restart = ["/usr/bin/systemctl", "restart", "postgresql"]',
         )
-    given = [key for key in _RESTART_KEYS if key in options.model_fields_set]
-    if given and not wanted:
+    explicit = [key for key in _RESTART_KEYS if key in options.model_fields_set]
+    if explicit and not wanted:
         yield OptionProblem(
-            (*path, given[0]),
-            f'`{given[0]}` has no effect in [{name}] without on_fail = "restart"',
+            (*path, explicit[0]),
+            f'`{explicit[0]}` has no effect in [{name}] without on_fail = "restart"',
             "its owner expects something to be restarted, and nothing would be",
             "remove it"
             if options.restart is None
-            else f'write on_fail = "restart", or remove `{given[0]}`',
+            else f'write on_fail = "restart", or remove `{explicit[0]}`',
         )
 
 
 def _elsewhere(path: Path, check: CheckConfig) -> Iterator[OptionProblem]:
-    if check.options.when == "escalated" and check.reaction()[0] == "elsewhere":
+    if check.options.when == "escalated" and check.failure_action()[0] == "elsewhere":
         yield OptionProblem(
             (*path, "when"),
             f'[{dotted(path)}] has on_fail = "elsewhere" and when = "escalated"',
@@ -82,22 +82,22 @@ def _elsewhere(path: Path, check: CheckConfig) -> Iterator[OptionProblem]:
         )
 
 
-def _pace(probe: ProbeConfig) -> Iterator[OptionProblem]:
-    name, rhythm = dotted(probe.path), probe.rhythm()
-    if rhythm.timeout > rhythm.every:
-        every, timeout = format_ms(rhythm.every), format_ms(rhythm.timeout)
+def _probe_timing(probe: ProbeConfig) -> Iterator[OptionProblem]:
+    name, timing = dotted(probe.path), probe.timing()
+    if timing.timeout > timing.every:
+        every, timeout = format_ms(timing.every), format_ms(timing.timeout)
         yield OptionProblem(
             (*probe.path, "timeout"),
             f"`{name}.timeout` = {timeout} is longer than `every` = {every}",
             "a probe would still run when its next one is due",
             f'write timeout = "{every}" or less',
         )
-    least = min(rhythm.every, AGAIN_MS) * (rhythm.fails - 1)
-    if 0 < probe.pace.window < least:
+    least = min(timing.every, AGAIN_MS) * (timing.fails - 1)
+    if 0 < probe.timing_options.window < least:
         yield OptionProblem(
             (*probe.path, "window"),
-            f"`{name}.window` = {format_ms(probe.pace.window)} is too short:"
-            f" {rhythm.fails} failures take {format_ms(least)} at least",
+            f"`{name}.window` = {format_ms(probe.timing_options.window)} is too short:"
+            f" {timing.fails} failures take {format_ms(least)} at least",
             "the check could never become DOWN",
             f'write window = "{format_ms(least)}" or more, or lower `fails`',
         )
@@ -113,7 +113,7 @@ def _options(probe: ProbeConfig) -> Iterator[OptionProblem]:
             "between the two nothing changes; without a gap the verdict could flap",
             f"write a value below {most:g}, or leave it out: it is {default_clear(most):g} then",
         )
-    within, every = getattr(options, "within", None), probe.rhythm().every
+    within, every = getattr(options, "within", None), probe.timing().every
     if within is not None and within < every:
         yield OptionProblem(
             (*path, "within"),
@@ -135,7 +135,7 @@ def default_clear(most: float) -> float:
     return round(most * 0.9, 2)
 
 
-def table_faults(cluster: ClusterConfig, http: HttpConfig | None) -> Iterator[OptionProblem]:
+def port_errors(cluster: ClusterConfig, http: HttpConfig | None) -> Iterator[OptionProblem]:
     """Find a port that is used twice."""
     if http is None:
         return
@@ -169,7 +169,7 @@ def lifecheck_warnings(
     """Find options of [lifecheck] without effect."""
     if checks or lifecheck.method == "heartbeat":
         return
-    for key in sorted(OF_CHECKS & lifecheck.model_fields_set):
+    for key in sorted(CHECK_ONLY & lifecheck.model_fields_set):
         yield OptionProblem(
             ("lifecheck", key),
             f'`lifecheck.{key}` has no effect with method = "{lifecheck.method}"',
@@ -186,7 +186,7 @@ def lifecheck_notices(
     if lifecheck.on_loss == "ignore":
         idle.add("deadtime")
     if not checks and lifecheck.method == "heartbeat":
-        idle |= OF_CHECKS
+        idle |= CHECK_ONLY
     if keys := [
         key for key in LifecheckConfig.model_fields if key in idle & lifecheck.model_fields_set
     ]:
@@ -230,7 +230,7 @@ def check_warnings(
     """Find checks that will not do what the user expects, in a draft without faults."""
     for name, check in checks.items():
         yield from _escalated(("check", name), check, hooks)
-        yield from _handicap(("check", name), check, nodes)
+        yield from _priority_penalty(("check", name), check, nodes)
         for probe in check.probes:
             yield from _host_name(probe)
             yield from _link_without_interface(probe)
@@ -244,7 +244,7 @@ def _escalated(path: Path, check: CheckConfig, hooks: HooksConfig) -> Iterator[O
             "it begins to count when the hook has succeeded, so it counts at once",
             "remove it, or add `escalation` to [hooks]: it starts what is checked",
         )
-    if check.options.when == "escalated" and check.reaction()[0] == "priority":
+    if check.options.when == "escalated" and check.failure_action()[0] == "priority":
         yield OptionProblem(
             (*path, "on_fail"),
             f"[{dotted(path)}] lowers the priority only while this node leads",
@@ -253,10 +253,10 @@ def _escalated(path: Path, check: CheckConfig, hooks: HooksConfig) -> Iterator[O
         )
 
 
-def _handicap(
+def _priority_penalty(
     path: Path, check: CheckConfig, nodes: Mapping[str, NodeConfig]
 ) -> Iterator[OptionProblem]:
-    kind, by = check.reaction()
+    kind, by = check.failure_action()
     ranks = sorted((n.priority for n in nodes.values() if n.role == "member"), reverse=True)
     if kind != "priority" or len(ranks) < 2 or max(0, ranks[0] - by) < ranks[1]:
         return
@@ -287,7 +287,7 @@ def _host_name(probe: ProbeConfig) -> Iterator[OptionProblem]:
 def _link_without_interface(probe: ProbeConfig) -> Iterator[OptionProblem]:
     """Warn of a link-local address without an interface; IPv6 gateways usually have one."""
     for address in probe.options.ping if isinstance(probe.options, PingOptions) else ():
-        if "%" not in address and is_of_one_link(address):
+        if "%" not in address and is_ipv6_link_local(address):
             yield OptionProblem(
                 (*probe.path, probe.kind),
                 f"`{dotted(probe.path)}.{probe.kind}` asks {address} without saying where",

@@ -193,9 +193,9 @@ class ProbeTiming:
     rises: int
 
 
-_RHYTHM: Final = ProbeTiming(every=5_000, timeout=2_000, fails=3, rises=2)
-RHYTHMS: Final[dict[str, ProbeTiming]] = {
-    **dict.fromkeys(KINDS, _RHYTHM),
+_DEFAULT_TIMING: Final = ProbeTiming(every=5_000, timeout=2_000, fails=3, rises=2)
+DEFAULT_TIMINGS: Final[dict[str, ProbeTiming]] = {
+    **dict.fromkeys(KINDS, _DEFAULT_TIMING),
     "process": ProbeTiming(every=2_000, timeout=2_000, fails=1, rises=1),
     "log_match": ProbeTiming(every=5_000, timeout=2_000, fails=1, rises=1),
     "ping": ProbeTiming(every=1_000, timeout=1_000, fails=2, rises=2),
@@ -209,19 +209,19 @@ class ProbeConfig:
     """One valid probe, and its path in the file."""
 
     kind: str
-    pace: ProbeTimingOptions
+    timing_options: ProbeTimingOptions
     options: BaseModel
     path: Path
 
-    def rhythm(self) -> ProbeTiming:
+    def timing(self) -> ProbeTiming:
         """Return the configured pace, completed with the defaults of the kind."""
-        default, given = RHYTHMS[self.kind], self.pace
-        every = default.every if given.every is None else given.every
+        default, explicit = DEFAULT_TIMINGS[self.kind], self.timing_options
+        every = default.every if explicit.every is None else explicit.every
         return ProbeTiming(
             every=every,
-            timeout=min(default.timeout, every) if given.timeout is None else given.timeout,
-            fails=default.fails if given.fails is None else given.fails,
-            rises=default.rises if given.rises is None else given.rises,
+            timeout=min(default.timeout, every) if explicit.timeout is None else explicit.timeout,
+            fails=default.fails if explicit.fails is None else explicit.fails,
+            rises=default.rises if explicit.rises is None else explicit.rises,
         )
 
 
@@ -232,7 +232,7 @@ class CheckConfig:
     options: CheckOptions
     probes: tuple[ProbeConfig, ...]
 
-    def reaction(self) -> tuple[str, int]:
+    def failure_action(self) -> tuple[str, int]:
         """Return (kind, by); `by` is N of `priority:-N`. The default depends on the probes."""
         if self.options.on_fail is not None:
             return self.options.on_fail

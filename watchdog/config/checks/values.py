@@ -30,7 +30,7 @@ AGENT_PORT: Final = 8781
 PATTERN_SIZE_MAX: Final = 1_000
 TEXT_SIZE_MAX: Final = 4_096
 ITEMS_MAX: Final = 16
-HANDICAP_MAX: Final = 1_000
+PENALTY_MAX: Final = 1_000
 EVERY_MIN_MS: Final = 50
 BOUND_MIN_MS: Final = 10
 ACCELERATORS: Final = ("process_connector", "exit_tracepoint", "exiting_poll")
@@ -41,8 +41,8 @@ _LABEL: Final = r"[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
 _is_host: Final = re.compile(rf"(?=.{{1,253}}$)(?:{_LABEL}\.)*{_LABEL}\.?").fullmatch
 _is_unit: Final = re.compile(r"[A-Za-z0-9:_.@\\-]{1,240}\.(service|scope|slice)").fullmatch
 _percent: Final = re.compile(r"(\d{1,3}(?:\.\d{1,2})?) ?%").fullmatch
-_handicap: Final = re.compile(r"priority:-(\d{1,4})").fullmatch
-_REACTIONS: Final = ("release", "elsewhere", "veto", "restart", "report")
+_priority_penalty: Final = re.compile(r"priority:-(\d{1,4})").fullmatch
+_ACTIONS: Final = ("release", "elsewhere", "veto", "restart", "report")
 
 
 class HostPort(NamedTuple):
@@ -184,21 +184,21 @@ def read_prefixes(value: object) -> tuple[str, ...]:
 
 def read_addresses(value: object) -> tuple[str, ...]:
     """Read one or several addresses to ping; one answer is enough."""
-    return tuple(_read_asked(item) for item in _items(value, "an address"))
+    return tuple(_read_ping_target(item) for item in _items(value, "an address"))
 
 
-def _read_asked(value: object) -> str:
+def _read_ping_target(value: object) -> str:
     """Read an address; a link-local one may have its interface: fe80::1%eth0."""
     host, has_interface, interface = need_text(value).partition("%")
     address = read_target(host if has_interface else value)
     if not has_interface:
         return address
-    if not is_of_one_link(address):
+    if not is_ipv6_link_local(address):
         refuse(f"needs no interface: {value!r}", hint=f"write {address}")
     return f"{address}%{read_interface(interface)}"
 
 
-def is_of_one_link(address: str) -> bool:
+def is_ipv6_link_local(address: str) -> bool:
     """True if an address is usable only together with an interface."""
     return ":" in address and ipaddress.ip_address(address).is_link_local
 
@@ -257,16 +257,16 @@ def read_unit(value: object) -> str:
     return text
 
 
-def read_reaction(value: object) -> FailureAction:
+def read_failure_action(value: object) -> FailureAction:
     """Read `release`, `elsewhere`, `veto`, `priority:-N`, `restart` or `report`."""
     text = need_text(value)
-    if text in _REACTIONS:
+    if text in _ACTIONS:
         return FailureAction(text)
-    match = _handicap(text)
-    if match is None or not 1 <= int(match[1]) <= HANDICAP_MAX:
-        hint = f"choose one of {', '.join(_REACTIONS)}, priority:-N"
+    match = _priority_penalty(text)
+    if match is None or not 1 <= int(match[1]) <= PENALTY_MAX:
+        hint = f"choose one of {', '.join(_ACTIONS)}, priority:-N"
         if text.startswith("priority"):
-            hint = f"write for example priority:-2; N is 1 to {HANDICAP_MAX}"
+            hint = f"write for example priority:-2; N is 1 to {PENALTY_MAX}"
         refuse(f"is nothing that a check can do: {text!r}", "", hint)
     return FailureAction("priority", int(match[1]))
 
@@ -305,7 +305,7 @@ Unit = Annotated[str, ValueKind("unit"), BeforeValidator(read_unit)]
 OnFail = Annotated[
     FailureAction,
     ValueKind("release | elsewhere | veto | priority:-N | restart | report"),
-    BeforeValidator(read_reaction),
+    BeforeValidator(read_failure_action),
 ]
 Accelerators = Annotated[
     tuple[str, ...], ValueKind("array of accelerators"), BeforeValidator(read_accelerators)

@@ -51,12 +51,12 @@ class SuspiciousCharacter(NamedTuple):
     hint: str
 
 
-def first_odd(text: str, mended: str) -> SuspiciousCharacter | None:
+def first_odd(text: str, corrected: str) -> SuspiciousCharacter | None:
     """Return the first character that `plain` or `visible` changed in `mended`, or None."""
     for place, char in enumerate(text):
-        if not char.isascii() and not mended.startswith(text[: place + 1]):
+        if not char.isascii() and not corrected.startswith(text[: place + 1]):
             what = f"{named(char)} as character {place + 1}"
-            typed = LOOK_ALIKES.get(char) or mended[place : place + 1]
+            typed = LOOK_ALIKES.get(char) or corrected[place : place + 1]
             if not _seen(char) or not typed:
                 return SuspiciousCharacter(what, "remove it")
             blank = "type an ordinary space there"

@@ -26,8 +26,8 @@ def odd_values(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
             continue  # any text is right for an agent, and it may be a password
         option = lookup(path)
         kind = option.kind if option else ""
-        mended = characters.visible(text) if kind in PROSE else characters.plain(text)
-        if odd := characters.first_odd(text, mended):
+        corrected = characters.visible(text) if kind in PROSE else characters.plain(text)
+        if odd := characters.first_odd(text, corrected):
             why = "it cannot be seen or looks like another, and is taken as it is"
             yield OptionProblem(path, f"`{dotted(path)}` has {odd.what}", why, odd.hint)
         elif kind in TRIMMED and is_first and text != text.strip():

@@ -26,7 +26,7 @@ BY_MESSAGE: Final = {
     "Duplicate inline table key": "remove one of the two",
 }
 
-OF_OTHERS: Final = (
+FOREIGN_FORMATS: Final = (
     (r"\s*\{(?!\{|%)", "the text begins like JSON", "write it as TOML: sample.conf shows how"),
     (r"\s*<[!?a-zA-Z]", "the text begins like HTML or XML", "is this the right file?"),
     (
@@ -76,7 +76,7 @@ def explain(text: str, message: str) -> SyntaxDiagnosis:
     is_odd_header = _is_odd_header(text.split("\n")[position.line - 1])
     if ("twice" in message or "overwrite" in message) and not is_odd_header:
         return _twice(text, position, message)
-    for pattern, what, hint in OF_OTHERS:
+    for pattern, what, hint in FOREIGN_FORMATS:
         if re.match(pattern, text[:SIZE_MAX], re.IGNORECASE):
             return SyntaxDiagnosis(1, what, hint)
     found = _fixes(text, position) if len(text) <= SIZE_MAX else []

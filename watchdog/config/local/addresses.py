@@ -36,7 +36,7 @@ class InterfaceAddress(NamedTuple):
     interface: int
     address: str
     prefix: int
-    is_lasting: bool
+    is_permanent: bool
     """True if the address has no lifetime. VIPs that quorumdog adds always have one."""
     peer: str
     """The other end of a point-to-point link; otherwise equal to `address`."""

@@ -95,10 +95,10 @@ def _key_content(path: Path, file: str) -> Iterator[OptionProblem]:
         what = f"the authkey {file} cannot be read: {error.strerror}"
         yield OptionProblem(path, what, "", "run this as root, or as the user of the daemon")
         return
-    if fault := authkey.read(content).fault:
+    if defect := authkey.read(content).fault:
         name = shlex.quote(file)
         hint = f"`mv {name} {name}.old`, then `quorumdog key gen {name}`; copy it to every node"
-        yield OptionProblem(path, f"the authkey {file} {fault}", _GUESSES, hint)
+        yield OptionProblem(path, f"the authkey {file} {defect}", _GUESSES, hint)
 
 
 def key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
@@ -153,11 +153,11 @@ def socket_key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[Opti
         hint = f"chown {USER} {shlex.quote(file)}"
         yield OptionProblem(("ipc", "authkey_file"), what, "the node would not start", hint)
     try:
-        fault = "" if clean(_key_bytes(file)).decode() else "is empty"
+        error = "" if clean(_key_bytes(file)).decode() else "is empty"
     except UnicodeDecodeError:
-        fault = "is no text"
-    if fault:
-        what = f"the key {file} of the control socket {fault}"
+        error = "is no text"
+    if error:
+        what = f"the key {file} of the control socket {error}"
         why = "a request holds the key as text, so `quorumdog status` and all others are refused"
         yield OptionProblem(("ipc", "authkey_file"), what, why, _make_socket_key(file))
 

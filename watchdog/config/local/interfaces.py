@@ -37,11 +37,11 @@ def interface_problems(
         name = socket.if_indextoname(number)
         wanted = ipaddress.ip_interface(options.address)
         own = [at for at in held if at.interface == number and at.address not in vips]
-        if wanted.version == 6 and (fault := ipv6.why_off(name)):
-            yield _without_ipv6(vip, name, options.address, fault)
+        if wanted.version == 6 and (error := ipv6.why_off(name)):
+            yield _without_ipv6(vip, name, options.address, error)
         yield from _port(vip, name)
         yield from _network(vip, name, wanted, own)
-        yield from _lasting(vip, wanted, held)
+        yield from _static_address(vip, wanted, held)
         if wanted.ip.compressed in routers and not wanted.ip.is_link_local:
             yield _router(vip, wanted.ip.compressed)
 
@@ -87,10 +87,10 @@ def _missing(vip: str, name: str, node: str) -> OptionProblem:
     )
 
 
-def _without_ipv6(vip: str, name: str, address: str, fault: str) -> OptionProblem:
+def _without_ipv6(vip: str, name: str, address: str, error: str) -> OptionProblem:
     return OptionProblem(
         ("vip", vip, "interface"),
-        f"{name} has no IPv6: {fault}",
+        f"{name} has no IPv6: {error}",
         f"{address} cannot be there; this node could hold the other VIPs only",
         f"change that, also in the files that set it at boot, or remove [vip.{vip}]",
     )
@@ -140,7 +140,7 @@ def _network(
     )
 
 
-def _lasting(
+def _static_address(
     vip: str,
     wanted: ipaddress.IPv4Interface | ipaddress.IPv6Interface,
     held: Sequence[InterfaceAddress],
@@ -149,7 +149,7 @@ def _lasting(
     if wanted.ip.is_link_local:
         return  # the same link-local address may exist on other interfaces
     for at in held:
-        if at.address == wanted.ip.compressed and at.is_lasting:
+        if at.address == wanted.ip.compressed and at.is_permanent:
             yield OptionProblem(
                 ("vip", vip, "address"),
                 f"{wanted.ip} is on this machine already, and not by quorumdog",

@@ -26,17 +26,17 @@ from watchdog.plan.model import STORED_NOTICE
 Stored = Sequence[tuple[str, int]]
 """(name, weight) of each member, as in the state record."""
 
-WAY_OUT: Final = (
+HOW_TO_CHANGE: Final = (
     "to change the membership while the cluster runs: `quorumdog node --help`; with a stop: "
     "install the same file on every node, then on each of them "
     "`quorumdog accept` and `systemctl restart quorumdog` (without systemd: start it once with "
     "`quorumdog run --accept-membership`)"
 )
-MISSED: Final = (
+IF_MISSED: Final = (
     "if this node was off during a `quorumdog node` command, start it once with the old file: it "
     "learns the new members from the others"
 )
-CORRECT_IT: Final = (
+HOW_TO_CORRECT: Final = (
     "correct the file, then `quorumdog reload`; only `quorumdog node` changes the members"
 )
 ACCEPTED_FILE: Final = "accepted.json"
@@ -132,29 +132,29 @@ def reconcile(
     Raises ConfigError (exit 2) if the file drops or moves a stored member without
     --accept-membership.
     """
-    made = dict(plan)
+    result = dict(plan)
     if stored is None:
-        return made, None
+        return result, None
     if listed is not None:
-        return made, _against_list(plan, stored, listed)
+        return result, _against_list(plan, stored, listed)
     if plan["node_process"]["accept_membership"]:
         _refuse_too_many_dropped(plan, stored)
-        return made, None
+        return result, None
     difference = compare(plan["node_process"]["members"], stored, addresses)
     if not difference:
-        return made, None
+        return result, None
     if difference.dropped or difference.moved:
         what = "the file's membership is not the stored one: " + "; ".join(difference.lines())
         raise ConfigError(
             [
                 ConfigDiagnostic(
-                    str(plan["config_file"]), what, _WHY, f"{MISSED}. Otherwise, {WAY_OUT}"
+                    str(plan["config_file"]), what, _WHY, f"{IF_MISSED}. Otherwise, {HOW_TO_CHANGE}"
                 )
             ]
         )
-    made["node_process"] = _with_stored(plan, dict(stored))
+    result["node_process"] = _with_stored(plan, dict(stored))
     text = STORED_NOTICE + "; ".join(difference.lines())
-    return made, f"{text}; {WAY_OUT}"
+    return result, f"{text}; {HOW_TO_CHANGE}"
 
 
 def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -> str | None:
@@ -166,19 +166,19 @@ def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -
     if part["accept_membership"]:
         if listed.before:
             what = "a `quorumdog node` command is not finished here, so no other change can begin"
-            way = (
+            remedy = (
                 "start without --accept-membership: the nodes finish the change; if its quorum is "
                 "lost for good, `quorumdog form --without` ends it"
             )
-            raise ConfigError([ConfigDiagnostic(file, what, _WHY, way)])
+            raise ConfigError([ConfigDiagnostic(file, what, _WHY, remedy)])
         _refuse_too_many_dropped(plan, stored)
         return None
     if plan["port"] != listed.seats[0].port:
-        way = "write the stored port, or on every node `quorumdog accept` and a restart"
+        remedy = "write the stored port, or on every node `quorumdog accept` and a restart"
         raise ConfigError(
-            [ConfigDiagnostic(file, difference.others[-1], "no member could reach it", way)]
+            [ConfigDiagnostic(file, difference.others[-1], "no member could reach it", remedy)]
         )
-    return f"{STORED_NOTICE}{'; '.join(difference.lines())}; {CORRECT_IT}"
+    return f"{STORED_NOTICE}{'; '.join(difference.lines())}; {HOW_TO_CORRECT}"
 
 
 def _refuse_too_many_dropped(plan: Mapping[str, Any], stored: Stored) -> None:
@@ -193,12 +193,12 @@ def _refuse_too_many_dropped(plan: Mapping[str, Any], stored: Stored) -> None:
     if 2 * sum(weights[name] for name in dropped) > sum(weights.values()):
         what = f"the file drops {', '.join(dropped)} at once, a quorum of the stored members"
         why = "a new membership counts only when the rest of the old one is no quorum any more"
-        way = (
+        remedy = (
             "when they run: change it in steps, so that each drops fewer. When they are off for "
             "good: keep them in the file, start the daemon, and "
             f"`quorumdog form --without {','.join(dropped)}`; after that this file is accepted"
         )
-        raise ConfigError([ConfigDiagnostic(str(plan["config_file"]), what, why, way)])
+        raise ConfigError([ConfigDiagnostic(str(plan["config_file"]), what, why, remedy)])
 
 
 def _with_stored(plan: Mapping[str, Any], stored: Mapping[str, int]) -> dict[str, Any]:
@@ -221,7 +221,7 @@ def accept(
 ) -> None:
     """Make the next start accept exactly this change. OSError if the file cannot be written."""
     text = json.dumps({**_change(plan, stored, listed), "term": term})
-    _write_anew(Path(plan["data_dir"], ACCEPTED_FILE), text)
+    _replace_file(Path(plan["data_dir"], ACCEPTED_FILE), text)
 
 
 def is_accepted(
@@ -230,12 +230,12 @@ def is_accepted(
     """True if an operator accepted exactly this change, and no node was left out since then."""
     try:
         text = Path(plan["data_dir"], ACCEPTED_FILE).read_text(encoding="utf-8")
-        said = json.loads(text)
-        said_term = int(said.pop("term"))
+        accepted = json.loads(text)
+        accepted_term = int(accepted.pop("term"))
     except (OSError, ValueError, LookupError, TypeError, AttributeError):
         return False
-    is_same = stored is not None and said == _change(plan, stored, listed)
-    return is_same and not is_before_left_out(said_term, term)
+    is_same = stored is not None and accepted == _change(plan, stored, listed)
+    return is_same and not is_before_left_out(accepted_term, term)
 
 
 def _change(plan: Mapping[str, Any], stored: Stored, listed: Membership | None) -> dict[str, Any]:
@@ -278,14 +278,14 @@ def write_addresses(plan: Mapping[str, Any]) -> None:
     text = json.dumps({"cluster_id": plan["cluster_id"], "members": members})
     file = Path(plan["data_dir"], ADDRESSES_FILE)
     try:
-        _write_anew(file, text)
+        _replace_file(file, text)
     except OSError:
         with contextlib.suppress(OSError):
             file.unlink()
         raise
 
 
-def _write_anew(file: Path, text: str) -> None:
+def _replace_file(file: Path, text: str) -> None:
     # The directory belongs to the node's user, and we may be root. With a predictable name, that
     # user could place a link there and make us write to any file.
     descriptor, name = tempfile.mkstemp(prefix=f".{ADDRESSES_FILE}.", dir=file.parent)

@@ -101,9 +101,9 @@ def service_problems(config: Config, node: str | None) -> Iterator[OptionProblem
 
 def cgroup_problem(config: Config, node: str | None) -> OptionProblem | None:
     """Return why this process could not kill the services of `node`."""
-    fault = service_groups.fault() if config.service and not _is_witness(config, node) else ""
-    what, _, hint = fault.partition("; ")
-    return OptionProblem(("service",), what, "", hint) if fault else None
+    error = service_groups.fault() if config.service and not _is_witness(config, node) else ""
+    what, _, hint = error.partition("; ")
+    return OptionProblem(("service",), what, "", hint) if error else None
 
 
 def agent_problems(name: str, service: ServiceConfig) -> Iterator[OptionProblem]:
@@ -120,8 +120,8 @@ def agent_problems(name: str, service: ServiceConfig) -> Iterator[OptionProblem]
         yield OptionProblem(("service", name, "where"), what, "", "remove `where`")
     if agent.kind != "ocf":
         return
-    given = [key for key in service.params if key not in LIBRARY_PARAMETERS]
-    yield from _unknown_parameters(path, agent.text, given, meta)
+    explicit = [key for key in service.params if key not in LIBRARY_PARAMETERS]
+    yield from _unknown_parameters(path, agent.text, explicit, meta)
     for key, parameter in meta.parameters.items():
         if parameter.is_required and not parameter.default and not service.params.get(key):
             what = f"[service.{name}] lacks the parameter `{key}`, which {agent.text} requires"
@@ -235,18 +235,18 @@ def _where_to_get(agent: AgentName) -> str:
     if agent.kind == "lsb":
         known = [f"lsb:{file.name}" for file in FilePath("/etc/init.d").glob("[!.]*")]
         return _similar(agent.text, known, 0.8) + "`ls /etc/init.d` lists the scripts"
-    folder = FilePath(calls.OCF_ROOT, "resource.d")
-    known = [f"ocf:{file.parent.name}:{file.name}" for file in folder.glob("*/[!.]*")]
+    directory = FilePath(calls.OCF_ROOT, "resource.d")
+    known = [f"ocf:{file.parent.name}:{file.name}" for file in directory.glob("*/[!.]*")]
     if not known:
         return "install the agents: apt install resource-agents"
-    return _similar(agent.text, known, 0.9) + f"`ls {folder}/*` lists the agents"
+    return _similar(agent.text, known, 0.9) + f"`ls {directory}/*` lists the agents"
 
 
 def _similar(word: str, known: Collection[str], cutoff: float = 0.6) -> str:
     """Like `did_you_mean`, for names with capitals."""
-    spelt = {name.lower(): name for name in known}
-    close = difflib.get_close_matches(word.lower(), spelt, n=1, cutoff=cutoff)
-    return f"did you mean `{spelt[close[0]]}`? " if close else ""
+    spelled = {name.lower(): name for name in known}
+    close = difflib.get_close_matches(word.lower(), spelled, n=1, cutoff=cutoff)
+    return f"did you mean `{spelled[close[0]]}`? " if close else ""
 
 
 def _file_problem(path: Path, what: str, file: str) -> OptionProblem | None:
@@ -262,9 +262,9 @@ def _file_problem(path: Path, what: str, file: str) -> OptionProblem | None:
 
 
 def _unknown_parameters(
-    path: Path, agent: str, given: Collection[str], meta: AgentMetadata
+    path: Path, agent: str, explicit: Collection[str], meta: AgentMetadata
 ) -> Iterator[OptionProblem]:
-    for key in given:
+    for key in explicit:
         if key not in meta.parameters:
             hint = _similar(key, meta.parameters) + _listed(meta)
             why = "the agent would ignore it"
@@ -306,5 +306,5 @@ def _fence_problems(config: Config) -> Iterator[OptionProblem]:
             meta = metadata.read(asyncio.run(running.run(call)).output)
         except ValueError:
             return  # it works without meta-data; only the names cannot be checked
-        given = sorted({key for table in tables.values() for key in table} - {"nodename"})
-        yield from _unknown_parameters(("cluster", "fence_params"), file, given, meta)
+        explicit = sorted({key for table in tables.values() for key in table} - {"nodename"})
+        yield from _unknown_parameters(("cluster", "fence_params"), file, explicit, meta)

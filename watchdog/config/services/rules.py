@@ -29,7 +29,7 @@ ONLY_FOR: Final = {
 """Options that only some kinds of agents have."""
 
 
-def service_faults(
+def service_errors(
     services: Mapping[str, ServiceConfig], names: Collection[str]
 ) -> Iterator[OptionProblem]:
     """Find contradictions among the valid `services`; `names` also has the invalid ones."""
@@ -48,7 +48,7 @@ def service_faults(
         )
 
 
-def fence_faults(
+def fence_errors(
     cluster: ClusterConfig, nodes: Collection[str], services: Mapping[str, ServiceConfig]
 ) -> Iterator[OptionProblem]:
     """Find shared storage without fencing, and parameters that no fence agent would get."""

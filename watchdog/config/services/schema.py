@@ -65,13 +65,13 @@ def read_params(value: object) -> dict[str, str]:
     if not isinstance(value, dict):
         refuse(f"needs a table, found: {type_word(value)}", hint='write { name = "value" }')
     params = {}
-    for name, given in value.items():
+    for name, raw in value.items():
         if not _is_parameter(name):
             refuse(f"has an invalid name: {name!r}", hint="use letters, digits and _ in a name")
-        if not isinstance(given, str | int | float):
-            what = f"needs a string, number or boolean for `{name}`, found: {type_word(given)}"
+        if not isinstance(raw, str | int | float):
+            what = f"needs a string, number or boolean for `{name}`, found: {type_word(raw)}"
             refuse(what, hint="write the value in quotes, as the agent expects it")
-        params[name] = given if isinstance(given, str) else str(given).lower()
+        params[name] = raw if isinstance(raw, str) else str(raw).lower()
         if "\0" in params[name]:
             refuse(f"has a NUL character in `{name}`", "no program can receive it", "remove it")
     if sum(len(f"{name}={text}".encode()) for name, text in params.items()) > PARAMS_SIZE_MAX:

@@ -61,7 +61,7 @@ class ReloadHandler:
             return ok(about)
         ended: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
         self._waiting[ended] = request.dry_run, clock.now().boot_ns
-        self._feed.tell(DRY_RUN if request.dry_run else RELOAD, client.uid)
+        self._feed.notify(DRY_RUN if request.dry_run else RELOAD, client.uid)
         try:
             outcome = await ended
         finally:

@@ -6,7 +6,7 @@ import tomllib
 
 from watchdog.config import rules
 from watchdog.config.errors import OptionProblem
-from watchdog.config.partial import draft
+from watchdog.config.partial import validate_tables
 
 _SAID = re.compile(r"(?:write|add)(?: for example| path and arguments apart:| it in quotes:)? (.+)")
 _OPTION = re.compile(r"([a-z_]+) = (.+)")
@@ -15,8 +15,8 @@ MISSING = object()
 
 def problems(data: dict) -> list[OptionProblem]:
     """Return all faults of the tables."""
-    made = draft(data)
-    return [*made.faults, *rules.faults(made)]
+    made = validate_tables(data)
+    return [*made.errors, *rules.errors(made)]
 
 
 def followed(data: dict, problem: OptionProblem) -> list[dict]:

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from watchdog.config.load import LoadedConfig, ValidationResult, examine, load
+from watchdog.config.load import LoadedConfig, ValidationResult, load, validate
 
 GOOD = """\
 [cluster]
@@ -25,9 +25,9 @@ def written(folder: Path, text: str) -> str:
     return str(file)
 
 
-def examined(folder: Path, text: str, env: dict[str, str] | None = None) -> ValidationResult:
+def validated(folder: Path, text: str, env: dict[str, str] | None = None) -> ValidationResult:
     """Return the result of `check` for `text`."""
-    return examine(written(folder, text), env=env)
+    return validate(written(folder, text), env=env)
 
 
 def loaded(folder: Path, text: str = GOOD, env: dict[str, str] | None = None) -> LoadedConfig:
@@ -35,7 +35,7 @@ def loaded(folder: Path, text: str = GOOD, env: dict[str, str] | None = None) ->
     return load(written(folder, text), env=env)
 
 
-def faults(folder: Path, text: str) -> list[str]:
+def errors(folder: Path, text: str) -> list[str]:
     """Return all faults of `text` as `line: text`, without the name of the file."""
-    found = examined(folder, text)
-    return [str(fault).removeprefix(f"{folder}/quorumdog.conf:") for fault in found.faults]
+    found = validated(folder, text)
+    return [str(fault).removeprefix(f"{folder}/quorumdog.conf:") for fault in found.errors]

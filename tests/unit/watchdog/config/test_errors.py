@@ -13,5 +13,5 @@ def test_fault_says_where_what_why_and_what_to_do() -> None:
 def test_error_holds_all_faults_and_the_exit_code() -> None:
     """The default exit code is 2."""
     error = ConfigError([ConfigDiagnostic("a", "b"), ConfigDiagnostic("c", "d")])
-    assert (len(error.faults), error.exit_code, str(error)) == (2, 2, "a: b\nc: d")
+    assert (len(error.errors), error.exit_code, str(error)) == (2, 2, "a: b\nc: d")
     assert dotted(("a", "b")) == "a.b"

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import REPOSITORY
-from tests.unit.watchdog.config.samples import GOOD, examined, loaded, written
+from tests.unit.watchdog.config.samples import GOOD, loaded, validated, written
 from watchdog.config.errors import ConfigError, OptionProblem
 from watchdog.config.load import load
 
@@ -26,13 +26,13 @@ def test_load_raises_all_faults_with_exit_code_2(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
         load(written(tmp_path, GOOD.replace("name", "nmae").replace("interface", "intreface")))
     assert caught.value.exit_code == 2
-    assert len(caught.value.faults) == 4
+    assert len(caught.value.errors) == 4
 
 
 def test_faults_come_in_the_order_of_the_file(tmp_path: Path) -> None:
     """Users correct them from top to bottom."""
     text = GOOD.replace("pg-prod", "PG").replace("priority", "prio").replace("eth0", "e t h")
-    lines = [int(fault.where.rpartition(":")[2]) for fault in examined(tmp_path, text).faults]
+    lines = [int(fault.where.rpartition(":")[2]) for fault in validated(tmp_path, text).errors]
     assert lines == [2, 4, 9]
 
 
@@ -66,5 +66,5 @@ def test_examples_in_the_sample_are_valid_and_warn_of_nothing(tmp_path: Path) ->
 def test_problem_without_a_place_names_the_file(tmp_path: Path) -> None:
     """A problem of the whole file has no line."""
     found = loaded(tmp_path)
-    assert found.fault(OptionProblem((), "x")).where == found.file
-    assert found.fault(OptionProblem(("vip", "db"), "x")).where == f"{found.file}:7"
+    assert found.locate(OptionProblem((), "x")).where == found.file
+    assert found.locate(OptionProblem(("vip", "db"), "x")).where == f"{found.file}:7"

@@ -4,24 +4,26 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.watchdog.config.samples import GOOD, faults
-from watchdog.config.partial import draft
+from tests.unit.watchdog.config.samples import GOOD, errors
+from watchdog.config.partial import validate_tables
 
 
 def test_valid_tables_are_kept_beside_invalid_ones() -> None:
     """They can still be checked together."""
-    made = draft({"cluster": {"name": "X"}, "nodes": {"a": {"address": "10.0.0.1"}}, "vip": 5})
+    made = validate_tables(
+        {"cluster": {"name": "X"}, "nodes": {"a": {"address": "10.0.0.1"}}, "vip": 5}
+    )
     assert made.cluster is None
     assert made.hooks is not None
     assert list(made.nodes) == ["a"]
     assert made.nodes_are_valid
-    assert len(made.faults) == 2
+    assert len(made.errors) == 2
 
 
 def test_one_wrong_node_makes_the_membership_unknown() -> None:
     """Rules about quorums must not use an incomplete list of members."""
     nodes = {"a": {"address": "10.0.0.1"}, "b": {"address": "x"}}
-    made = draft({"cluster": {"name": "c"}, "nodes": nodes})
+    made = validate_tables({"cluster": {"name": "c"}, "nodes": nodes})
     assert list(made.nodes) == ["a"]
     assert not made.nodes_are_valid
 
@@ -35,6 +37,6 @@ def test_rules_between_tables_still_run_beside_other_faults(table: str, tmp_path
         text = text.replace(f"[{table}]", f"[{table}]\nzzz = 1")
     else:
         text += entry.get(table, f"[{table}]\nzzz = 1") + "\n"
-    found = "\n".join(faults(tmp_path, text))
+    found = "\n".join(errors(tmp_path, text))
     assert "10.0.0.11 is already the address of [nodes.alpha]" in found
     assert "zzz" in found or "needs a string" in found

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.watchdog.config.samples import GOOD, loaded
-from watchdog.config.plan import group_digests, resolve
+from watchdog.config.plan import resolve, table_digests
 from watchdog.config.timing import timing_for
 from watchdog.plan.model import parse_plan
 
@@ -124,8 +124,8 @@ def test_credential_is_resolved_to_its_file(tmp_path: Path) -> None:
 
 def changed(folder: Path, old: str, new: str) -> set[str]:
     """Return the groups whose digests change when `old` is replaced by `new`."""
-    before = group_digests(loaded(folder, FULL).config)
-    after = group_digests(loaded(folder, FULL.replace(old, new)).config)
+    before = table_digests(loaded(folder, FULL).config)
+    after = table_digests(loaded(folder, FULL.replace(old, new)).config)
     return {group for group in before if before[group] != after[group]}
 
 
@@ -147,5 +147,5 @@ def test_options_that_may_differ_between_machines_are_in_no_digest(tmp_path: Pat
 
 def test_digest_has_sixteen_hexadecimal_digits(tmp_path: Path) -> None:
     """Eight bytes are enough to notice accidental differences."""
-    digests = group_digests(loaded(tmp_path).config)
+    digests = table_digests(loaded(tmp_path).config)
     assert all(len(bytes.fromhex(digest)) == 8 for digest in digests.values())

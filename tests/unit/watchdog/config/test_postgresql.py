@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.watchdog.config.samples import GOOD, faults, loaded
+from tests.unit.watchdog.config.samples import GOOD, errors, loaded
 from tests.unit.watchdog.resources.postgresql.rules.test_control import pg_control
 from watchdog.config import postgresql
-from watchdog.config.plan import group_digests, resolve
+from watchdog.config.plan import resolve, table_digests
 from watchdog.config.postgresql import owner_of, postgresql_warnings
 from watchdog.plan.model import PostgresqlPlan, parse_plan
 from watchdog.resources.postgresql.rules.requirements import PROGRAMS
@@ -50,14 +50,14 @@ def test_the_data_directory_alone_gives_the_whole_feature(
 
 def test_a_table_without_data_is_a_fault(tmp_path: Path) -> None:
     """No server may be guessed."""
-    (fault,) = faults(tmp_path, f"{GOOD}[postgresql]\n")
+    (fault,) = errors(tmp_path, f"{GOOD}[postgresql]\n")
     assert "postgresql.data" in fault
 
 
 def test_nodes_notice_that_one_of_them_has_no_such_table(tmp_path: Path) -> None:
     """That node would lead with any server."""
-    without = group_digests(loaded(tmp_path).config)["postgresql"]
-    assert group_digests(loaded(tmp_path, with_server("/srv/pg")).config)["postgresql"] != without
+    without = table_digests(loaded(tmp_path).config)["postgresql"]
+    assert table_digests(loaded(tmp_path, with_server("/srv/pg")).config)["postgresql"] != without
 
 
 def test_the_owner_of_a_missing_directory_is_unknown(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.watchdog.config.samples import GOOD, faults, loaded
+from tests.unit.watchdog.config.samples import GOOD, errors, loaded
 
 HOOK = '[hooks]\nde_escalation = "/x"\nde_escalation_timeout = "{}"\n[vip.db]'
 EXTREME = 'timing = "extreme"\nscheduling = "nice"\n[nodes]'
@@ -50,7 +50,7 @@ def test_contradiction_is_refused_at_its_line(
     old: str, new: str, sentence: str, line: int, tmp_path: Path
 ) -> None:
     """Each value is valid alone, but not together with the others."""
-    found = faults(tmp_path, GOOD.replace(old, new))
+    found = errors(tmp_path, GOOD.replace(old, new))
     fault = next(text for text in found if sentence in text)
     assert int(fault.partition(":")[0]) == line, fault
 
@@ -60,7 +60,7 @@ def test_witnesses_alone_are_refused(tmp_path: Path) -> None:
     text = GOOD.replace("priority = 3", 'role = "witness"').replace(
         '"10.0.0.12"', '"10.0.0.12", role = "witness"'
     )
-    assert "every node is a witness" in faults(tmp_path, text)[0]
+    assert "every node is a witness" in errors(tmp_path, text)[0]
 
 
 def warnings(folder: Path, text: str) -> str:
@@ -138,11 +138,11 @@ def links(*interfaces: str, address: str = "fe80::1/64") -> str:
 
 def test_a_link_local_vip_may_be_on_several_networks(tmp_path: Path) -> None:
     """Routers use the same gateway address on all networks; other addresses must be unique."""
-    assert faults(tmp_path, links('"eth0"', '"eth1"')) == []
+    assert errors(tmp_path, links('"eth0"', '"eth1"')) == []
     here = '{ n0 = "eth0", n1 = "eth0", n2 = "eth2" }'
-    assert "is already the address of [vip.v0]" in faults(tmp_path, links(here, '"eth2"'))[0]
-    assert faults(tmp_path, links(here, '"eth1"')) == []
-    assert "already" in faults(tmp_path, links('"eth0"', '"eth1"', address="fd00::1/64"))[0]
+    assert "is already the address of [vip.v0]" in errors(tmp_path, links(here, '"eth2"'))[0]
+    assert errors(tmp_path, links(here, '"eth1"')) == []
+    assert "already" in errors(tmp_path, links('"eth0"', '"eth1"', address="fd00::1/64"))[0]
 
 
 @pytest.mark.parametrize("address", ["10.0.0.99/2", "fd00::99/6"])
@@ -158,5 +158,5 @@ def test_names_that_a_state_record_cannot_hold_are_refused(tmp_path: Path) -> No
     """Otherwise the node would fail when it stores its first record."""
     rows = [f'{"n" * 60}{n:02} = {{ address = "10.0.0.{n + 1}" }}' for n in range(31)]
     text = '[cluster]\nname = "c"\nauthkey_file = "/k"\n[nodes]\n' + "\n".join(rows)
-    (found,) = [fault for fault in faults(tmp_path, text) if "altogether" in fault]
+    (found,) = [fault for fault in errors(tmp_path, text) if "altogether" in fault]
     assert "use names of at most 49 characters" in found

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.watchdog.config.samples import GOOD, examined, faults
+from tests.unit.watchdog.config.samples import GOOD, errors, validated
 from watchdog.config.options import OPTIONS, Option
 
 CLUSTER = '[cluster]\nname = "c"\n{line}\n[nodes]\na = {{ address = "10.0.0.1" }}\n'
@@ -144,7 +144,7 @@ def test_wrong_value_is_refused_at_its_line(
     """Each option is tested with each type of value that it does not accept."""
     text = with_option(path, value)
     line = next(n for n, row in enumerate(text.split("\n"), 1) if row.startswith(path[-1]))
-    found = faults(tmp_path, text)
+    found = errors(tmp_path, text)
     assert len(found) == 1, found
     assert found[0].startswith(f"{line}: `")
     assert path[-1] in found[0]
@@ -155,7 +155,7 @@ def test_misspelt_key_is_refused_with_the_right_one(path: tuple[str, ...], tmp_p
     """If the key were ignored, the default would apply without a message."""
     wrong = f"{path[-1]}x"
     text = with_option((*path[:-1], wrong), '"x"')
-    found = faults(tmp_path, text)
+    found = errors(tmp_path, text)
     (fault,) = [fault for fault in found if "unknown key" in fault]
     assert f"unknown key `{wrong}` in [" in fault
     assert f"did you mean `{path[-1]}`?" in fault
@@ -175,7 +175,7 @@ def test_required_key_that_is_missing_is_named(path: tuple[str, ...], tmp_path: 
         "check": f"{GOOD}[[check.c.probe]]\n"
         + ('tcp = "a:1"' if path[-1] == "kind" else f'kind = "{path[-2]}"'),
     }
-    found = faults(tmp_path, texts[path[0]])
+    found = errors(tmp_path, texts[path[0]])
     assert any(f"{path[-1]}` is missing" in fault for fault in found)
 
 
@@ -205,7 +205,7 @@ SENTENCES = [
 @pytest.mark.parametrize(("line", "sentence"), SENTENCES, ids=str)
 def test_fault_says_what_to_type_instead(line: str, sentence: str, tmp_path: Path) -> None:
     """Without a hint, users would have to read the source code."""
-    found = faults(tmp_path, CLUSTER.format(line=line))
+    found = errors(tmp_path, CLUSTER.format(line=line))
     assert any(sentence in fault for fault in found), found
     assert all(fault.startswith("3: ") for fault in found)
 
@@ -233,7 +233,7 @@ def test_fault_says_what_to_type_instead(line: str, sentence: str, tmp_path: Pat
 )
 def test_wrong_table_is_refused(table: str, sentence: str, tmp_path: Path) -> None:
     """The message suggests the most likely table."""
-    found = faults(tmp_path, f"{GOOD}{table}\n")
+    found = errors(tmp_path, f"{GOOD}{table}\n")
     assert any(sentence in fault for fault in found), found
 
 
@@ -242,7 +242,7 @@ def test_optional_protections_may_be_switched_off_explicitly(tmp_path: Path) -> 
     text = GOOD.replace(
         "[nodes]", 'gate = "none"\nself_fence = "off"\nwatchdog_device = ""\n[nodes]'
     )
-    assert examined(tmp_path, text).faults == ()
+    assert validated(tmp_path, text).errors == ()
 
 
 @pytest.mark.parametrize(
@@ -272,32 +272,32 @@ def test_optional_protections_may_be_switched_off_explicitly(tmp_path: Path) -> 
 )
 def test_wrong_shape_is_refused(text: str, sentence: str, tmp_path: Path) -> None:
     """Any content must give a fault, never an exception."""
-    assert any(sentence in fault for fault in faults(tmp_path, text))
+    assert any(sentence in fault for fault in errors(tmp_path, text))
 
 
 def test_all_faults_are_reported_at_once(tmp_path: Path) -> None:
     """Otherwise users would have to run `check` once for each fault."""
     text = '[cluster]\nname = "X"\nport = "a"\nfoo = 1\n[nodes]\na = { address = "x", b = 1 }\n[x]'
-    assert len(faults(tmp_path, text)) == 6
+    assert len(errors(tmp_path, text)) == 6
 
 
 def test_more_nodes_than_a_message_holds_are_refused(tmp_path: Path) -> None:
     """Messages and records have a limited size."""
     nodes = "\n".join(f'n{n} = {{ address = "10.0.0.{n + 1}" }}' for n in range(32))
-    found = faults(tmp_path, f'[cluster]\nname = "c"\n[nodes]\n{nodes}\n')
+    found = errors(tmp_path, f'[cluster]\nname = "c"\n[nodes]\n{nodes}\n')
     assert "[nodes] has 32 entries; there may be at most 31" in found[0]
 
 
 @pytest.mark.parametrize("key", ["authkey", "password", "secret", "key", "psk"])
 def test_secret_in_the_file_is_refused_and_never_shown(key: str, tmp_path: Path) -> None:
     """Error messages end up in terminal histories and tickets."""
-    found = faults(tmp_path, CLUSTER.format(line=f'{key} = "hunter2hunter2"'))
+    found = errors(tmp_path, CLUSTER.format(line=f'{key} = "hunter2hunter2"'))
     assert "`authkey_file` names one" in found[0]
     assert "hunter2" not in "".join(found)
 
 
 def test_key_written_into_authkey_file_is_never_shown(tmp_path: Path) -> None:
     """Some users write the key itself into this option."""
-    found = faults(tmp_path, CLUSTER.format(line='authkey_file = "hunter2hunter2"'))
+    found = errors(tmp_path, CLUSTER.format(line='authkey_file = "hunter2hunter2"'))
     assert "is no absolute path" in found[0]
     assert "hunter2" not in "".join(found)

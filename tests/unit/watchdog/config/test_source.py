@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.watchdog.config.samples import GOOD, examined, loaded, written
+from tests.unit.watchdog.config.samples import GOOD, loaded, validated, written
 from watchdog.config.errors import ConfigError
-from watchdog.config.load import examine, load
+from watchdog.config.load import load, validate
 from watchdog.config.source import FILE_SIZE_MAX
 
 
@@ -60,7 +60,7 @@ def test_variable_reaches_a_named_table(tmp_path: Path) -> None:
 )
 def test_wrong_variable_is_named(variable: str, value: str, sentence: str, tmp_path: Path) -> None:
     """A fault in a variable has no line, so it has the name of the variable."""
-    (fault,) = examined(tmp_path, GOOD, {f"QUORUMDOG__{variable}": value}).faults
+    (fault,) = validated(tmp_path, GOOD, {f"QUORUMDOG__{variable}": value}).errors
     assert sentence in str(fault)
     assert fault.where.startswith(f"environment QUORUMDOG__{variable}")
     assert "hunter2" not in str(fault)
@@ -88,7 +88,7 @@ def test_variable_with_an_underscore_too_few_in_the_middle_gets_the_right_name(
     tmp_path: Path,
 ) -> None:
     """There is no table `cluster_port`."""
-    (fault,) = examined(tmp_path, GOOD, {"QUORUMDOG__CLUSTER_PORT": "9001"}).faults
+    (fault,) = validated(tmp_path, GOOD, {"QUORUMDOG__CLUSTER_PORT": "9001"}).errors
     assert "QUORUMDOG__CLUSTER__PORT" in fault.hint
 
 
@@ -126,7 +126,7 @@ def test_odd_character_in_a_valid_value_is_a_warning(tmp_path: Path) -> None:
 def test_variable_below_a_single_value_is_refused(tmp_path: Path) -> None:
     """`cluster.name` is no table, so it cannot contain `x`."""
     with pytest.raises(ConfigError, match="`name` is a single value"):
-        examined(tmp_path, GOOD, {"QUORUMDOG__CLUSTER__NAME__X": "1"})
+        validated(tmp_path, GOOD, {"QUORUMDOG__CLUSTER__NAME__X": "1"})
 
 
 @pytest.mark.parametrize(
@@ -144,10 +144,10 @@ def test_broken_toml_is_a_fault_at_its_line(
 ) -> None:
     """The exit code is 2, because the file was readable."""
     with pytest.raises(ConfigError, match=sentence) as caught:
-        examined(tmp_path, text)
+        validated(tmp_path, text)
     assert caught.value.exit_code == 2
-    assert caught.value.faults[0].where.startswith(f"{tmp_path}/quorumdog.conf")
-    assert caught.value.faults[0].where.endswith(f":{line}")
+    assert caught.value.errors[0].where.startswith(f"{tmp_path}/quorumdog.conf")
+    assert caught.value.errors[0].where.endswith(f":{line}")
 
 
 @pytest.mark.parametrize(
@@ -162,17 +162,17 @@ def test_toml_that_the_library_chokes_on_is_a_fault_as_well(
 ) -> None:
     """For these texts `tomllib` raises other exceptions than its own."""
     with pytest.raises(ConfigError, match=sentence):
-        examined(tmp_path, text)
+        validated(tmp_path, text)
 
 
 def test_variable_that_is_no_text_or_too_deep_is_a_fault(tmp_path: Path) -> None:
     """The environment may contain any bytes."""
     with pytest.raises(ConfigError, match="environment QUORUMDOG__HOOKS__ESCALATION: is no UTF-8"):
-        examined(tmp_path, GOOD, {"QUORUMDOG__HOOKS__ESCALATION": "\udcff"})
+        validated(tmp_path, GOOD, {"QUORUMDOG__HOOKS__ESCALATION": "\udcff"})
     for value in ("[" * 5000, "[" + "1" * 5000 + "]"):
-        (fault,) = examined(tmp_path, GOOD, {"QUORUMDOG__HOOKS__ESCALATION": value}).faults
+        (fault,) = validated(tmp_path, GOOD, {"QUORUMDOG__HOOKS__ESCALATION": value}).errors
         assert fault.where == "environment QUORUMDOG__HOOKS__ESCALATION"
-    examined(tmp_path, GOOD, {"QUORUMDOG__HOOKS__ESCALATION": "/etc/ä"})
+    validated(tmp_path, GOOD, {"QUORUMDOG__HOOKS__ESCALATION": "/etc/ä"})
 
 
 def test_file_that_is_missing_a_directory_or_binary_cannot_be_read(tmp_path: Path) -> None:
@@ -186,5 +186,5 @@ def test_file_that_is_missing_a_directory_or_binary_cannot_be_read(tmp_path: Pat
         ("large", "a configuration has at most"),
     ]:
         with pytest.raises(ConfigError, match=sentence) as caught:
-            examine(str(tmp_path / name))
+            validate(str(tmp_path / name))
         assert caught.value.exit_code == 3

@@ -7,7 +7,7 @@ import pytest
 from tests.integration.watchdog.resources.agents.test_agent import script
 from tests.unit.watchdog.config.samples import GOOD, loaded
 from tests.unit.watchdog.resources.agents.test_metadata import XML
-from watchdog.config.plan import group_digests, resolve
+from watchdog.config.plan import resolve, table_digests
 from watchdog.config.services.local import service_problems, service_warnings
 from watchdog.plan.model import parse_plan
 
@@ -71,7 +71,7 @@ def test_each_node_is_fenced_with_the_common_parameters_and_its_own(tmp_path) ->
     lines = 'fence = "/f"\nfence_params = { password = "x", beta = { plug = 2 } }\n[nodes]'
     file = loaded(tmp_path, GOOD.replace("[nodes]", lines))
     assert planned(file).fence.params["beta"] == {"password": "x", "plug": "2"}
-    assert group_digests(file.config) == group_digests(loaded(tmp_path).config)
+    assert table_digests(file.config) == table_digests(loaded(tmp_path).config)
 
 
 @pytest.mark.parametrize(("plug", "count"), [("1", 1), ("{node}", 0)])

@@ -17,7 +17,7 @@ class FakeFeed:
 
     asked = 0
 
-    def tell(self, kind: int, number: int) -> None:
+    def notify(self, kind: int, number: int) -> None:
         """Count it."""
         self.asked += 1
 

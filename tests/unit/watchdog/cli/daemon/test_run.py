@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import watchdog
-from watchdog.cli.daemon.run import check_package, remember
+from watchdog.cli.daemon.run import check_package, store_addresses
 
 
 def test_package_of_our_own_passes() -> None:
@@ -35,7 +35,7 @@ def test_data_directory_is_made_and_the_members_addresses_kept(tmp_path: Path) -
         "cluster_id": "00" * 32,
         "node_process": {"members": [{"name": "alpha", "address": "10.0.0.11"}]},
     }
-    remember(plan)
+    store_addresses(plan)
     kept = json.loads((tmp_path / "deep" / "data" / "addresses.json").read_text())
     assert kept["members"] == {"alpha": "10.0.0.11"}
 
@@ -48,7 +48,7 @@ def test_members_addresses_that_cannot_be_kept_are_a_warning(tmp_path: Path) -> 
         "cluster_id": "00" * 32,
         "node_process": {"members": [{"name": "alpha", "address": "10.0.0.11"}]},
     }
-    warning = remember(plan)
+    warning = store_addresses(plan)
     assert warning is not None
     assert warning.startswith(f"cannot write to {tmp_path}: Is a directory; ")
 
@@ -60,6 +60,6 @@ def test_data_directory_that_cannot_be_made_is_exit_2(
     (tmp_path / "file").touch()
     plan = {"data_dir": str(tmp_path / "file"), "cluster_id": "00", "node_process": {"members": []}}
     with pytest.raises(SystemExit) as caught:
-        remember(plan)
+        store_addresses(plan)
     assert caught.value.code == 2
     assert "set [cluster] data_dir" in capsys.readouterr().err

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from watchdog.cli.demo.cluster import ClusterLayout
-from watchdog.config.load import examine
+from watchdog.config.load import validate
 
 ADDRESSES = {"alpha": "10.77.0.11", "beta": "10.77.0.12", "gamma": "10.77.0.13"}
 LAYOUTS = {
@@ -32,8 +32,8 @@ def test_the_written_configuration_is_valid(name: str, tmp_path: Path) -> None:
     file = tmp_path / "quorumdog.conf"
     text = LAYOUTS[name].text(key, tmp_path)
     file.write_text(text, encoding="utf-8")
-    found = examine(str(file))
-    assert not found.faults, [str(fault) for fault in found.faults]
+    found = validate(str(file))
+    assert not found.errors, [str(fault) for fault in found.errors]
     assert found.loaded is not None
     assert list(found.loaded.config.nodes) == list(ADDRESSES)
     assert found.loaded.config.cluster.timing == LAYOUTS[name].timing

@@ -12,15 +12,15 @@ ENABLE = "systemctl enable --now quorumdog"
 def test_an_installed_unit_starts_the_daemon(tmp_path: Path, monkeypatch) -> None:
     """`make install` and the Debian package install the unit."""
     (tmp_path / "quorumdog.service").touch()
-    monkeypatch.setattr(unit, "FOLDERS", (str(tmp_path / "nowhere"), str(tmp_path)))
-    assert unit.starting() == [ENABLE]
+    monkeypatch.setattr(unit, "DIRECTORIES", (str(tmp_path / "nowhere"), str(tmp_path)))
+    assert unit.start_commands() == [ENABLE]
 
 
 def test_without_a_unit_systemctl_is_not_mentioned(monkeypatch) -> None:
     """A command for a missing unit would fail."""
-    monkeypatch.setattr(unit, "FOLDERS", ())
+    monkeypatch.setattr(unit, "DIRECTORIES", ())
     monkeypatch.setattr(unit, "installer", lambda: None)
-    (line,) = unit.starting(run="quorumdog run --config x")
+    (line,) = unit.start_commands(run="quorumdog run --config x")
     assert line.startswith("quorumdog run --config x ")
     assert "systemctl" not in line
 
@@ -30,9 +30,9 @@ def test_a_wheel_installs_its_unit_first(tmp_path: Path, monkeypatch) -> None:
     script = tmp_path / unit.INSTALLER
     script.parent.mkdir(parents=True)
     script.touch()
-    monkeypatch.setattr(unit, "FOLDERS", ())
+    monkeypatch.setattr(unit, "DIRECTORIES", ())
     monkeypatch.setattr(unit.sysconfig, "get_path", lambda *_: str(tmp_path))
-    first, second = unit.starting()
+    first, second = unit.start_commands()
     assert first.startswith(f"sh {script} ")
     assert second == ENABLE
 
@@ -41,7 +41,7 @@ def test_a_wheel_installs_its_unit_first(tmp_path: Path, monkeypatch) -> None:
 def test_an_instance_needs_its_template(name: str, there, tmp_path: Path, monkeypatch) -> None:
     """`quorumdog@web` is started by `quorumdog@.service`."""
     (tmp_path / name).touch()
-    monkeypatch.setattr(unit, "FOLDERS", (str(tmp_path),))
+    monkeypatch.setattr(unit, "DIRECTORIES", (str(tmp_path),))
     monkeypatch.setattr(unit, "installer", lambda: None)
-    started = unit.starting("quorumdog@web.service", "by hand")
+    started = unit.start_commands("quorumdog@web.service", "by hand")
     assert (started == ["systemctl enable --now quorumdog@web"]) == there

@@ -7,11 +7,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.unit.watchdog.config.samples import GOOD, examined, faults, loaded
+from tests.unit.watchdog.config.samples import GOOD, errors, loaded, validated
 from watchdog.config import rules
 from watchdog.config.checks.plan import check_row
 from watchdog.config.checks.schema import KINDS, CheckConfig, CheckOptions, ProbeTimingOptions
-from watchdog.config.partial import draft
+from watchdog.config.partial import validate_tables
 
 FIRST = GOOD.count("\n") + 1
 """The line at which text added to GOOD begins."""
@@ -28,7 +28,7 @@ def test_inline_probe_takes_its_kind_from_its_key(tmp_path: Path) -> None:
     check = check_of(tmp_path, '[check.pg]\ntcp = "127.0.0.1:5432"\nevery = "1s"\n')
     (probe,) = check.probes
     assert (probe.kind, probe.path) == ("tcp", ("check", "pg"))
-    assert probe.rhythm().every == 1000
+    assert probe.timing().every == 1000
 
 
 def test_several_probes_have_tables_of_their_own(tmp_path: Path) -> None:
@@ -101,7 +101,7 @@ def test_a_wrong_key_is_reported_at_its_line(
     text: str, sentence: str, line: int, tmp_path: Path
 ) -> None:
     """If the key belongs to another kind of probe, the message names that kind."""
-    fault = next(fault for fault in faults(tmp_path, GOOD + text) if sentence in fault)
+    fault = next(fault for fault in errors(tmp_path, GOOD + text) if sentence in fault)
     assert int(fault.partition(":")[0]) == FIRST + line, fault
 
 
@@ -119,7 +119,7 @@ fails = "x"
 [check.c]
 load = 0
 """
-    found = faults(tmp_path, GOOD + text)
+    found = errors(tmp_path, GOOD + text)
     lines = [int(fault.partition(":")[0]) - FIRST for fault in found]
     assert lines == [2, 3, 4, 5, 7, 8, 10]
 
@@ -127,10 +127,10 @@ load = 0
 def test_absurd_numbers_of_checks_and_probes_are_refused(tmp_path: Path) -> None:
     """Each of them adds a line to every report."""
     checks = "".join(f'[check.c{n}]\ntcp = "127.0.0.1:1"\n' for n in range(65))
-    assert "[check] has 65 entries; there may be at most 64" in faults(tmp_path, GOOD + checks)[0]
+    assert "[check] has 65 entries; there may be at most 64" in errors(tmp_path, GOOD + checks)[0]
     probes = '[[check.c.probe]]\nkind = "tcp"\ntcp = "127.0.0.1:1"\n'
-    assert "has 17 probes; there may be 1 to 16" in faults(tmp_path, GOOD + probes * 17)[0]
-    assert examined(tmp_path, GOOD + probes * 16).faults == ()
+    assert "has 17 probes; there may be 1 to 16" in errors(tmp_path, GOOD + probes * 17)[0]
+    assert validated(tmp_path, GOOD + probes * 16).errors == ()
 
 
 VALUES = st.sampled_from(
@@ -164,8 +164,8 @@ TABLES = st.one_of(
 def test_any_content_of_a_check_gives_a_check_or_faults(table: dict[str, object]) -> None:
     """The result is a valid check with a row in the plan, or faults, never an exception."""
     nodes = {"a": {"address": "10.0.0.1"}}
-    made = draft({"cluster": {"name": "c"}, "nodes": nodes, "check": {"x": table}})
-    found = [*made.faults, *rules.faults(made)]
+    made = validate_tables({"cluster": {"name": "c"}, "nodes": nodes, "check": {"x": table}})
+    found = [*made.errors, *rules.errors(made)]
     if not found:
         json.dumps(check_row("x", made.check["x"]))
         assert list(rules.warnings(made))
@@ -176,4 +176,4 @@ def test_environment_can_replace_a_key_of_a_check(tmp_path: Path) -> None:
     env = {"QUORUMDOG__CHECK__PG__FAILS": "7", "QUORUMDOG__CHECK__PG__EXPECT": "^OK"}
     text = GOOD + '[check.pg]\ntcp = "127.0.0.1:5432"\n'
     (probe,) = loaded(tmp_path, text, env).config.check["pg"].probes
-    assert probe.rhythm().fails == 7
+    assert probe.timing().fails == 7

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.config.samples import GOOD, loaded
-from watchdog.config.plan import group_digests, resolve
+from watchdog.config.plan import resolve, table_digests
 from watchdog.plan.model import Plan, parse_plan
 
 PROBES = [
@@ -183,23 +183,23 @@ def test_health_port_is_there_when_its_table_is(tmp_path: Path) -> None:
 
 def test_a_difference_in_a_check_changes_its_digest(tmp_path: Path) -> None:
     """`status` reports that the files of the nodes differ, and in which part."""
-    before = group_digests(loaded(tmp_path, GOOD + CHECK).config)
+    before = table_digests(loaded(tmp_path, GOOD + CHECK).config)
     for text, group in [
         (CHECK + "fails = 2\n", "check"),
         (CHECK.replace(":1", ":2"), "check"),
         ("", "check"),
         (CHECK + '[lifecheck]\non_loss = "release"\n', "lifecheck"),
     ]:
-        after = group_digests(loaded(tmp_path, GOOD + text).config)
+        after = table_digests(loaded(tmp_path, GOOD + text).config)
         assert {name for name in before if before[name] != after[name]} == {group}
-    spelt_out = group_digests(loaded(tmp_path, GOOD + CHECK + "fails = 3\n[http]\n").config)
+    spelt_out = table_digests(loaded(tmp_path, GOOD + CHECK + "fails = 3\n[http]\n").config)
     assert spelt_out == before, "a default that is written down is no difference"
 
 
 def test_the_path_of_a_pidfile_may_differ_between_machines(tmp_path: Path) -> None:
     """Like `data_dir`. But all nodes must have a pidfile, or none."""
     one, other, none = (
-        group_digests(loaded(tmp_path, f"{GOOD}[check.c]\n{line}\n").config)["check"]
+        table_digests(loaded(tmp_path, f"{GOOD}[check.c]\n{line}\n").config)["check"]
         for line in ('pidfile = "/a"', 'pidfile = "/b"', 'exe = "/a"')
     )
     assert one == other

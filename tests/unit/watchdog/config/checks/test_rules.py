@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.watchdog.config.samples import GOOD, faults, loaded
+from tests.unit.watchdog.config.samples import GOOD, errors, loaded
 from watchdog.config.errors import ConfigError
 
 FIRST = GOOD.count("\n") + 1
@@ -38,7 +38,7 @@ def test_contradiction_is_refused_at_its_line(
     text: str, sentence: str, line: int, tmp_path: Path
 ) -> None:
     """Each value is valid alone, but not together with the others."""
-    (fault,) = faults(tmp_path, GOOD + text)
+    (fault,) = errors(tmp_path, GOOD + text)
     assert sentence in fault
     assert int(fault.partition(":")[0]) == FIRST + line, fault
 

@@ -3,9 +3,9 @@
 from typing import get_args
 
 from watchdog.config.checks.schema import (
+    DEFAULT_TIMINGS,
     KIND_KEYS,
     KINDS,
-    RHYTHMS,
     CheckOptions,
     ProbeKind,
     ProbeTimingOptions,
@@ -14,9 +14,9 @@ from watchdog.config.checks.schema import (
 
 def test_every_kind_can_be_named_and_has_a_pace() -> None:
     """Otherwise only the first user of a new kind would notice that a list lacks it."""
-    assert set(KINDS) == set(RHYTHMS) == set(KIND_KEYS.values())
+    assert set(KINDS) == set(DEFAULT_TIMINGS) == set(KIND_KEYS.values())
     assert set(get_args(ProbeKind.model_fields["kind"].annotation)) == set(KINDS)
-    assert all(rhythm.timeout <= rhythm.every for rhythm in RHYTHMS.values())
+    assert all(timing.timeout <= timing.every for timing in DEFAULT_TIMINGS.values())
 
 
 def test_kind_of_an_inline_probe_follows_from_exactly_one_key() -> None:
@@ -30,7 +30,7 @@ def test_kind_of_an_inline_probe_follows_from_exactly_one_key() -> None:
 
 def test_no_key_belongs_to_two_of_check_pace_and_kind() -> None:
     """In an inline probe the keys of all three are in one table."""
-    own, pace = set(CheckOptions.model_fields), set(ProbeTimingOptions.model_fields)
+    own, timing_options = set(CheckOptions.model_fields), set(ProbeTimingOptions.model_fields)
     kinds = {key for model in KINDS.values() for key in model.model_fields}
-    assert not own & pace
-    assert not (own | pace | {"probe", "kind"}) & kinds
+    assert not own & timing_options
+    assert not (own | timing_options | {"probe", "kind"}) & kinds

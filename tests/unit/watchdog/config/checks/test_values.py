@@ -41,9 +41,13 @@ def hint_of(read: object, value: object) -> str:
         (values.read_percent, 90, 'write "90%"'),
         (values.read_unit, "postgresql", "write postgresql.service"),
         (values.read_unit, "data.mount", "systemctl list-units"),
-        (values.read_reaction, "priority:5", "write for example priority:-2"),
-        (values.read_reaction, "priority:-0", "N is 1 to 1000"),
-        (values.read_reaction, "failover", "release, elsewhere, veto, restart, report, priority"),
+        (values.read_failure_action, "priority:5", "write for example priority:-2"),
+        (values.read_failure_action, "priority:-0", "N is 1 to 1000"),
+        (
+            values.read_failure_action,
+            "failover",
+            "release, elsewhere, veto, restart, report, priority",
+        ),
         (values.read_accelerators, ["ebpf"], "process_connector, exit_tracepoint, exiting_poll"),
         (values.read_regex, "(", r"write '\('"),
         (values.read_regex, r"\q", "in single quotes a backslash"),
@@ -72,8 +76,8 @@ def test_one_value_stands_for_an_array_of_one() -> None:
 
 def test_reaction_has_its_number() -> None:
     """Only `priority` has a number."""
-    assert values.read_reaction("priority:-12") == ("priority", 12)
-    assert values.read_reaction("veto") == ("veto", 0)
+    assert values.read_failure_action("priority:-12") == ("priority", 12)
+    assert values.read_failure_action("veto") == ("veto", 0)
 
 
 def test_accelerators_keep_the_order_of_the_list() -> None:

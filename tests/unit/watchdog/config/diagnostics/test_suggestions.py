@@ -11,7 +11,7 @@ from tests.unit.watchdog.config.samples import GOOD
 from tests.unit.watchdog.config.test_schema import WRONG, with_option
 from watchdog.config.diagnostics import suggestions
 from watchdog.config.options import OPTIONS
-from watchdog.config.partial import draft
+from watchdog.config.partial import validate_tables
 
 SPELT = [
     ("hooks.escalation", "/bin/systemctl start x && touch /x", '["/bin/sh", "-c", "/bin/systemctl'),
@@ -100,9 +100,11 @@ def _known(path: str) -> tuple[str, ...]:
 def test_a_hint_that_is_followed_gives_a_value_that_the_option_takes(path, value) -> None:
     """A hint must never lead to the next error."""
     data = tomllib.loads(with_option(path, value))
-    (problem,) = draft(data).faults
+    (problem,) = validate_tables(data).errors
     for changed in followed(data, problem):
-        assert problem.path not in [left.path for left in draft(changed).faults], problem.hint
+        assert problem.path not in [left.path for left in validate_tables(changed).errors], (
+            problem.hint
+        )
 
 
 @pytest.mark.parametrize("name", BETWEEN, ids=lambda name: name[:60])
@@ -144,4 +146,4 @@ def test_every_example_is_accepted() -> None:
         for example in suggestions.EXAMPLES.get(option.kind, ())[:1]:
             if "pki" not in path and path[0] not in {"timing", "hooks", "check"}:
                 text = with_option(path, suggestions.written(example))
-                assert draft(tomllib.loads(text)).faults == [], path
+                assert validate_tables(tomllib.loads(text)).errors == [], path

@@ -135,5 +135,5 @@ def test_attribute_of_no_length_ends_the_message() -> None:
 def test_only_ipv4_networks_of_more_than_two_addresses_have_a_broadcast_address() -> None:
     """In the others the last address can be that of a node."""
     prefixes = {"10.0.0.1": 23, "10.1.0.0": 31, "10.2.0.1": 32, "fd00::1": 64}
-    held = [InterfaceAddress(1, at, n, is_lasting=True, peer=at) for at, n in prefixes.items()]
+    held = [InterfaceAddress(1, at, n, is_permanent=True, peer=at) for at, n in prefixes.items()]
     assert broadcasts(held) == {"10.0.1.255": "10.0.0.0/23"}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.watchdog.config.samples import GOOD, faults, loaded
+from tests.unit.watchdog.config.samples import GOOD, errors, loaded
 from watchdog.config.services.rules import start_order
 
 DISK = '[service.data]\nagent = "ocf:heartbeat:Filesystem"\n'
@@ -41,7 +41,7 @@ def in_cluster(lines: str) -> str:
 )
 def test_a_contradiction_is_one_fault(text, said, tmp_path) -> None:
     """Its consequences are not reported as further faults."""
-    (fault,) = faults(tmp_path, text)
+    (fault,) = errors(tmp_path, text)
     assert said in fault
 
 
@@ -56,7 +56,7 @@ def test_a_contradiction_is_one_fault(text, said, tmp_path) -> None:
 )
 def test_a_disk_is_accepted_with_fencing_or_if_it_is_not_shared(text, tmp_path) -> None:
     """These are the ways that the fault offers."""
-    assert not faults(tmp_path, text)
+    assert not errors(tmp_path, text)
 
 
 def test_services_start_in_the_order_of_the_file_unless_it_says_otherwise(tmp_path) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.watchdog.config.samples import GOOD, faults
+from tests.unit.watchdog.config.samples import GOOD, errors
 from watchdog.config.services.schema import read_agent, read_params
 
 
@@ -28,5 +28,5 @@ def test_numbers_and_booleans_become_text() -> None:
 @pytest.mark.parametrize("value", ['"password=hunter2"', '{ password = ["hunter2"] }'])
 def test_a_fault_does_not_show_a_parameter(value, tmp_path) -> None:
     """Faults go to the journal."""
-    (fault,) = faults(tmp_path, f'{GOOD}[service.a]\nagent = "/a"\nparams = {value}')
+    (fault,) = errors(tmp_path, f'{GOOD}[service.a]\nagent = "/a"\nparams = {value}')
     assert "hunter2" not in fault
