@@ -12,11 +12,14 @@ from collections.abc import Mapping
 from typing import Any, Final, get_args
 
 from lifecheck.probes import ProbeOutcome, messages, styles
-from lifecheck.probes.child import ENVIRONMENT, PATH, CommandProcess
 from lifecheck.probes.offload import HangingError, ThreadRunner
 from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
 from watchdog.system import executables
+from watchdog.system.child_process import ChildProcess, posix_spawn
+from watchdog.system.executables import PATH
 
+OUTPUT_MAX: Final = 64 * 1024
+ENVIRONMENT: Final = {"PATH": PATH, "LC_ALL": "C.UTF-8"}
 STYLES: Final = get_args(styles.Style)
 
 
@@ -30,12 +33,12 @@ class CommandProbe:
         self._name = messages.clean(argv[0], 80)
         self._doing = ""
         self._offload: ThreadRunner[str] = ThreadRunner(f"looking at {self._name}")
-        self._child: CommandProcess | None = None
+        self._child: ChildProcess | None = None
 
     @property
     def doing(self) -> str:
         """What the current run is waiting for, with the last line that the command has printed."""
-        said = "" if self._child is None else messages.last_line(self._child.said())
+        said = "" if self._child is None else messages.last_line(self._child.output())
         return messages.clean(f"{self._doing}; its last output: {said}" if said else self._doing)
 
     async def run(self) -> ProbeOutcome:
@@ -47,7 +50,7 @@ class CommandProbe:
         try:
             path = await self._offload.call(lambda: find(self._argv[0]))
             given = {**ENVIRONMENT, **styles.GIVEN.get(self._style, {})}
-            self._child = child = CommandProcess(path, self._argv, given)
+            self._child = child = spawn(path, self._argv, given)
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except (OSError, ValueError) as error:
@@ -59,7 +62,7 @@ class CommandProbe:
         try:
             code = await child.wait()
         finally:
-            output = child.let_go()
+            output = child.release()
         return self._judge(code, messages.decoded(output))
 
     async def _cause(self) -> str:
@@ -85,6 +88,10 @@ class CommandProbe:
         wanted = messages.clean(self._output.text, 60)
         text = outcome.detail if found else f"no {wanted!r} in its output: {outcome.detail}"
         return ProbeOutcome(found, messages.clean(text))
+
+
+def spawn(path: str, argv: tuple[str, ...], environment: Mapping[str, str]) -> ChildProcess:
+    return ChildProcess(lambda output: posix_spawn(path, argv, environment, output), OUTPUT_MAX)
 
 
 def find(name: str) -> str:

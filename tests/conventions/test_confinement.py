@@ -43,14 +43,13 @@ SPAWNERS = {
     "watchdog/guardian/history_process.py": "forks the writer of the history, before any thread",
     "watchdog/cli/daemon/run.py": "execs the guardian",
     "watchdog/cli/checks/hook.py": "`hook test`",
-    "watchdog/resources/agents/running.py": "the agents of services",
+    "watchdog/resources/agents/running.py": "cat, for the output of daemons",
     "watchdog/cli/checks/under_unit.py": "asks systemd for the restrictions of the daemon's unit",
     "watchdog/cli/demo/": "the demo's nodes and namespaces",
     "watchdog/resources/services/launcher.py": "systemd-run, to leave the unit",
-    "watchdog/resources/postgresql/client/upstream.py": "psql, for remote logins",
     "watchdog/resources/postgresql/files.py": "pg_controldata",
     "watchdog/resources/postgresql/admin/": "PostgreSQL's programs and systemctl",
-    "lifecheck/probes/child.py": "the command probe",
+    "watchdog/system/child_process.py": "command probes, service agents and psql",
 }
 SPAWNS = (
     "subprocess",

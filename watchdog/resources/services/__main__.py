@@ -20,9 +20,9 @@ from watchdog.history.sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanUpdate, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
-from watchdog.resources.agents.running import reap_orphans
 from watchdog.resources.services import launcher
 from watchdog.resources.services.runner import ServiceRunner
+from watchdog.system.child_process import reap_orphans
 from watchdog.system.libc import become_subreaper
 from watchdog.system.slot_file import SlotFile
 

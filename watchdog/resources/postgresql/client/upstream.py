@@ -1,18 +1,19 @@
 """Queries another member as a standby reaches it: with `psql`, which knows every way to log in."""
 
 import asyncio
-import contextlib
 import os
 import re
-import subprocess
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from watchdog.resources.postgresql.client.remote_login import RemoteLogin
 from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.system.child_process import ChildProcess, popen
 
 PATH: Final = "/usr/local/bin:/usr/bin:/bin"
 OUTPUT_MAX: Final = 300
+RESULT_MAX: Final = 1 << 20
 LIMIT_S: Final = 10.0
 _preamble: Final = re.compile(r"psql: error: |connection to server at .*? failed: ")
 
@@ -23,29 +24,22 @@ async def query(server: Postmaster, login: RemoteLogin, target: str, statement: 
     `server` is the local one. Raises OSError.
     """
     environment = {"PATH": PATH, "LC_ALL": "C", **_libpq_environment(server), **login.environment}
-    process = await asyncio.create_subprocess_exec(
-        _psql_of(server),
-        *("-XAtqw", "-c", statement, "-d", target),
-        env=environment,
-        cwd=f"/proc/{server.pid}/cwd",  # paths in primary_conninfo may be relative
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-    )
-    try:
-        async with asyncio.timeout(LIMIT_S):
-            output, errors = await process.communicate()
-    except TimeoutError:
-        raise TimeoutError(f"no answer within {LIMIT_S:g} s") from None
-    finally:
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                process.kill()
-            await process.wait()
-    if process.returncode:
-        text = " ".join(errors.decode(errors="replace").split())
+    argv = [str(_psql_of(server)), "-XAtqw", "-c", statement, "-d", target]
+    cwd = f"/proc/{server.pid}/cwd"  # paths in primary_conninfo may be relative
+    with os.fdopen(os.memfd_create("stderr"), "rb") as errors:
+        start = partial(popen, argv, env=environment, cwd=cwd, stderr=errors)
+        child = ChildProcess(start, RESULT_MAX)
+        try:
+            async with asyncio.timeout(LIMIT_S):
+                code = await child.wait()
+        except TimeoutError:
+            raise TimeoutError(f"no answer within {LIMIT_S:g} s") from None
+        finally:
+            child.release()
+        text = " ".join(os.pread(errors.fileno(), RESULT_MAX, 0).decode(errors="replace").split())
+    if code:
         raise OSError(_preamble.sub("", text)[:OUTPUT_MAX])
-    return output.decode(errors="replace").strip()
+    return child.output().strip()
 
 
 def _libpq_environment(server: Postmaster) -> dict[str, str]:

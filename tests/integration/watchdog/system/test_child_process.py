@@ -8,19 +8,20 @@ from pathlib import Path
 
 import pytest
 
-from lifecheck.probes.child import ENVIRONMENT, OUTPUT_MAX, UNKNOWN_END, CommandProcess
+from lifecheck.probes.command import ENVIRONMENT, OUTPUT_MAX, spawn
 from tests.integration.probing import children, descriptors, until
+from watchdog.system.child_process import UNKNOWN_EXIT, ChildProcess
 
 
-def _sh(text: str) -> CommandProcess:
-    return CommandProcess("/bin/sh", ("sh", "-c", text))
+def _sh(text: str) -> ChildProcess:
+    return spawn("/bin/sh", ("sh", "-c", text), ENVIRONMENT)
 
 
 def _run(text: str) -> tuple[int, bytes]:
     async def story() -> tuple[int, bytes]:
         child = _sh(text)
         code = await child.wait()
-        return code, child.let_go()
+        return code, child.release()
 
     return asyncio.run(story())
 
@@ -80,7 +81,7 @@ def test_a_command_is_done_when_its_first_process_is() -> None:
         child = _sh("sleep 61 & echo $!")
         async with asyncio.timeout(2):
             assert await child.wait() == 0
-        left = int(child.let_go())
+        left = int(child.release())
         await until(lambda: not _alive(left))
 
     asyncio.run(story())
@@ -93,7 +94,7 @@ def test_a_child_that_made_its_own_session_lives_on() -> None:
         child = _sh("setsid sh -c 'echo $$; exec sleep 61' & sleep 0.2")
         async with asyncio.timeout(3):
             assert await child.wait() == 0
-        left = int(child.let_go())
+        left = int(child.release())
         assert _alive(left)
         os.kill(left, signal.SIGKILL)
 
@@ -106,7 +107,7 @@ def test_letting_go_of_a_running_command_kills_its_whole_group() -> None:
     async def story() -> None:
         child = _sh("trap '' TERM INT; sleep 62 & echo $!; sleep 63")
         await asyncio.sleep(0.2)
-        left = int(child.let_go())
+        left = int(child.release())
         await asyncio.wait_for(child.wait(), 2)
         assert child.hanging() == ""
         await until(lambda: not _alive(left))
@@ -126,7 +127,7 @@ def test_a_killed_command_that_does_not_end_is_named(monkeypatch: pytest.MonkeyP
     async def story() -> None:
         child = _sh("exec sleep 64")
         left.append(child._pid)
-        child.let_go()
+        child.release()
         assert f"pid {child._pid}, killed 0 s ago" in child.hanging()
         child.forget()
         assert child.hanging() == ""
@@ -145,8 +146,8 @@ def test_a_command_that_was_waited_for_elsewhere_counts_as_failed() -> None:
         child = _sh("exit 0")
         asyncio.get_running_loop().remove_reader(child._pidfd)
         await asyncio.to_thread(os.waitpid, child._pid, 0)
-        child.let_go()
-        assert await child.wait() == UNKNOWN_END
+        child.release()
+        assert await child.wait() == UNKNOWN_EXIT
 
     asyncio.run(story())
 
@@ -157,7 +158,7 @@ def test_a_program_that_cannot_be_started_leaves_nothing_open() -> None:
     async def story() -> None:
         before = len(descriptors())
         with pytest.raises(OSError, match="No such file"):
-            CommandProcess("/nowhere", ("x",))
+            spawn("/nowhere", ("x",), ENVIRONMENT)
         assert len(descriptors()) == before
 
     asyncio.run(story())
