@@ -158,6 +158,18 @@ class Preparation:
 
 
 @dataclass(frozen=True, slots=True)
+class ManagerDetails:
+    """The part of a report that only quorumdog's resource managers send."""
+
+    code: str = ""
+    """The reason code for `NodeHealth.elsewhere`."""
+    completed: int = 0
+    """The epoch in which fencing or the promotion is complete; 0: none."""
+    record: str | None = None
+    """How the note of every manager that has stored the same state begins; None: unknown."""
+
+
+@dataclass(frozen=True, slots=True)
 class NodeHealth:
     """The health of the local node, as reported by a lifecheck or a resource manager."""
 
@@ -177,6 +189,7 @@ class NodeHealth:
     """The latest epoch in which the resource manager is ready for the VIPs on this node, or 0."""
     preparation: Preparation = Preparation()
     """Handover progress; only resource managers report it."""
+    manager: ManagerDetails = ManagerDetails()
 
 
 @dataclass(frozen=True, slots=True)

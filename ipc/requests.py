@@ -21,6 +21,7 @@ from ipc.messages import (
     Inform,
     KeyCommand,
     LeaveOut,
+    ManagerDetails,
     Native,
     NodeHealth,
     NodeList,
@@ -262,9 +263,18 @@ def _report(body: Mapping[str, object]) -> Report:
             note=_text(own, "note", NOTE_MAX) or "",
             consent=_int(own, "consent", 0, EPOCH_MAX, default=0),
             preparation=_preparation(own),
+            manager=_manager(_object(own, "manager")),
         ),
         {name: _peer_health(name, value) for name, value in peers.items()},
         VALID_DEFAULT_MS if valid_ms is None else _int(body, "valid_ms", 1, VALID_MAX_MS),
+    )
+
+
+def _manager(details: Mapping[str, object]) -> ManagerDetails:
+    return ManagerDetails(
+        code=_text(details, "code") or "",
+        completed=_int(details, "completed", 0, EPOCH_MAX, default=0),
+        record=None if find(details, "record") is None else _text(details, "record") or "",
     )
 
 

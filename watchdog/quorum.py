@@ -21,11 +21,16 @@ class VoteResult(Enum):
 class Weights:
     """The configured weight of every voter."""
 
-    def __init__(self, weights: Mapping[str, int], coming: "Weights | None" = None) -> None:
-        """`coming`: the next list, during a change. `total`, `need` and `sum` ignore it."""
+    def __init__(
+        self, weights: Mapping[str, int], coming: "Weights | None" = None, total: int | None = None
+    ) -> None:
+        """`coming`: the next voters during a change; `total`, `need` and `sum` ignore them.
+
+        `total`: the weight of all voters, if `weights` has only some of them.
+        """
         self._coming = coming
         self._weights = dict(weights)
-        self.total = sum(self._weights.values())
+        self.total = sum(self._weights.values()) if total is None else total
 
     def __contains__(self, name: str) -> bool:
         return name in self._weights

@@ -91,8 +91,7 @@ CATCHERS = {
     "watchdog/guardian/backstops/sentinel_loop.py": "the edge of the sentinel, which never returns",
     "watchdog/guardian/history_process.py": "the edge of a fork, which never returns",
     "watchdog/web/__main__.py": "the health port's edge",
-    "watchdog/resources/services/__main__.py": "the service runner's edge",
-    "watchdog/resources/postgresql/__main__.py": "the keeper's edge",
+    "watchdog/resources/process.py": "the edge of the resource managers",
     "lifecheck/__main__.py": "the process's edge",
     "watchdog/cli/demo/": "cleans up after anything, then raises again",
 }

@@ -22,8 +22,7 @@ ROOMS: Final = (
     "watchdog/log/",
     "watchdog/child/",
     "watchdog/web/",
-    "watchdog/resources/postgresql/",
-    "watchdog/resources/services/",
+    "watchdog/resources/",
     "lifecheck/",
 )
 LOGGERS: Final = re.compile(r"((self\.)?(_?log\.)?(info|warning|error|alarm)|say|self\._warn_if)$")
@@ -34,6 +33,7 @@ LEVELLED: Final = "self._line"
 PASS_ON: Final = {
     "watchdog/guardian/machine.py": "performs the deadline's WriteLog and Alarm",
     "watchdog/shell/effect_executor.py": "performs the core's Note and StateChanged",
+    "watchdog/core/resources.py": "raises the alarms that the service runner reports",
     "watchdog/log/writer.py": "is the log",
     "watchdog/web/log.py": "is the log",
 }

@@ -22,6 +22,7 @@ from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.settings import Member
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.actions import PromotionAnnounced, ServicesReady, VipsAllowed
+from watchdog.resources.api import KEEPER
 from watchdog.timing.instant import MS, SECOND
 
 DURATION: Final = re.compile(r"(\d+(?:\.\d+)?)(ms|s)$")
@@ -284,7 +285,7 @@ class Story:
         for name, machine in self.world.machines.items():
             is_here = name == place
             why = "" if is_here else f"it follows {place}"
-            machine.post(ev.StandingReported(ev.KEEPER, 0, "", elsewhere=why))
+            machine.post(ev.StandingReported(KEEPER, 0, "", elsewhere=why))
             machine.post(ev.PreparationReported(is_needed=is_here, is_heir=not is_here))
 
     def do_worked(self, name: str, successor: str = "", failure: str = "") -> None:
@@ -293,11 +294,11 @@ class Story:
         `worked a`: it has ended for no other node.
         """
         if successor and not failure:
-            free = ev.StandingReported(ev.KEEPER, 0, "", elsewhere="")
+            free = ev.StandingReported(KEEPER, 0, "", elsewhere="")
             self.machine(successor).post(free)
         node = self.machine(name).node
         assert node is not None, f"{name} does not run"
-        done = node.council().preparation
+        done = node.cluster_view().preparation
         said = ev.PreparationReported(
             is_needed=True, done=done, successor="" if failure else successor, failure=failure
         )

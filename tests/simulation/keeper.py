@@ -11,8 +11,7 @@ from typing import Final
 
 from tests.simulation.heap import Heap
 from watchdog.core import events
-from watchdog.core.events import KEEPER
-from watchdog.core.status import ClusterSnapshot
+from watchdog.resources.api import KEEPER, ClusterView
 from watchdog.timing.instant import MS, SECOND
 
 DELAY_NS: Final = MS
@@ -41,8 +40,8 @@ class Keeper:
         """The epochs in which the VIPs may come here."""
         self.ended: dict[int, str] = {}
         """The epochs whose work has ended here in order, and for which node."""
-        self._council = ClusterSnapshot(0, None, 1, (), 0)
-        self._seen: ClusterSnapshot | None = None
+        self._council = ClusterView(0, None, 1, (), 0)
+        self._seen: ClusterView | None = None
         self._said: tuple[events.Event, ...] = ()
         self._consent = 0
         self._note = ""
@@ -51,13 +50,13 @@ class Keeper:
 
     # --- what the node process tells it
 
-    def look(self, council: ClusterSnapshot) -> None:
+    def look(self, council: ClusterView) -> None:
         """The node process has finished a step."""
         if council is not self._seen and council != self._seen:
             self._seen = council
             self._heap.after(DELAY_NS, self._convened, self._life, council)
 
-    def _convened(self, life: int, council: ClusterSnapshot) -> None:
+    def _convened(self, life: int, council: ClusterView) -> None:
         if life != self._life:
             return
         before, self._council = self._council, council
@@ -76,7 +75,7 @@ class Keeper:
             self.agreed.add(epoch)
             self._report()
 
-    def _prepare(self, council: ClusterSnapshot) -> None:
+    def _prepare(self, council: ClusterView) -> None:
         how = self._rng.choice(("", "", "", "", FAILS, HANGS))
         if how != HANGS:
             late_ns = int(self._rng.expovariate(1 / (300 * MS)))
@@ -129,7 +128,7 @@ class Keeper:
         """Register anew. The node process sends its facts first, and the report follows them."""
         self._life += 1
         self._seen, self._said, self._note = None, (), ""
-        self._council = ClusterSnapshot(0, None, 1, (), 0)
+        self._council = ClusterView(0, None, 1, (), 0)
         self._done = events.PreparationReported()  # its preparations are numbered from 1 again
 
     def stop(self) -> None:

@@ -29,7 +29,7 @@ from watchdog.config.errors import OptionProblem, Path
 from watchdog.config.options import did_you_mean
 from watchdog.config.partial import PartialConfig
 from watchdog.config.schema import ClusterConfig, HooksConfig, NodeConfig, TimingConfig, VipConfig
-from watchdog.config.services.rules import fence_errors, service_errors
+from watchdog.config.services.rules import fence_errors, postgresql_conflicts, service_errors
 from watchdog.config.timing import violations
 
 NAMES_SIZE_MAX: Final = 1890
@@ -47,15 +47,8 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
     yield from _addresses(partial)
     yield from check_errors(partial.check)
     yield from service_errors(partial.service, partial.service_names)
-    if partial.postgresql is not None and (
-        partial.service or (partial.cluster and partial.cluster.fence)
-    ):
-        yield OptionProblem(
-            ("postgresql",),
-            "[postgresql] cannot be used together with [service.NAME] or `fence`",
-            "each of them decides on which node the VIPs belong",
-            "run the services in a second cluster (`quorumdog init --name NAME`), or use hooks",
-        )
+    if partial.postgresql is not None:
+        yield from postgresql_conflicts(partial.postgresql.data, partial.service)
     if partial.nodes_are_valid:
         yield from _roles(partial.nodes)
         yield from _names(partial.nodes)

@@ -17,7 +17,7 @@ from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.election.preparation import HandoverPreparation
 from watchdog.core.election.stable_store import StableStore
 from watchdog.core.election.voter import Voter
-from watchdog.core.events import KEEPER, LIFECHECK
+from watchdog.core.events import LIFECHECK
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.health.sources import HealthSources
 from watchdog.core.health.verdicts import PeerHealthPolicy
@@ -28,6 +28,7 @@ from watchdog.core.messages import Release, Tenure
 from watchdog.core.resources import ResourceManagers
 from watchdog.core.settings import Settings
 from watchdog.core.states import NodeState
+from watchdog.resources.api import KEEPER, RUNNER
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import Instant
@@ -50,8 +51,6 @@ class NodeComponents:
         self.hook_marks: tuple[tuple[str, bytes], ...] = ()
         """Digests of the hook programs. HELLO carries them beside those of the configuration. They
         may change while the node runs."""
-        self.note = ""
-        """The text of this node's keeper for other keepers. HELLO carries it."""
         self.inherited = 0
         """The last epoch whose coordinator prepared its resignation for this node; 0: none."""
         self.last_end: tuple[str, Reason] | None = None
@@ -72,7 +71,11 @@ class NodeComponents:
             settings, self._inc, self._rng, ledger, roster, guard, voter, self.out
         )
         self.ledger, self.roster, self.guard, self.voter = ledger, roster, guard, voter
-        deciding = {LIFECHECK: settings.follows_service, KEEPER: settings.has_keeper}
+        deciding = {
+            LIFECHECK: settings.follows_service,
+            KEEPER: settings.has_keeper,
+            RUNNER: settings.has_keeper and settings.has_two_managers,
+        }
         self.sources = HealthSources(
             self.ctx.me, [name for name, decides in deciding.items() if decides]
         )
@@ -86,7 +89,7 @@ class NodeComponents:
         self.probe = VipProbe(self.ctx, self.claimants)
         self.handover = Handover(self.ctx, self.fitness)
         self.preparation = HandoverPreparation(self.ctx)
-        self.services = ResourceManagers(self.out, is_used=settings.has_services)
+        self.resources = ResourceManagers(self.ctx)
 
     # --- moves
 

@@ -88,7 +88,7 @@ class Hello:
     history: bool = False
     """The node answers HISTORY_REQUEST. Others must not be asked: they would close the link."""
     note: str = ""
-    """A text from the keeper of this node for the other keepers. The election does not read it."""
+    """The payload of the resource manager that is registered as KEEPER."""
     work: tuple[MaintenanceEntry, ...] | None = None
     """The planned work that the node knows; None: its version knows none."""
     heir: bool = False
@@ -109,6 +109,8 @@ class Hello:
     """The operator commands that do not fit into `work`; None before version 0.3.0."""
     unfit_code: str = ""
     """The `ReasonCode` of `unfit`. Versions before 0.3.0 send none."""
+    runner_note: tuple[bytes, ...] = ()
+    """The payload of a service runner that runs beside a keeper, as UTF-8."""
 
 
 @dataclass(frozen=True, slots=True)

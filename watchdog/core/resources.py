@@ -1,14 +1,18 @@
-"""What the election knows of the service runner of this node, and keeps for it.
+"""Combines the reports of this node's resource managers, and orders their steps.
 
-The runner takes the place of the keeper. Nothing here changes a promise or a lease.
+After an election the service runner fences the former coordinator, the keeper promotes PostgreSQL,
+and the runner starts the services. Each manager sees the other only as `ClusterView.blocked`.
+`election.preparation` stops them in the reverse order. Nothing here changes a promise or a lease.
 """
 
 from typing import Final
 
-from watchdog.core.effect_buffer import EffectBuffer
-from watchdog.core.election.leadership import Leadership
-from watchdog.core.events import ServicesReported
+from watchdog.core.context import NodeContext
+from watchdog.core.election.leadership import Leadership, LeadershipPhase
+from watchdog.core.events import ResourceReported, ServicesReported
 from watchdog.core.messages import Beacon, Hello, Tenure
+from watchdog.resources.api import KEEPER, RUNNER
+from watchdog.timing.instant import Instant
 
 ALARMS: Final = ("SERVICE_FAILED", "SERVICE_STRAY", "SERVICE_STOP_FAILED", "FENCE_FAILED")
 SHORT_NOTE_SIZE: Final = 256
@@ -17,48 +21,100 @@ PIECES_MAX: Final = 16
 
 
 class ResourceManagers:
-    """`is_used`: this node has services."""
+    """The last report of each manager."""
 
-    def __init__(self, out: EffectBuffer, *, is_used: bool) -> None:
+    def __init__(self, ctx: NodeContext) -> None:
         self.followed: Beacon | None = None
         """The last round that this node has granted."""
         self.released = 0
-        """The last epoch whose coordinator has confirmed that it is off; 0: none."""
-        self._out = out
-        self._is_used = is_used
-        self._said = ServicesReported()
+        """The last epoch whose coordinator has confirmed that it stopped everything; 0: none."""
+        self.payloads: tuple[str, str] = ("", "")
+        """Those of KEEPER and RUNNER, for HELLO."""
+        self._ctx = ctx
+        names = (KEEPER, RUNNER) if ctx.settings.has_two_managers else (KEEPER,)
+        self._reports = {name: ResourceReported("", 0) for name in names}
+        self._services = ServicesReported()
+        self._fenced = self._promoted = 0
+        """The highest epochs that were ever reported as completed."""
+        self._promote_by_ns = 0
 
-    def reported(self, event: ServicesReported) -> None:
-        """Store the report of the runner, and raise or end its alarms."""
-        self._said, texts = event, dict(event.alarms)
+    def reported(self, event: ResourceReported, now: Instant) -> None:
+        self._reports[event.manager] = event
+        runner = self._reports.get(RUNNER)
+        self.payloads = self._reports[KEEPER].note, runner.note if runner else ""
+        if event.manager == KEEPER:
+            self._promoted = max(self._promoted, event.completed)
+        elif event.completed > self._fenced:
+            self._fenced = event.completed
+            self._promote_by_ns = now.boot_ns + self._ctx.settings.consent_wait_ns
+
+    def services_reported(self, event: ServicesReported) -> None:
+        """Store the state of the services, and raise or clear the runner's alarms."""
+        self._services, texts = event, dict(event.alarms)
         for name in ALARMS:
             if name in texts:
-                self._out.alarm(name, texts[name])
+                self._ctx.out.alarm(name, texts[name])
             else:
-                self._out.clear_alarm(name)
+                self._ctx.out.clear_alarm(name)
 
     def release_received(self, tenure: Tenure) -> None:
-        """A RELEASE or a will has ended this tenure, and the earlier ones of its process."""
+        """Record that a RELEASE has ended this tenure and the earlier ones of its process."""
         beacon = self.followed
         if beacon and beacon.tenure.inc == tenure.inc and beacon.tenure.no <= tenure.no:
             self.released = beacon.epoch
 
+    @property
+    def ready_epoch(self) -> int:
+        """The epoch for which every manager is ready; 0 if they differ."""
+        epochs = {report.consent for report in self._reports.values()}
+        return epochs.pop() if len(epochs) == 1 else 0
+
+    def is_blocked(self, manager: str, epoch: int) -> bool:
+        """Return True while `manager` must wait for a step of the other manager."""
+        others = (report for name, report in self._reports.items() if name != manager)
+        return epoch > 0 and any(report.completed != epoch for report in others)
+
+    def promotion_deadline_ns(self, lead: Leadership | None) -> int | None:
+        """Return when a coordinator whose PostgreSQL is still not the primary must step down.
+
+        Beside services the guardian confirms the escalation before the promotion, so the time limit
+        of the escalation does not cover it. Fencing has limits of its own.
+        """
+        if lead is None or lead.phase is not LeadershipPhase.ESCALATED:
+            return None
+        is_pending = self._ctx.settings.consent_wait_ns and self._promoted < lead.epoch
+        return self._promote_by_ns if is_pending and self._fenced == lead.epoch else None
+
     def is_ready(self, lead: Leadership) -> bool:
-        """True if the escalation hook has succeeded, and the services have started."""
-        return lead.is_armed and (not self._is_used or self._said.started == lead.epoch)
+        """Return True if the escalation hook has succeeded and the services have started."""
+        has_started = not self._ctx.settings.has_services or self._services.started == lead.epoch
+        return lead.is_armed and has_started
 
     @property
     def is_steady(self) -> bool:
-        """False while a service is down or restarts: a check of it must not count then."""
-        return not self._is_used or self._said.is_steady
+        """False while a service is down or restarting; health checks of it do not count then."""
+        return not self._ctx.settings.has_services or self._services.is_steady
+
+    def has_records(self, hello: Hello | None) -> bool:
+        """Return True if the sender of `hello` has stored the record of every local manager."""
+        return all(
+            hello is not None and f"{payload_of(hello, name)} ".startswith(f"{report.record} ")
+            for name, report in self._reports.items()
+            if report.record
+        )
+
+    @property
+    def are_records_complete(self) -> bool:
+        return all(report.record is not None for report in self._reports.values())
 
 
-def rest_of(note: str) -> tuple[bytes, ...]:
-    """What does not fit into `Hello.note`, in pieces."""
-    rest = note[SHORT_NOTE_SIZE:].encode()[: PIECES_MAX * PIECE_SIZE]
-    return tuple(rest[at : at + PIECE_SIZE] for at in range(0, len(rest), PIECE_SIZE))
+def pieces(text: str) -> tuple[bytes, ...]:
+    """Split a payload, because a field of HELLO has a size limit."""
+    data = text.encode()[: PIECES_MAX * PIECE_SIZE]
+    return tuple(data[at : at + PIECE_SIZE] for at in range(0, len(data), PIECE_SIZE))
 
 
-def whole_note(hello: Hello) -> str:
-    """The note of a peer."""
+def payload_of(hello: Hello, manager: str) -> str:
+    if manager == RUNNER:
+        return b"".join(hello.runner_note).decode(errors="replace")
     return hello.note + b"".join(hello.note_rest).decode(errors="replace")

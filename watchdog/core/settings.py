@@ -63,9 +63,11 @@ class Settings:
     """A check decides to which node the VIP belongs. This node may not lead before its first
     result."""
     has_keeper: bool = False
-    """A keeper looks after the database server of this node. The VIPs need its consent."""
+    """The VIPs wait until the resource manager that registers as KEEPER is ready."""
     has_services: bool = False
-    """Its keeper is the service runner."""
+    """The service runner starts services or fences other nodes here."""
+    has_two_managers: bool = False
+    """The keeper and the service runner both run."""
     consent_wait_ns: int = 0
     """How much longer an elected node waits for it, while its server becomes the primary."""
     preparation_ns: int = 60 * SECOND

@@ -8,8 +8,9 @@ from watchdog.core.maintenance import DRAIN, FOREVER_MS
 from watchdog.core.members.membership import FILE_OUTDATED, votes_of
 from watchdog.core.members.roster import LostReason
 from watchdog.core.messages import MaintenanceEntry
-from watchdog.core.resources import whole_note
+from watchdog.core.resources import payload_of
 from watchdog.core.states import State
+from watchdog.resources.api import RUNNER, ClusterView, PeerView
 from watchdog.status import legacy
 from watchdog.status.reasons import ELSEWHERE_CODES, NO_REASON, Reason, ReasonCode
 from watchdog.timing.instant import MS, Instant
@@ -60,63 +61,19 @@ def glance(parts: NodeComponents, now: Instant) -> StatusSummary:
     )
 
 
-class PeerSnapshot(NamedTuple):
-    """What the keeper of this node gets to know about a voter, by the voter's latest HELLO."""
-
-    node: str
-    weight: int
-    note: str
-
-
-class ClusterSnapshot(NamedTuple):
-    """What a keeper needs for its decisions. Compared after every step, so it is small."""
-
-    epoch: int
-    """The epoch in which this node leads or was elected; 0 if it does neither."""
-    coordinator: str | None
-    need: int
-    """The weight of a quorum."""
-    others: tuple[PeerSnapshot, ...]
-    """The other members that are reachable now."""
-    weight: int
-    """The weight of this node."""
-    preparation: int = 0
-    """Number of the preparation in progress: end the work here in order. 0: there is none."""
-    successor: str = ""
-    """For which node; "": for any one."""
-    must: bool = False
-    """This node resigns even if no other node can take over."""
-    escalated: bool = False
-    """The guardian has accepted the lease of `epoch`."""
-    armed: bool = False
-    """The VIPs are up, and the escalation hook has succeeded."""
-    released: int = 0
-    """The last epoch of another node whose RELEASE has arrived; 0: none."""
-    fit: tuple[str, ...] = ()
-    """Only with services: the other members that could lead."""
-    witnesses: tuple[str, ...] = ()
-    """Only with services: the other members that never lead."""
-    inherited: int = 0
-    """The last epoch whose coordinator prepared its resignation for this node; 0: none."""
-    paused: bool = False
-    """An operator has paused the cluster."""
-    coming: tuple[tuple[str, int], ...] = ()
-    """While the voters change: name and weight of the next ones. Their quorum is needed too."""
-    eligible: bool = True
-    """Nothing but its keeper prevents this node from leading."""
-
-
-def council(parts: NodeComponents, now: Instant) -> ClusterSnapshot:
-    """The facts for the keeper of this node."""
-    roster, lead, plan = parts.roster, parts.lead, parts.preparation.plan
-    is_leading = lead is not None and lead.phase is not LeadershipPhase.RESIGNING
-    peers = roster.peers if parts.ctx.settings.has_services else {}
-    return ClusterSnapshot(
-        epoch=lead.epoch if lead is not None and is_leading else 0,
+def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterView:
+    """Return the view for one resource manager. It is compared after every step."""
+    roster, lead, settings = parts.roster, parts.lead, parts.ctx.settings
+    epoch = lead.epoch if lead is not None and lead.phase is not LeadershipPhase.RESIGNING else 0
+    plan = parts.preparation.plan_for(manager)
+    is_runner = manager == RUNNER or (settings.has_services and not settings.has_two_managers)
+    peers = roster.peers if is_runner else {}
+    return ClusterView(
+        epoch=epoch,
         coordinator=parts.coordinator(),
         need=roster.weights.need,
         others=tuple(
-            PeerSnapshot(name, peer.member.weight, whole_note(peer.hello))
+            PeerView(name, peer.member.weight, payload_of(peer.hello, manager))
             for name, peer in roster.peers.items()
             if peer.hello is not None and roster.is_reachable(name, now)
         ),
@@ -126,7 +83,9 @@ def council(parts: NodeComponents, now: Instant) -> ClusterSnapshot:
         must=plan is not None and plan.must,
         escalated=lead is not None and lead.phase is LeadershipPhase.ESCALATED,
         armed=lead is not None and lead.is_armed,
-        released=parts.services.released,
+        blocked=parts.resources.is_blocked(manager, epoch),
+        off=manager != RUNNER or (parts.guard.is_connected and parts.guard.is_off),
+        released=parts.resources.released,
         fit=tuple(name for name in peers if roster.is_candidate(name, now)),
         witnesses=tuple(name for name, peer in peers.items() if peer.member.witness),
         inherited=parts.inherited,
@@ -138,12 +97,12 @@ def council(parts: NodeComponents, now: Instant) -> ClusterSnapshot:
 
 
 def _armed_epoch(parts: NodeComponents) -> int:
-    return _ready_epoch(parts) if parts.services.is_steady else 0
+    return _ready_epoch(parts) if parts.resources.is_steady else 0
 
 
 def _ready_epoch(parts: NodeComponents) -> int:
     lead = parts.lead
-    return lead.epoch if lead and parts.services.is_ready(lead) and parts.guard.is_on else 0
+    return lead.epoch if lead and parts.resources.is_ready(lead) and parts.guard.is_on else 0
 
 
 def _is_ready(parts: NodeComponents) -> bool:
@@ -158,7 +117,11 @@ def _is_ready(parts: NodeComponents) -> bool:
 def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
     """How long the escalation hook of this node has been running; None if it is not."""
     lead = parts.lead
-    if lead is None or lead.phase is not LeadershipPhase.ESCALATED or parts.services.is_ready(lead):
+    if (
+        lead is None
+        or lead.phase is not LeadershipPhase.ESCALATED
+        or parts.resources.is_ready(lead)
+    ):
         return None
     return 0 if lead.on_since_ns is None else (now.boot_ns - lead.on_since_ns) // MS
 

@@ -288,21 +288,23 @@ class NodePlan:
 
     @property
     def has_runner(self) -> bool:
-        """True if the service runner runs here. A witness needs it only for fencing."""
-        return bool(self.services) or (self.is_witness and self.fence is not None)
+        """True if the service runner runs here: for services, or only for fencing."""
+        is_fencing = self.fence is not None and (self.is_witness or self.postgresql is not None)
+        return bool(self.services) or is_fencing
 
     @property
     def handover_ms(self) -> int:
-        """How long a planned resignation may wait for the database server or the services."""
-        if self.postgresql:
-            return self.postgresql.handover_ms
-        return sum(service.handover_ms for service in self.services)
+        """How long a planned handover may wait for the services and PostgreSQL to stop."""
+        database_ms = self.postgresql.handover_ms if self.postgresql else 0
+        return database_ms + sum(service.handover_ms for service in self.services)
 
     @property
     def start_ms(self) -> int:
         """How long fencing and the start of all services may take."""
-        times = [service.start_ms for service in self.services]
-        return sum(times) + (self.fence.timeout_ms if self.fence and times else 0)
+        fence_ms = (
+            self.fence.timeout_ms if self.fence and self.has_runner and not self.is_witness else 0
+        )
+        return fence_ms + sum(service.start_ms for service in self.services)
 
 
 @dataclass(frozen=True, slots=True)

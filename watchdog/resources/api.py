@@ -1,11 +1,29 @@
-"""What the node process tells its keeper about the election."""
+"""The interface between the election and the resource managers. Pure.
 
-from collections.abc import Collection
-from typing import Final, NamedTuple
+A resource manager is a process that runs a workload on the coordinator: the keeper manages
+PostgreSQL, and the service runner manages services and fencing. The node process sends each manager
+a `ClusterView` whenever it changes, and the manager answers with a `ResourceReport`.
+`watchdog.core.resources` combines the reports.
+
+The managers of one kind exchange a payload through the election's messages. Only they parse it.
+"""
+
+from collections.abc import Collection, Mapping
+from typing import Any, Final, NamedTuple, Protocol
+
+from watchdog.plan.model import Plan
+from watchdog.quorum import Weights
+from watchdog.status.reasons import Reason
+
+KEEPER: Final = "keeper"
+RUNNER: Final = "runner"
+"""The names under which the managers register. A runner that has no keeper beside it registers as
+KEEPER, because a node process of 0.2.0 knows only that name."""
+VIEW_EVENT: Final = "council"
 
 
 class PeerView(NamedTuple):
-    """Another member, by its latest HELLO."""
+    """A reachable member, and the payload of its manager."""
 
     node: str
     weight: int
@@ -13,46 +31,165 @@ class PeerView(NamedTuple):
 
 
 class ClusterView(NamedTuple):
-    """The facts of the election: who leads, and what the other keepers say."""
+    """The state of the election, as one resource manager sees it.
+
+    The field names are the keys of the message. After an upgrade its sender may be a process of
+    another version, so a new field needs a default that keeps the earlier behaviour.
+    """
 
     epoch: int = 0
-    """The epoch in which this node leads or was elected; 0 if it does neither."""
+    """The epoch in which this node was elected; 0 if it is not the coordinator."""
     coordinator: str | None = None
     need: int = 1
     """The weight of a quorum."""
     others: tuple[PeerView, ...] = ()
-    """Only members that are reachable."""
     weight: int = 0
     """The weight of this node."""
     preparation: int = 0
-    """Number of the preparation in progress, before this node gives up the lead. 0: none."""
+    """The number of the planned handover for which the manager must stop its workload; 0: none."""
     successor: str = ""
-    """The node that shall lead next; "": any one."""
+    """The target of that handover; "" lets the manager choose."""
     must: bool = False
-    """This node gives up the lead even if no other one can follow."""
+    """This node steps down even if no other node can take over."""
     inherited: int = 0
-    """The last epoch whose coordinator prepared its resignation for this node; 0: none."""
+    """The last epoch whose coordinator completed a planned handover to this node; 0: none."""
     paused: bool = False
-    """An operator has announced work: a server that is stopped or restarted moves nothing."""
     coming: tuple[tuple[str, int], ...] = ()
-    """While the voters change: name and weight of the next ones."""
+    """During a membership change: the names and weights of the next voters."""
     eligible: bool = True
-    """Nothing but its keeper prevents this node from leading."""
-    # The rest is for the service runner, which gets the same message.
+    """Nothing but the keeper's own report makes this node ineligible."""
     escalated: bool = False
+    """The guardian has accepted the lease of `epoch`."""
     armed: bool = False
+    """The VIPs are up, and the escalation hook has succeeded."""
+    blocked: bool = False
+    """The manager must not start its workload yet: the keeper waits for fencing, and the service
+    runner for the promotion."""
     released: int = 0
-    fit: Collection[str] = ()
-    witnesses: Collection[str] = ()
+    """The last epoch whose coordinator has confirmed that it stopped everything; 0: none."""
+    off: bool = True
+    """Only for a runner beside a keeper: the guardian has confirmed that no primary runs here."""
+    fit: tuple[str, ...] = ()
+    """Only for the runner: the peers that could become coordinator."""
+    witnesses: tuple[str, ...] = ()
+    """Only for the runner."""
+    servers: tuple[tuple[str, str], ...] = ()
+    """Names and addresses of the members that are not witnesses; empty if unknown."""
+
+    def voters(self, own: str) -> Weights:
+        """Return the weights of this node, called `own`, and of its reachable peers."""
+        weights = {own: self.weight} | {peer.node: peer.weight for peer in self.others}
+        coming = Weights(dict(self.coming)) if self.coming else None
+        return Weights(weights, coming, total=2 * self.need - 1)
 
     def has_quorum(self, names: Collection[str], own: str) -> bool:
-        """True if `names` are a quorum; during a change, of both lists. `own` is this node."""
-        weights = [(own, self.weight), *((other.node, other.weight) for other in self.others)]
-        if sum(weight for name, weight in weights if name in names) < self.need:
-            return False
-        coming = sum(weight for name, weight in self.coming if name in names)
-        return not self.coming or 2 * coming > sum(weight for _, weight in self.coming)
+        return self.voters(own).has_quorum(names)
+
+    def to_message(self) -> dict[str, object]:
+        others = [peer._asdict() for peer in self.others]
+        return {"event": VIEW_EVENT, **self._asdict(), "others": others}
+
+    @classmethod
+    def from_message(cls, message: Mapping[str, Any]) -> "ClusterView":
+        """Decode `to_message`, ignoring keys that this version does not know."""
+        values = {key: _frozen(message[key]) for key in cls._fields if key in message}
+        rows = message["others"]
+        values["others"] = tuple(PeerView(*(row[key] for key in PeerView._fields)) for row in rows)
+        return cls(**values)
 
 
 NOT_TOLD: Final = ClusterView()
-"""The state before the first message of the node process."""
+"""A manager's view before the first message of the node process."""
+
+
+class HandoverProgress(NamedTuple):
+    """A manager's part in a planned handover."""
+
+    needed: bool = False
+    """A workload runs here, and must be stopped cleanly before the node steps down."""
+    heir: bool = False
+    """This node will be eligible once the coordinator has stopped its workload."""
+    done: int = 0
+    """The last `ClusterView.preparation` that has finished; 0: none."""
+    successor: str = ""
+    """The node that has everything it needs to take over; "" if any node may."""
+    failure: str = ""
+    """Why the handover `done` failed; "" if it succeeded."""
+
+
+class ResourceReport(NamedTuple):
+    """Everything that the election knows about one resource manager."""
+
+    ineligible: Reason | None = None
+    """Why this node must not be the coordinator."""
+    unsuitable: str = ""
+    """Why another eligible node would be a better coordinator; "" if there is no such reason."""
+    ready_epoch: int = 0
+    """The last epoch in which the node may ask its guardian for the VIPs."""
+    completed_epoch: int = 0
+    """The epoch in which the step that the other manager waits for is complete: fencing for the
+    service runner, a confirmed primary for the keeper."""
+    handover: HandoverProgress = HandoverProgress()
+    payload: str = ""
+    """Sent to the managers of the same kind on all other nodes."""
+    record: str | None = ""
+    """Identifies the state that a quorum of the voters must have on disk.
+
+    The payload of every manager that has stored this state begins with these words. "" if there is
+    no such state. None while the local state may be incomplete, which delays membership changes.
+    """
+    warning: str = ""
+    """A problem that `status` shows, and that moves nothing."""
+
+    @property
+    def ineligible_text(self) -> str:
+        return self.ineligible.text if self.ineligible else ""
+
+    def to_message(self) -> dict[str, object]:
+        """Return the object `own` of the IPC request `report`."""
+        code = self.ineligible.code if self.ineligible else ""
+        return {
+            "verdict": "alive",
+            "reason": self.warning,
+            "elsewhere": self.ineligible_text,
+            "veto": self.unsuitable,
+            "note": self.payload,
+            "consent": self.ready_epoch,
+            "preparation": self.handover._asdict(),
+            "manager": {"code": code, "completed": self.completed_epoch, "record": self.record},
+        }
+
+
+class NodeChannel(Protocol):
+    """A manager's connection to the node process."""
+
+    def publish(self) -> None:
+        """Send the manager's report if it has changed."""
+
+    def send_status(self, body: Mapping[str, object]) -> None:
+        """Send the manager's part of `status` if it has changed."""
+
+    def reply(self, command: Mapping[str, Any], text: str, *, ok: bool) -> None:
+        """Answer an operator's command."""
+
+
+class ResourceManager(Protocol):
+    """Implemented by the keeper and the service runner. Only `run` may wait."""
+
+    async def run(self, node: NodeChannel) -> None:
+        """Manage the workload until cancelled. Cancellation leaves the workload running."""
+
+    def update_cluster(self, view: ClusterView) -> None: ...
+
+    def report(self) -> ResourceReport | None:
+        """Return the current report; None while the manager cannot judge the last view yet."""
+
+    def execute(self, command: Mapping[str, Any]) -> None:
+        """Begin an operator's command, and answer it with `NodeChannel.reply`."""
+
+    def apply_plan(self, plan: Plan) -> None:
+        """Use the configuration of a reload."""
+
+
+def _frozen(value: Any) -> Any:  # noqa: ANN401 - any JSON value
+    return tuple(map(_frozen, value)) if isinstance(value, list) else value

@@ -33,11 +33,12 @@ from watchdog.core.events import (
 )
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import INC_SIZE, Beacon
-from watchdog.core.status import ClusterSnapshot, StatusSummary
+from watchdog.core.status import StatusSummary
 from watchdog.history.recording import RecordedStart
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanFeed, PlanUpdate
 from watchdog.plan.model import Plan
+from watchdog.resources.api import KEEPER, ClusterView
 from watchdog.shell.connection_reset import ConnectionResetter
 from watchdog.shell.effect_executor import EffectExecutor
 from watchdog.shell.election_loop import ElectionLoop
@@ -179,7 +180,7 @@ class NodeDaemon:
             log=log,
         )
         self._peers.on_tickles = self._resetter.received
-        self._subscribers = Subscribers(self._glance, self._nodes, self._council)
+        self._subscribers = Subscribers(self._glance, self._nodes, self._cluster_view)
         self._feed = inputs.feed
         self._reloads = ReloadHandler(self._feed, lambda: self._plan, self._core_status, log)
         self._control = ControlHandler(
@@ -311,10 +312,10 @@ class NodeDaemon:
             refusals=self._refusals.snapshot(),
             scheduling=scheduling_class(),
             health=self._lifecheck.health(),
-            server=self._lifecheck.server,
-            problems=self._lifecheck.problems,
-            notes=[other.note for other in self._council().others],
-            services=self._lifecheck.services,
+            server=self._lifecheck.resources.server,
+            problems=self._lifecheck.resources.problems,
+            notes=[other.note for other in self._cluster_view(KEEPER).others],
+            services=self._lifecheck.resources.services,
             stalls=self._ticks.stats(),
             key=key,
             now_s=_boot_ns() / SECOND,
@@ -335,8 +336,8 @@ class NodeDaemon:
         glance = self._glance()
         return glance.is_on and glance.is_ready
 
-    def _council(self) -> ClusterSnapshot:
-        return self._election.node.council()
+    def _cluster_view(self, manager: str) -> ClusterView:
+        return self._election.node.cluster_view(manager)
 
     def _nodes(self) -> dict[str, object]:
         return self._control.nodes()

@@ -108,6 +108,7 @@ LAYOUTS: Final = (
         tickles=added(FLAG),
         commands=added(maybe(COMMANDS)),
         unfit_code=added(TEXT),
+        runner_note=added(many(PIECE)),
     ),
     _layout(
         2,

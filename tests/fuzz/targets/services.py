@@ -8,9 +8,10 @@ from tests.fuzz.engine import PAST, REFUSED, VALID, Target, brief
 from tests.fuzz.mutate import Mutator
 from tests.fuzz.texts import JsonMutator, pieces_sample
 from tests.unit.watchdog.resources.services.rules.cluster import service
+from watchdog.quorum import Weights
 from watchdog.resources.agents import metadata, results
 from watchdog.resources.agents.status_text import StatusText
-from watchdog.resources.services.rules import payload, view
+from watchdog.resources.services.rules import payload, summary
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import ServiceState
 from watchdog.system import slot_format
@@ -86,12 +87,15 @@ def notes():
                 payload.ServicesPayload(),
                 has_fence=True,
             )
-            peers = (payload.RunnerPeer("b", 1, found),)
-            planner.observe(payload.ElectionState(epoch, coordinator, peers, missing=1), 1000)
+            peers = (payload.RunnerPeer("b", found),)
+            planner.observe(
+                payload.ElectionState(epoch, coordinator, peers, Weights({"a": 1, "b": 1}), "a"),
+                1000,
+            )
             planner.decide()
-            own = view.note_of(planner, 0)
+            own = summary.note_of(planner, 0)
             assert len(own.text) < NOTE_MAX
-            parse_body(pack_request("q", view.status_of(planner, own, 0, {}))[5:])
+            parse_body(pack_request("q", summary.status_of(planner, own, 0, {}))[5:])
             record = payload.ServicesPayload(orders=own.orders, holders=own.holders).text.encode()
             if len(record) > 1000:
                 slot_format.encode(1, zlib.compress(record), bytes(32), "a")

@@ -16,6 +16,7 @@ from tests.simulation.postgresql.event_loop import local_machine
 from tests.simulation.postgresql.mix import WAITING_LEVELS
 from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import SEGMENT
+from watchdog.resources import process
 from watchdog.resources.postgresql import (
     controller,
     files,
@@ -267,7 +268,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (os, "kill", _kill),  # for every module: a simulated pid must never get a real signal
     (registration, "has_own_cgroup", lambda _: True),
     (keeper, "clock", SimpleNamespace(now_ms=_now_ms)),
-    (keeper, "NodeLink", lambda *_: local_machine().keeper.link),
+    (process, "NodeLink", lambda *arguments: local_machine().keeper.connect(arguments[3])),
 )
 
 

@@ -8,15 +8,16 @@ from ipc.requests import parse_verb
 from tests.simulation.postgresql.event_loop import SimulatedLoop, local_machine
 from tests.simulation.postgresql.interfaces import SimulatedReplication, simulated_io
 from watchdog.core import events
-from watchdog.core.events import KEEPER
-from watchdog.core.status import ClusterSnapshot
-from watchdog.resources.postgresql import keeper as run
+from watchdog.resources.api import KEEPER, ClusterView
 from watchdog.resources.postgresql.controller import ServerController
+from watchdog.resources.postgresql.keeper import Keeper
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules.record import KeeperRecord
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
+from watchdog.resources.process import REPEAT_S, ManagerLink
+from watchdog.shell.handlers.resources import events_of
 from watchdog.timing.instant import MS, SECOND
 
 DELAY_NS: Final = MS // 2
@@ -61,7 +62,7 @@ class KeeperProcess:
             self.loop.is_frozen = False
             self.loop.run_ready()
 
-    def look(self, council: ClusterSnapshot) -> None:
+    def look(self, council: ClusterView) -> None:
         """The node process has finished a step."""
         if self.link is not None:
             self.link.push(council)
@@ -89,9 +90,13 @@ class KeeperProcess:
             machine.name, self.memory, has_server=machine.has_server, takeover=takeover
         )
         log = SimpleNamespace(info=self._log, warning=self._log, error=self._log)
-        keeper = run.Keeper(judge, SimpleNamespace(save=self._save), looker, log, hand)
-        self.link = ControlConnection(machine, keeper)
-        await keeper.run(SimpleNamespace(path="", authkey_file=None))
+        keeper = Keeper(judge, SimpleNamespace(save=self._save), looker, log, hand)
+        await ManagerLink(keeper, KEEPER, SimpleNamespace(path="", authkey_file=None), log).run()
+
+    def connect(self, listener: ManagerLink) -> "ControlConnection":
+        """Replaces the constructor of `NodeLink`."""
+        self.link = ControlConnection(self._machine, listener)
+        return self.link
 
     def _save(self, memory: KeeperRecord) -> None:
         if local_machine().disk.fails:
@@ -109,13 +114,13 @@ class KeeperProcess:
 class ControlConnection:
     """Both ends of the control socket: `NodeLink`, and the node process's `HealthRegistry`."""
 
-    def __init__(self, machine: Any, keeper: run.Keeper) -> None:
+    def __init__(self, machine: Any, keeper: ManagerLink) -> None:
         self._machine = machine
         self._heap = machine.stage.heap
         self._loop = machine.keeper.loop
         self._keeper = keeper
         self._node: Any = None
-        self._pushed: ClusterSnapshot | None = None
+        self._pushed: ClusterView | None = None
         self._reports = 0
         self.last_report: Any = None
 
@@ -124,7 +129,7 @@ class ControlConnection:
         await asyncio.sleep(0.002)
         self.register()
         while True:
-            await asyncio.sleep(run.REPEAT_S)
+            await asyncio.sleep(REPEAT_S)
             self._keeper.repeat()
 
     def register(self) -> None:
@@ -136,16 +141,18 @@ class ControlConnection:
             self._loop.call_later(0.1, self.register)
             return
         self._node = self.last_report = None
-        self._pushed = node.node.council()
-        self._keeper.pushed(_message(self._pushed))
+        self._pushed = node.node.cluster_view()
+        self._keeper.pushed(self._pushed.to_message())
         self._node = node
         self._keeper.registered()
 
-    def push(self, council: ClusterSnapshot) -> None:
+    def push(self, council: ClusterView) -> None:
         """Send the council to the keeper if it has changed."""
         if self._node is self._machine.node and council != self._pushed:
             self._pushed = council
-            self._heap.after(DELAY_NS, self._loop.call_soon, self._keeper.pushed, _message(council))
+            self._heap.after(
+                DELAY_NS, self._loop.call_soon, self._keeper.pushed, council.to_message()
+            )
 
     def send(self, body: dict[str, object]) -> bool:
         """Send a request to the node process. False if there is no connection."""
@@ -167,19 +174,15 @@ class ControlConnection:
         if report == self.last_report or not node.alive:
             return
         self.last_report = report
-        own, said = report.own, report.own.preparation
+        own = report.own
         self._machine.keeper.agreed.add(own.consent)
-        node.post(events.StandingReported(KEEPER, own.handicap, own.veto, own.elsewhere))
-        node.post(events.ResourceReported(own.note, own.consent))
-        result = said.done, said.successor, said.failure
-        node.post(events.PreparationReported(said.needed, said.heir, *result))
+        node.post(
+            events.StandingReported(KEEPER, own.handicap, own.veto, own.elsewhere, own.manager.code)
+        )
+        for event in events_of(KEEPER, own):
+            node.post(event)
 
     def _invalidate(self, node: Any, reports: int) -> None:
         if reports == self._reports and self.last_report is not None:
             self.last_report = None
             node.post(events.LifecheckLost(KEEPER, "simulated"))
-
-
-def _message(council: ClusterSnapshot) -> dict[str, object]:
-    others = [other._asdict() for other in council.others]
-    return council._asdict() | {"event": "council", "others": others}

@@ -5,6 +5,7 @@ They need only the file.  What depends on the agents of this machine is in `serv
 
 import graphlib
 from collections.abc import Collection, Iterator, Mapping
+from pathlib import PurePosixPath
 from typing import Final
 
 from watchdog.config.errors import OptionProblem
@@ -46,6 +47,39 @@ def service_errors(
             "none of these services could start first",
             "remove one of the names from its `after`",
         )
+
+
+def postgresql_conflicts(
+    data: str, services: Mapping[str, ServiceConfig]
+) -> Iterator[OptionProblem]:
+    """Find services that would run, or provide the storage of, the server in `data`."""
+    path = PurePosixPath(data)
+    units = (
+        "postgresql",
+        f"postgresql-{path.parent.name}",
+        f"postgresql@{path.parent.name}-{path.name}",
+    )
+    for name, service in services.items():
+        _, kind, target = service.agent
+        is_unit = (
+            kind in ("systemd", "lsb")
+            and PurePosixPath(target).name.removesuffix(".service") in units
+        )
+        mount = service.params.get("directory") if target.endswith("/Filesystem") else None
+        if is_unit or PurePosixPath(service.params.get("pgdata", "")) == path:
+            yield OptionProblem(
+                ("service", name, "agent"),
+                f"[service.{name}] runs the server that [postgresql] manages",
+                "both would start, stop and promote it",
+                f"remove [service.{name}]",
+            )
+        elif mount and path.is_relative_to(mount):
+            yield OptionProblem(
+                ("service", name, "params"),
+                f"[service.{name}] mounts the data directory of [postgresql]",
+                "services start after PostgreSQL, and every node needs its own copy of the data",
+                "mount the data directory at boot, or run PostgreSQL as a service instead",
+            )
 
 
 def fence_errors(

@@ -11,7 +11,7 @@ from watchdog.core.components import NodeComponents
 from watchdog.core.maintenance import split_for_0_2
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry
-from watchdog.core.resources import SHORT_NOTE_SIZE, rest_of
+from watchdog.core.resources import SHORT_NOTE_SIZE, pieces
 from watchdog.status.reasons import NO_REASON, Reason
 from watchdog.timing.instant import Instant
 
@@ -42,7 +42,7 @@ class Announced(NamedTuple):
     claimants: tuple[bytes, ...]
     foreign: tuple[bytes, ...]
     hook_runs: bool
-    note: str
+    payloads: tuple[str, str]
     work: tuple[MaintenanceEntry, ...]
     heir: bool
     membership: Membership | None
@@ -64,7 +64,7 @@ Facts = tuple[
     tuple[bytes, ...],
     tuple[bytes, ...],
     bool,
-    str,
+    tuple[str, str],
     tuple[MaintenanceEntry, ...],
     bool,
     Membership | None,
@@ -107,8 +107,8 @@ class HelloSender:
             fitness.vip_links.down,
             parts.claimants.others if guard.is_on else (),
             parts.claimants.foreign,
-            parts.lead is not None and not parts.services.is_ready(parts.lead),
-            parts.note,
+            parts.lead is not None and not parts.resources.is_ready(parts.lead),
+            parts.resources.payloads,
             parts.planned.told,
             fitness.is_waiting and fitness.is_heir(now),
             None if parts.ledger.old_members else parts.roster.membership,
@@ -160,8 +160,9 @@ class HelloSender:
             sets_checks=True,
             tickles=True,
             rotates=True,
-            note=announced.note[:SHORT_NOTE_SIZE],
-            note_rest=rest_of(announced.note),
+            note=announced.payloads[0][:SHORT_NOTE_SIZE],
+            note_rest=pieces(announced.payloads[0][SHORT_NOTE_SIZE:]),
+            runner_note=pieces(announced.payloads[1]),
             work=work,
             commands=commands,
             heir=announced.heir,

@@ -1,11 +1,10 @@
-"""What this node ends in order before it gives up the lead as planned.
+"""Stops the workloads of the coordinator cleanly before a planned handover.
 
-Something on this node may need time for that, and may need a successor that is ready for it: today
-the keeper with its database server.  VIPs and lease stay meanwhile.  The node resigns when the
-*worker* reports that it is done and the successor is fit.  If the worker reports a failure, or the
-time limit is over, the node leads on and an alarm has the reason.  Only a node that must leave (its
-daemon stops) resigns all the same.  A lost lease waits for nothing: then the preparation ends, and
-the hard bound applies as always (docs/election.md, "Preparation").
+The resource managers stop one after the other, the services first and PostgreSQL last, while the
+node keeps its VIPs and its lease. The node steps down when all of them have finished and the
+successor is eligible. After a failure or a timeout it remains coordinator and raises an alarm,
+unless its daemon is stopping. An expired lease waits for nothing: it cancels the preparation, and
+the hard deadline applies as always (docs/election.md, "Preparation").
 """
 
 from dataclasses import dataclass
@@ -13,10 +12,12 @@ from typing import Final
 
 from watchdog.core.context import NodeContext
 from watchdog.core.events import PreparationReported
+from watchdog.resources.api import KEEPER, RUNNER
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
 HANDOVER_FAILED: Final = "HANDOVER_FAILED"
+STOP_ORDER: Final = (RUNNER, KEEPER)
 PAUSE_MIN_NS: Final = 60 * SECOND
 PAUSE_MAX_NS: Final = 3600 * SECOND
 """After a failure a handover that no operator has asked for waits this long. The pause doubles."""
@@ -38,6 +39,8 @@ class PendingResignation:
     """Checks or priorities are the reason, so a pause ends it."""
     is_done: bool = False
     """The successor has everything it needs."""
+    stage: int = 0
+    """The managers up to this index of STOP_ORDER have been asked to stop."""
 
 
 class HandoverPreparation:
@@ -46,26 +49,39 @@ class HandoverPreparation:
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
         self.plan: PendingResignation | None = None
-        self._said = PreparationReported()
-        self._is_answering = False
+        self._reports = dict.fromkeys(STOP_ORDER, PreparationReported())
+        self._connected: set[str] = set()
         self._no = 0
         self._paused_until_ns = 0
         self._pause_ns = PAUSE_MIN_NS
 
     @property
     def is_needed(self) -> bool:
-        """True if something here must end in order before a planned resignation."""
-        return self._said.is_needed
+        """True if a workload must be stopped cleanly before a planned handover."""
+        return self._reports[KEEPER].is_needed or self._reports[RUNNER].is_needed
 
-    # --- the worker
+    @property
+    def is_heir(self) -> bool:
+        """True if the keeper's objection to this node ends with the coordinator's preparation."""
+        return self._reports[KEEPER].is_heir
 
     def reported(self, event: PreparationReported) -> None:
-        """Store the report of the worker."""
-        self._said, self._is_answering = event, True
+        self._reports[event.manager] = event
+        self._connected.add(event.manager)
 
-    def lost(self) -> None:
-        """The worker is gone. Its last report stays valid, but it prepares nothing."""
-        self._is_answering = False
+    def lost(self, source: str) -> None:
+        """Record that a manager has disconnected. Its last report stays valid."""
+        self._connected.discard(source)
+
+    def plan_for(self, manager: str) -> PendingResignation | None:
+        """Return the pending handover once it is the turn of `manager` to stop."""
+        plan = self.plan
+        return plan if plan is not None and STOP_ORDER.index(manager) <= plan.stage else None
+
+    def _awaited(self, *, must: bool) -> list[str]:
+        """Return the managers that have a workload. A forced stop skips disconnected ones."""
+        needed = [name for name in STOP_ORDER if self._reports[name].is_needed]
+        return [name for name in needed if name in self._connected or not must]
 
     # --- the resignation
 
@@ -83,38 +99,44 @@ class HandoverPreparation:
 
         `is_asked`: by an operator, who is not kept waiting because of earlier failures.
         """
-        if not self._said.is_needed or (must and not self._is_answering):
+        awaited = self._awaited(must=must)
+        if not awaited:
             return False
         if self.plan is not None:
             self.plan.must |= must
             return True
         if not is_asked and not must and now.boot_ns < self._paused_until_ns:
             return True
-        if not self._is_answering:
-            self._fail(reason, "its keeper does not answer", now)
+        if lost := [name for name in awaited if name not in self._connected]:
+            self._fail(reason, f"its {lost[0]} does not answer", now)
             return True
         self._no += 1
         until_ns = now.boot_ns + self._ctx.settings.preparation_ns
         self.plan = PendingResignation(self._no, reason, successor, must, until_ns, is_pausable)
+        self.plan.stage = STOP_ORDER.index(awaited[0])
         self._ctx.out.clear_alarm(HANDOVER_FAILED)
         self._ctx.out.note("prepares", reason=reason.text, successor=successor)
         return True
 
     def finished(self, now: Instant) -> PendingResignation | None:
         """The resignation that is due now, with its final successor; None if there is none."""
-        plan, said = self.plan, self._said
+        plan = self.plan
         if plan is None:
             return None
-        if not said.is_needed:  # there is nothing left that could end in order
+        awaited = self._awaited(must=plan.must) or self._awaited(must=False)
+        if not awaited:  # no workload is left that could be stopped cleanly
             plan.successor = None
             return self._end(plan)
-        failure = said.failure if said.done == plan.no else ""
-        if said.done == plan.no and not failure:
-            plan.successor, plan.is_done = said.successor or None, True
+        manager = next((name for name in awaited if not self._has_stopped(name, plan)), awaited[-1])
+        plan.stage = max(plan.stage, STOP_ORDER.index(manager))
+        report = self._reports[manager]
+        failure = report.failure if report.done == plan.no else ""
+        if self._has_stopped(manager, plan):
+            plan.successor, plan.is_done = report.successor or None, True
             if plan.successor is None or self._is_fit(plan.successor, now):
                 return self._end(plan)
-        if not self._is_answering:
-            failure = "its keeper has ended"
+        if manager not in self._connected:
+            failure = f"its {manager} has ended"
         elif now.boot_ns >= plan.until_ns:
             failure = failure or f"not done within {self._ctx.settings.preparation_ns // SECOND} s"
         if not failure:
@@ -125,6 +147,10 @@ class HandoverPreparation:
         self.plan = None
         self._fail(plan.reason, failure, now)
         return None
+
+    def _has_stopped(self, manager: str, plan: PendingResignation) -> bool:
+        report = self._reports[manager]
+        return report.done == plan.no and not report.failure
 
     def _end(self, plan: PendingResignation) -> PendingResignation:
         self.plan = None

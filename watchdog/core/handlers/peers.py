@@ -204,7 +204,7 @@ class PeerHandler:
         if beacon.term > ledger.term:
             ledger.adopt(beacon.term)
         voter.give(beacon.tenure, beacon.round, now, beacon.hard_ms)
-        parts.services.followed = beacon
+        parts.resources.followed = beacon
         parts.probe.another_node_leads()
         self._answer(peer, beacon, now, is_vote=False)
 
@@ -331,7 +331,7 @@ class PeerHandler:
         parts = self._parts
         if release.successor == self._ctx.me:
             parts.inherited = max(parts.inherited, release.prepared)
-        parts.services.release_received(release.tenure)
+        parts.resources.release_received(release.tenure)
         was_held = self._ctx.voter.release(release, now)
         if was_held:
             parts.was_released(release, now)

@@ -15,7 +15,6 @@ from watchdog.core.components import NodeComponents
 from watchdog.core.election.handover import TransferOffer
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.events import (
-    KEEPER,
     LIFECHECK,
     LifecheckLost,
     LifecheckReported,
@@ -23,6 +22,7 @@ from watchdog.core.events import (
     StandingReported,
     VipLinksChanged,
 )
+from watchdog.resources.api import KEEPER
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
@@ -84,10 +84,12 @@ class LocalHealth:
         self._sources.standing_reported(event)
         self._update_fitness(now)
 
-    def keeper_reported(self, event: ResourceReported, now: Instant) -> None:
-        """Pass the keeper's text on, and escalate if only its consent was missing."""
-        parts, is_new = self._parts, event.consent != self._parts.fitness.consent
-        parts.note, parts.fitness.consent = event.note, event.consent
+    def resource_reported(self, event: ResourceReported, now: Instant) -> None:
+        """Store a manager's report, and escalate if only its readiness was missing."""
+        parts = self._parts
+        parts.resources.reported(event, now)
+        is_new = parts.resources.ready_epoch != parts.fitness.consent
+        parts.fitness.consent = parts.resources.ready_epoch
         if is_new and parts.lead is not None:
             parts.lead.consented(now)
 
@@ -104,8 +106,7 @@ class LocalHealth:
     def lost(self, event: LifecheckLost, now: Instant) -> None:
         """A source is gone: its verdicts are unknown now, and that alone changes nothing."""
         self._sources.forget(event.source)
-        if event.source == KEEPER:
-            self._parts.preparation.lost()
+        self._parts.preparation.lost(event.source)
         if event.source == LIFECHECK and self._parts.ctx.settings.on_loss_release:
             self._lost = self._lost or now
         self._update_fitness(now)
@@ -192,7 +193,7 @@ class LocalHealth:
             return self._why_replaced(now)  # nothing is on yet, so nothing is interrupted
         if lead.phase is not LeadershipPhase.ESCALATED or not lead.is_armed:
             return None
-        if not self._parts.services.is_steady:
+        if not self._parts.resources.is_steady:
             return None  # the service runner is at work, and decides itself whether to leave
         fault = self._sources.own_fault(lead.epoch)
         if fault and self._penalised != lead.tenure.no:
@@ -246,8 +247,8 @@ class LocalHealth:
 
     def _alarm(self, now: Instant, *, is_outdone: bool) -> None:
         fitness, out = self._parts.fitness, self._parts.out
-        if fitness.veto and not is_outdone:
-            text = f"{fitness.veto}; no other fit node is better off, so nothing moves"
+        if fitness.veto and not is_outdone and (veto := self._sources.check_veto):
+            text = f"{veto}; no other fit node is better off, so nothing moves"
             out.alarm(TARGETS_SILENT, text)
         else:
             out.clear_alarm(TARGETS_SILENT)

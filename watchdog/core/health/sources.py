@@ -12,12 +12,12 @@ from typing import Final
 
 from watchdog.core.events import (
     INFORM,
-    KEEPER,
     LIFECHECK,
     LifecheckReported,
     StandingReported,
     Verdict,
 )
+from watchdog.resources.api import KEEPER, RUNNER
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 
@@ -78,7 +78,7 @@ class HealthSources:
         So the place where lifecheck or the keeper last saw the service stays valid until then.
         """
         self._sources.pop(source, None)
-        if source not in (LIFECHECK, KEEPER):
+        if source not in (LIFECHECK, KEEPER, RUNNER):
             self._elsewhere.pop(source, None)
 
     def knows(self, source: str) -> bool:
@@ -151,6 +151,12 @@ class HealthSources:
     def veto(self) -> str:
         """Why another node should lead, if one can; "" if there is no reason."""
         return next((verdicts.veto for verdicts in self._sources.values() if verdicts.veto), "")
+
+    @property
+    def check_veto(self) -> str:
+        """As `veto`, but without that of the service runner, which raises its own alarm."""
+        vetoes = (source.veto for name, source in self._sources.items() if name != RUNNER)
+        return next(filter(None, vetoes), "")
 
 
 def _elsewhere_reason(event: StandingReported) -> Reason | None:

@@ -28,10 +28,6 @@ from watchdog.timing.instant import SECOND, Instant
 WAIT_NS: Final = 4 * SECOND
 """How long a change waits for the disks of the voters, in addition to four leases."""
 BY_MAX: Final = 128
-LINE_WORDS: Final = 5
-"""The first words of a keeper's note say which database server has written last."""
-HOLDERS: Final = "holders"
-"""The note of a service runner with a fence begins with this word, a digest and an epoch."""
 NO_LEADER: Final = (
     "no coordinator is known here, and only a quorum can change the members: see `quorumdog status`"
 )
@@ -182,7 +178,7 @@ class MemberChanges:
         elif self._order is not None:
             self._begin(self._order, lead, now)
         else:
-            self._give_votes(stored_by & self._knowing_the_line(lead), lead, now)
+            self._give_votes(stored_by & self._having_the_records(lead), lead, now)
 
     @staticmethod
     def _is_confirmed(membership: Membership, lead: Leadership) -> bool:
@@ -198,10 +194,13 @@ class MemberChanges:
             self._answer(order, objection, now, ok=False)
             return
         votes = dict(votes_of(self._with_joining(request.seats)))
-        if not Weights(votes).has_quorum(knowing := self._knowing_the_line(lead)):
+        if not Weights(votes).has_quorum(knowing := self._having_the_records(lead)):
             names = ", ".join(name for name in votes if name not in knowing)
             order.delay = f"the keeper of {names} has not stored which server is the primary"
-            if self._parts.ctx.settings.has_services:
+            settings = self._parts.ctx.settings
+            if settings.has_two_managers:
+                order.delay += ", or its service runner has not stored where services may run"
+            elif settings.has_services:
                 order.delay = f"the service runner of {names} has not stored where services may run"
             return
         order.is_begun, order.delay = True, NOT_STORED
@@ -209,19 +208,17 @@ class MemberChanges:
         self._parts.out.note("members_ordered", members=members, by=request.by, on=order.asker)
         self._make(self._with_joining(request.seats), lead, now)
 
-    def _knowing_the_line(self, lead: Leadership) -> set[str]:
-        """The members whose keepers remember the primary of this node; all, without a keeper.
+    def _having_the_records(self, lead: Leadership) -> set[str]:
+        """Return the members that have stored the records of all local resource managers.
 
-        They must be a quorum of the next voters. Otherwise those could agree to an old primary.
-        With services and a fence, the line is the holders that the runner has stored.
+        They must be a quorum of the next voters. Otherwise that quorum could accept an outdated
+        primary, or forget a node that has to be fenced.
         """
-        parts, line = self._parts, _line_in(self._parts.note)
-        if not parts.fitness.has_consent(lead.epoch):
+        parts, resources = self._parts, self._parts.resources
+        if not parts.fitness.has_consent(lead.epoch) or not resources.are_records_complete:
             return set()
-        if line[:1] == [HOLDERS] and parts.note.split()[2:3] != [str(lead.epoch)]:
-            return set()  # this node may not know all earlier holders yet
-        notes = {n: peer.hello.note if peer.hello else "" for n, peer in parts.roster.peers.items()}
-        return {parts.ctx.me, *(n for n, note in notes.items() if line in ([], _line_in(note)))}
+        peers = parts.roster.peers
+        return {parts.ctx.me, *(name for name in peers if resources.has_records(peers[name].hello))}
 
     def _give_votes(self, stored_by: set[str], lead: Leadership, now: Instant) -> None:
         """Give their votes to the new machines that have stored the list and follow this node."""
@@ -235,15 +232,6 @@ class MemberChanges:
         was = self._parts.roster.membership
         before = () if _voters(seats) == _voters(was.seats) else was.seats
         self._lists.use(Membership(was.era, lead.term, was.number + 1, seats, before), now)
-
-
-def _line_in(note: str) -> list[str]:
-    if note.startswith("{"):
-        return []  # a service runner without a fence
-    words = note.split()[:LINE_WORDS]
-    if words[:1] == [HOLDERS]:
-        return words[:2]
-    return words if len(words) == LINE_WORDS else []
 
 
 def _voters(seats: Seats) -> dict[tuple[str, str, int], int]:

@@ -5,15 +5,12 @@
 
 import asyncio
 import contextlib
-import signal
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
-from watchdog.child.node_link import NodeLink
 from watchdog.log.writer import LogWriter
-from watchdog.plan.feed import PlanFeed, PlanUpdate
-from watchdog.plan.model import IpcPlan
-from watchdog.resources.api import ClusterView, PeerView
+from watchdog.plan.model import Plan
+from watchdog.resources.api import ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.postgresql.client.protocol import PgProtocolError
 from watchdog.resources.postgresql.client.session import PgRefusedError
 from watchdog.resources.postgresql.members import ServerMembers
@@ -32,19 +29,15 @@ from watchdog.resources.postgresql.rules.actions import (
 from watchdog.resources.postgresql.rules.actions import words as words_of
 from watchdog.resources.postgresql.rules.record import KeeperRecord, words
 from watchdog.resources.postgresql.rules.server import ServerState
-from watchdog.resources.postgresql.rules.validator import EligibilityReport, PrimaryValidator
+from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.state_file import KeeperStateFile
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
 from watchdog.timing import clock
 
-NAME: Final = "keeper"
-"""Under this name the node process knows it."""
 EVERY_S: Final = 1.0
 """Time between two looks. The end of the server is noticed at once."""
 SOON_S: Final = 0.05
 """The same during a planned switchover."""
-REPEAT_S: Final = 5.0
-VALID_MS: Final = 15_000
 AGAIN_S: Final = 0.2
 """Pause before the same order is repeated. It doubles with each failure."""
 AGAIN_MAX_S: Final = 30.0
@@ -89,6 +82,12 @@ class StatsSource(Protocol):
         """Look once."""
 
 
+class BackgroundTask(Protocol):
+    """Work that runs for as long as the keeper does."""
+
+    async def run(self) -> None: ...
+
+
 class Keeper:
     """One keeper. `eyes` is None on a witness, `hand` if this node promotes nothing."""
 
@@ -102,7 +101,9 @@ class Keeper:
         surveyor: StatsSource | None = None,
         servers: ServerMembers | None = None,
         state: ClusterState | None = None,
+        background: Sequence[BackgroundTask] = (),
     ) -> None:
+        self._background = background
         self._state = state or ClusterState()
         self._state.on_publish = self._report
         self._servers = servers or ServerMembers()
@@ -112,9 +113,9 @@ class Keeper:
         self._hand = hand
         self._surveyor = surveyor
         self._log = log
-        self._link: NodeLink | None = None
+        self._node: NodeChannel | None = None
         self._has_looked = eyes is None
-        self._reported: EligibilityReport | None = None
+        self._logged_reason: str | None = None
         self._progress: Callable[[], str] = str
         """What a long order does, for `status`."""
         self._may_save = asyncio.Event()
@@ -126,31 +127,49 @@ class Keeper:
         self._nap: asyncio.Timeout | None = None
         """The present wait for the next look."""
 
-    async def run(self, ipc: IpcPlan, feed: PlanFeed | None = None) -> None:
-        """Work until SIGTERM."""
-        stopped = asyncio.Event()
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopped.set)
-        self._link = NodeLink(ipc.path, ipc.authkey_file, REPEAT_S, self, self._log, NAME)
-        if feed is not None:
-            feed.listen(asyncio.get_running_loop(), self._take_plan)
+    async def run(self, node: NodeChannel) -> None:
+        self._node = node
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(work) for work in (self._link.run(), self._remember())]
+            for task in self._background:
+                group.create_task(task.run())
+            group.create_task(self._remember())
             if self._eyes is not None:
-                tasks.append(group.create_task(self._watch(self._eyes)))
+                group.create_task(self._watch(self._eyes))
             if self._hand is not None:
-                tasks.append(group.create_task(self._obey(self._hand)))
-                tasks.append(group.create_task(self._allow_vips(self._hand)))
+                group.create_task(self._obey(self._hand))
+                group.create_task(self._allow_vips(self._hand))
             if self._surveyor is not None:
-                tasks.append(group.create_task(self._tell(self._surveyor)))
-            await stopped.wait()
-            for task in tasks:
-                task.cancel()
-        self._log.info("stopped")
+                group.create_task(self._tell(self._surveyor, node))
 
-    def _take_plan(self, delivery: PlanUpdate) -> None:
-        assert self._link is not None, "a reload before the start"
-        self._link.change(delivery.plan.node.ipc.authkey_file, REPEAT_S)
-        self._log.use_json(is_json=delivery.plan.node.log_json)
+    def update_cluster(self, view: ClusterView) -> None:
+        if view.servers:
+            self._servers.use(view.servers)
+        self._judge.convened(view)
+        self._go_on()
+
+    def report(self) -> ResourceReport | None:
+        if not self._has_looked:
+            return None  # the last report of an earlier keeper stays valid until then
+        report = self._judge.decide(self._state.published)
+        if self._judge.confirmed_epoch != self._confirmed:
+            self._confirmed = self._judge.confirmed_epoch
+            self._may_allow_vips.set()
+        if report.ineligible_text != self._logged_reason:
+            self._logged_reason = report.ineligible_text
+            self._log.info("place", elsewhere=report.ineligible_text)
+        work = self._progress()
+        return report._replace(warning=report.warning or (work and f"PostgreSQL: {work}"))
+
+    def execute(self, command: Mapping[str, Any]) -> None:
+        if command.get("verb") != "takeover" or self._node is None:
+            return
+        is_done, text = self._judge.take_over(is_accepted=command.get("accept_loss") is True)
+        self._log.warning("takeover_ordered", is_done=is_done, why=text)
+        self._node.reply(command, text, ok=is_done)
+        self._go_on()
+
+    def apply_plan(self, plan: Plan) -> None:
+        """Do nothing: a change of `[postgresql]` needs a restart."""
 
     async def _watch(self, eyes: Monitor) -> None:
         """Look at the server again and again."""
@@ -171,12 +190,10 @@ class Keeper:
                 await eyes.rest(EVERY_S)
         self._nap = None
 
-    async def _tell(self, surveyor: StatsSource) -> None:
+    async def _tell(self, surveyor: StatsSource, node: NodeChannel) -> None:
         """Send what `status` shows of the server, as an answer that needs no question."""
         while True:
-            found = await surveyor.look(clock.now_ms())
-            if self._link is not None:
-                self._link.send({"verb": "answer", "rid": 0, "ok": True, "body": found})
+            node.send_status(await surveyor.look(clock.now_ms()))
             await asyncio.sleep(EVERY_S)
 
     async def _remember(self) -> None:
@@ -284,74 +301,6 @@ class Keeper:
         self._may_save.set()
         self._may_act.set()
 
-    def _report(self, *, is_repeat: bool = False) -> None:
-        if not self._has_looked:
-            return  # the last report of an earlier keeper stays valid, so a coordinator leads on
-        said = self._judge.decide(self._state.published)
-        if said.confirmed != self._confirmed:
-            self._confirmed = said.confirmed
-            self._may_allow_vips.set()
-        work = self._progress()
-        if work and not said.warning:
-            said = said._replace(warning=f"PostgreSQL: {work}")
-        if said == self._reported and not is_repeat:
-            return
-        if self._reported is None or said.elsewhere != self._reported.elsewhere:
-            self._log.info("place", elsewhere=said.elsewhere)
-        if self._link is not None and self._link.send(body_of(said)):
-            self._reported = said
-
-    def _take_over(self, push: dict[str, Any]) -> None:
-        is_accepted = push.get("accept_loss") is True
-        is_done, text = self._judge.take_over(is_accepted=is_accepted)
-        self._log.warning("takeover_ordered", is_done=is_done, why=text)
-        if self._link is not None:
-            body = {"MESSAGE": text}
-            self._link.send({"verb": "answer", "rid": push["rid"], "ok": is_done, "body": body})
-        self._go_on()
-
-    # --- messages of the node process (watchdog.child.node_link)
-
-    def registered(self) -> None:
-        """Send the report: the node process may have been restarted."""
-        self._report(is_repeat=True)
-
-    def repeat(self) -> None:
-        """Send the report again before it expires."""
-        self._report(is_repeat=True)
-
-    def pushed(self, push: dict[str, Any]) -> None:
-        """The facts of the election have changed, or an operator wants something.
-
-        Other messages are for lifecheck.
-        """
-        if push.get("verb") == "takeover":
-            self._take_over(push)
-        if push.get("event") == "council":
-            if "servers" in push:
-                self._servers.use(push["servers"])
-            self._judge.convened(council_of(push))
-            self._go_on()
-
-
-def council_of(push: dict[str, Any]) -> ClusterView:
-    """Return the facts in a message of the node process."""
-    others = tuple(
-        PeerView(**{key: row[key] for key in PeerView._fields}) for row in push["others"]
-    )
-    facts = {key: push[key] for key in ClusterView._fields if key in push and key != "others"}
-    facts["coming"] = tuple((name, weight) for name, weight in push.get("coming", ()))
-    return ClusterView(others=others, **facts)
-
-
-def body_of(said: EligibilityReport) -> dict[str, object]:
-    """Return the native request that carries the report."""
-    own = {
-        "verdict": "alive",
-        "reason": said.warning,
-        "elsewhere": said.elsewhere,
-        "note": said.note,
-        "consent": said.consent,
-        "preparation": said.preparation._asdict(),
-    }
-    return {"verb": "report", "own": own, "peers": {}, "valid_ms": VALID_MS}
+    def _report(self) -> None:
+        if self._node is not None:
+            self._node.publish()

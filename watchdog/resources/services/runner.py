@@ -1,24 +1,20 @@
-"""Gives the facts to the planner, runs its jobs, and reports to the node process.
-
-It registers as the keeper of this node, so it has the keeper's note, consent and preparation.
-"""
+"""The resource manager for services and fencing: runs the jobs that the planner decides on."""
 
 import asyncio
 import contextlib
 import zlib
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any, Final
 
-from watchdog.child.guardian_client import GuardianClient
-from watchdog.child.node_link import NodeLink
 from watchdog.child.packets import VipsWanted
 from watchdog.guardian.resources.service_groups import ServiceGroups
-from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.fencing import fence
-from watchdog.resources.services.rules import commands, view
+from watchdog.resources.api import NOT_TOLD, ClusterView, NodeChannel, ResourceReport
+from watchdog.resources.process import ManagerContext
+from watchdog.resources.services.rules import commands, summary
 from watchdog.resources.services.rules import payload as note
 from watchdog.resources.services.rules.payload import (
     ElectionState,
@@ -32,10 +28,7 @@ from watchdog.resources.services.worker import ServiceWorker
 from watchdog.system.slot_file import SlotFile
 from watchdog.timing import clock
 
-SOURCE: Final = "keeper"
 TICK_S: Final = 0.25
-REPEAT_S: Final = 2.0
-VALID_MS: Final = 15_000
 SAVE_AGAIN_S: Final = 5.0
 SPREAD_MS: Final = 2_000
 """How long a command waits until the other nodes know it."""
@@ -49,22 +42,10 @@ Work = Coroutine[Any, Any, None]
 class ServiceRunner:
     """The services of one node. They are those of the first plan; a reload changes none."""
 
-    def __init__(
-        self,
-        plan: Plan,
-        groups: ServiceGroups,
-        file: SlotFile,
-        guard: GuardianClient,
-        log: LogWriter,
-    ) -> None:
-        node = plan.node
-        self._node, self._groups, self._file, self._guard, self._log = (
-            node,
-            groups,
-            file,
-            guard,
-            log,
-        )
+    def __init__(self, context: ManagerContext, groups: ServiceGroups) -> None:
+        node, log = context.plan.node, context.log
+        self._node, self._groups, self._guard, self._log = node, groups, context.guardian, log
+        file = self._file = SlotFile(context.state_fd, node.cluster_id, node.name)
         payload, fault = file.read()
         if fault:
             log.warning("services_not_stored", why=fault)
@@ -77,7 +58,12 @@ class ServiceRunner:
                 life.interrupt()
         address = next(one.address for one in node.members if one.name == node.name)
         self._planner = ServicePlanner(
-            node.name, address, lives, self._stored, has_fence=node.fence is not None
+            node.name,
+            address,
+            lives,
+            self._stored,
+            has_fence=node.fence is not None,
+            has_database=node.postgresql is not None,
         )
         self._addresses = {one.name: one.address for one in node.members if not one.is_witness}
         self._site = AgentContext(node.name, self._addresses, f"/run/{groups.name}")
@@ -88,35 +74,48 @@ class ServiceRunner:
             name: ServiceWorker(life.plan, *shared, partial(self._died, life))
             for name, life in self._planner.lives.items()
         }
-        self._link = NodeLink(node.ipc.path, node.ipc.authkey_file, REPEAT_S, self, log, SOURCE)
+        self._channel: NodeChannel | None = None
         self._running: dict[str, tuple[object, asyncio.Task[None]]] = {}
-        self._council: dict[str, Any] = {}
+        self._view = NOT_TOLD
         self._facts = ElectionState()
-        self._sent: dict[str, object] = {}
+        self._report: ResourceReport | None = None
         self._changed = asyncio.Event()
         self._may_save = asyncio.Event()
         self._vips_epoch = 0
         self._boot_ms = clock.wall_ms() - clock.now_ms()
 
-    async def run(self) -> None:
-        """Work until cancelled. That stops no service."""
+    async def run(self, node: NodeChannel) -> None:
+        self._channel = node
         try:
             async with self._tasks:
-                self._tasks.create_task(self._link.run())
                 self._tasks.create_task(self._remember())
                 while True:
                     await self._rest()
-                    if self._council:
+                    if self._view != NOT_TOLD:
                         self._step()
+                        self._publish(node)
         except asyncio.CancelledError:
             # Without its drop-in, systemd could restart a unit that is only now being killed.
             if not any(life.is_held for life in self._planner.lives.values()):
                 await self._units.release()
             raise
 
-    def take_plan(self, plan: Plan) -> None:
-        """After a reload, the nodes of the new file can be fenced."""
-        self._link.change(plan.node.ipc.authkey_file, REPEAT_S)
+    def update_cluster(self, view: ClusterView) -> None:
+        if view.servers:
+            self._addresses.clear()
+            self._addresses.update(x for x in view.servers if note.is_machine("@".join(x)))
+        self._view, self._facts, self._report = view, note.facts_of(self._node.name, view), None
+        self._changed.set()
+
+    def report(self) -> ResourceReport | None:
+        return self._report
+
+    def execute(self, command: Mapping[str, Any]) -> None:
+        if command.get("verb") == "service":
+            self._tasks.create_task(self._command(command))
+
+    def apply_plan(self, plan: Plan) -> None:
+        """Allow the nodes of the reloaded configuration to be fenced."""
         self._node = plan.node
 
     async def _rest(self) -> None:
@@ -149,7 +148,6 @@ class ServiceRunner:
             self._vips_epoch = planner.facts.epoch
             self._tasks.create_task(self._guard.ask(VipsWanted(0, self._vips_epoch)))
         self._may_save.set()
-        self._report()
 
     def _follow(self, key: str, wanted: object, work: Callable[[Any], Work]) -> None:
         """Let `work(wanted)` run, after what runs under this key has been cancelled."""
@@ -236,40 +234,25 @@ class ServiceRunner:
             planner.fencing.saved(wanted.holders)
             self._changed.set()
 
-    def _report(self) -> None:
-        planner, council = self._planner, self._council
-        own = view.note_of(planner, self._boot_ms)
+    def _publish(self, node: NodeChannel) -> None:
+        planner = self._planner
+        own = summary.note_of(planner, self._boot_ms)
         local = {
             name: {"pid": x.pid, "probe_ms": x.probe_ms, "probe_timeout_ms": x.probe_timeout_ms}
             for name, x in self._workers.items()
         }
         is_steady = not planner.facts.is_leaving and all(x.is_complete for x in planner.needed)
         body = {
-            "services": view.status_of(planner, own, self._boot_ms + planner.now, local),
+            "services": summary.status_of(planner, own, self._boot_ms + planner.now, local),
             "started": planner.started,
             "is_steady": is_steady,
-            "alarms": view.alarms_of(planner),
+            "alarms": summary.alarms_of(planner),
         }
-        self._send("answer", {"rid": 0, "ok": True, "body": body})
-        is_fit = any(x.name == council["successor"] and x.is_fit for x in planner.facts.peers)
-        report = {
-            "verdict": "alive",
-            "elsewhere": planner.elsewhere,
-            "note": planner.fencing.heading + own.text,
-            "consent": council["epoch"],
-            "preparation": {
-                "needed": bool(planner.needed),
-                "done": council["preparation"] if planner.has_stopped else 0,
-                "successor": council["successor"] if is_fit else "",
-            },
-        }
-        self._send("report", {"own": report, "valid_ms": VALID_MS})
+        node.send_status(body)
+        self._report = summary.report_of(planner, own, self._view)
+        node.publish()
 
-    def _send(self, verb: str, fields: dict[str, object]) -> None:
-        if fields != self._sent.get(verb) and self._link.send({"verb": verb, **fields}):
-            self._sent[verb] = fields
-
-    async def _command(self, push: dict[str, Any]) -> None:
+    async def _command(self, push: Mapping[str, Any]) -> None:
         planner, action, name = self._planner, push["action"], push["name"]
         self._observe()
         order = OperatorCommand(clock.wall_ms(), "", push["by"], push["reason"])
@@ -278,8 +261,8 @@ class ServiceRunner:
         if is_taken:
             self._log.info("service_ordered", action=action, service=name, by=order.by)
             text += await self._spread()
-        body = {"MESSAGE": text}
-        self._link.send({"verb": "answer", "rid": push["rid"], "ok": is_taken, "body": body})
+        assert self._channel is not None, "a command before the start"
+        self._channel.reply(push, text, ok=is_taken)
 
     async def _spread(self) -> str:
         """Wait until the orders are stored and known. Returns what to add to the answer."""
@@ -291,25 +274,3 @@ class ServiceRunner:
                 late.append(self._node.name)
             if not late or clock.now_ms() >= until_ms:
                 return f"; not confirmed yet by {', '.join(late)}" if late else ""
-
-    # --- messages of the node process (watchdog.child.node_link)
-
-    def registered(self) -> None:
-        """Report again: the node process may be a new one."""
-        self.repeat()
-
-    def repeat(self) -> None:
-        """Report again, before the last report expires."""
-        self._sent.clear()
-        self._changed.set()
-
-    def pushed(self, push: dict[str, Any]) -> None:
-        """The facts of the election have changed, or an operator wants something."""
-        if push.get("event") == "council":
-            if "servers" in push:
-                self._addresses.clear()
-                self._addresses.update(x for x in push["servers"] if note.is_machine("@".join(x)))
-            self._council, self._facts = push, note.facts_of(self._node.name, push)
-            self._changed.set()
-        elif push.get("verb") == "service":
-            self._tasks.create_task(self._command(push))

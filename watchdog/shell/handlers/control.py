@@ -44,7 +44,7 @@ from ipc.messages import (
     ok,
 )
 from ipc.words import BAD, DEAD_STATUS, OK, STARTED_STATUS
-from watchdog.core.events import KEEPER, Command, CommandReceived
+from watchdog.core.events import Command, CommandReceived
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.members.membership import MemberChange
 from watchdog.core.messages import MaintenanceEntry
@@ -136,7 +136,7 @@ class ControlHandler:
         name = ""
         if self._may_report(client):
             name = self._lifecheck.register(client, request, channel)
-        listing = self._subscribers.add(channel, native=request.native, is_keeper=name == KEEPER)
+        listing = self._subscribers.add(channel, native=request.native, source=name)
         return ok(listing)
 
     def gone(self, channel: Channel) -> None:

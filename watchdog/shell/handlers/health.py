@@ -29,23 +29,18 @@ from ipc.messages import (
 from ipc.words import NATIVE_PUSH
 from watchdog.core.events import (
     INFORM,
-    KEEPER,
     LIFECHECK,
     Event,
     LifecheckLost,
     LifecheckReported,
-    PreparationReported,
-    ResourceReported,
-    ServicesReported,
     StandingReported,
     Verdict,
 )
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
+from watchdog.shell.handlers.resources import ResourceRegistry
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.views.health import LifecheckState
-from watchdog.status import postgresql
-from watchdog.status.postgresql import NodeProblem
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
@@ -58,11 +53,10 @@ FRESH_S: Final = 0.1
 CHANGE_S: Final = 3.0
 START_S: Final = 10.0
 """In this time after our start a missing lifecheck causes no warning."""
-KEEPER_RESTART_S: Final = 5.0
-"""Time for the guardian to restart the keeper before its absence is a problem."""
 REPLACED: Final = "another lifecheck of this node has registered since"
 NOT_RUNNING: Final = "the built-in lifecheck does not run here"
 NO_RUNNER: Final = "the service runner does not answer, so no service is watched: see the log"
+NO_KEEPER: Final = "the keeper does not run, so nobody looks at PostgreSQL: see the guardian's log"
 NO_CHECK: Final = (
     "this node has no check, so there is none to change: add a [check.NAME] to the configuration "
     "and run `quorumdog reload` (a witness never has one)"
@@ -100,16 +94,13 @@ class HealthRegistry:
         self._log = log
         self._sources: dict[int, HealthClient] = {}
         self._builtin: HealthClient | None = None
-        self._keeper: HealthClient | None = None
+        self._managers: dict[str, HealthClient] = {}
+        self.resources = ResourceRegistry(plan.node, inbox)
         self._rid = 0
         self._asked: dict[int, asyncio.Future[Answer]] = {}
         self._details_rid = 0
         self.details: dict[str, object] = {}
         """The last answer of the built-in lifecheck about its checks."""
-        self.server: dict[str, object] = {}
-        """What the keeper has said of the database server; {} if it says nothing."""
-        self.services: object = None
-        """What the service runner has said for `status`; None if it says nothing."""
         self.is_answering = False
         """Whether it answered the last question in time."""
         self._fresh_until_s = 0.0
@@ -117,15 +108,10 @@ class HealthRegistry:
         """Whether any lifecheck has reported to this process."""
         self._began_ns = clock.now().boot_ns
         self._has_heard_builtin = False
-        self.problems: list[NodeProblem] = []
-        """What would prevent a PostgreSQL failover, as found on this node."""
-        self._advice: object = None
-        self._keeper_report = ResourceReported("", 0)
-        self._keeper_timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
         """Begin to wait for the keeper. Needs the event loop."""
-        self._expect_keeper(START_S)
+        self.resources.expect_keeper(START_S)
 
     def take_plan(self, plan: Plan) -> None:
         """Go on with the plan of a reload. All verdicts stay."""
@@ -138,15 +124,16 @@ class HealthRegistry:
     def register(self, client: Client, request: Register, channel: Channel) -> str:
         """Add a client that may report, and return its source name.
 
-        The newest native one called `lifecheck` is the built-in, the one called `keeper` is the
-        keeper. Only if its user is the right one: other users with the right to report cannot
-        replace them.
+        The built-in lifecheck and the resource managers register under fixed names. The newest
+        client of such a name replaces the earlier one, provided that it runs as the right user.
         """
         is_ours = client.uid in (0, os.geteuid())
         is_builtin = is_ours and request.native and request.name == LIFECHECK
-        is_keeper = self._may_be_keeper(client) and request.native and request.name == KEEPER
+        is_manager = request.native and self.resources.is_manager(
+            request.name, client.uid, is_trusted=is_ours
+        )
         name = f"{request.name}#{channel.id}"
-        if is_builtin or is_keeper:
+        if is_builtin or is_manager:
             name = request.name
         source = HealthClient(name, request.name, client.uid, client.pid, channel)
         self._sources[channel.id] = source
@@ -155,17 +142,11 @@ class HealthRegistry:
                 self._end(self._builtin, "another one has registered")
             self._forget_questions()
             self._builtin = source
-        if is_keeper:
-            if self._keeper is not None:
-                self._end(self._keeper, "another one has registered")
-            self._keeper = source
+        if is_manager:
+            if name in self._managers:
+                self._end(self._managers[name], "another one has registered")
+            self._managers[name] = source
         return name
-
-    def _may_be_keeper(self, client: Client) -> bool:
-        if self._plan.node.has_runner:
-            return client.uid in (0, os.geteuid())
-        server = self._plan.node.postgresql
-        return server is not None and client.uid in (0, os.geteuid(), server.uid)
 
     def gone(self, channel: Channel) -> None:
         """A registered client has ended, and so have its verdicts."""
@@ -181,8 +162,8 @@ class HealthRegistry:
 
     def _is_replaced(self, source: HealthClient) -> bool:
         """True if a later client with the same source name has replaced it."""
-        if source.id == KEEPER:
-            return source is not self._keeper
+        if source.id in self._managers:
+            return source is not self._managers[source.id]
         return source.id == LIFECHECK and source is not self._builtin
 
     def _forget_questions(self) -> None:
@@ -195,11 +176,8 @@ class HealthRegistry:
     def _end(self, source: HealthClient, why: str) -> None:
         if source.timer is not None:
             source.timer.cancel()
-        if source is self._keeper:
-            self.server, self.services, self._advice = {}, None, None
-            self._expect_keeper(KEEPER_RESTART_S)
-            if self._plan.node.has_runner:  # the other runners must not wait for its answers
-                self._inbox.put_local(ResourceReported("", 0))
+        if source is self._managers.get(source.id):
+            self.resources.lost(source.id)
         if source.is_current:
             source.is_current = False
             source.said.clear()
@@ -208,25 +186,6 @@ class HealthRegistry:
             if not is_dismissed:
                 self._log.warning("lifecheck_lost", source=source.id, why=why)
             self._inbox.put_local(LifecheckLost(source.id, why))
-
-    def _expect_keeper(self, within_s: float) -> None:
-        if self._plan.node.postgresql is not None and self._keeper_timer is None:
-            loop = asyncio.get_running_loop()
-            self._keeper_timer = loop.call_later(within_s, self._publish_missing_keeper)
-
-    def _publish_missing_keeper(self) -> None:
-        """The other nodes still see its last note, so the problem is added to that."""
-        cause = "the keeper process is not running or hangs"
-        remedy = "see quorumdog's log on that node, or restart quorumdog there"
-        self.problems = [NodeProblem(self._plan.node.name, "keeper_down", cause, remedy)]
-        note = postgresql.replace_in_note(self._keeper_report.note, self.problems)
-        self._inbox.put_local(ResourceReported(note, self._keeper_report.consent))
-
-    def _keeper_reported(self, report: Report) -> None:
-        self._keeper_report = ResourceReported(report.own.note, report.own.consent)
-        if self._keeper_timer is not None:
-            self._keeper_timer.cancel()
-            self._keeper_timer, self.problems = None, []
 
     # --- verdicts
 
@@ -266,8 +225,8 @@ class HealthRegistry:
             return in_transition("too many reports at once, try again")
         for event in self._events(source, report):
             self._inbox.put_local(event)
-        if source is self._keeper:
-            self._keeper_reported(report)
+        if source.id in self._managers:
+            self.resources.reported(source.id, report.own)
         if not source.is_current:
             self._log.info("lifecheck_reports", source=source.id, pid=client.pid, uid=client.uid)
         source.said = {name: judgement.verdict for name, judgement in report.peers.items()}
@@ -297,14 +256,8 @@ class HealthRegistry:
         verdict = Verdict(own.verdict)
         events: list[Event] = [
             LifecheckReported(me, verdict, own.reason, source.id, own.epoch),
-            StandingReported(source.id, own.handicap, own.veto, own.elsewhere),
+            StandingReported(source.id, own.handicap, own.veto, own.elsewhere, own.manager.code),
         ]
-        if source.id == KEEPER:
-            said = own.preparation
-            events.append(ResourceReported(own.note, own.consent))
-            events.append(
-                PreparationReported(said.needed, said.heir, said.done, said.successor, said.failure)
-            )
         events += [
             LifecheckReported(name, Verdict(peer.verdict), peer.reason, source.id)
             for name, peer in report.peers.items()
@@ -392,45 +345,51 @@ class HealthRegistry:
 
     async def take_over(self, *, accept_loss: bool) -> Reply:
         """Ask the keeper to let its server lead although rows may be lost."""
-        if self._keeper is None or self._plan.node.has_runner:
+        keeper = self._managers.get(self.resources.keeper or "")
+        if keeper is None:
             return bad("no keeper runs here: this node has no [postgresql], or it has just started")
-        return await self._ask_keeper(self._keeper, "takeover", {"accept_loss": accept_loss})
+        return await self._ask_manager(keeper, "takeover", {"accept_loss": accept_loss})
 
     async def order_service(self, client: Client, order: ServiceOrder) -> Reply:
         """Pass an operator's command on to the service runner."""
         if not self._plan.node.has_runner:
             return bad("this node runs no services: it has no [service.NAME], or is a witness")
-        if self._keeper is None or not self._keeper.is_current:
+        runner = self._current(self.resources.runner)
+        if runner is None:
             return in_transition(NO_RUNNER)
         fields = asdict(order) | {"by": order.by or f"uid {client.uid}"}
-        return await self._ask_keeper(self._keeper, "service", fields)
+        return await self._ask_manager(runner, "service", fields)
 
-    async def _ask_keeper(
-        self, keeper: HealthClient, verb: str, fields: dict[str, object]
+    def _current(self, manager: str | None) -> HealthClient | None:
+        """Return the client of a manager if its last report is still valid."""
+        client = self._managers.get(manager or "")
+        return client if client is not None and client.is_current else None
+
+    async def _ask_manager(
+        self, manager: HealthClient, verb: str, fields: dict[str, object]
     ) -> Reply:
-        rid, asked = self._ask(keeper, verb, fields)
+        rid, asked = self._ask(manager, verb, fields)
         await asyncio.wait({asked}, timeout=CHANGE_S)
         self._asked.pop(rid, None)
         if not asked.done() or asked.cancelled():
-            who = "service runner" if self._plan.node.has_runner else "keeper"
+            who = "service runner" if manager.id == self.resources.runner else "keeper"
             return timed_out(f"the {who} did not answer within {CHANGE_S:g} s")
         answer = asked.result()
         return ok(answer.body) if answer.ok else bad(_message(answer))
 
     def answer(self, client: Client, answer: Answer) -> Reply:
-        """The answer of the built-in lifecheck to a question. A late one is dropped.
+        """Pass on the answer to a request; a late one is dropped.
 
-        That of the keeper needs no question: it comes once a second.
+        A resource manager also sends its part of `status` this way, with request number 0.
         """
-        if self._keeper is not None and client.channel is self._keeper.channel:
-            asked = self._asked.pop(answer.rid, None)
-            if asked is None and self._plan.node.has_runner:
-                self._take_services(answer.body)
-            elif asked is None:
-                self._take_server(answer.body)
-            elif not asked.done():
-                asked.set_result(answer)
-            return ok()
+        for name, manager in self._managers.items():
+            if client.channel is manager.channel:
+                asked = self._asked.pop(answer.rid, None)
+                if answer.rid == 0:
+                    self.resources.status_received(name, answer.body)
+                elif asked is not None and not asked.done():
+                    asked.set_result(answer)
+                return ok()
         if self._builtin is None or client.channel is not self._builtin.channel:
             return bad("only the built-in lifecheck of this node is asked")
         asked = self._asked.pop(answer.rid, None)
@@ -440,18 +399,6 @@ class HealthRegistry:
         if asked is not None and not asked.done():
             asked.set_result(answer)
         return ok()
-
-    def _take_server(self, body: dict[str, object]) -> None:
-        facts = dict(body)
-        self.problems = postgresql.decode(facts.pop(postgresql.KEY, None))
-        self.server, self._advice = facts if "role" in facts else {}, facts.get("advice")
-
-    def _take_services(self, body: dict[str, object]) -> None:
-        started, alarms = body.get("started"), body.get("alarms")
-        if isinstance(started, int) and isinstance(alarms, dict):
-            self.services = body.get("services") if self._plan.node.services else None
-            texts = tuple((str(name), str(text)) for name, text in alarms.items())
-            self._inbox.put_local(ServicesReported(started, body.get("is_steady") is True, texts))
 
     def _ask(
         self, source: HealthClient, verb: str, fields: dict[str, object]
@@ -492,7 +439,7 @@ class HealthRegistry:
                     "verdicts": dict(source.said),
                 }
                 for source in self._sources.values()
-                if source.is_current and not (source is self._keeper and self._plan.node.has_runner)
+                if source.is_current and source.id != self.resources.runner
             ],
         )
 
@@ -506,7 +453,7 @@ class HealthRegistry:
             found.append(f"{NOT_RUNNING}: its checks are not looked at (see the guardian's log)")
         elif lifecheck.is_expected and self._builtin and not self._builtin.is_current:
             found.append("the built-in lifecheck has said nothing for too long: see its log")
-        found += self._keeper_warnings()
+        found += self._manager_warnings()
         if lifecheck.method == "external" and not any(
             source.is_current for source in self._sources.values() if source is not self._builtin
         ):
@@ -521,20 +468,17 @@ class HealthRegistry:
         ]
         return found
 
-    def _keeper_warnings(self) -> list[str]:
-        """What is wrong with the keeper, or with what it sees, although nothing moves."""
-        is_young = clock.now().boot_ns - self._began_ns < START_S * SECOND
-        if self._plan.node.has_runner and not is_young:
-            return [] if self._keeper and self._keeper.is_current else [NO_RUNNER]
-        if self._plan.node.postgresql is None or is_young:
+    def _manager_warnings(self) -> list[str]:
+        resources = self.resources
+        if clock.now().boot_ns - self._began_ns < START_S * SECOND:
             return []
-        if self._keeper is None or not self._keeper.is_current:
-            return [
-                "the keeper does not run, so nobody looks at PostgreSQL: see the guardian's log"
-            ]
-        advice = self._advice
-        found = [f"PostgreSQL: {text}" for text in advice] if isinstance(advice, list) else []
-        return [self._keeper.reason, *found] if self._keeper.reason else found
+        found = [NO_RUNNER] if resources.runner and not self._current(resources.runner) else []
+        if keeper := self._current(resources.keeper):
+            found += [keeper.reason] if keeper.reason else []
+            found += [f"PostgreSQL: {text}" for text in resources.advice]
+        elif resources.keeper:
+            found.append(NO_KEEPER)
+        return found
 
 
 def _message(answer: Answer) -> str:

@@ -9,8 +9,9 @@ from typing import Final
 
 from ipc.messages import Channel
 from ipc.words import NATIVE_PUSH, NODES_PUSH
-from watchdog.core.status import ClusterSnapshot, StatusSummary
+from watchdog.core.status import StatusSummary
 from watchdog.plan.model import MemberPlan
+from watchdog.resources.api import KEEPER, RUNNER, ClusterView
 
 NO_EPOCH: Final = 0
 
@@ -22,26 +23,26 @@ class Subscribers:
         self,
         glance: Callable[[], StatusSummary],
         listing: Callable[[], dict[str, object]],
-        council: Callable[[], ClusterSnapshot],
+        cluster_view: Callable[[str], ClusterView],
     ) -> None:
         """`listing` builds the whole node list. `glance` is a small extract, to notice a change.
 
-        `council` has the facts for the keeper.
+        `cluster_view` returns the view for the resource manager of a name.
         """
         self._glance = glance
         self._listing = listing
-        self._council = council
-        self._keepers: dict[int, ClusterSnapshot] = {}
-        """The number of the keeper's channel, with what it was sent last."""
+        self._cluster_view = cluster_view
+        self._managers: dict[int, tuple[str, ClusterView | None]] = {}
+        """By channel number: the manager's name, and the view that it was sent last."""
         self._channels: dict[int, Channel] = {}
         self._natives: set[int] = set()
         self._last: StatusSummary | None = None
-        self._servers: list[tuple[str, str]] = []
+        self._servers: tuple[tuple[str, str], ...] = ()
 
     def __len__(self) -> int:
         return len(self._channels)
 
-    def add(self, channel: Channel, *, native: bool, is_keeper: bool = False) -> dict[str, object]:
+    def add(self, channel: Channel, *, native: bool, source: str = "") -> dict[str, object]:
         """Add a client, and return the node list for it. A native one also gets the armed epoch."""
         if not self._channels:
             self._last = self._glance()
@@ -49,31 +50,30 @@ class Subscribers:
         if native:
             self._natives.add(channel.id)
             channel.push(NATIVE_PUSH, _armed(self._glance().armed_epoch))
-        if is_keeper:
-            self._convene(channel.id, self._council())
+        if source in (KEEPER, RUNNER):
+            self._managers[channel.id] = source, None
+            self._update_managers()
         return self._listing()
 
     def remove(self, channel: Channel) -> None:
         """The client has gone."""
         self._channels.pop(channel.id, None)
         self._natives.discard(channel.id)
-        self._keepers.pop(channel.id, None)
+        self._managers.pop(channel.id, None)
         if not self._channels:
             self._last = None
 
     def use_members(self, members: Iterable[MemberPlan]) -> None:
-        """Tell the keeper which nodes have a server now."""
-        self._servers = [(m.name, m.address) for m in members if not m.is_witness]
-        for number in tuple(self._keepers):
-            self._convene(number, self._council())
+        """Send the current members to the resource managers."""
+        self._servers = tuple((m.name, m.address) for m in members if not m.is_witness)
+        self._managers = {number: (name, None) for number, (name, _) in self._managers.items()}
+        self._update_managers()
 
     def look(self) -> None:
         """Inform all clients of what has changed since the last call. Call it after each step."""
         if not self._channels:
             return
-        for number, known in tuple(self._keepers.items()):
-            if (council := self._council()) != known:
-                self._convene(number, council)
+        self._update_managers()
         old, new = self._last, self._glance()
         if old is None or old == new:
             return
@@ -88,13 +88,14 @@ class Subscribers:
                 for channel in tuple(self._channels.values()):
                     channel.push(NODES_PUSH, {**nodes, "Event": event})
 
-    def _convene(self, number: int, council: ClusterSnapshot) -> None:
-        """Send the facts to a keeper."""
-        self._keepers[number] = council
-        body = council._asdict() | {"others": [other._asdict() for other in council.others]}
-        if self._servers:
-            body["servers"] = self._servers
-        self._channels[number].push(NATIVE_PUSH, {"event": "council", **body})
+    def _update_managers(self) -> None:
+        for number, (name, sent) in tuple(self._managers.items()):
+            if (view := self._cluster_view(name)) != sent:
+                self._managers[number] = name, view
+                message = view._replace(servers=self._servers).to_message()
+                if not self._servers:
+                    del message["servers"]  # a manager of 0.2.0 would forget the members
+                self._channels[number].push(NATIVE_PUSH, message)
 
 
 def changes(old: StatusSummary, new: StatusSummary) -> Iterator[str]:

@@ -1,19 +1,24 @@
-"""What the election keeps for the service runner."""
+"""How the election combines the reports of the resource managers."""
 
 from dataclasses import replace
 
+from tests.unit.watchdog.core.rig import Rig, notes, phase
+from tests.unit.watchdog.core.support import PROMISE_MS, hello, settings
 from tests.wire.samples import FULL
-from watchdog.core.effect_buffer import EffectBuffer
+from watchdog.core import events as ev
+from watchdog.core.election.preparation import HANDOVER_FAILED
 from watchdog.core.events import ServicesReported
 from watchdog.core.messages import Beacon, Hello, Tenure
-from watchdog.core.resources import SHORT_NOTE_SIZE, ResourceManagers, rest_of, whole_note
+from watchdog.core.resources import SHORT_NOTE_SIZE, payload_of, pieces
+from watchdog.resources.api import KEEPER, RUNNER
+from watchdog.timing.instant import SECOND
 from watchdog.wire.codec import decode, encode
 
 
 def test_only_the_release_of_the_followed_tenure_ends_its_epoch() -> None:
     """A late RELEASE of an earlier tenure must not spare a node the fence."""
     beacon = next(message for message in FULL if isinstance(message, Beacon))
-    services = ResourceManagers(EffectBuffer(), is_used=True)
+    services = Rig(settings()).node._parts.resources
     services.followed = replace(beacon, tenure=Tenure("a", b"1" * 16, 2), epoch=7)
     for other in (Tenure("a", b"1" * 16, 1), Tenure("a", b"2" * 16, 9)):
         services.release_received(other)
@@ -24,11 +29,13 @@ def test_only_the_release_of_the_followed_tenure_ends_its_epoch() -> None:
 
 def test_an_alarm_lasts_while_the_runner_reports_it() -> None:
     """It cannot raise those of the election."""
-    out = EffectBuffer()
-    services = ResourceManagers(out, is_used=True)
-    services.reported(ServicesReported(alarms=(("FENCE_FAILED", "no"), ("SPLIT_BRAIN", "no"))))
+    parts = Rig(settings()).node._parts
+    out, services = parts.out, parts.resources
+    services.services_reported(
+        ServicesReported(alarms=(("FENCE_FAILED", "no"), ("SPLIT_BRAIN", "no")))
+    )
     assert list(out.alarms) == ["FENCE_FAILED"]
-    services.reported(ServicesReported())
+    services.services_reported(ServicesReported())
     assert not out.alarms
 
 
@@ -36,7 +43,116 @@ def test_the_longest_note_arrives_whole() -> None:
     """A short one adds nothing to HELLO."""
     note = "0123456789abcdef" * 1024
     hello = next(message for message in FULL if isinstance(message, Hello))
-    sent = replace(hello, note=note[:SHORT_NOTE_SIZE], note_rest=rest_of(note))
+    sent = replace(
+        hello,
+        note=note[:SHORT_NOTE_SIZE],
+        note_rest=pieces(note[SHORT_NOTE_SIZE:]),
+        runner_note=pieces(note[::-1]),
+    )
     got = decode(encode(sent), "a")
     assert isinstance(got, Hello)
-    assert (whole_note(got), rest_of("short")) == (note, ())
+    assert (payload_of(got, KEEPER), payload_of(got, RUNNER), pieces("")) == (note, note[::-1], ())
+
+
+def elected_with_both():
+    """A node with a keeper and a service runner that has won the election."""
+    both = {"has_keeper": True, "has_services": True, "has_two_managers": True}
+    rig = Rig(settings(**both, consent_wait_ns=5 * SECOND))
+    for manager in (KEEPER, RUNNER):
+        rig.step(ev.StandingReported(manager, 0, "", elsewhere=""))
+    rig.advance(PROMISE_MS + 100)
+    assert phase(rig) == "elected"
+    return rig, rig.node.cluster_view().epoch
+
+
+def escalated_with_both():
+    rig, epoch = elected_with_both()
+    for manager in (KEEPER, RUNNER):
+        rig.step(ev.ResourceReported("", epoch, manager=manager))
+    assert phase(rig) == "escalated"
+    return rig, epoch
+
+
+def switching_over():
+    rig, epoch = escalated_with_both()
+    for manager in (RUNNER, KEEPER):
+        rig.step(ev.ResourceReported("", epoch, completed=epoch, manager=manager))
+        rig.step(ev.PreparationReported(is_needed=True, manager=manager))
+    rig.step(ev.CommandReceived(1, ev.Command.SWITCHOVER, "b"))
+    return rig
+
+
+def seen(rig, field):
+    return tuple(getattr(rig.node.cluster_view(name), field) for name in (KEEPER, RUNNER))
+
+
+def test_the_escalation_waits_until_both_managers_are_ready():
+    for first, second in ((KEEPER, RUNNER), (RUNNER, KEEPER)):
+        rig, epoch = elected_with_both()
+        rig.step(ev.ResourceReported("", epoch, manager=first))
+        assert phase(rig) == "elected"
+        rig.step(ev.ResourceReported("", epoch, manager=second))
+        assert phase(rig) == "escalated"
+
+
+def test_the_keeper_waits_for_fencing_and_the_runner_for_the_promotion():
+    rig, epoch = escalated_with_both()
+    assert seen(rig, "blocked") == (True, True)
+    rig.step(ev.ResourceReported("", epoch, completed=epoch, manager=RUNNER))
+    assert seen(rig, "blocked") == (False, True)
+    rig.step(ev.ResourceReported("", epoch, completed=epoch, manager=KEEPER))
+    assert seen(rig, "blocked") == (False, False)
+    rig.advance(10_000)
+    assert phase(rig) == "escalated"
+
+
+def test_a_promotion_that_hangs_ends_the_tenure_but_fencing_may_take_longer():
+    rig, epoch = escalated_with_both()
+    rig.advance(10_000)
+    rig.step(ev.ResourceReported("", epoch, completed=epoch, manager=RUNNER))
+    rig.advance(4_900)
+    assert not notes(rig, "resigns")
+    rig.advance(101)
+    assert notes(rig, "resigns")[0]["reason"] == "not_escalated"
+
+
+def test_a_handover_stops_the_services_before_postgresql():
+    rig = switching_over()
+    assert seen(rig, "preparation") == (0, 1)
+    rig.step(ev.PreparationReported(is_needed=True, done=1, manager=RUNNER))
+    assert (seen(rig, "preparation"), phase(rig)) == ((1, 1), "escalated")
+    rig.step(ev.PreparationReported(is_needed=True, done=1, successor="b"))
+    assert notes(rig, "resigns")[0]["successor"] == "b"
+
+
+def test_both_managers_resume_if_postgresql_cannot_hand_over():
+    rig = switching_over()
+    rig.step(ev.PreparationReported(is_needed=True, done=1, manager=RUNNER))
+    rig.step(ev.PreparationReported(is_needed=True, done=1, failure="no standby"))
+    assert (seen(rig, "preparation"), phase(rig)) == ((0, 0), "escalated")
+    assert HANDOVER_FAILED in rig.parts.out.alarms
+
+
+def test_postgresql_is_not_touched_if_the_runner_dies_during_a_switchover():
+    rig = switching_over()
+    rig.step(ev.LifecheckLost(RUNNER, "killed"))
+    assert seen(rig, "preparation") == (0, 0)
+    assert HANDOVER_FAILED in rig.parts.out.alarms
+
+
+def test_a_stopping_daemon_shuts_postgresql_down_cleanly_even_without_its_runner():
+    rig = switching_over()
+    rig.step(ev.CommandReceived(2, ev.Command.STOP))
+    rig.step(ev.LifecheckLost(RUNNER, "killed"))
+    assert (rig.node.cluster_view(KEEPER).preparation, phase(rig)) == (1, "escalated")
+
+
+def test_a_peer_counts_for_a_membership_change_only_with_the_records_of_both_managers():
+    rig, epoch = escalated_with_both()
+    rig.step(ev.ResourceReported("1 9 a +5", epoch, "1 9 a"))
+    rig.step(ev.ResourceReported("holders f1 9 {}", epoch, "holders f1", manager=RUNNER))
+    has_records = rig.parts.resources.has_records
+    peer = hello("b", note="1 9 a", runner_note=pieces("holders f1 0 {}"))
+    assert has_records(peer)
+    assert not has_records(replace(peer, note="1 9 ab"))
+    assert not has_records(replace(peer, runner_note=()))

@@ -187,7 +187,7 @@ def test_the_keeper_gets_the_notes_and_terms_of_the_members_that_are_reachable()
     rig.hear("b", hello("b", note="line 2", term=9))
     rig.cut.add("c")
     rig.advance(2 * REACH_MS)
-    council = rig.node.council()
+    council = rig.node.cluster_view()
     assert (council.epoch, council.weight, council.need) == (0, 1, 2)
     assert [(other.node, other.weight) for other in council.others] == [("b", 1)]
 
@@ -195,8 +195,8 @@ def test_the_keeper_gets_the_notes_and_terms_of_the_members_that_are_reachable()
 def test_the_keeper_gets_the_epoch_of_a_lead_until_it_is_given_up() -> None:
     """Its consent is for one epoch."""
     rig = leader()
-    assert rig.node.council()[:2] == (8, "a")
+    assert rig.node.cluster_view()[:2] == (8, "a")
     rig.mute.add(packets.Deescalate)
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "x"))
     rig.advance(100)
-    assert rig.node.council().epoch == 0
+    assert rig.node.cluster_view().epoch == 0

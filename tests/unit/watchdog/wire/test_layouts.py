@@ -47,6 +47,7 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "foreign"): (),
         ("Hello", "work"): None,
         ("Hello", "commands"): None,
+        ("Hello", "runner_note"): (),
         ("Hello", "hook_runs"): False,
         ("Hello", "left_out"): (),
         ("Hello", "history"): False,

@@ -11,9 +11,9 @@ would promote a standby.
 """
 
 from collections.abc import Collection, Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
-from watchdog.resources.api import ClusterView
+from watchdog.resources.api import ClusterView, HandoverProgress
 from watchdog.resources.postgresql.rules.actions import (
     Order,
     ReleaseServer,
@@ -29,16 +29,6 @@ FOLLOW_MS: Final = 5_000
 """How long a standby may take to answer with a position: before the shutdown, and after it."""
 RESUME_MS: Final = 30_000
 """How long the server may take to run again after a failed switchover."""
-
-
-class HandoverProgress(NamedTuple):
-    """The report for the node process (`core.events.PreparationReported`)."""
-
-    needed: bool = False
-    heir: bool = False
-    done: int = 0
-    successor: str = ""
-    failure: str = ""
 
 
 class PrimaryHandover:

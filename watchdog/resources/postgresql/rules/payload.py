@@ -68,10 +68,15 @@ class KeeperPayload(NamedTuple):
         return answer is not None and answer.timeline == line.timeline and not answer.position
 
 
+def header(line: PrimaryRecord) -> str:
+    """Return the first words of every payload whose sender has stored `line`."""
+    return f"1 {line.epoch} {line.system:x} {line.timeline} {line.node}"
+
+
 def write(note: KeeperPayload) -> str:
     """Return the text."""
     line, answered, place, reached, is_manual, *_ = note
-    text = f"1 {line.epoch} {line.system:x} {line.timeline} {line.node}"
+    text = header(line)
     if answered is not None:
         text += f" {answered.epoch} {_words(answered.answer)}"
     if place is not None:

@@ -7,7 +7,8 @@ time. So a server that was asked to promote counts as a primary until it has bee
 2. It registers the server with the guardian, and lets the node process escalate.
 3. The guardian accepts the lease and holds the VIPs back. From now on it kills the server when the
    lease ends, whatever happens to the keeper (docs/election.md, G15).
-4. The keeper calls `pg_promote()`. The VIPs follow when a quorum has confirmed the new primary.
+4. With `fence`, the service runner fences the former coordinator.
+5. The keeper calls `pg_promote()`. The VIPs follow when a quorum has confirmed the new primary.
 
 If the call fails or the tenure ends first, the keeper stops the server itself.
 """

@@ -8,7 +8,7 @@ server that is down or cannot follow.
 from collections.abc import Collection
 from typing import Final
 
-from watchdog.resources.api import NOT_TOLD
+from watchdog.resources.api import NOT_TOLD, HandoverProgress
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.actions import (
     Detach,
@@ -21,7 +21,7 @@ from watchdog.resources.postgresql.rules.actions import (
     StartStandby,
     StopServer,
 )
-from watchdog.resources.postgresql.rules.handover import HandoverProgress, PrimaryHandover
+from watchdog.resources.postgresql.rules.handover import PrimaryHandover
 from watchdog.resources.postgresql.rules.payload import WalPosition
 from watchdog.resources.postgresql.rules.promotion import Promotion
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
@@ -121,7 +121,8 @@ class Takeover:
         if (promote := self._promotion()) is not None:
             is_stored = view.memory.fork > 0 and view.memory.promoted_in == view.council.epoch
             is_ready = is_stored and view.server.has_caught_up
-            return self.promotion.next_step(promote) if is_ready else None
+            step = self.promotion.next_step(promote) if is_ready else None
+            return None if isinstance(step, Promote) and view.council.blocked else step
         choice = self.selection.choice if asked else None
         if choice is not None and choice.transfer is not None:
             source, receiver = choice.transfer

@@ -6,14 +6,13 @@ voters of quorum weight repeat the claim. So every later claim meets a voter tha
 """
 
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
-from watchdog.resources.api import NOT_TOLD, ClusterView
+from watchdog.resources.api import NOT_TOLD, ClusterView, HandoverProgress, ResourceReport
 from watchdog.resources.postgresql.rules import payload as notes
 from watchdog.resources.postgresql.rules.actions import DetachResult, Order, Promote, Rejoin
 from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
-from watchdog.resources.postgresql.rules.handover import HandoverProgress
 from watchdog.resources.postgresql.rules.payload import KeeperPayload
 from watchdog.resources.postgresql.rules.progress import WalProgress
 from watchdog.resources.postgresql.rules.record import (
@@ -28,6 +27,7 @@ from watchdog.resources.postgresql.rules.recovery_policy import is_fork, is_outd
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.view import KeeperView
+from watchdog.status.reasons import Reason, ReasonCode
 
 START_MS: Final = 30_000
 """How long a server that took writes may take to recover, or may give no answer."""
@@ -35,22 +35,6 @@ FORK_LOOKS: Final = 3
 """Looks that must show two nodes with a primary. After the death of a coordinator an operator may
 promote a standby a moment before the election has noticed."""
 NOT_LOOKED: Final = ServerState(ServerRole.STARTING, "not looked at yet")
-
-
-class EligibilityReport(NamedTuple):
-    """What the keeper reports to its node process."""
-
-    elsewhere: str
-    """Why the VIP may not be here; "" if it may."""
-    note: str
-    consent: int
-    """The last epoch in which the node process may escalate; 0 if there was none."""
-    warning: str
-    """What an operator should look at although nothing moves."""
-    preparation: HandoverProgress = HandoverProgress()
-    """What must end here before a planned resignation."""
-    confirmed: int = 0
-    """The last epoch in which a quorum has confirmed our primary, so that the VIPs may come."""
 
 
 class PrimaryValidator:
@@ -214,18 +198,28 @@ class PrimaryValidator:
         if self._takeover is not None:
             self._takeover.selection.wait_no_longer(epoch)
 
-    def decide(self, published: Mapping[str, object] | None = None) -> EligibilityReport:
-        """The report for the node process. It may give the consent for the present epoch."""
+    @property
+    def confirmed_epoch(self) -> int:
+        """The last epoch in which a quorum confirmed the local primary, so the VIPs may come."""
+        return 0 if self._confirmed is None else self._confirmed.epoch
+
+    def decide(self, published: Mapping[str, object] | None = None) -> ResourceReport:
+        """Confirm the local primary if a quorum has stored it, and return the keeper's report."""
         elsewhere, epoch, line = self._elsewhere(), self._council.epoch, self._memory.line
         if epoch and not elsewhere and self._now.role is ServerRole.PRIMARY and self._is_agreed():
             self._confirmed = self._own_line()
-        confirmed = 0 if self._confirmed is None else self._confirmed.epoch
-        consent, preparation = confirmed, HandoverProgress()
-        if self._takeover is not None:
-            consent = max(confirmed, self._takeover.promotion.registered_in)
-            preparation = self._takeover.preparation
-        note = notes.NO_LINE if line is None else notes.write(self._note(line, published))
-        return EligibilityReport(elsewhere, note, consent, self._warning(), preparation, confirmed)
+        takeover = self._takeover
+        return ResourceReport(
+            ineligible=Reason(ReasonCode.POSTGRESQL, elsewhere) if elsewhere else None,
+            ready_epoch=max(
+                self.confirmed_epoch, takeover.promotion.registered_in if takeover else 0
+            ),
+            completed_epoch=self.confirmed_epoch if self._is_confirmed else 0,
+            handover=takeover.preparation if takeover else HandoverProgress(),
+            payload=notes.NO_LINE if line is None else notes.write(self._note(line, published)),
+            record="" if line is None else notes.header(line),
+            warning=self._warning(),
+        )
 
     def _note(self, line: PrimaryRecord, published: Mapping[str, object] | None) -> KeeperPayload:
         takeover = self._takeover

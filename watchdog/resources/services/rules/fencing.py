@@ -1,7 +1,8 @@
-"""Which node may still use the shared storage, and so must be fenced before a start.
+"""Decides which node must be fenced before PostgreSQL is promoted or a service is started.
 
-A coordinator starts nothing until a quorum has stored that it is a holder. The notes of that quorum
-have all earlier holders, because two quorums share a member. So no restart loses one.
+A *holder* is a node that may have run a workload in some epoch and has not confirmed that it has
+stopped. A coordinator starts nothing until a quorum has stored that it is a holder. Because two
+quorums intersect, the payloads of that quorum list every earlier holder, even after restarts.
 """
 
 import hashlib
@@ -14,7 +15,9 @@ PAUSE_MIN_MS: Final = 1_000
 PAUSE_MAX_MS: Final = 30_000
 TRIES: Final = 3
 BARRED_MS: Final = 600_000
-"""After so many failures another node is preferred for so long. It may reach the power switch."""
+"""After TRIES failures another node is preferred for this long: it may reach the fence device."""
+BARRED_WITH_DATABASE_MS: Final = 30_000
+"""Shorter, because with PostgreSQL the node steps down without knowing that another is eligible."""
 
 
 class Fencing:
@@ -30,7 +33,9 @@ class Fencing:
         everywhere: Collection[str],
         *,
         is_used: bool,
+        has_database: bool,
     ) -> None:
+        self._barred_ms = BARRED_WITH_DATABASE_MS if has_database else BARRED_MS
         self.holders = dict(holders) if is_used else {}
         self.stored = 0
         self.target: tuple[str, int] | None = None
@@ -60,15 +65,20 @@ class Fencing:
 
     @property
     def heading(self) -> str:
-        """The first words of the note, which the election reads before it changes the voters.
+        """The first words of the payload. A node process of 0.2.0 parses the epoch in them."""
+        epoch = self._informed if self._on_disk == _not_over(self.holders) else 0
+        return f"{self._digest} {epoch} " if self._is_used else ""
 
-        They are a digest of the stored holders, and the epoch in which no earlier one is missing.
-        """
+    def record(self, epoch: int) -> str | None:
+        """Return `ResourceReport.record`: None unless the disk has every holder up to `epoch`."""
         if not self._is_used:
             return ""
-        digest = hashlib.sha256(repr(self._on_disk).encode()).hexdigest()[:16]
-        epoch = self._informed if self._on_disk == _not_over(self.holders) else 0
-        return f"holders {digest} {epoch} "
+        is_complete = self._informed == epoch and self._on_disk == _not_over(self.holders)
+        return self._digest if is_complete else None
+
+    @property
+    def _digest(self) -> str:
+        return f"holders {hashlib.sha256(repr(self._on_disk).encode()).hexdigest()[:16]}"
 
     def look(
         self, facts: ElectionState, silent: Collection[str], now: int, *, is_holding: bool
@@ -80,7 +90,7 @@ class Fencing:
             for name, holder in peer.note.holders.items() if peer.note else ():
                 self._learn(name, holder)
         for name, holder in self.holders.items():
-            has_stopped = name == self._me and not facts.epoch and not is_holding
+            has_stopped = name == self._me and not facts.epoch and not is_holding and facts.is_off
             if has_stopped or holder.epoch == facts.released:
                 self._learn(name, StorageHolder(holder.epoch, is_over=True))
         if self._failed not in _not_over(self.holders) or now >= self._barred_until_ms:
@@ -103,7 +113,7 @@ class Fencing:
             self._pause_ms = min(2 * self._pause_ms, PAUSE_MAX_MS)
             self._failed, self._failures = (machine, epoch), self._failures + 1
             if self._failures >= TRIES:
-                self.barred, self._barred_until_ms = self.failure, now + BARRED_MS
+                self.barred, self._barred_until_ms = self.failure, now + self._barred_ms
         else:
             self._learn(machine, StorageHolder(epoch, is_over=True))
 
@@ -147,10 +157,13 @@ class Fencing:
                 continue
             name, _, address = machine.partition("@")
             note = notes.get(name)
-            is_stuck = note and any(
-                row.state == "stop_failed"
-                for service, row in note.rows.items()
-                if service not in self._everywhere
+            is_stuck = note and (
+                note.is_stuck
+                or any(
+                    row.state == "stop_failed"
+                    for service, row in note.rows.items()
+                    if service not in self._everywhere
+                )
             )
             if self._is_reachable(machine, facts) and name not in silent and not is_stuck:
                 return f"waiting until {name} has stopped its services"

@@ -5,6 +5,9 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any, Final, NamedTuple
 
+from watchdog.quorum import Weights
+from watchdog.resources.api import ClusterView
+
 WHY_SIZE_MAX: Final = 160
 is_machine: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}@[0-9a-f:.]{2,45}").fullmatch
 
@@ -55,6 +58,8 @@ class ServicesPayload(NamedTuple):
     waiting: str = ""
     machine: str = ""
     """The machine that has written the note."""
+    is_stuck: bool = False
+    """Its lease has expired, and its guardian does not confirm that PostgreSQL has stopped."""
 
     @property
     def text(self) -> str:
@@ -66,13 +71,10 @@ class RunnerPeer(NamedTuple):
     """Another member that is reachable."""
 
     name: str
-    weight: int
     note: ServicesPayload | None
     """None: no runner reports there."""
     is_fit: bool = True
     is_witness: bool = False
-    coming_weight: int = 0
-    """While the voters change: its weight among the next ones."""
 
 
 class ElectionState(NamedTuple):
@@ -82,8 +84,8 @@ class ElectionState(NamedTuple):
     """The epoch in which the guardian permits services here; 0: it does not."""
     coordinator: str | None = None
     peers: tuple[RunnerPeer, ...] = ()
-    missing: int = 0
-    """The weight of other members that this node needs for a quorum."""
+    voters: Weights = Weights({})
+    me: str = ""
     has_vips: bool = False
     """The VIPs are up, and the escalation hook has succeeded."""
     is_leaving: bool = False
@@ -91,8 +93,10 @@ class ElectionState(NamedTuple):
     is_paused: bool = False
     released: int = 0
     """The last epoch whose RELEASE this node has received."""
-    coming_missing: int = 0
-    """As `missing`, among the next voters."""
+    is_blocked: bool = False
+    """PostgreSQL is not the confirmed primary yet."""
+    is_off: bool = True
+    """No PostgreSQL primary can be running here."""
     servers: Mapping[str, str] = {}
     """The addresses of the members, without witnesses."""
     in_file: Mapping[str, str] = {}
@@ -100,35 +104,27 @@ class ElectionState(NamedTuple):
 
     def is_quorum(self, names: Collection[str]) -> bool:
         """True if these peers are a quorum together with this node."""
-        peers = [peer for peer in self.peers if peer.name in names]
-        is_next = sum(peer.coming_weight for peer in peers) >= self.coming_missing
-        return is_next and sum(peer.weight for peer in peers) >= self.missing
+        return self.voters.has_quorum({self.me, *names})
 
 
-def facts_of(me: str, council: Mapping[str, Any]) -> ElectionState:
-    """The facts in a message of the node process."""
-    coming: dict[str, int] = dict(council.get("coming", ()))
+def facts_of(me: str, view: ClusterView) -> ElectionState:
+    """Parse the peers' payloads, and return what the planner needs of `view`."""
     peers = tuple(
-        RunnerPeer(
-            name=row["node"],
-            weight=row["weight"],
-            note=read(row["note"]),
-            is_fit=row["node"] in council["fit"],
-            is_witness=row["node"] in council["witnesses"],
-            coming_weight=coming.get(row["node"], 0),
-        )
-        for row in council["others"]
+        RunnerPeer(peer.node, read(peer.note), peer.node in view.fit, peer.node in view.witnesses)
+        for peer in view.others
     )
     return ElectionState(
-        epoch=council["epoch"] if council["escalated"] else 0,
-        coordinator=council["coordinator"],
+        epoch=view.epoch if view.escalated else 0,
+        coordinator=view.coordinator,
         peers=peers,
-        missing=council["need"] - council["weight"],
-        has_vips=council["armed"],
-        is_leaving=bool(council["preparation"]),
-        is_paused=council["paused"],
-        released=council["released"],
-        coming_missing=sum(coming.values()) // 2 + 1 - coming.get(me, 0) if coming else 0,
+        voters=view.voters(me),
+        me=me,
+        has_vips=view.armed,
+        is_leaving=bool(view.preparation),
+        is_paused=view.paused,
+        released=view.released,
+        is_blocked=view.blocked,
+        is_off=view.off,
     )
 
 
@@ -146,7 +142,7 @@ def read(text: str) -> ServicesPayload | None:
                 for name, row in found["holders"].items()
             },
             *_like((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
-            *_like(("",), [found["machine"]]),
+            *_like(("", False), [found["machine"], found.get("is_stuck", False)]),
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None

@@ -11,6 +11,7 @@ from watchdog.resources.services.rules.fencing import Fencing
 from watchdog.resources.services.rules.operator_commands import OperatorCommands
 from watchdog.resources.services.rules.payload import ElectionState, ServiceRow, ServicesPayload
 from watchdog.resources.services.rules.state import AgentJob, ServiceState, Verb
+from watchdog.status.reasons import Reason, ReasonCode
 
 SILENT_MS: Final = 10_000
 """How long a reachable node without a runner is waited for. Its guardian starts one sooner."""
@@ -27,13 +28,18 @@ class ServicePlanner:
         stored: ServicesPayload,
         *,
         has_fence: bool,
+        has_database: bool = False,
     ) -> None:
+        self._has_database = has_database
+        self._stopping_since_ms: int | None = None
         self.me = me
         self.machine = f"{me}@{address}"
         self.lives = {life.plan.name: life for life in lives}
         self.orders = OperatorCommands(me, self.lives, stored.orders)
         everywhere = {life.plan.name for life in lives if not life.is_exclusive}
-        self.fencing = Fencing(self.machine, stored.holders, everywhere, is_used=has_fence)
+        self.fencing = Fencing(
+            self.machine, stored.holders, everywhere, is_used=has_fence, has_database=has_database
+        )
         self.facts = ElectionState()
         self.now = 0
         self.waiting = ""
@@ -52,6 +58,8 @@ class ServicePlanner:
     def observe(self, facts: ElectionState, now: int) -> None:
         """Take the facts. Call it before a result is taken, too: a lost lease is no failure."""
         self.facts, self.now = facts, now
+        is_stopping = not facts.epoch and not facts.is_off
+        self._stopping_since_ms = (self._stopping_since_ms or now) if is_stopping else None
         self._silent_ms = {
             peer.name: self._silent_ms.get(peer.name, now)
             for peer in facts.peers
@@ -100,25 +108,54 @@ class ServicePlanner:
         return next((life for life in found if not self.is_switched_off(life)), None)
 
     @property
-    def elsewhere(self) -> str:
-        """Why this node must not lead; "" if it may. If no node is better off, it may."""
+    def is_stuck(self) -> bool:
+        """True if PostgreSQL may have outlived the lease, so that this node must be fenced."""
+        since_ms = self._stopping_since_ms
+        return since_ms is not None and self.now - since_ms >= SILENT_MS
+
+    @property
+    def ineligible(self) -> Reason | None:
+        """Why this node must not be the coordinator. A failure counts only if a peer has none."""
         for life in self.lives.values():
             if life.is_exclusive and life.state == "stop_failed":
-                return f"service {life.plan.name} could not be stopped: {life.why}"
-        barred, facts = self.barred, self.facts
-        if not (barred or self.fencing.barred) or (facts.is_paused and facts.epoch):
+                text = f"service {life.plan.name} could not be stopped: {life.why}"
+                return Reason(ReasonCode.SERVICE_STOP_FAILED, text)
+        facts = self.facts
+        # Standbys are never eligible while this node is the one chosen for promotion.
+        has_alternative = any(
+            (peer.is_fit or (self._has_database and not peer.is_witness))
+            and peer.note
+            and not peer.note.is_barred
+            for peer in facts.peers
+        )
+        if not has_alternative or (facts.is_paused and facts.epoch):
+            return None
+        if self._failure and not self._has_database:
+            return Reason(ReasonCode.SERVICE_FAILED, self._failure)
+        return Reason(ReasonCode.FENCE_FAILED, self.fencing.barred) if self.fencing.barred else None
+
+    @property
+    def unsuitable(self) -> str:
+        """PostgreSQL decides which nodes are eligible; a failed service only ranks them."""
+        return self._failure if self._has_database else ""
+
+    @property
+    def _failure(self) -> str:
+        if (life := self.barred) is None:
             return ""
-        if not any(peer.is_fit and peer.note and not peer.note.is_barred for peer in facts.peers):
-            return ""
-        if barred is None:
-            return self.fencing.barred
-        return f"service {barred.plan.name} failed (fail count {barred.fail_count}): {barred.why}"
+        return f"service {life.plan.name} failed (fail count {life.fail_count}): {life.why}"
+
+    @property
+    def _prerequisite(self) -> str:
+        """What must finish before any service starts; "" if nothing."""
+        promotion = "waiting until PostgreSQL is the primary" if self.facts.is_blocked else ""
+        return self.fencing.waiting or promotion
 
     @property
     def wants_vips(self) -> bool:
         """True if everything is done that comes before the VIPs."""
         early = (life for life in self.lives.values() if life.plan.before_vip)
-        return self._leads and not self.fencing.waiting and all(map(self._is_settled, early))
+        return self._leads and not self._prerequisite and all(map(self._is_settled, early))
 
     def is_switched_off(self, life: ServiceState) -> bool:
         """True if an operator has stopped it, or a service that it needs."""
@@ -217,8 +254,10 @@ class ServicePlanner:
 
     def _raise(self, silent: Sequence[str]) -> str:
         """Start or promote the next held service. Returns what is waited for, or ""."""
-        if why := self.elsewhere or self.fencing.waiting:
-            return why
+        if reason := self.ineligible:
+            return reason.text
+        if self._prerequisite:
+            return self._prerequisite
         skipped = ""
         for name, life in self.lives.items():
             if name not in self._needed or self._is_settled(life):

@@ -4,20 +4,21 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from watchdog.log.writer import LogWriter
-from watchdog.resources.api import ClusterView, PeerView
-from watchdog.resources.postgresql.keeper import VALID_MS, Keeper, body_of, council_of
+from watchdog.resources.postgresql.keeper import Keeper
 from watchdog.resources.postgresql.rules.actions import Order, Rejoin, StartStandby
 from watchdog.resources.postgresql.rules.payload import NO_LINE, KeeperPayload, WalPosition, write
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 from watchdog.resources.postgresql.rules.takeover import Takeover
-from watchdog.resources.postgresql.rules.validator import EligibilityReport, PrimaryValidator
+from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.state_file import KeeperStateFile
+from watchdog.resources.process import ManagerLink
 
 PRIMARY = ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
 A_CLAIMS = PrimaryRecord(9, 7, 1, "a")
@@ -56,7 +57,14 @@ class Stage:
         self.judge = PrimaryValidator("a", self.file.load()[0], has_server=True)
         self.keeper = Keeper(self.judge, self.file, None, log)
         self.link = FakeLink()
-        self.keeper._link = self.link  # type: ignore[assignment]
+        self.node = self.connect(self.keeper)
+
+    def connect(self, keeper):
+        node = ManagerLink(
+            keeper, "keeper", SimpleNamespace(path="", authkey_file=None), keeper._log
+        )
+        keeper._node, node._link = node, self.link
+        return node
 
     async def settled(self, expected: Callable[[], bool]) -> None:
         """Wait until the keeper has stored and reported."""
@@ -94,7 +102,7 @@ def test_a_line_is_on_the_disk_before_a_note_has_it(descriptor: int) -> None:
 
     async def story(stage: Stage) -> None:
         stage.judge.looked(PRIMARY, 0)
-        stage.keeper.pushed(COUNCIL)
+        stage.node.pushed(COUNCIL)
         assert stage.link.sent[-1]["note"] == NO_LINE
         await stage.settled(
             lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
@@ -110,12 +118,12 @@ def test_the_consent_is_sent_with_the_last_note_that_was_missing(descriptor: int
 
     async def story(stage: Stage) -> None:
         stage.judge.looked(PRIMARY, 0)
-        stage.keeper.pushed(COUNCIL)
+        stage.node.pushed(COUNCIL)
         await stage.settled(
             lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
         )
         other = {**COUNCIL["others"][0], "note": NOTE}
-        stage.keeper.pushed({**COUNCIL, "others": [other]})
+        stage.node.pushed({**COUNCIL, "others": [other]})
         assert stage.link.sent[-1]["consent"] == 9
 
     play(descriptor, story)
@@ -126,14 +134,14 @@ def test_the_same_report_is_sent_once_and_to_each_new_node_process(descriptor: i
 
     async def story(stage: Stage) -> None:
         stage.link.is_open = False
-        stage.keeper.pushed(COUNCIL)
+        stage.node.pushed(COUNCIL)
         stage.link.is_open = True
-        stage.keeper.pushed(COUNCIL)
-        stage.keeper.pushed(COUNCIL)
-        stage.keeper.pushed({"event": "disarmed"})
+        stage.node.pushed(COUNCIL)
+        stage.node.pushed(COUNCIL)
+        stage.node.pushed({"event": "disarmed"})
         assert len(stage.link.sent) == 1
-        stage.keeper.registered()
-        stage.keeper.repeat()
+        stage.node.registered()
+        stage.node.repeat()
         assert len(stage.link.sent) == 3
         await asyncio.sleep(0)
 
@@ -155,9 +163,9 @@ def test_a_disk_that_refuses_the_line_keeps_the_note_as_it_was(
 
         monkeypatch.setattr(stage.file, "save", full)
         stage.judge.looked(PRIMARY, 0)
-        stage.keeper.pushed(COUNCIL)
+        stage.node.pushed(COUNCIL)
         await called.wait()
-        stage.keeper.repeat()
+        stage.node.repeat()
         assert stage.link.sent[-1]["note"] == NO_LINE
 
     play(descriptor, story)
@@ -187,9 +195,9 @@ def test_nothing_is_reported_before_the_first_look(descriptor: int) -> None:
     async def story(stage: Stage) -> None:
         eyes = SleepingEyes()
         keeper = Keeper(stage.judge, stage.file, eyes, stage.keeper._log)
-        keeper._link = stage.keeper._link
-        keeper.pushed(COUNCIL)
-        keeper.registered()
+        node = stage.connect(keeper)
+        node.pushed(COUNCIL)
+        node.registered()
         watching = asyncio.get_running_loop().create_task(keeper._watch(eyes))
         await eyes.has_looked.wait()
         watching.cancel()
@@ -214,7 +222,7 @@ def test_a_successor_looks_at_once_when_its_position_is_asked_for(descriptor: in
         await asyncio.sleep(0)
         asked = write(KeeperPayload(line, None, WalPosition(1, 100)))
         other = {"node": "b", "weight": 1, "note": asked}
-        stage.keeper.pushed({**COUNCIL, "epoch": 0, "coordinator": "b", "others": [other]})
+        stage.node.pushed({**COUNCIL, "epoch": 0, "coordinator": "b", "others": [other]})
         async with asyncio.timeout(5):
             await eyes.has_looked.wait()
         await asyncio.sleep(0)
@@ -224,34 +232,6 @@ def test_a_successor_looks_at_once_when_its_position_is_asked_for(descriptor: in
         watching.cancel()
 
     play(descriptor, story)
-
-
-def test_the_facts_of_the_election_are_read() -> None:
-    """Fields of a later version are ignored."""
-    assert council_of({**COUNCIL, "later": 1}) == ClusterView(9, "a", 2, (PeerView("b", 1, ""),), 1)
-
-
-def test_a_report_says_nothing_about_the_health_of_the_node() -> None:
-    """A standby is healthy."""
-    assert body_of(EligibilityReport("a standby", "1 7 1 b", 0, "odd")) == {
-        "verb": "report",
-        "own": {
-            "verdict": "alive",
-            "reason": "odd",
-            "elsewhere": "a standby",
-            "note": "1 7 1 b",
-            "consent": 0,
-            "preparation": {
-                "needed": False,
-                "heir": False,
-                "done": 0,
-                "successor": "",
-                "failure": "",
-            },
-        },
-        "peers": {},
-        "valid_ms": VALID_MS,
-    }
 
 
 class FakeHand:
@@ -284,7 +264,7 @@ def test_a_long_order_says_what_it_does_and_why_it_failed(
             work = group.create_task(stage.keeper._obey(hand))
             stage.keeper._may_act.set()
             await asyncio.sleep(0)
-            stage.keeper.repeat()
+            stage.node.repeat()
             assert stage.link.sent[-1]["reason"] == f"PostgreSQL: {hand.progress}"
             hand.may_fail.set()
             await asyncio.sleep(0)

@@ -38,8 +38,9 @@ from tests.unit.watchdog.shell import samples
 from tests.unit.watchdog.shell.channels import FakeChannel
 from watchdog.core import events as ev
 from watchdog.core.events import Command, CommandReceived, LifecheckReported
-from watchdog.core.status import ClusterSnapshot, StatusSummary
+from watchdog.core.status import StatusSummary
 from watchdog.log.writer import LogWriter
+from watchdog.resources.api import ClusterView
 from watchdog.shell.handlers.control import ControlHandler, foresee
 from watchdog.shell.handlers.health import HealthRegistry
 from watchdog.shell.handlers.reload import ReloadHandler
@@ -54,7 +55,7 @@ REPORTER = Client(1, 5678, 5678)
 SWITCHOVER = Native(Switchover(None, "operator", dry_run=False))
 REPORT = Native(Report(NodeHealth("alive", "", 0, "", 0), {}, 15_000))
 CALM = StatusSummary("COORDINATOR", False, "alpha", True, True, 7, ("STANDBY", "STANDBY"))
-COUNCIL = ClusterSnapshot(7, "alpha", 2, (), 1)
+COUNCIL = ClusterView(7, "alpha", 2, (), 1)
 
 
 class Stage:

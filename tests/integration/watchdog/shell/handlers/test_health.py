@@ -326,7 +326,7 @@ def test_the_note_and_the_consent_of_the_keeper_reach_the_core() -> None:
         stage.desk.report(stage.join("keeper", 2, uid=26), said)
         assert stage.events()[1:] == [
             StandingReported("keeper", 0, "", elsewhere=""),
-            ev.ResourceReported("line 2", 7),
+            ev.ResourceReported("line 2", 7, record=None),
             ev.PreparationReported(is_needed=True, done=3, successor="beta"),
         ]
 
@@ -390,9 +390,9 @@ def test_a_keeper_that_never_starts_is_published(monkeypatch: pytest.MonkeyPatch
         (event,) = stage.events()
         assert isinstance(event, ev.ResourceReported)
         assert "keeper_down" in event.note
-        assert [problem.code for problem in stage.desk.problems] == ["keeper_down"]
+        assert [problem.code for problem in stage.desk.resources.problems] == ["keeper_down"]
         stage.desk.report(stage.join("keeper", 1, uid=26), report())
-        assert ev.ResourceReported("", 0) in stage.events()
-        assert stage.desk.problems == []
+        assert ev.ResourceReported("", 0, record=None) in stage.events()
+        assert stage.desk.resources.problems == []
 
     play(story, postgresql=SERVER)

@@ -6,6 +6,7 @@ from tests.unit.watchdog.config.samples import GOOD, errors, loaded
 from watchdog.config.services.rules import start_order
 
 DISK = '[service.data]\nagent = "ocf:heartbeat:Filesystem"\n'
+DATABASE = GOOD + '[postgresql]\ndata = "/var/lib/postgresql/15/main"\n[service.a]\n'
 
 
 def services(**lines: str) -> str:
@@ -28,7 +29,15 @@ def in_cluster(lines: str) -> str:
         (services(a='after = ["b"]\nbefore_vip = true', b=""), "which waits for them"),
         (services(a='after = ["b"]\nwhere = "everywhere"', b=""), "would never start"),
         (services(a="levels = [10]"), "has no meaning for /a"),
-        (services(a='[postgresql]\ndata = "/d"'), "cannot be used together"),
+        (services(a='params.pgdata = "/d/"\n[postgresql]\ndata = "/d"'), "runs the server that"),
+        (DATABASE + 'agent = "systemd:postgresql@15-main"', "runs the server that"),
+        (DATABASE + 'agent = "systemd:postgresql.service"', "runs the server that"),
+        (
+            in_cluster('fence = "/f"')
+            + '[postgresql]\ndata = "/srv/15/main"\n[service.a]\n'
+            + 'agent = "ocf:heartbeat:Filesystem"\nparams.directory = "/srv"',
+            "mounts the data directory",
+        ),
         (services(**{"a" * 33: ""}), "more than 32 characters"),
         (services(a="shared_storage = true"), "has no fencing"),
         (GOOD + '[service.a]\nagent = "systemd:a.target"', "no processes of its own"),
@@ -68,3 +77,8 @@ def test_services_start_in_the_order_of_the_file_unless_it_says_otherwise(tmp_pa
 def test_a_service_needs_no_check_beside_it(tmp_path) -> None:
     """Its agent watches it, so no notice asks for one."""
     assert loaded(tmp_path, services(app="")).notices == ()
+
+
+@pytest.mark.parametrize("unit", ["pgbouncer", "postgresql@15-reports"])
+def test_postgresql_and_other_services_can_be_combined(unit, tmp_path):
+    assert not errors(tmp_path, f'{DATABASE}agent = "systemd:{unit}"')

@@ -33,7 +33,7 @@ def ask(rig: Rig, target: str | None = "b") -> list[fx.Effect]:
 
 def report(rig: Rig, **said: Any) -> list[fx.Effect]:
     """The worker reports the end of the present preparation."""
-    done = rig.node.council().preparation
+    done = rig.node.cluster_view().preparation
     return rig.step(PreparationReported(is_needed=True, done=done, **said))
 
 
@@ -49,14 +49,14 @@ def test_the_node_leads_on_until_its_work_has_ended() -> None:
     rig.advance(10 * PROMISE_MS)
     assert phase(rig) == "escalated"
     assert not all_of(rig.log, packets.Deescalate)
-    council = rig.node.council()
+    council = rig.node.cluster_view()
     assert (council.preparation, council.successor, council.must) == (1, "b", False)
 
 
 def test_the_node_resigns_for_the_successor_that_is_fit_then() -> None:
     """The RELEASE names the epoch, so that the successor knows what it has."""
     rig = working()
-    epoch = rig.node.council().epoch
+    epoch = rig.node.cluster_view().epoch
     ask(rig)
     report(rig, successor="b")
     rig.advance(BEACON_MS)
@@ -70,7 +70,7 @@ def test_without_a_name_the_worker_chooses_the_successor() -> None:
     """It knows which node has everything."""
     rig = working()
     ask(rig, None)
-    assert rig.node.council().successor == ""
+    assert rig.node.cluster_view().successor == ""
     rig.said_by["c"] = {"eligible": True}
     rig.advance(2 * BEACON_MS)
     report(rig, successor="c")
@@ -83,12 +83,12 @@ def test_a_failure_keeps_the_lead_and_has_a_reason() -> None:
     ask(rig)
     report(rig, failure="b lacks 12 MiB")
     assert phase(rig) == "escalated"
-    assert rig.node.council().preparation == 0
+    assert rig.node.cluster_view().preparation == 0
     assert "(switchover)" in alarms(rig)[HANDOVER_FAILED]
     assert alarms(rig)[HANDOVER_FAILED].endswith("b lacks 12 MiB")
     ask(rig)
     assert HANDOVER_FAILED not in alarms(rig), "a new attempt ends the alarm"
-    assert rig.node.council().preparation == 2
+    assert rig.node.cluster_view().preparation == 2
 
 
 def test_a_preparation_has_a_time_limit() -> None:
@@ -112,7 +112,7 @@ def test_an_old_report_ends_no_later_preparation() -> None:
     rig.said_by["b"] = {"eligible": True}
     rig.advance(2 * BEACON_MS)
     rig.step(PreparationReported(is_needed=True, done=1, successor="b"))
-    assert (phase(rig), rig.node.council().preparation) == ("escalated", 2)
+    assert (phase(rig), rig.node.cluster_view().preparation) == ("escalated", 2)
 
 
 def test_a_lost_lease_waits_for_nothing() -> None:
@@ -123,7 +123,7 @@ def test_a_lost_lease_waits_for_nothing() -> None:
     rig.advance(PROMISE_MS)
     assert notes(rig, "resigns")[0]["reason"].startswith("lease_lost")
     assert successors(rig) == {(None, 0)}
-    assert rig.node.council().preparation == 0
+    assert rig.node.cluster_view().preparation == 0
 
 
 def test_a_daemon_that_stops_resigns_even_without_a_successor() -> None:
@@ -132,7 +132,7 @@ def test_a_daemon_that_stops_resigns_even_without_a_successor() -> None:
     rig.said_by = {name: {"eligible": False} for name in "bc"}
     rig.advance(2 * BEACON_MS)
     rig.step(ev.CommandReceived(1, ev.Command.STOP))
-    council = rig.node.council()
+    council = rig.node.cluster_view()
     assert (council.preparation, council.successor, council.must) == (1, "", True)
     assert not all_of(rig.log, fx.Exit)
     report(rig)
@@ -157,7 +157,7 @@ def test_a_stop_during_a_switchover_uses_the_same_preparation() -> None:
     rig = working()
     ask(rig)
     rig.step(ev.CommandReceived(2, ev.Command.STOP))
-    council = rig.node.council()
+    council = rig.node.cluster_view()
     assert (council.preparation, council.successor, council.must) == (1, "b", True)
 
 
@@ -165,12 +165,12 @@ def test_a_check_that_makes_the_node_leave_waits_for_the_preparation() -> None:
     """The server is well, so nothing need be lost."""
     rig = working()
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "web: down"))
-    assert (phase(rig), rig.node.council().preparation) == ("escalated", 1)
+    assert (phase(rig), rig.node.cluster_view().preparation) == ("escalated", 1)
     report(rig, failure="b lacks 12 MiB")
     rig.advance(PAUSE_MIN_NS / MS - 100)
-    assert (phase(rig), rig.node.council().preparation) == ("escalated", 0)
+    assert (phase(rig), rig.node.cluster_view().preparation) == ("escalated", 0)
     rig.advance(200)
-    assert rig.node.council().preparation == 2
+    assert rig.node.cluster_view().preparation == 2
 
 
 def test_a_second_switchover_is_refused_meanwhile() -> None:
@@ -180,7 +180,7 @@ def test_a_second_switchover_is_refused_meanwhile() -> None:
     ask(rig, "c")
     last = all_of(rig.log, fx.CommandReply)[-1]
     assert (last.ok, last.text) == (False, "the coordinator is already handing over")
-    assert rig.node.council().successor == "b"
+    assert rig.node.cluster_view().successor == "b"
 
 
 def test_work_that_dies_meanwhile_is_not_waited_for() -> None:
@@ -243,7 +243,7 @@ def test_the_successor_knows_what_was_prepared_for_it() -> None:
     rig = waiting()
     ended = Release(tenure("b"), 8, "a", gone=False, was_on=True, prepared=8)
     rig.hear("b", ended)
-    assert rig.node.council().inherited == 8
+    assert rig.node.cluster_view().inherited == 8
 
 
 def pause(rig: Rig) -> None:
@@ -257,10 +257,10 @@ def test_a_pause_ends_the_preparation_of_an_unhealthy_node() -> None:
     """The operator was told that no check moves the VIPs from now on."""
     rig = working()
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "web"))
-    assert rig.node.council().preparation == 1
+    assert rig.node.cluster_view().preparation == 1
     pause(rig)
     rig.advance(2 * BEACON_MS)
-    assert (phase(rig), rig.node.council().preparation) == ("escalated", 0)
+    assert (phase(rig), rig.node.cluster_view().preparation) == ("escalated", 0)
 
 
 def test_a_pause_does_not_end_the_preparation_of_a_switchover() -> None:
@@ -268,4 +268,4 @@ def test_a_pause_does_not_end_the_preparation_of_a_switchover() -> None:
     rig = working()
     ask(rig)
     pause(rig)
-    assert rig.node.council().preparation == 1
+    assert rig.node.cluster_view().preparation == 1

@@ -601,7 +601,7 @@ def test_the_vips_wait_for_the_consent_of_the_keeper() -> None:
     rig = kept()
     rig.advance(PROMISE_MS + 100)
     assert (state(rig), phase(rig)) == ("COORDINATOR", "elected")
-    epoch = rig.node.council().epoch
+    epoch = rig.node.cluster_view().epoch
     rig.step(ev.ResourceReported("", epoch - 1))
     assert phase(rig) == "elected"
     rig.step(ev.ResourceReported("", epoch))
@@ -620,7 +620,7 @@ def test_the_last_consent_counts_while_the_keeper_is_gone() -> None:
     """The death of a helper moves nothing."""
     rig = kept()
     rig.advance(PROMISE_MS + 100)
-    rig.step(ev.ResourceReported("", rig.node.council().epoch))
+    rig.step(ev.ResourceReported("", rig.node.cluster_view().epoch))
     rig.step(ev.LifecheckLost("keeper", "gone"))
     rig.advance(10 * PROMISE_MS)
     assert phase(rig) == "escalated"
@@ -639,5 +639,5 @@ def test_a_node_may_wait_longer_while_its_server_becomes_the_primary() -> None:
     rig.step(ev.StandingReported("keeper", 0, "", elsewhere=""))
     rig.advance(PROMISE_MS + 100 + 4000)
     assert phase(rig) == "elected"
-    rig.step(ev.ResourceReported("", rig.node.council().epoch))
+    rig.step(ev.ResourceReported("", rig.node.cluster_view().epoch))
     assert phase(rig) == "escalated"

@@ -6,8 +6,8 @@ import pytest
 
 from tests.unit.watchdog.core.cluster import Cluster
 from watchdog.core.events import MessageReceived, ResourceReported
-from watchdog.core.members.changes import BUSY, LINE_WORDS, NO_LEADER, OUTDATED, UNCONFIRMED
-from watchdog.resources.postgresql.rules.payload import KeeperPayload, write
+from watchdog.core.members.changes import BUSY, NO_LEADER, OUTDATED, UNCONFIRMED
+from watchdog.resources.postgresql.rules.payload import KeeperPayload, header, write
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
 
 
@@ -113,10 +113,9 @@ def test_a_single_node_gets_two_more() -> None:
 def remember(cluster: Cluster, names: str, epoch: int = 9) -> None:
     """The keepers of these nodes have stored that a has the primary."""
     line = PrimaryRecord(epoch, 0xABC, 2, "a")
-    assert len(write(KeeperPayload(line)).split()) == LINE_WORDS
     for name in names:
         cluster.story.machine(name).post(
-            ResourceReported(write(KeeperPayload(line, reached=ord(name))), 0)
+            ResourceReported(write(KeeperPayload(line, reached=ord(name))), 0, header(line))
         )
     cluster.do("tick 100ms")
 
@@ -144,10 +143,10 @@ def test_a_new_node_votes_only_when_it_remembers_the_primary() -> None:
 def test_a_keeper_is_told_the_next_voters_during_a_change() -> None:
     """Its claim needs a quorum of them too."""
     cluster = Cluster()
-    assert cluster.node("a").council().coming == ()
+    assert cluster.node("a").cluster_view().coming == ()
     cluster.do("members a a b")
     cluster.until_joint("a")
-    assert cluster.node("a").council().coming == (("a", 1), ("b", 1))
+    assert cluster.node("a").cluster_view().coming == (("a", 1), ("b", 1))
     assert cluster.node("a").hello().membership.before
 
 
@@ -162,9 +161,11 @@ def test_a_node_without_the_consent_of_its_keeper_changes_no_voters() -> None:
 def test_the_voters_that_stay_must_have_all_holders_of_the_services() -> None:
     """The coordinator has them only when a quorum has answered in its epoch."""
     cluster = Cluster()
-    epoch = cluster.node("a").council().epoch
-    for own, digest, voters in ((0, "f1", "a b c"), (epoch, "e0", "a b c"), (epoch, "f1", "a b")):
-        cluster.story.machine("a").post(ResourceReported(f"holders f1 {own} {{}}", 0))
+    epoch = cluster.node("a").cluster_view().epoch
+    for own, digest, voters in ((0, "f1", "a b c"), (epoch, "f10", "a b c"), (epoch, "f1", "a b")):
+        cluster.story.machine("a").post(
+            ResourceReported(f"holders f1 {own} {{}}", 0, "holders f1" if own else None)
+        )
         cluster.story.machine("b").post(ResourceReported(f"holders {digest} 0 {{}}", 0))
         cluster.do(f"tick 100ms; members a a b; tick 9s; expect-voters a {voters}")
 

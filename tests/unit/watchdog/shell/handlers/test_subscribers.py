@@ -5,7 +5,8 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.shell.channels import FakeChannel
-from watchdog.core.status import ClusterSnapshot, PeerSnapshot, StatusSummary
+from watchdog.core.status import StatusSummary
+from watchdog.resources.api import ClusterView, PeerView
 from watchdog.shell.handlers.subscribers import Subscribers, changes
 
 CALM = StatusSummary(
@@ -19,8 +20,8 @@ class Stage:
     def __init__(self) -> None:
         self.glance = CALM
         self.glances = self.listings = 0
-        self.council = ClusterSnapshot(0, "beta", 2, (PeerSnapshot("beta", 1, ""),), 1)
-        self.subscribers = Subscribers(self._glance, self._listing, lambda: self.council)
+        self.council = ClusterView(0, "beta", 2, (PeerView("beta", 1, ""),), 1)
+        self.subscribers = Subscribers(self._glance, self._listing, lambda _: self.council)
 
     def _glance(self) -> StatusSummary:
         self.glances += 1
@@ -120,10 +121,10 @@ def test_a_client_that_registers_late_gets_the_armed_epoch() -> None:
 def test_the_keeper_alone_is_informed_of_the_notes_of_others() -> None:
     """At once, because a takeover may wait for them. Other clients have no use for them."""
     stage, keeper, other = Stage(), FakeChannel(1), FakeChannel(2)
-    stage.subscribers.add(keeper, native=True, is_keeper=True)
+    stage.subscribers.add(keeper, native=True, source="keeper")
     stage.subscribers.add(other, native=True)
     stage.subscribers.look()
-    stage.council = stage.council._replace(others=(PeerSnapshot("beta", 1, "line 2"),))
+    stage.council = stage.council._replace(others=(PeerView("beta", 1, "line 2"),))
     stage.subscribers.look()
     stage.subscribers.look()
     councils = [body for kind, body in keeper.pushed if body["event"] == "council"]

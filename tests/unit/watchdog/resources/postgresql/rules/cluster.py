@@ -183,12 +183,14 @@ class Cluster:
             before = self.leader
             self._end_tenure()
             self.lease_ended(before)
-        fit = [n.name for n in self.reachable if not (n.judge.decide().elsewhere or n.is_drained)]
+        fit = [
+            n.name for n in self.reachable if not (n.judge.decide().ineligible_text or n.is_drained)
+        ]
         if self.leader not in fit:
             self._end_tenure()
             if fit and has_quorum:
                 self.leader, self.epoch = fit[0], next(self._epochs)
-        elif self.nodes[self.leader].judge.decide().confirmed == self.epoch != 0:
+        elif self.nodes[self.leader].judge.confirmed_epoch == self.epoch != 0:
             if self.holder is None:
                 self.holders.append(self.leader)
             self.holder = self.leader
@@ -215,7 +217,7 @@ class Cluster:
         """
         before = self.leader
         assert before is not None
-        said = self.nodes[before].judge.decide().preparation
+        said = self.nodes[before].judge.decide().handover
         if said.done != self.preparation:
             return
         if said.successor in fit:
@@ -231,7 +233,7 @@ class Cluster:
             self.preparation = 0
 
     def _convene(self) -> None:
-        everyone = [PeerView(node.name, 1, node.judge.decide().note) for node in self.reachable]
+        everyone = [PeerView(node.name, 1, node.judge.decide().payload) for node in self.reachable]
         for node in self.reachable:
             others = tuple(other for other in everyone if other.node != node.name)
             leads = self.leader == node.name
@@ -393,4 +395,4 @@ class Cluster:
 
     def why(self, name: str) -> str:
         """Why this node may not lead."""
-        return self.nodes[name].judge.decide().elsewhere
+        return self.nodes[name].judge.decide().ineligible_text

@@ -37,7 +37,7 @@ def test_the_successor_stays_fit_while_the_old_primary_resigns() -> None:
     def said(answer: Candidate | None, place: WalPosition | None) -> str:
         note = notes.write(KeeperPayload(line, DetachedState(line.epoch, answer), place))
         heir.judge.convened(ClusterView(0, "a", 3, (PeerView("a", 1, note),), 1))
-        return heir.judge.decide().elsewhere
+        return heir.judge.decide().ineligible_text
 
     assert said(None, WalPosition(line.timeline, 100, is_final=True)) == ""
     assert said(None, None) == ""
@@ -185,10 +185,10 @@ def test_the_end_of_a_pause_waits_for_the_next_look() -> None:
     cluster.settle()
     judge = cluster.nodes["a"].judge
     judge.convened(judge._council._replace(paused=False))
-    assert judge.decide().elsewhere == ""
+    assert judge.decide().ineligible_text == ""
     assert judge.is_urgent
     judge.looked(ServerState(ServerRole.ABSENT, "it does not run"), 1)
-    assert "it does not run" in judge.decide().elsewhere
+    assert "it does not run" in judge.decide().ineligible_text
 
 
 def test_a_server_that_is_down_after_the_pause_moves_the_vips() -> None:

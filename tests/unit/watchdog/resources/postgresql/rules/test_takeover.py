@@ -86,7 +86,9 @@ def test_a_standby_that_never_saw_the_last_timeline_waits_for_its_owner() -> Non
     cluster = Cluster()
     cluster.settle()
     cluster.lose("a", "c")
-    cluster.nodes["v"] = cluster.nodes["w"]  # the witnesses are enough for a quorum
+    cluster.nodes["v"] = Node("v", tuple("abc"), None)  # two witnesses make a quorum with b
+    cluster.nodes["v"].memory = cluster.nodes["w"].memory
+    cluster.nodes["v"].start()
     assert cluster.settle() == "b"
     cluster.lose("b")
     cluster.bring_back("c")

@@ -4,7 +4,8 @@ from dataclasses import replace
 from typing import Any
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.services.rules import commands, payload, view
+from watchdog.quorum import Weights
+from watchdog.resources.services.rules import commands, payload, summary
 from watchdog.resources.services.rules.payload import (
     ElectionState,
     OperatorCommand,
@@ -35,12 +36,11 @@ PAIR = (service("data"), service("app", after=("data",)))
 class Cluster:
     """`a` leads. No guardian kills anything here, so only the planners keep the nodes apart."""
 
-    def __init__(self, *services: ServicePlan, has_fence: bool = False) -> None:
+    def __init__(self, *services: ServicePlan, has_fence=False, has_database=False) -> None:
+        self.has_database = has_database
         self.services = services or PAIR
         self.has_fence = has_fence
-        self.facts = ElectionState(
-            1, "a", missing=1, has_vips=True, servers=ADDRESSES, in_file=ADDRESSES
-        )
+        self.facts = ElectionState(1, "a", has_vips=True, servers=ADDRESSES, in_file=ADDRESSES)
         self.now = 1
         self.real: dict[tuple[str, str], State] = {}
         self.done: list[str] = []
@@ -48,6 +48,8 @@ class Cluster:
         self.hanging: set[str] = set()
         self.coming: set[str] = set()
         self.away: set[str] = set()
+        self.unfit: set[str] = set()
+        self.stuck: set[str] = set()
         self.silent: set[str] = set()
         self.witnesses: set[str] = set()
         self.notes: dict[str, ServicesPayload | None] = dict.fromkeys(NAMES)
@@ -63,7 +65,12 @@ class Cluster:
         ]
         stored = self.notes[name] or ServicesPayload()
         self.nodes[name] = ServicePlanner(
-            name, self.facts.servers[name], lives, stored, has_fence=self.has_fence
+            name,
+            self.facts.servers[name],
+            lives,
+            stored,
+            has_fence=self.has_fence,
+            has_database=self.has_database,
         )
 
     def elect(self, name: str) -> None:
@@ -100,15 +107,18 @@ class Cluster:
         peers = tuple(
             RunnerPeer(
                 other,
-                1,
                 None if other in self.silent else self.notes[other],
+                is_fit=other not in self.unfit,
                 is_witness=other in self.witnesses,
-                coming_weight=int(other in self.coming),
             )
             for other in NAMES
             if other != name and other not in self.away
         )
-        facts = self.facts._replace(peers=peers)
+        coming = Weights(dict.fromkeys(self.coming, 1)) if self.coming else None
+        voters = Weights(dict.fromkeys(NAMES, 1), coming)
+        facts = self.facts._replace(
+            peers=peers, voters=voters, me=name, is_off=name not in self.stuck
+        )
         if name != facts.coordinator:
             facts = facts._replace(epoch=0, has_vips=False, is_leaving=False)
         planner.observe(facts, self.now)
@@ -117,7 +127,7 @@ class Cluster:
         planner.decide()
         if f"{name} save" not in self.hanging:
             planner.fencing.saved(planner.fencing.holders)
-        self.notes[name] = payload.read(planner.fencing.heading + view.note_of(planner, 0).text)
+        self.notes[name] = payload.read(planner.fencing.heading + summary.note_of(planner, 0).text)
 
     def _work(self, node: str, life: ServiceState) -> None:
         job, name = life.job, life.plan.name
@@ -135,9 +145,9 @@ class Cluster:
         life.ended(state, "broken", self.now, is_paused=self.facts.is_paused)
 
 
-def running(*services: ServicePlan, has_fence: bool = False) -> Cluster:
+def running(*services: ServicePlan, **options) -> Cluster:
     """A cluster in which `a` has started everything."""
-    cluster = Cluster(*services, has_fence=has_fence)
+    cluster = Cluster(*services, **options)
     cluster.settle()
     assert cluster.nodes["a"].started == 1
     return cluster

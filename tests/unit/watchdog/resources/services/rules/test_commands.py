@@ -31,7 +31,7 @@ def test_the_answer_names_a_node_that_could_lead_without_the_order() -> None:
     cluster.away = {"b"}
     cluster.settle()
     assert "warning" not in cluster.order("a", "stop", "app")[1]
-    witness = RunnerPeer("c", 1, None, is_witness=True)
-    facts = cluster.facts._replace(peers=(witness,), servers={"a": "::1", "b": "::2"})
+    witness = RunnerPeer("c", None, is_witness=True)
+    facts = cluster.nodes["a"].facts._replace(peers=(witness,), servers={"a": "::1", "b": "::2"})
     cluster.nodes["a"].observe(facts, cluster.now)
     assert "has not reached b, and a witness" in cluster.order("a", "stop", "app")[1]

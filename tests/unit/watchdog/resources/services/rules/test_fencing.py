@@ -96,7 +96,6 @@ def test_only_a_machine_of_the_file_is_fenced() -> None:
 def test_while_the_voters_change_the_next_ones_must_store_the_holder_too() -> None:
     """Only then does the heading let the election make another change."""
     cluster = Cluster(has_fence=True)
-    cluster.facts = cluster.facts._replace(coming_missing=1)
     cluster.coming, cluster.hanging = {"c"}, {"c save"}
     assert cluster.settle() == []
     a, b, c = (planner.fencing.heading.split() for planner in cluster.nodes.values())
@@ -104,6 +103,7 @@ def test_while_the_voters_change_the_next_ones_must_store_the_holder_too() -> No
     cluster.hanging = set()
     assert cluster.settle() == ["a start data", "a start app"]
     assert cluster.nodes["a"].fencing.heading.split() == ["holders", a[1], "1"]
+    assert [cluster.nodes["a"].fencing.record(n) for n in (1, 2)] == [f"holders {a[1]}", None]
 
 
 def test_after_three_failures_the_next_node_tries_the_fence() -> None:
@@ -113,13 +113,14 @@ def test_after_three_failures_the_next_node_tries_the_fence() -> None:
         cluster.elect(name)
         for _ in range(3):
             cluster.settle(5000)
-            assert not cluster.nodes[name].elsewhere
+            assert not cluster.nodes[name].ineligible
             cluster.nodes[name].fencing.ended("no route", cluster.now)
         cluster.settle(5000)
-        assert ("no route" in cluster.nodes[name].elsewhere) == (name == "b")
+        expected = ("fence_failed", "a could not be fenced: no route") if name == "b" else None
+        assert cluster.nodes[name].ineligible == expected
     cluster.nodes["c"].fencing.ended("", cluster.now)
     assert cluster.settle() == ["c start data", "c start app"]
-    assert not any(planner.elsewhere for planner in cluster.nodes.values())
+    assert not any(planner.ineligible for planner in cluster.nodes.values())
 
 
 def test_a_failed_stop_of_a_service_of_every_node_is_no_reason_to_fence() -> None:

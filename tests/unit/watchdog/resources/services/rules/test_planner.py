@@ -74,7 +74,7 @@ def test_a_failed_stop_keeps_what_it_needs_and_blocks_the_successor() -> None:
     cluster.elect("b")
     assert cluster.settle() == ["a stop app"]
     assert cluster.nodes["a"].has_stopped
-    assert "could not be stopped" in cluster.nodes["a"].elsewhere
+    assert cluster.nodes["a"].ineligible.code == "service_stop_failed"
     cluster.failing = set()
     assert cluster.settle(AGAIN_MS) == ["a stop app", "a stop data", "b start data", "b start app"]
 
@@ -113,9 +113,9 @@ def test_the_last_node_that_fails_keeps_the_lead() -> None:
     for name in NAMES:
         cluster.elect(name)
         cluster.settle(1000)
-        assert bool(cluster.nodes[name].elsewhere) == (name != "c")
+        assert bool(cluster.nodes[name].ineligible) == (name != "c")
     assert cluster.settle(598_000) == []
-    assert "fail count 1" in cluster.nodes["c"].elsewhere
+    assert "fail count 1" in cluster.nodes["c"].ineligible.text
 
 
 @pytest.mark.parametrize("is_needed", [False, True])
@@ -125,7 +125,7 @@ def test_a_service_of_every_node_moves_the_vip_only_if_another_needs_it(*, is_ne
     cluster = running(service("base", where="everywhere", restarts=0), app)
     cluster.crash("a", "base")
     cluster.settle()
-    assert bool(cluster.nodes["a"].elsewhere) == is_needed
+    assert bool(cluster.nodes["a"].ineligible) == is_needed
 
 
 @pytest.mark.parametrize("seed", range(12))

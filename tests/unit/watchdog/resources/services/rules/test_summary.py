@@ -1,7 +1,7 @@
 """What status shows."""
 
 from tests.unit.watchdog.resources.services.rules.cluster import Cluster
-from watchdog.resources.services.rules import view
+from watchdog.resources.services.rules import summary
 
 
 def test_a_standby_shows_the_failure_of_the_coordinator() -> None:
@@ -10,7 +10,7 @@ def test_a_standby_shows_the_failure_of_the_coordinator() -> None:
     cluster.failing = {"a start app"}
     cluster.settle()
     planner = cluster.nodes["b"]
-    data, app = view.status_of(planner, view.note_of(planner, 0), cluster.now, {})["list"]
+    data, app = summary.status_of(planner, summary.note_of(planner, 0), cluster.now, {})["list"]
     assert (data["state"], data["node"], app["node"], app["fail_count"]) == (
         "running",
         "a",
@@ -18,5 +18,5 @@ def test_a_standby_shows_the_failure_of_the_coordinator() -> None:
         1,
     )
     assert app["nodes"]["a"]["barred_s"] == 599
-    assert list(view.alarms_of(cluster.nodes["a"])) == ["SERVICE_FAILED"]
-    assert view.alarms_of(planner) == {}
+    assert list(summary.alarms_of(cluster.nodes["a"])) == ["SERVICE_FAILED"]
+    assert summary.alarms_of(planner) == {}

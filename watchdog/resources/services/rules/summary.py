@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from watchdog.resources.api import ClusterView, HandoverProgress, ResourceReport
 from watchdog.resources.services.rules.payload import ServiceRow, ServicesPayload, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import ServiceState
@@ -34,6 +35,25 @@ def note_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         bool(planner.barred or planner.fencing.barred),
         cut(planner.waiting, WAITING_SIZE_MAX),
         planner.machine,
+        planner.is_stuck,
+    )
+
+
+def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) -> ResourceReport:
+    """Return the report for the election, after the planner has decided on `view`."""
+    fencing = planner.fencing
+    return ResourceReport(
+        ineligible=planner.ineligible,
+        unsuitable=planner.unsuitable,
+        ready_epoch=view.epoch,
+        completed_epoch=0 if fencing.waiting else planner.facts.epoch,
+        handover=HandoverProgress(
+            needed=bool(planner.needed),
+            done=view.preparation if planner.has_stopped else 0,
+            successor=view.successor if view.successor in view.fit else "",
+        ),
+        payload=fencing.heading + own.text,
+        record=fencing.record(view.epoch),
     )
 
 

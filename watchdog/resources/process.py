@@ -1,0 +1,130 @@
+"""The process around a resource manager: its start-up, its log and its link to the node process."""
+
+import argparse
+import asyncio
+import contextlib
+import os
+import signal
+import socket
+import traceback
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+from watchdog.child.guardian_client import GuardianClient
+from watchdog.child.node_link import NodeLink
+from watchdog.child.startup import make_undumpable, read
+from watchdog.history.sink import HistorySink
+from watchdog.log.writer import LogWriter
+from watchdog.plan.feed import PlanUpdate, feed_of
+from watchdog.plan.model import PLAN_SIZE_MAX, IpcPlan, Plan, parse_plan
+from watchdog.resources.api import KEEPER, VIEW_EVENT, ClusterView, ResourceManager
+
+DESCRIPTORS: Final = ("plan", "guard", "memory", "history", "reload")
+REPEAT_S: Final = 5.0
+VALID_MS: Final = 15_000
+"""The node process discards a report that is not repeated within this time."""
+TRACEBACK_SIZE_MAX: Final = 1900
+
+
+class ManagerContext(NamedTuple):
+    """What the guardian passes to a resource manager."""
+
+    plan: Plan
+    guardian: GuardianClient
+    state_fd: int
+    """The manager's state file, which it has no permission to open itself."""
+    log: LogWriter
+
+
+class ManagerLink:
+    """Connects a resource manager to the node process; implements `NodeChannel`."""
+
+    def __init__(self, manager: ResourceManager, name: str, ipc: IpcPlan, log: LogWriter) -> None:
+        self._manager = manager
+        self._log = log
+        self._link = NodeLink(ipc.path, ipc.authkey_file, REPEAT_S, self, log, name)
+        self._sent: dict[str, object] = {}
+
+    async def run(self) -> None:
+        """Run the manager and keep it registered, until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._link.run())
+            await self._manager.run(self)
+
+    def apply_plan(self, update: PlanUpdate) -> None:
+        self._link.change(update.plan.node.ipc.authkey_file, REPEAT_S)
+        self._log.use_json(is_json=update.plan.node.log_json)
+        self._manager.apply_plan(update.plan)
+
+    def publish(self) -> None:
+        if (report := self._manager.report()) is not None:
+            self._send("report", {"own": report.to_message(), "valid_ms": VALID_MS})
+
+    def send_status(self, body: Mapping[str, object]) -> None:
+        self._send("answer", {"rid": 0, "ok": True, "body": body})
+
+    def reply(self, command: Mapping[str, Any], text: str, *, ok: bool) -> None:
+        body = {"MESSAGE": text}
+        self._link.send({"verb": "answer", "rid": command["rid"], "ok": ok, "body": body})
+
+    def _send(self, verb: str, fields: dict[str, object]) -> None:
+        if fields != self._sent.get(verb) and self._link.send({"verb": verb, **fields}):
+            self._sent[verb] = fields
+
+    # --- NodeLinkListener
+
+    def registered(self) -> None:
+        self.repeat()
+
+    def repeat(self) -> None:
+        self._sent.clear()
+        self.publish()
+
+    def pushed(self, push: dict[str, Any]) -> None:
+        if push.get("event") == VIEW_EVENT:
+            self._manager.update_cluster(ClusterView.from_message(push))
+        elif push.get("event") == "request":
+            self._manager.execute(push)
+
+
+def argument_parser(name: str) -> argparse.ArgumentParser:
+    """Return a parser for the descriptors that every manager inherits."""
+    parser = argparse.ArgumentParser(prog=name)
+    for kind in DESCRIPTORS:
+        parser.add_argument(f"--{kind}-fd", dest=kind, type=int, required=kind != "reload")
+    return parser
+
+
+def run_manager(
+    name: str, options: argparse.Namespace, create: Callable[[ManagerContext], ResourceManager]
+) -> int:
+    """Run a manager until SIGTERM. Return the exit status: 0, or 1 after an internal error."""
+    make_undumpable()
+    plan = parse_plan(read(options.plan, PLAN_SIZE_MAX))
+    for descriptor in (options.history, options.guard):
+        os.set_inheritable(descriptor, False)
+    history = HistorySink(socket.socket(fileno=options.history), name)
+    log = LogWriter(plan.node.name, name, as_json=plan.node.log_json, also=history.put)
+
+    async def serve() -> None:
+        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        assert task is not None, "not in a task"
+        loop.add_signal_handler(signal.SIGTERM, task.cancel)
+        guardian = GuardianClient(socket.socket(fileno=options.guard))
+        manager = create(ManagerContext(plan, guardian, options.memory, log))
+        link = ManagerLink(manager, name if plan.node.postgresql else KEEPER, plan.node.ipc, log)
+        if feed := feed_of(options.reload, plan):
+            feed.listen(loop, link.apply_plan)
+        with contextlib.suppress(asyncio.CancelledError):
+            await link.run()
+        log.info("stopped")
+
+    try:
+        asyncio.run(serve())
+    except Exception as error:  # noqa: BLE001 a crash is logged and ends the process
+        why = "".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:]
+        log.error("crashed", why=why)  # noqa: TRY400 not the logging module
+        return 1
+    finally:
+        log.close()
+    return 0

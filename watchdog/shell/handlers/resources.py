@@ -1,0 +1,97 @@
+"""The node process's side of the resource managers: their reports, and their part of `status`."""
+
+import asyncio
+from dataclasses import replace
+from typing import Final
+
+from ipc.messages import NodeHealth
+from watchdog.core.events import Event, PreparationReported, ResourceReported, ServicesReported
+from watchdog.plan.model import NodePlan
+from watchdog.resources.api import KEEPER, RUNNER
+from watchdog.shell.inbox import Inbox
+from watchdog.status import postgresql
+from watchdog.status.postgresql import NodeProblem
+
+KEEPER_RESTART_S: Final = 5.0
+"""Time for the guardian to restart the keeper before its absence is a problem."""
+
+
+def events_of(manager: str, own: NodeHealth) -> list[Event]:
+    """Return the core's events for the fields of a report that only managers send."""
+    details, step = own.manager, own.preparation
+    return [
+        ResourceReported(own.note, own.consent, details.record, details.completed, manager),
+        PreparationReported(
+            step.needed, step.heir, step.done, step.successor, step.failure, manager
+        ),
+    ]
+
+
+class ResourceRegistry:
+    """Which managers this node has, and what they have sent. No reload changes the managers."""
+
+    def __init__(self, node: NodePlan, inbox: Inbox) -> None:
+        self._node = node
+        self._inbox = inbox
+        self.keeper = KEEPER if node.postgresql else None
+        self.runner = (RUNNER if self.keeper else KEEPER) if node.has_runner else None
+        """The names under which they register; None if this node has no such manager."""
+        self.server: dict[str, object] = {}
+        """The keeper's part of `status`."""
+        self.services: object = None
+        """The service runner's part of `status`."""
+        self.problems: list[NodeProblem] = []
+        """What would prevent a PostgreSQL failover, as found on this node."""
+        self.advice: list[str] = []
+        self._keeper_report = ResourceReported("", 0)
+        self._keeper_timer: asyncio.TimerHandle | None = None
+
+    def is_manager(self, name: str, uid: int, *, is_trusted: bool) -> bool:
+        """Return True if a client may be the manager `name`. Root and our user are trusted."""
+        if name == self.keeper and self._node.postgresql:
+            return is_trusted or uid == self._node.postgresql.uid
+        return name == self.runner and is_trusted
+
+    def reported(self, manager: str, own: NodeHealth) -> None:
+        for event in events_of(manager, own):
+            self._inbox.put_local(event)
+            if manager == self.keeper and isinstance(event, ResourceReported):
+                self._keeper_report = event
+        if manager == self.keeper and self._keeper_timer is not None:
+            self._keeper_timer.cancel()
+            self._keeper_timer, self.problems = None, []
+
+    def status_received(self, manager: str, body: dict[str, object]) -> None:
+        if manager == self.keeper:
+            facts, advice = dict(body), body.get("advice")
+            self.problems = postgresql.decode(facts.pop(postgresql.KEY, None))
+            self.server = facts if "role" in facts else {}
+            self.advice = advice if isinstance(advice, list) else []
+            return
+        started, alarms = body.get("started"), body.get("alarms")
+        if isinstance(started, int) and isinstance(alarms, dict):
+            self.services = body.get("services") if self._node.services else None
+            texts = tuple((str(name), str(text)) for name, text in alarms.items())
+            self._inbox.put_local(ServicesReported(started, body.get("is_steady") is True, texts))
+
+    def lost(self, manager: str) -> None:
+        if manager == self.keeper:
+            self.server, self.advice = {}, []
+            self.expect_keeper(KEEPER_RESTART_S)
+        else:  # withdraw its payload, so that the other runners do not wait for its answers
+            self.services = None
+            self._inbox.put_local(ResourceReported("", 0, manager=manager))
+
+    def expect_keeper(self, within_s: float) -> None:
+        """Report a problem unless the keeper reports within this time."""
+        if self.keeper and self._keeper_timer is None:
+            loop = asyncio.get_running_loop()
+            self._keeper_timer = loop.call_later(within_s, self._publish_missing_keeper)
+
+    def _publish_missing_keeper(self) -> None:
+        """Add the problem to the keeper's last payload, which the other nodes still receive."""
+        cause = "the keeper process is not running or hangs"
+        remedy = "see quorumdog's log on that node, or restart quorumdog there"
+        self.problems = [NodeProblem(self._node.name, "keeper_down", cause, remedy)]
+        note = postgresql.replace_in_note(self._keeper_report.note, self.problems)
+        self._inbox.put_local(replace(self._keeper_report, note=note))
