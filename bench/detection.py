@@ -174,12 +174,12 @@ async def scans(count: int) -> dict[str, Any]:
             found = sum(bool(matcher.find(pid)) for pid in procfs.pids())
             costs.append((time.process_time_ns() - before) / 1e6)
         async with watching(prefix(name)) as watched:
-            census = watched.watch._census
+            counter = watched.watch._counter
             looks = []
             await asyncio.sleep(OLD_S)
             for _ in range(100):
                 before = time.process_time_ns()
-                census.look(clock.now_ms())
+                counter.look(clock.now_ms())
                 looks.append((time.process_time_ns() - before) / 1e6)
     return {
         "watched": count,

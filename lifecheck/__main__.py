@@ -1,8 +1,8 @@
-"""`python -I -m lifecheck`: the lifecheck process; only the guardian starts it.
+"""Entry point of the lifecheck process (`python -I -m lifecheck`), started by the guardian.
 
-It gets descriptors of the plan, of a socketpair to the guardian, and of resources that it may not
-open itself (sockets for ping, accelerators of the process watch).  Each end is logged.  Exit codes:
-0 stopped as requested, 2 cannot run with this plan, 1 anything else.
+It inherits file descriptors for the plan, a socketpair to the guardian, and resources that it lacks
+the privileges to open (ICMP sockets, process event sources). Every exit is logged. Exit codes: 0
+stopped on request, 2 unusable plan, 1 any other error.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ OPTIONAL: Final = ("icmp-fd", "icmp6-fd", "connector-fd", "perf-fds", "history-f
 
 
 class LifecheckPlanError(Exception):
-    """The plan belongs to another version, or is invalid; another start would not help."""
+    """The plan is invalid or from another version, so a restart would not help."""
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -43,7 +43,7 @@ def main(arguments: Sequence[str]) -> int:
     die_with_the_guardian(NAME)
     make_undumpable()
     for descriptor in (number for numbers in options.values() for number in numbers):
-        # Commands of probes must not inherit these descriptors: they give access to the machine.
+        # Probe commands must not inherit these privileged descriptors.
         os.set_inheritable(descriptor, False)
     document = read(options["plan-fd"][0], PLAN_SIZE_MAX)
     try:
@@ -61,7 +61,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def serve(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> int:
-    """Run the checks, and log the exception that ends them."""
+    """Run the checks until they stop; log any exception and return the exit code."""
     try:
         asyncio.run(_run(plan, options, log))
         return 0
@@ -69,7 +69,7 @@ def serve(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> int:
         event, why, code = "cannot_start", str(refused.exceptions[0]), EXIT_REFUSED
     except* GuardianGoneError as gone:
         event, why, code = "guardian_gone", str(gone.exceptions[0]), EXIT_FAULT
-    except* Exception as error:  # noqa: BLE001 a crash is logged and ends the process
+    except* Exception as error:  # noqa: BLE001 a crash is logged before exiting
         trace = "".join(traceback.format_exception(error))
         event, why, code = "crashed", trace[-TRACEBACK_SIZE_MAX:], EXIT_FAULT
     log.error(event, why=why)
@@ -93,14 +93,14 @@ async def _run(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> Non
     except (ValueError, KeyError) as error:
         raise LifecheckPlanError(f"the plan does not fit: {error!r}") from error
     log.info("lifecheck_started", checks=len(plan.node.lifecheck.checks))
-    # All objects so far stay until the end, so the garbage collector can skip them.
+    # Everything allocated so far is permanent, so the garbage collector can skip it.
     gc.collect()
     gc.freeze()
     await runner.run(feed_of(next(iter(options["reload-fd"]), None), plan))
 
 
 def read_options(arguments: Sequence[str]) -> dict[str, list[int]]:
-    """Return `--name 3` or `--name 3,4` as numbers. argparse would need half a megabyte."""
+    """Parse `--name 3` and `--name 3,4` into descriptor lists. argparse would cost 0.5 MB."""
     found: dict[str, list[int]] = {name: [] for name in (*NEEDED, *OPTIONAL)}
     for name, value in zip(arguments[::2], arguments[1::2], strict=False):
         key = name.removeprefix("--")
@@ -119,5 +119,5 @@ def _socket(descriptors: list[int]) -> socket.socket | None:
 
 if __name__ == "__main__":
     code = main(sys.argv[1:])
-    # os._exit skips the interpreter's clean-up, which would wait for a thread that hangs.
+    # os._exit skips interpreter shutdown, which would wait for a hung thread.
     os._exit(code)

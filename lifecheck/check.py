@@ -1,9 +1,9 @@
-"""One check: the verdict of its probes, and the effect on the node while it is DOWN. Pure.
+"""The state of one check: its verdict, and its effect on the node while it is DOWN. No I/O.
 
 A check is DOWN as soon as one probe is DOWN, and UP when all probes are UP. A check with
-when=escalated counts only on the node that leads, under the epoch for which it was armed: on a
-standby its service is not expected to run. `reason` is the text that was seen when the verdict
-changed. It stays the same until the next change, so it answers "why did the VIP move?".
+when=escalated counts only on the coordinator, in the epoch for which it was armed, because its
+service is not expected to run on a standby. `reason` is the probe output at the last verdict
+change. It is kept until the next change, so that it explains why the VIP moved.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,57 +18,57 @@ REASON_MAX: Final = 200
 
 
 class CheckImpact(NamedTuple):
-    """What the state of one check means for the node."""
+    """The effect of one check's current state on the node's health and election priority."""
 
     is_dead: bool = False
     is_unknown: bool = False
     elsewhere: str | None = None
-    """For on_fail = "elsewhere": "" if the service is here, a reason if not, None if unknown."""
+    """With on_fail = "elsewhere": why this node is ineligible, "" if eligible, None if unknown."""
     is_veto: bool = False
     handicap: int = 0
     epoch: int = 0
 
 
 def patience_of(plan: ProbePlan) -> Thresholds:
-    """Return the part of the plan that a detector needs."""
+    """Return the thresholds that a `Detector` needs from a probe's plan."""
     return Thresholds(plan.fails, plan.rises, plan.window_ms, plan.start_delay_ms)
 
 
 def question_of(plan: ProbePlan) -> tuple[str, Mapping[str, object]]:
-    """Return what a probe asks, without how often and how patiently."""
+    """Return what a probe tests (kind and options), without its timing and thresholds."""
     return plan.kind, plan.options
 
 
 class CheckOverrides:
-    """The changes that `check set` has made to a check."""
+    """The runtime overrides that `check set` has applied to a check."""
 
     def __init__(self) -> None:
         self.settings: dict[str, str] = {}
-        """The settings as typed; a later value replaces an earlier one of the same key."""
+        """The settings as the operator typed them; the latest value of a key wins."""
         self.probes: list[ProbePlan] = []
-        """The probes with these settings. They keep their full timeouts for a later `every`."""
+        """The probes with overrides applied, before timeouts are clamped to `every`."""
         self.is_muted = False
-        """True after on_fail=report: a failure has no effect on the node."""
+        """True after on_fail=report: a failure is logged but has no effect on the node."""
         self.until_ms: int | None = None
-        """When all changes end by themselves; None if they do not."""
+        """When the overrides expire, or None if they do not."""
 
     def __str__(self) -> str:
-        """For example `fails=100 every=1s`; "" if nothing was changed."""
+        """Format the overrides, for example `fails=100 every=1s`; empty if there are none."""
         settings = self.settings | shortened(self.probes)
         return " ".join(f"{key}={value}" for key, value in settings.items())
 
     def left_ms(self, now_ms: int) -> int | None:
-        """Return the time until the changes end; None if they last until `check reset`."""
+        """Return the time until the overrides expire, or None if they last until `check reset`."""
         return None if self.until_ms is None else max(0, self.until_ms - now_ms)
 
 
 class CheckState:
-    """The state of one configured check."""
+    """The runtime state of one configured check: verdict, detectors, restarts and overrides."""
 
     def __init__(self, plan: CheckPlan, now_ms: int) -> None:
         self.plan = plan
         self.probes = list(plan.probes)
-        """The probes as configured, with the changes of `check set`."""
+        """The configured probes with any `check set` overrides applied."""
         self.detectors = [Detector(patience_of(probe), now_ms) for probe in plan.probes]
         self.restarts = CheckRestarts(plan.on_fail.restarts, plan.on_fail.within_ms)
         self.by_hand = CheckOverrides()
@@ -77,20 +77,20 @@ class CheckState:
         self.since_ms = now_ms
         self.reason = ""
         self.verdict = CheckVerdict.UNKNOWN
-        self.verdict = self._judge()
+        self.verdict = self._combined_verdict()
 
     @property
     def is_armed(self) -> bool:
-        """True if the check counts on this node now."""
+        """True if the check currently applies to this node (always, or only while escalated)."""
         return self.plan.when == "always" or self.epoch > 0
 
     @property
     def is_counting(self) -> bool:
-        """True if outcomes count: the check is armed, and no restart is running."""
+        """True if probe outcomes are evaluated: the check is armed and no restart is running."""
         return self.is_armed and self.restarts.ticket is None
 
     def arm(self, now_ms: int, epoch: int) -> bool:
-        """Count under `epoch` from now on; epoch 0 disarms. False if nothing changed.
+        """Arm a when=escalated check for `epoch`, or disarm it with 0. Return False if unchanged.
 
         The result of a restart that is still running will be ignored.
         """
@@ -103,22 +103,22 @@ class CheckState:
         return True
 
     def record(self, now_ms: int, index: int, *, ok: bool, detail: str) -> bool:
-        """Record an outcome of probe `index`. True if the verdict of the check changed."""
+        """Record an outcome of probe `index`. Return True if the check's verdict changed."""
         if not self.is_counting:
             return False
         self.detectors[index].record(now_ms, ok=ok, detail=detail)
-        return self._settle(now_ms)
+        return self._update_verdict(now_ms)
 
     def restart_is_due(self, now_ms: int) -> bool:
-        """True if the service must be restarted now. This call may use up the limit of restarts."""
+        """Return whether to restart the service now; gives up if the restart limit is reached."""
         wants = self.plan.on_fail.kind == "restart" and not self.by_hand.is_muted
         is_down = self.is_counting and self.verdict is CheckVerdict.DOWN
         return wants and is_down and self.restarts.is_due(now_ms)
 
     def restart_ended(self, now_ms: int, ticket: int, *, ok: bool, detail: str) -> bool:
-        """Record the end of a restart, and start the check anew.
+        """Record the result of a restart action and reset the verdict to UNKNOWN.
 
-        False if `ticket` is not the restart that runs now.
+        Return False if `ticket` is not the restart in progress.
         """
         if not self.restarts.ended(ticket, ok=ok, detail=detail):
             return False
@@ -126,15 +126,15 @@ class CheckState:
         return True
 
     def set(self, now_ms: int, settings: Mapping[str, str]) -> None:
-        """Apply the settings of `check set`. Raises SettingError, and then nothing is changed.
+        """Apply `check set` overrides atomically. Raises SettingError if any is invalid.
 
-        Without a new `for`, the end that an earlier `for` has set stays.
+        Without a new `for`, the expiry set by an earlier `for` remains in effect.
         """
         by_hand = self.by_hand
         wanted = read(by_hand.probes or self.probes, settings)
         lasting = {key: value for key, value in settings.items() if key != FOR}
         if not lasting and not by_hand.settings:
-            raise SettingError("for: nothing is changed that could end; write fails=100 for=10m")
+            raise SettingError("for: needs a setting to expire, as in fails=100 for=10m")
         by_hand.settings |= lasting
         by_hand.is_muted |= wanted.is_muted
         if wanted.for_ms is not None:
@@ -146,27 +146,28 @@ class CheckState:
             self.change(probes)
 
     def restore(self) -> None:
-        """Undo all changes of `check set`; counters stay."""
+        """Drop all `check set` overrides, keeping the counters."""
         self.by_hand = CheckOverrides()
         self.change(list(self.plan.probes))
 
     def change(self, probes: list[ProbePlan]) -> None:
-        """Replace the settings of the probes; verdicts stay."""
+        """Replace the probes' settings, keeping their verdicts."""
         self.probes = probes
         for detector, probe in zip(self.detectors, probes, strict=True):
             detector.change(patience_of(probe))
 
     def take_plan(self, now_ms: int, plan: CheckPlan, epoch: int) -> None:
-        """Go on with the plan of a reload, which ends the changes of `check set`.
+        """Switch to the check's plan from a configuration reload, dropping `check set` overrides.
 
-        A probe that asks the same as before keeps its detector, with verdict and counts. New probes
-        that replace one that is DOWN are DOWN until their first success. `epoch`: as for `arm`.
+        A probe that tests the same thing as before keeps its detector, with verdict and counters.
+        New probes that replace a DOWN probe stay DOWN until their first success. `epoch` is as for
+        `arm`.
         """
         was_armed = self.is_armed
         left = dict(zip(self.detectors, map(question_of, self.probes), strict=True))
         self.detectors, new = [], []
         for probe in plan.probes:
-            detector = next((d for d, asks in left.items() if asks == question_of(probe)), None)
+            detector = next((d for d, old in left.items() if old == question_of(probe)), None)
             if detector is None:
                 detector = Detector(patience_of(probe), now_ms)
                 new.append(detector)
@@ -181,13 +182,10 @@ class CheckState:
         self.epoch = 0 if plan.when == "always" else epoch
         if self.is_armed != was_armed:
             self._start_over(now_ms)
-        self._settle(now_ms)
+        self._update_verdict(now_ms)
 
     def reset(self) -> None:
-        """Undo all changes and clear the counters.
-
-        The next outcome of each probe sets its verdict.
-        """
+        """Drop all overrides and clear the counters; each probe's next outcome sets its verdict."""
         self.fail_count = 0
         self.restarts.forget()
         self.restore()
@@ -195,7 +193,7 @@ class CheckState:
             detector.reset()
 
     def impact(self) -> CheckImpact:
-        """Return what the check means for the node now."""
+        """Return the effect of the check's current verdict on the node."""
         kind = self.plan.on_fail.kind
         if not self.is_armed or self.by_hand.is_muted:
             return CheckImpact()
@@ -220,7 +218,7 @@ class CheckState:
                 return CheckImpact()
 
     def pending(self, now_ms: int) -> str:
-        """Return what does not count yet, for example `failing, 4 of 100: no process ...`."""
+        """Describe a pending verdict change, such as `failing, 4 of 100: no process ...`."""
         if not self.is_counting:
             return ""
         for detector in self.detectors:
@@ -230,20 +228,20 @@ class CheckState:
 
     @property
     def is_overdue(self) -> bool:
-        """True if only `check set` keeps the check from being DOWN."""
+        """True if the check would be DOWN without its `check set` overrides."""
         pairs = zip(self.detectors, self.plan.probes, strict=True)
         return self.is_counting and any(found.has_failed(probe.fails) for found, probe in pairs)
 
     def seen(self) -> str:
-        """Return the latest outcome that agrees with the verdict, for `status`."""
+        """Return the latest probe output that agrees with the verdict, for `status`."""
         if self.verdict is CheckVerdict.UP:
-            return self._seen(CheckVerdict.UP)
+            return self._detail_for(CheckVerdict.UP)
         failing = (d for d in self.detectors if d.verdict is CheckVerdict.DOWN and d.is_settled)
         reason = next((detector.detail for detector in failing), self.reason)
         return f"{reason}{self._restart_text()}"[:REASON_MAX]
 
     def text(self) -> str:
-        """For example `postgres: no process matches ...`, with the state of its restarts."""
+        """Return the check's name, reason and restart state: `postgres: no process ...`."""
         return f"{self.plan.name}: {self.reason}{self._restart_text()}"[:REASON_MAX]
 
     def _restart_text(self) -> str:
@@ -257,12 +255,12 @@ class CheckState:
             return f" (after {restarts.count} restarts{note})"
         return ""
 
-    def _settle(self, now_ms: int) -> bool:
-        verdict = self._judge()
+    def _update_verdict(self, now_ms: int) -> bool:
+        verdict = self._combined_verdict()
         if verdict is self.verdict:
             return False
         self.verdict, self.since_ms = verdict, now_ms
-        self.reason = self._seen(verdict)
+        self.reason = self._detail_for(verdict)
         if verdict is CheckVerdict.DOWN:
             self.fail_count += 1
         if verdict is CheckVerdict.UP:
@@ -272,9 +270,9 @@ class CheckState:
     def _start_over(self, now_ms: int) -> None:
         for detector in self.detectors:
             detector.start_over(now_ms)
-        self._settle(now_ms)
+        self._update_verdict(now_ms)
 
-    def _judge(self) -> CheckVerdict:
+    def _combined_verdict(self) -> CheckVerdict:
         if not self.is_armed:
             return CheckVerdict.DISARMED
         found = {detector.verdict for detector in self.detectors}
@@ -283,7 +281,7 @@ class CheckState:
                 return verdict
         return CheckVerdict.UP
 
-    def _seen(self, verdict: CheckVerdict) -> str:
+    def _detail_for(self, verdict: CheckVerdict) -> str:
         wanted = verdict if verdict is not CheckVerdict.DISARMED else None
         return next((d.detail for d in self.detectors if d.verdict is wanted), "")
 
@@ -291,15 +289,15 @@ class CheckState:
 def continued(
     checks: Sequence[CheckState], plans: Sequence[CheckPlan], now_ms: int, epoch: int
 ) -> list[CheckState]:
-    """Return the checks for the plans of a reload. One that was only renamed goes on, too."""
+    """Return the check states for a reloaded plan; kept and renamed checks retain their state."""
     names = {plan.name for plan in plans}
     by_name = {check.plan.name: check for check in checks}
     dropped = [check for check in checks if check.plan.name not in names]
     found = []
     for plan in plans:
-        asks = list(map(question_of, plan.probes))
-        alike = (old for old in dropped if list(map(question_of, old.probes)) == asks)
-        check = by_name.get(plan.name) or next(alike, None) or CheckState(plan, now_ms)
+        identities = list(map(question_of, plan.probes))
+        renamed = (old for old in dropped if list(map(question_of, old.probes)) == identities)
+        check = by_name.get(plan.name) or next(renamed, None) or CheckState(plan, now_ms)
         if check in dropped:
             dropped.remove(check)
         check.take_plan(now_ms, plan, epoch)

@@ -1,7 +1,7 @@
-"""The rows of checks and probes that `status` shows, with times of the machine's clock. Pure.
+"""Builds the per-check and per-probe rows that `status` shows. Times are BOOTTIME. No I/O.
 
-The answer must fit into one frame of the control socket. If it is too long, texts are shortened
-first, then the rows of probes are left out, then checks; `cut` is the number of missing checks.
+The reply must fit in one frame of the control socket. If it is too long, texts are shortened first,
+then probe rows are omitted, then checks; `cut` is the number of omitted checks.
 """
 
 from collections.abc import Sequence
@@ -14,7 +14,7 @@ from lifecheck.detector import Detector
 
 SHORT: Final = 60
 ROOM_BYTES: Final = 1024
-"""Space kept free in the frame for the other fields of the answer and the key."""
+"""Bytes reserved in the frame for the reply's other fields and the IPC key."""
 
 
 def details(
@@ -22,14 +22,14 @@ def details(
     accelerators: Sequence[str],
     now_ms: int,
 ) -> dict[str, object]:
-    """Return the body of the answer to `details`."""
+    """Return the reply to the node's `details` request, shortened to fit in one frame."""
     rows = [row(check, now_ms) for check in checks]
     others: dict[str, object] = {"accelerators": [*accelerators]}
-    for shorten in (_as_is, _shortened, _bare):
+    for shorten in (_as_is, _shortened, _without_probes):
         body: dict[str, object] = {"checks": [shorten(each) for each in rows], **others}
         if _fits(body):
             return body
-    bare = [_bare(each) for each in rows]
+    bare = [_without_probes(each) for each in rows]
     while bare:
         bare = bare[: len(bare) // 2]
         body = {"checks": bare, **others, "cut": len(rows) - len(bare)}
@@ -39,10 +39,10 @@ def details(
 
 
 def row(check: CheckState, now_ms: int) -> dict[str, object]:
-    """Return the row of one check."""
+    """Return the status row of one check, including its probes."""
     pairs = zip(check.probes, check.detectors, strict=True)
-    looked = [_looked_ms(probe.kind, found, now_ms) for probe, found in pairs]
-    last_ms = [each for each in looked if each is not None]
+    last_runs = [_last_run_ms(probe.kind, detector, now_ms) for probe, detector in pairs]
+    last_ms = [each for each in last_runs if each is not None]
     left_ms = check.by_hand.left_ms(now_ms)
     return {
         "name": check.plan.name,
@@ -58,27 +58,29 @@ def row(check: CheckState, now_ms: int) -> dict[str, object]:
         "on_fail": _on_fail(check),
         "when": check.plan.when,
         "probes": [
-            _probe(probe.kind, found, each, now_ms)
-            for probe, found, each in zip(check.probes, check.detectors, looked, strict=True)
+            _probe(probe.kind, detector, each, now_ms)
+            for probe, detector, each in zip(check.probes, check.detectors, last_runs, strict=True)
         ],
     }
 
 
-def _looked_ms(kind: str, found: Detector, now_ms: int) -> int | None:
-    """Return the time of the last look. Processes are watched all the time, so theirs is now."""
-    is_watched = kind == "process" and found.last_ms is not None
-    return now_ms if is_watched else found.last_ms
+def _last_run_ms(kind: str, detector: Detector, now_ms: int) -> int | None:
+    """Return when a probe last ran; a process probe runs continuously, so that is now."""
+    is_watched = kind == "process" and detector.last_ms is not None
+    return now_ms if is_watched else detector.last_ms
 
 
-def _probe(kind: str, found: Detector, looked_ms: int | None, now_ms: int) -> dict[str, object]:
+def _probe(
+    kind: str, detector: Detector, last_run_ms: int | None, now_ms: int
+) -> dict[str, object]:
     return {
         "kind": kind,
-        "verdict": found.verdict.value,
-        "reason": found.detail,
-        "pending": found.pending(now_ms),
-        "last_boot_s": None if looked_ms is None else looked_ms / 1000,
-        "runs": found.runs,
-        "failures": found.failures,
+        "verdict": detector.verdict.value,
+        "reason": detector.detail,
+        "pending": detector.pending(now_ms),
+        "last_boot_s": None if last_run_ms is None else last_run_ms / 1000,
+        "runs": detector.runs,
+        "failures": detector.failures,
     }
 
 
@@ -106,7 +108,7 @@ def _shortened(each: dict[str, object]) -> dict[str, object]:
     return {**_short(each), "probes": short}
 
 
-def _bare(each: dict[str, object]) -> dict[str, object]:
+def _without_probes(each: dict[str, object]) -> dict[str, object]:
     return {**_short(each), "probes": []}
 
 

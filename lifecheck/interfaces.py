@@ -1,7 +1,4 @@
-"""The interfaces of the parts that the runner uses, and the functions that create these parts.
-
-The defaults of Makers create the real parts; tests pass functions that create Fakes.
-"""
+"""Interfaces and factories of the runner's I/O components, which tests replace with fakes."""
 
 import socket
 from collections.abc import Callable, Sequence
@@ -18,19 +15,19 @@ from watchdog.plan.model import ProbePlan
 
 
 class ProcessWatcher(Protocol):
-    """Watches the processes of several rules; calls back with the index of a rule that changed."""
+    """Watches the processes matching several rules; calls back with a changed rule's index."""
 
     def seen(self, rule_index: int) -> ProcessCounts | None:
-        """Return the current counts of a rule; None before the first look."""
+        """Return the current process counts of a rule, or None before the first scan."""
 
     def look_again(self, rule_index: int) -> None:
-        """Look for new processes now, and call back when that is done, even if nothing changed."""
+        """Rescan now, and call back afterwards even if nothing has changed."""
 
     def pace(self, rule_index: int, every_ms: int) -> None:
-        """Set how often to look for new processes of a rule."""
+        """Set the interval at which to poll for new processes matching a rule."""
 
     def accelerators(self) -> list[str]:
-        """Return the names of the accelerators in use."""
+        """Return the names of the kernel event sources (accelerators) in use."""
 
     async def run(self) -> None:
         """Watch until cancelled."""
@@ -43,7 +40,7 @@ MakeWatch = Callable[
 
 @dataclass(frozen=True, slots=True)
 class ProbeFactories:
-    """Functions that create the parts which access the machine."""
+    """Factories for probes and the process watcher; the defaults create the real ones."""
 
     probe: Callable[[ProbePlan, PingSockets], Probe] = make
     watch: MakeWatch = ProcessWatch

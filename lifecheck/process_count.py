@@ -1,21 +1,21 @@
-"""Turns the number of running processes into outcomes of a process probe. Pure.
+"""Turns the number of running processes into the outcome of a process probe. No I/O.
 
 Processes that have begun to exit do not count. With `absent_for`, missing processes are a failure
-only after that time, so that a supervisor can start them again.
+only after that grace period, so that a supervisor can restart them.
 """
 
 from typing import NamedTuple
 
 
 class ProcessCountOutcome(NamedTuple):
-    """`ok` is the outcome; None: no outcome yet, look again at `due_ms`."""
+    """Whether enough processes are running; `ok` is None during a grace period until `due_ms`."""
 
     ok: bool | None
     due_ms: int | None
 
 
 class ProcessCountRule:
-    """Remembers since when too few processes are running."""
+    """Requires `min_count` running processes, tolerating a shortfall for `absent_for_ms`."""
 
     def __init__(self, min_count: int, absent_for_ms: int) -> None:
         self._min_count = min_count
@@ -23,7 +23,7 @@ class ProcessCountRule:
         self._absent_since_ms: int | None = None
 
     def judge(self, now_ms: int, alive: int, exiting: int) -> ProcessCountOutcome:
-        """Judge a count of `alive` processes, of which `exiting` have begun to exit."""
+        """Evaluate a count of `alive` processes, of which `exiting` have begun to exit."""
         if alive - exiting >= self._min_count:
             self._absent_since_ms = None
             return ProcessCountOutcome(ok=True, due_ms=None)

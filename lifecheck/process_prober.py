@@ -1,8 +1,8 @@
-"""A process probe: turns the counts of the process watch into outcomes of its check.
+"""The process probe, which turns the counts of the process watch into outcomes for its check.
 
-It does not run at intervals: when the watch calls back, the outcome is judged in the same call.
-A timer is set only if the result needs time: missing processes that may come back (`absent_for`),
-or a verdict that needs more than one outcome (`fails`, `rises`, `start_delay`).
+It is event-driven: when the watch calls back, the outcome is evaluated in the same call. A timer is
+set only if the result depends on time: missing processes that may return (`absent_for`), or a
+verdict that needs more than one outcome (`fails`, `rises`, `start_delay`).
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from watchdog.timing import clock
 
 
 class ProcessCounts(Protocol):
-    """Counts of the processes of one rule (lifecheck/processes/watch.py)."""
+    """The counts of the processes that match one rule, as provided by the process watch."""
 
     @property
     def alive(self) -> int:
@@ -24,15 +24,15 @@ class ProcessCounts(Protocol):
 
     @property
     def exiting(self) -> int:
-        """Number of those that have begun to exit."""
+        """Number of matching processes that have begun to exit."""
 
     @property
     def detail(self) -> str:
-        """What was found, in one line."""
+        """A one-line description of the processes found or missing."""
 
 
 class ProcessProber:
-    """One process probe of one check."""
+    """Evaluates one process probe whenever the process watch reports a change."""
 
     def __init__(
         self,
@@ -46,35 +46,35 @@ class ProcessProber:
         self._detector = check.detectors[index]
         self.counts = counts
         self.take = take
-        self._presence = ProcessCountRule(options["min_count"], options["absent_for_ms"])
+        self._rule = ProcessCountRule(options["min_count"], options["absent_for_ms"])
         self._timer: asyncio.TimerHandle | None = None
 
     def look(self) -> None:
-        """Judge the current counts.
+        """Evaluate the current process counts and record the outcome.
 
-        Does nothing while held or before the first look of the watch.
+        Does nothing while the check is disarmed or restarting, or before the watch's first scan.
         """
         self.hold()
-        if not self._check.is_counting or (seen := self.counts()) is None:
+        if not self._check.is_counting or (counts := self.counts()) is None:
             return
         now_ms = clock.now_ms()
-        # A restart must wait until the old process has ended: it may still hold its port.
+        # A restart must wait until the old process has exited, because it may still hold its port.
         counts_exiting = self._check.plan.on_fail.kind != "restart"
-        judgement = self._presence.judge(now_ms, seen.alive, seen.exiting if counts_exiting else 0)
-        if judgement.ok is not None:
-            pause_ms = self.take(ProbeOutcome(judgement.ok, seen.detail))
-            # The outcome may have led to a restart; then this probe is held and needs no timer.
+        result = self._rule.judge(now_ms, counts.alive, counts.exiting if counts_exiting else 0)
+        if result.ok is not None:
+            pause_ms = self.take(ProbeOutcome(result.ok, counts.detail))
+            # The outcome may have triggered a restart, which suspends this probe.
             if not self._detector.is_settled and self._check.is_counting:
-                self._look_again(pause_ms)
-        elif judgement.due_ms is not None:
-            self._detector.record_missing(judgement.due_ms, seen.detail)
-            self._look_again(judgement.due_ms - now_ms)
+                self._evaluate_later(pause_ms)
+        elif result.due_ms is not None:
+            self._detector.record_missing(result.due_ms, counts.detail)
+            self._evaluate_later(result.due_ms - now_ms)
 
     def hold(self) -> None:
-        """Cancel the timer."""
+        """Cancel the pending re-evaluation, if any."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _look_again(self, pause_ms: int) -> None:
+    def _evaluate_later(self, pause_ms: int) -> None:
         self._timer = asyncio.get_running_loop().call_later(pause_ms / 1000, self.look)

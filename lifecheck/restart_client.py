@@ -1,7 +1,8 @@
-"""The socketpair to the guardian, which runs restart actions: lifecheck has no right to do so.
+"""Asks the guardian to run restart actions, for which lifecheck lacks the privileges.
 
-Each request and each answer is one packet. If no answer comes, the action counts as failed after
-its timeout and ANSWER_MARGIN_S. End of file means that the guardian has ended: lifecheck ends too.
+Each request and each reply is one packet on a socketpair. Without a reply, the action counts as
+failed after its timeout plus ANSWER_MARGIN_S. EOF means that the guardian has exited, and lifecheck
+then exits too.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from watchdog.child.packets import (
 )
 
 ANSWER_MARGIN_S: Final = 10.0
-"""Extra time for an answer: the guardian may have to kill processes of the action first."""
+"""Extra time for the reply, because the guardian may first have to kill the action's processes."""
 BURST: Final = 64
 
 Ended = Callable[[RestartEnded], None]
@@ -30,7 +31,7 @@ class GuardianGoneError(Exception):
 
 
 class RestartClient:
-    """Requests restart actions, and calls `ended` with each result."""
+    """Requests restart actions from the guardian and calls `ended` with each result."""
 
     def __init__(self, connection: socket.socket, ended: Ended) -> None:
         connection.setblocking(False)
@@ -53,16 +54,18 @@ class RestartClient:
                 timer.cancel()
 
     def restart(self, check: str, timeout_ms: int) -> int:
-        """Request the restart action of `check`. Return its ticket; the result has the same."""
+        """Request the restart action of `check`; return the ticket that its result will carry."""
         self._ticket += 1
         ticket = self._ticket
         loop = asyncio.get_running_loop()
-        wait_s, why = timeout_ms / 1000 + ANSWER_MARGIN_S, "the guardian did not say how it ended"
+        wait_s, why = timeout_ms / 1000 + ANSWER_MARGIN_S, "the guardian reported no result"
         try:
             self._connection.send(pack(RestartWanted(ticket, check)))
         except OSError as error:
-            wait_s, why = 0.0, f"the guardian cannot be asked: {error.strerror}"
-        self._waiting[ticket] = loop.call_later(wait_s, self._end, RestartEnded(ticket, False, why))
+            wait_s, why = 0.0, f"cannot reach the guardian: {error.strerror}"
+        self._waiting[ticket] = loop.call_later(
+            wait_s, self._complete, RestartEnded(ticket, False, why)
+        )
         return ticket
 
     def _receive(self) -> None:
@@ -70,21 +73,21 @@ class RestartClient:
             try:
                 data = self._connection.recv(PACKET_SIZE_MAX)
                 if not data:
-                    self._leave("the guardian closed its end")
+                    self._guardian_gone("the guardian closed its end")
                     return
-                self._end(unpack_to_lifecheck(data))
+                self._complete(unpack_to_lifecheck(data))
             except BlockingIOError:
                 return
             except (OSError, PacketError) as error:
-                self._leave(str(error))
+                self._guardian_gone(str(error))
                 return
 
-    def _end(self, packet: RestartEnded) -> None:
+    def _complete(self, packet: RestartEnded) -> None:
         timer = self._waiting.pop(packet.ticket, None)
-        if timer is not None:  # None: it has timed out before
+        if timer is not None:  # None if the request has already timed out
             timer.cancel()
             self._ended(packet)
 
-    def _leave(self, why: str) -> None:
+    def _guardian_gone(self, why: str) -> None:
         if self._gone is not None and not self._gone.done():
             self._gone.set_result(why)

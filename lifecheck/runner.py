@@ -1,8 +1,9 @@
-"""Connects the parts: outcomes go to checks, checks to a report, requests of the node to checks.
+"""Wires lifecheck together: probe outcomes update checks, which update the report to the node.
 
-The way from a detected death to the bytes on the control socket is one chain of plain calls:
-watch -> Watched.look -> _take_outcome -> _report -> NodeLink.send. Logs are written after it.
-All tasks are in one TaskGroup. If one crashes, the process ends, and the guardian starts it again.
+The path from a detected process exit to the control socket is one chain of synchronous calls: watch
+-> ProcessProber.evaluate -> _record_outcome -> _report -> NodeLink.send. Logging happens
+afterwards. All tasks share one TaskGroup; if one crashes, the process exits and the guardian
+restarts it.
 """
 
 import asyncio
@@ -30,52 +31,52 @@ from watchdog.plan.model import LifecheckPlan, Plan
 from watchdog.timing import clock
 
 REPEATS: Final = 3
-"""Reports that are sent within their validity, so that one may be lost or late."""
+"""Number of times a report is sent per validity period, so that one may be lost or late."""
 
 
 class StopError(Exception):
-    """SIGTERM was received: all tasks must end."""
+    """Raised on SIGTERM to cancel all tasks."""
 
 
 class Prober(Protocol):
-    """Produces the outcomes of one probe: a Schedule or a Watched."""
+    """The source of one probe's outcomes: a `ProbeSchedule` or a `ProcessProber`."""
 
     def hold(self) -> None:
-        """Produce no outcomes until woken."""
+        """Suspend the probe until it is woken."""
 
 
 class CheckRunner:
-    """Runs the checks of one node."""
+    """Runs all checks of one node and reports their combined result to the node process."""
 
     def __init__(
         self,
         plan: Plan,
         inherited: InheritedSockets,
         log: LogWriter,
-        makers: ProbeFactories | None = None,
+        factories: ProbeFactories | None = None,
     ) -> None:
-        self._makers = makers or ProbeFactories()
+        self._factories = factories or ProbeFactories()
         now_ms = clock.now_ms()
         self._log = log
         lifecheck = plan.node.lifecheck
         self._checks = [CheckState(check, now_ms) for check in lifecheck.checks]
         self._schedules: dict[tuple[str, int], ProbeSchedule] = {}
-        self._watched: dict[tuple[str, int], ProcessProber] = {}
+        self._process_probers: dict[tuple[str, int], ProcessProber] = {}
         self._valid_ms = _valid_ms(lifecheck)
         repeat_s = self._valid_ms / 1000 / REPEATS
         ipc = plan.node.ipc
         self._node_link = NodeLink(ipc.path, ipc.authkey_file, repeat_s, self, log)
-        self._guard_link = RestartClient(inherited.guard, self._restart_ended)
+        self._restart_client = RestartClient(inherited.guard, self._restart_ended)
         self._reported: HealthSummary | None = None
-        self._ends: dict[str, asyncio.TimerHandle] = {}
-        """By name of the check: the timer that ends its `check set ... for=`."""
+        self._expiry_timers: dict[str, asyncio.TimerHandle] = {}
+        """Maps a check's name to the timer that expires its `check set ... for=` overrides."""
         self._rules: list[tuple[str, int]] = []
         self._epoch = 0
         self._ping_sockets = inherited.ping_sockets
         self._tasks: dict[ProcessWatcher | ProbeSchedule, asyncio.Task[None]] = {}
         self._watch: ProcessWatcher | None = None
         self._watching: object = None
-        """What the watch was made for."""
+        """The rules and accelerators for which the current process watch was created."""
         self._make_probers({})
         self._make_watch(inherited.accelerators)
 
@@ -94,23 +95,23 @@ class CheckRunner:
         async with asyncio.TaskGroup() as group:
             group.create_task(_stopped(stopped))
             group.create_task(self._node_link.run())
-            group.create_task(self._guard_link.run())
-            self._start_parts(group)
+            group.create_task(self._restart_client.run())
+            self._start_tasks(group)
             if feed is not None:
-                feed.listen(asyncio.get_running_loop(), partial(self._take_plan, group))
+                feed.listen(asyncio.get_running_loop(), partial(self._apply_plan, group))
 
     # --- messages of the node process (node_link)
 
     def registered(self) -> None:
-        """Send the report: the node process may have been restarted."""
+        """Send the report after registering, since the node process may have restarted."""
         self.repeat()
 
     def repeat(self) -> None:
-        """Send the report again before it expires."""
+        """Resend the report before it expires."""
         self._report(is_repeat=True)
 
     def pushed(self, push: dict[str, object]) -> None:
-        """Handle a message of the node process; unknown ones are logged and ignored."""
+        """Handle a message from the node process; unknown ones are logged and ignored."""
         match push:
             case {"event": "armed", "epoch": int(epoch)}:
                 self._arm(epoch)
@@ -126,7 +127,7 @@ class CheckRunner:
     def _seen(self, rule_index: int) -> ProcessCounts | None:
         return None if self._watch is None else self._watch.seen(rule_index)
 
-    def _take_outcome(self, check: CheckState, index: int, outcome: ProbeOutcome) -> int:
+    def _record_outcome(self, check: CheckState, index: int, outcome: ProbeOutcome) -> int:
         now_ms = clock.now_ms()
         is_change = check.record(now_ms, index, ok=outcome.ok, detail=outcome.detail)
         needs_restart = check.restart_is_due(now_ms)
@@ -159,7 +160,7 @@ class CheckRunner:
     # --- restart actions
 
     def _restart(self, check: CheckState, now_ms: int) -> None:
-        ticket = self._guard_link.restart(check.plan.name, check.plan.on_fail.timeout_ms)
+        ticket = self._restart_client.restart(check.plan.name, check.plan.on_fail.timeout_ms)
         check.restarts.started(now_ms, ticket)
         self._hold(check)
         self._log.warning(
@@ -200,9 +201,7 @@ class CheckRunner:
                 return self._set(self._find(name), texts)
             case "check_reset", {"name": str(name)}:
                 return self._reset(self._find(name))
-        raise SettingError(
-            f"lifecheck does not know the verb {verb!r}, or a field of it is missing"
-        )
+        raise SettingError(f"lifecheck does not know the command {verb!r}, or a field is missing")
 
     def _find(self, name: str) -> CheckState:
         for check in self._checks:
@@ -214,8 +213,8 @@ class CheckRunner:
     def _set(self, check: CheckState, settings: dict[str, str]) -> dict[str, object]:
         now_ms = clock.now_ms()
         check.set(now_ms, settings)
-        self._plan_end(check, now_ms)
-        self._set_pace(check)
+        self._schedule_expiry(check, now_ms)
+        self._apply_timing(check)
         text = " ".join(f"{key}={value}" for key, value in settings.items())
         self._log.info("check_set", check=check.plan.name, settings=text)
         self._report()
@@ -223,31 +222,31 @@ class CheckRunner:
         left_s = None if left_ms is None else left_ms / 1000
         return {"changed": str(check.by_hand), "changed_left_s": left_s}
 
-    def _plan_end(self, check: CheckState, now_ms: int) -> None:
-        """Set the timer that ends the changes of `check set`, if they are to end."""
-        if (timer := self._ends.pop(check.plan.name, None)) is not None:
+    def _schedule_expiry(self, check: CheckState, now_ms: int) -> None:
+        """Set or cancel the timer that expires a check's `check set` overrides."""
+        if (timer := self._expiry_timers.pop(check.plan.name, None)) is not None:
             timer.cancel()
         left_ms = check.by_hand.left_ms(now_ms)
         if left_ms is not None:
             later = asyncio.get_running_loop().call_later
-            self._ends[check.plan.name] = later(left_ms / 1000, self._restore, check)
+            self._expiry_timers[check.plan.name] = later(left_ms / 1000, self._restore, check)
 
     def _restore(self, check: CheckState) -> None:
         settings = str(check.by_hand)
         check.restore()
-        self._set_pace(check)
+        self._apply_timing(check)
         self._log.info("check_restored", check=check.plan.name, settings=settings)
         self._report()
 
     def _reset(self, check: CheckState) -> dict[str, object]:
         check.reset()
-        self._plan_end(check, clock.now_ms())
-        self._set_pace(check)
+        self._schedule_expiry(check, clock.now_ms())
+        self._apply_timing(check)
         self._log.info("check_reset", check=check.plan.name)
         self._report()
         return {}
 
-    def _set_pace(self, check: CheckState) -> None:
+    def _apply_timing(self, check: CheckState) -> None:
         for index, probe in enumerate(check.probes):
             key = (check.plan.name, index)
             if key in self._schedules:
@@ -283,25 +282,25 @@ class CheckRunner:
             if key in self._schedules:
                 self._schedules[key].wake()
             elif self._watch is not None:
-                # What is known now is too old: a service that was started just now has not been
-                # found yet. The watch looks again and then calls back.
+                # The cached counts may miss a service that has just started, so rescan; the watch
+                # then calls back.
                 self._watch.look_again(self._rules.index(key))
 
     def _probers_of(self, check: CheckState) -> list[Prober]:
         keys = [(check.plan.name, index) for index in range(len(check.probes))]
-        return [self._schedules.get(key) or self._watched[key] for key in keys]
+        return [self._schedules.get(key) or self._process_probers[key] for key in keys]
 
     # --- reloads
 
-    def _take_plan(self, group: asyncio.TaskGroup, delivery: PlanUpdate) -> None:
-        """Go on with a new plan. Probes that ask the same as before are not interrupted."""
+    def _apply_plan(self, group: asyncio.TaskGroup, delivery: PlanUpdate) -> None:
+        """Switch to a reloaded plan, without interrupting probes that are unchanged."""
         node, opened = delivery.plan.node, delivery.opened
         self._log.use_json(is_json=node.log_json)
         self._valid_ms = _valid_ms(node.lifecheck)
         self._node_link.change(node.ipc.authkey_file, self._valid_ms / 1000 / REPEATS)
         self._ping_sockets.add(opened.get("icmp-fd", ()), opened.get("icmp6-fd", ()))
-        while self._ends:
-            self._ends.popitem()[1].cancel()
+        while self._expiry_timers:
+            self._expiry_timers.popitem()[1].cancel()
         verdicts = {check: check.verdict for check in self._checks}
         untouched = [check.plan for check in self._checks if not check.by_hand.settings]
         running: dict[Detector, Prober] = {}
@@ -315,50 +314,50 @@ class CheckRunner:
         self._make_watch(
             Accelerators(node.lifecheck.accelerators, connector, opened.get("perf-fds", ()))
         )
-        self._start_parts(group)
+        self._start_tasks(group)
         self._report(is_repeat=True)
         for check in self._checks:
             if check.plan not in untouched:
-                self._set_pace(check)
+                self._apply_timing(check)
             if check.verdict is not verdicts.get(check, check.verdict):
                 self._log_verdict(check)
 
-    # --- creation of the parts
+    # --- creation of the components
 
     def _make_probers(self, running: dict[Detector, Prober]) -> None:
-        """Give each probe its prober: the running one of its detector, or a new one."""
-        self._schedules, self._watched, self._rules = {}, {}, []
+        """Assign each probe its prober, reusing the one in `running` for its detector if any."""
+        self._schedules, self._process_probers, self._rules = {}, {}, []
         for check in self._checks:
             for index, detector in enumerate(check.detectors):
                 is_process = check.probes[index].kind == "process"
-                add = self._add_watched if is_process else self._add_schedule
+                add = self._add_process_prober if is_process else self._add_schedule
                 add(check, index, running.pop(detector, None))
             if not check.is_counting:
                 self._hold(check)
         for prober in running.values():
             prober.hold()
 
-    def _add_watched(self, check: CheckState, index: int, old: Prober | None) -> None:
-        take = partial(self._take_outcome, check, index)
+    def _add_process_prober(self, check: CheckState, index: int, old: Prober | None) -> None:
+        take = partial(self._record_outcome, check, index)
         counts = partial(self._seen, len(self._rules))
         watched = (
             old if isinstance(old, ProcessProber) else ProcessProber(check, index, counts, take)
         )
         watched.counts, watched.take = counts, take
         self._rules.append((check.plan.name, index))
-        self._watched[check.plan.name, index] = watched
+        self._process_probers[check.plan.name, index] = watched
 
     def _add_schedule(self, check: CheckState, index: int, schedule: Prober | None) -> None:
-        probe, take = check.probes[index], partial(self._take_outcome, check, index)
+        probe, take = check.probes[index], partial(self._record_outcome, check, index)
         if not isinstance(schedule, ProbeSchedule):
             name = f"{check.plan.name}/{probe.kind}"
-            made = self._makers.probe(probe, self._ping_sockets)
-            schedule = ProbeSchedule(name, made, probe.timeout_ms, take, self._log)
+            instance = self._factories.probe(probe, self._ping_sockets)
+            schedule = ProbeSchedule(name, instance, probe.timeout_ms, take, self._log)
         schedule.take = take
         self._schedules[check.plan.name, index] = schedule
 
     def _make_watch(self, accelerators: Accelerators) -> None:
-        """Create the process watch, unless the present one has the same rules."""
+        """Create the process watch, unless the current one has the same rules."""
         probes = [self._find(name).probes[index] for name, index in self._rules]
         wanted = [probe.options for probe in probes], accelerators.wanted
         if wanted == self._watching:
@@ -367,15 +366,17 @@ class CheckRunner:
             return
 
         def changed(rule_index: int) -> None:
-            if self._watching is wanted:  # a watch that was replaced may call until its task ends
-                self._watched[self._rules[rule_index]].look()
+            if self._watching is wanted:  # a replaced watch may call back until cancelled
+                self._process_probers[self._rules[rule_index]].look()
 
         self._watching = wanted
         rules = [ProcessRule.of(probe.options, probe.every_ms) for probe in probes]
-        self._watch = self._makers.watch(rules, changed, accelerators, self._log) if rules else None
+        self._watch = (
+            self._factories.watch(rules, changed, accelerators, self._log) if rules else None
+        )
 
-    def _start_parts(self, group: asyncio.TaskGroup) -> None:
-        """Give the watch and each schedule a task, and cancel the tasks of former ones."""
+    def _start_tasks(self, group: asyncio.TaskGroup) -> None:
+        """Start tasks for the process watch and new schedules; cancel those of removed ones."""
         old, self._tasks = self._tasks, {}
         if (watch := self._watch) is not None:
             self._tasks[watch] = old.pop(watch) if watch in old else group.create_task(watch.run())
@@ -399,7 +400,7 @@ def _stop(stopped: asyncio.Future[None]) -> None:
 def _crash(
     stopped: asyncio.Future[None], _: asyncio.AbstractEventLoop, context: dict[str, object]
 ) -> None:
-    """Treat an exception in a callback like a crash: a lifecheck that half works is dangerous."""
+    """Treat an exception in a callback as a crash: a partly working lifecheck is dangerous."""
     error = context.get("exception")
     if not stopped.done():
         stopped.set_exception(

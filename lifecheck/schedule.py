@@ -1,8 +1,8 @@
-"""Runs one probe again and again: the first run at once, one run at a time, each with a timeout.
+"""Runs one probe periodically: first immediately, one run at a time, each with a timeout.
 
-A run that times out is cancelled and counts as failed. If it does not end within LET_GO_S after
-that, the probe keeps failing and is not started again until that run has ended.
-Outcomes are passed to `take`, which returns the time until the next run.
+A run that times out is cancelled and counts as failed. If it has not finished LET_GO_S later, the
+probe keeps failing and is not started again until that run finishes. Outcomes are passed to `take`,
+which returns the time until the next run.
 """
 
 import asyncio
@@ -13,21 +13,21 @@ from lifecheck.probes import Probe, ProbeOutcome
 from watchdog.log.writer import LogWriter
 
 LET_GO_S: Final = 0.25
-"""Time in which a cancelled run must close its sockets and kill its processes."""
+"""Time allowed for a cancelled run to close its sockets and kill its processes."""
 
 TakeOutcome = Callable[[ProbeOutcome], int]
-"""Receives an outcome; returns the milliseconds from the start of that run to the next start."""
+"""Callback for a probe outcome; returns the interval in ms from that run's start to the next."""
 
 
 class ProbeSchedule:
-    """One probe and its runs."""
+    """Runs one probe periodically with a timeout, and passes each outcome to a callback."""
 
     def __init__(
         self, name: str, probe: Probe, timeout_ms: int, take: TakeOutcome, log: LogWriter
     ) -> None:
         self.timeout_ms = timeout_ms
         self.abandoned = 0
-        """Number of runs so far that did not end when they were cancelled."""
+        """Number of runs so far that did not finish when cancelled."""
         self._name = name
         self._probe = probe
         self.take = take
@@ -39,14 +39,14 @@ class ProbeSchedule:
         self._run: asyncio.Task[ProbeOutcome] | None = None
 
     def hold(self) -> None:
-        """Stop running the probe; a current run is cancelled and its outcome ignored."""
+        """Suspend the probe; a run in progress is cancelled and its outcome ignored."""
         self._is_held = self._is_dropped = True
         self._wake.clear()
         if self._run is not None:
             self._run.cancel()
 
     def wake(self) -> None:
-        """Run the probe now, or once more after the current run."""
+        """Resume the probe and run it now, or again right after the current run."""
         self._is_held = False
         self._wake.set()
 
@@ -59,24 +59,24 @@ class ProbeSchedule:
                     await self._wake.wait()
                 self._wake.clear()
                 started_s = loop.time()
-                pause_ms = await self._once(group)
+                pause_ms = await self._run_once(group)
                 if pause_ms is not None:
                     await self._sleep(started_s + pause_ms / 1000 - loop.time())
         finally:
             self._probe.close()
 
-    async def _once(self, group: asyncio.TaskGroup) -> int | None:
+    async def _run_once(self, group: asyncio.TaskGroup) -> int | None:
         self._is_dropped = False
         run = self._run = group.create_task(self._probe.run())
         await asyncio.wait((run,), timeout=self.timeout_ms / 1000)
         if not run.done():
-            # Read before the cancel: a cancelled run no longer says what it was doing.
+            # Read `doing` first, because cancelling the run resets it.
             what = f"timed out after {self.timeout_ms} ms: {self._probe.doing}"
             run.cancel()
             await asyncio.wait((run,), timeout=LET_GO_S)
             outcome = ProbeOutcome(ok=False, detail=what)
             if not run.done():
-                await self._outlast(run, what)
+                await self._wait_for_stuck_run(run, what)
         elif run.cancelled():
             outcome = ProbeOutcome(ok=False, detail="the run was cancelled")
         else:
@@ -84,7 +84,7 @@ class ProbeSchedule:
         self._run = None
         return None if self._is_dropped else self.take(outcome)
 
-    async def _outlast(self, run: asyncio.Task[ProbeOutcome], what: str) -> None:
+    async def _wait_for_stuck_run(self, run: asyncio.Task[ProbeOutcome], what: str) -> None:
         self.abandoned += 1
         self._log.error("probe_stuck", probe=self._name, why=what)
         while not run.done():

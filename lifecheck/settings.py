@@ -1,10 +1,9 @@
-"""The settings that `check set NAME key=value` changes in a running check, for a while. Pure.
+"""Parses the temporary overrides of `check set NAME key=value`. No I/O.
 
-Keys for probes: every, timeout, fails, rises, window. They apply to all probes of the check or,
-with a number in front (`2.every=10s`), to one. The limits are those of the configuration. As there,
-a timeout that is not given is never longer than `every`.
-Keys for the check: with `on_fail=report` a failure has no effect; `for=10m` ends all changes after
-that time.
+The probe keys are every, timeout, fails, rises and window. They apply to all probes of the check
+or, with a number prefix (`2.every=10s`), to one. The limits are those of the configuration file,
+and as there, an implicit timeout is clamped to `every`. There are two check keys: with
+`on_fail=report` a failure has no effect, and `for=10m` expires all overrides after that time.
 """
 
 import re
@@ -22,7 +21,7 @@ COUNT_MAX: Final = 100
 DIGITS_MAX: Final = 9
 FOR_MIN_MS: Final = 1000
 KEYS: Final = ("every", "timeout", "fails", "rises", "window")
-"""Keys for a probe."""
+"""The `check set` keys that apply to a probe."""
 ON_FAIL: Final = "on_fail"
 REPORT: Final = "report"
 FOR: Final = "for"
@@ -32,22 +31,22 @@ _key: Final = re.compile(r"(?:([1-9]\d?)\.)?([a-z]+)").fullmatch
 
 
 class SettingError(ValueError):
-    """An invalid setting; the text says which one, why, and what would be valid."""
+    """An invalid `check set` setting; the message names it and the valid values."""
 
 
 class SettingsChange(NamedTuple):
-    """The result of a set of settings."""
+    """The parsed settings of one `check set` command."""
 
     probes: list[ProbePlan]
-    """Their timeouts are not `shortened` yet."""
+    """The probes with the settings applied; `shortened` has not clamped their timeouts yet."""
     is_muted: bool
     """True if `on_fail=report` was given."""
     for_ms: int | None
-    """Time after which all changes end; None: not given."""
+    """The time after which all overrides expire, or None if not given."""
 
 
 def read(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> SettingsChange:
-    """Return the result of all settings. Raises SettingError."""
+    """Parse `check set` settings and apply them to a copy of `probes`. Raises SettingError."""
     rest = dict(settings)
     on_fail, length = rest.pop(ON_FAIL, None), rest.pop(FOR, None)
     if on_fail not in {None, REPORT}:
@@ -62,14 +61,14 @@ def read(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> SettingsCh
 
 
 def apply(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> list[ProbePlan]:
-    """Return the probes with these settings. Raises SettingError, and then nothing is changed."""
+    """Return a copy of `probes` with the probe-level `settings` applied. Raises SettingError."""
     if not settings:
         raise SettingError("nothing to set; write for example every=1s timeout=500ms")
     changed = list(probes)
     for key, text in settings.items():
         parts = _key(key)
         if parts is None:
-            raise SettingError(f"{key}: {_known()}")
+            raise SettingError(f"{key}: {_unknown_setting()}")
         indexes = range(len(probes)) if parts[1] is None else [int(parts[1]) - 1]
         for index in indexes:
             if index >= len(probes):
@@ -85,9 +84,9 @@ def apply(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> list[Prob
 
 
 def shortened(probes: Sequence[ProbePlan]) -> dict[str, str]:
-    """Return the settings that cut each timeout that is too long to the `every` of its probe."""
+    """Return the extra settings that clamp each probe's timeout to its `every`."""
     found = {
-        f"{number}.timeout": _in_words(probe.every_ms)
+        f"{number}.timeout": _format_ms(probe.every_ms)
         for number, probe in enumerate(probes, 1)
         if probe.timeout_ms > probe.every_ms
     }
@@ -95,7 +94,7 @@ def shortened(probes: Sequence[ProbePlan]) -> dict[str, str]:
     return {"timeout": values.pop()} if len(found) == len(probes) and len(values) == 1 else found
 
 
-def _in_words(ms: int) -> str:
+def _format_ms(ms: int) -> str:
     return f"{ms}ms" if ms % 1000 else f"{ms // 1000}s"
 
 
@@ -111,7 +110,7 @@ def _change(probe: ProbePlan, key: str, name: str, text: str) -> ProbePlan:
             return replace(probe, fails=_count(key, text))
         case "rises":
             return replace(probe, rises=_count(key, text))
-    raise SettingError(f"{key}: {_known()}")
+    raise SettingError(f"{key}: {_unknown_setting()}")
 
 
 def _count(key: str, text: str) -> int:
@@ -131,5 +130,5 @@ def _duration_ms(key: str, text: str, lowest_ms: int) -> int:
     return ms
 
 
-def _known() -> str:
+def _unknown_setting() -> str:
     return f"unknown setting; known: {', '.join(ALL_KEYS)}, or 2.every for the second probe alone"

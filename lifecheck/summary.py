@@ -1,7 +1,8 @@
-"""Combines all checks into the report about this node. Pure.
+"""Combines all checks into one health report for this node. No I/O.
 
-If several checks are DOWN, the first configured one gives the reason. A check that always counts
-goes before one that counts only under an epoch, because it also holds on other nodes.
+If several checks are DOWN, the first configured one supplies the reason. A check that always
+applies takes precedence over one that applies only in an epoch, because its verdict remains valid
+after the node steps down.
 """
 
 from collections.abc import Sequence
@@ -14,7 +15,7 @@ VALID_MAX_MS: Final = 5_000
 
 
 class HealthSummary(NamedTuple):
-    """The content of a report about this node."""
+    """The combined result of all checks, as reported to the node process."""
 
     verdict: str
     reason: str
@@ -22,7 +23,7 @@ class HealthSummary(NamedTuple):
     veto: str
     handicap: int
     elsewhere: str | None = None
-    """Why the VIP does not belong on this node; "" if it does, None if that is unknown."""
+    """Why this node is ineligible for the VIP; "" if it is eligible, None if unknown."""
 
 
 def node_health(checks: Sequence[CheckState]) -> HealthSummary:
@@ -45,7 +46,7 @@ def node_health(checks: Sequence[CheckState]) -> HealthSummary:
 
 
 def _elsewhere(impacts: Sequence[tuple[CheckState, CheckImpact]]) -> str | None:
-    """A reason if one check is DOWN; "" if all deciding checks are UP; otherwise None."""
+    """Combine the on_fail = "elsewhere" checks: a reason if any is DOWN, "" if all UP, or None."""
     deciding = [pair for pair in impacts if pair[0].plan.on_fail.kind == "elsewhere"]
     if absent := [check for check, impact in deciding if impact.elsewhere]:
         return _texts(absent)
@@ -63,10 +64,10 @@ def _texts(checks: Sequence[CheckState]) -> str:
 
 
 def valid_ms(on_loss_ms: int) -> int:
-    """Return how long the node process may use a report that is not repeated.
+    """Return how long a report remains valid in the node process unless it is repeated.
 
-    At most half of the time after which a silent lifecheck counts as lost (`on_loss_ms`; 0: never),
-    so that the report expires first.
+    This is at most half the time after which a silent lifecheck counts as lost (`on_loss_ms`; 0
+    means never), so that the report expires first.
     """
     if not on_loss_ms:
         return VALID_MAX_MS
@@ -74,10 +75,10 @@ def valid_ms(on_loss_ms: int) -> int:
 
 
 def report_body(health: HealthSummary, valid_ms: int) -> dict[str, object]:
-    """Return the native request that carries the report."""
-    said = health._asdict()
+    """Return the control socket request that carries `health`."""
+    own = health._asdict()
     if health.elsewhere is None:
-        del said["elsewhere"]
-    # Peers that still run an older release wait for heartbeats of lifecheck. The daemon of this
-    # node may be as old, if only the package was upgraded. "mute" has it announce that none come.
-    return {"verb": "report", "own": said, "peers": {}, "mute": 1, "valid_ms": valid_ms}
+        del own["elsewhere"]
+    # Peers on an older release expect lifecheck heartbeats, and the local daemon may be that old if
+    # only the package was upgraded. "mute" makes it announce that none will be sent.
+    return {"verb": "report", "own": own, "peers": {}, "mute": 1, "valid_ms": valid_ms}

@@ -1,8 +1,8 @@
-"""Probes: each module tests in one way whether a service works; it is imported only when used.
+"""Probes, each of which tests a service in one way. A probe's module is imported on first use.
 
-Rule: a run never blocks the loop, reads a limited number of bytes, and leaves nothing behind when
-it is cancelled at an await. Calls that may hang in the kernel, such as a look at a file on a dead
-mount, run in a thread. Every reaction of the other side is an Outcome, not an exception.
+A run never blocks the event loop, reads a bounded number of bytes, and leaks nothing when it is
+cancelled. Calls that may hang in the kernel, such as stat() on a dead mount, run in a thread. Any
+behaviour of the tested service yields a `ProbeOutcome`, never an exception.
 """
 
 import socket
@@ -14,25 +14,28 @@ from watchdog.plan.model import ProbePlan
 
 
 class ProbeOutcome(NamedTuple):
-    """The result of one run."""
+    """The result of one probe run."""
 
     ok: bool
     detail: str
-    """What was seen: printable text of at most detector.DETAIL_MAX characters."""
+    """What the probe observed: printable text of at most detector.DETAIL_MAX characters."""
 
 
 class Probe(Protocol):
-    """One configured probe. The caller repeats `run`, limits its time, and never overlaps runs."""
+    """A configured probe.
+
+    The caller schedules `run`, enforces its timeout and never overlaps it.
+    """
 
     @property
     def doing(self) -> str:
-        """What the current run is waiting for; becomes the detail of a time-out."""
+        """What the current run is waiting for; reported if the run times out."""
 
     async def run(self) -> ProbeOutcome:
         """Run the probe once."""
 
     def close(self) -> None:
-        """Release what is kept between runs."""
+        """Release any resources held between runs."""
 
 
 @dataclass
@@ -42,10 +45,10 @@ class PingSockets:
     icmp: socket.socket | None
     icmp6: socket.socket | None
     shared: dict[int, object] = field(default_factory=dict)
-    """The one reader of each socket, by its descriptor (lifecheck/probes/ping.py)."""
+    """The `EchoSocket` that reads each raw socket, by file descriptor."""
 
     def add(self, icmp: Sequence[int], icmp6: Sequence[int]) -> None:
-        """Take the descriptors of a reload where a socket is missing, and close the others."""
+        """Adopt descriptors passed by a reload for any missing socket; close the rest."""
         self.icmp, self.icmp6 = _first(self.icmp, icmp), _first(self.icmp6, icmp6)
 
 
@@ -59,7 +62,7 @@ def _first(own: socket.socket | None, descriptors: Sequence[int]) -> socket.sock
 
 
 def make(plan: ProbePlan, ping_sockets: PingSockets) -> Probe:
-    """Return a probe of any kind except `process`. ValueError if the plan is wrong."""
+    """Create a probe of any kind except `process`. Raises ValueError if the plan is invalid."""
     match plan.kind:
         case "tcp":
             from lifecheck.probes.tcp import make as make_tcp

@@ -1,8 +1,8 @@
-"""Probe `command`: runs a program and judges its exit code and output by a known convention.
+"""Probe `command`: runs a program and interprets its exit code and output.
 
-Rule: no shell, a fixed environment, limited output, and a process group that is killed when the run
-ends or is cancelled. Starting a program blocks until its file can be read, so a thread reads the
-file first: on a dead mount that thread hangs, not the loop.
+The program runs without a shell, with a fixed environment and bounded output, in a process group
+that is killed when the run finishes or is cancelled. Spawning blocks until the executable can be
+read, so a thread reads it first: on a dead mount that thread hangs instead of the event loop.
 """
 
 import contextlib
@@ -24,7 +24,7 @@ STYLES: Final = get_args(styles.Style)
 
 
 class CommandProbe:
-    """Runs one command. Only its first word is ever shown, because arguments may hold secrets."""
+    """Runs a command as a probe. Only argv[0] is displayed, because arguments may hold secrets."""
 
     def __init__(
         self, argv: tuple[str, ...], style: styles.Style, output: BoundedPattern | None
@@ -37,25 +37,25 @@ class CommandProbe:
 
     @property
     def doing(self) -> str:
-        """What the current run is waiting for, with the last line that the command has printed."""
-        said = "" if self._child is None else messages.last_line(self._child.output())
-        return messages.clean(f"{self._doing}; its last output: {said}" if said else self._doing)
+        """What the current run is waiting for, with the command's last line of output."""
+        last = "" if self._child is None else messages.last_line(self._child.output())
+        return messages.clean(f"{self._doing}; its last output: {last}" if last else self._doing)
 
     async def run(self) -> ProbeOutcome:
-        """Run the command once, until it ends."""
+        """Run the command once and wait for it to exit."""
         if self._child is not None and (hanging := self._child.hanging()):
             self._doing = f"waiting for {self._name} to end: {hanging}"
             await self._child.wait()
         self._child, self._doing = None, f"running {self._name}"
         try:
             path = await self._offload.call(lambda: find(self._argv[0]))
-            given = {**ENVIRONMENT, **styles.GIVEN.get(self._style, {})}
-            self._child = child = spawn(path, self._argv, given)
+            environment = {**ENVIRONMENT, **styles.GIVEN.get(self._style, {})}
+            self._child = child = spawn(path, self._argv, environment)
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or str(error)
-            cause = await self._cause() if isinstance(error, OSError) and error.errno else ""
+            cause = await self._diagnose() if isinstance(error, OSError) and error.errno else ""
             text = f"{self._name} {cause}cannot be started: {reason}"
             return ProbeOutcome(False, messages.clean(text))
         output = b""
@@ -63,21 +63,21 @@ class CommandProbe:
             code = await child.wait()
         finally:
             output = child.release()
-        return self._judge(code, messages.decoded(output))
+        return self._evaluate(code, messages.decoded(output))
 
-    async def _cause(self) -> str:
-        """Return what is wrong with the file itself: the kernel's error alone often misleads."""
+    async def _diagnose(self) -> str:
+        """Diagnose why the executable cannot start, since the errno alone is often misleading."""
         cause = ""
         with contextlib.suppress(HangingError):
-            cause = await self._offload.call(lambda: _cause(self._argv[0]))
+            cause = await self._offload.call(lambda: _diagnose(self._argv[0]))
         return f"{cause}; it " if cause else ""
 
     def close(self) -> None:
-        """Stop waiting for a killed command."""
+        """Stop waiting for a killed command that has not exited."""
         if self._child is not None:
             self._child.forget()
 
-    def _judge(self, code: int, output: str) -> ProbeOutcome:
+    def _evaluate(self, code: int, output: str) -> ProbeOutcome:
         outcome = styles.judge(self._style, code, output)
         if not outcome.ok or self._output is None:
             return outcome
@@ -95,44 +95,44 @@ def spawn(path: str, argv: tuple[str, ...], environment: Mapping[str, str]) -> C
 
 
 def find(name: str) -> str:
-    """Return the path of an executable. Raises OSError with the reason if there is none."""
-    folders = [""] if "/" in name else [f"{folder}/" for folder in PATH.split(":")]
-    seen = "no such file" if "/" in name else f"not found in {PATH}"
-    for folder in folders:
-        path = folder + name
+    """Return the path of the executable `name`. Raises OSError with the reason if not found."""
+    directories = [""] if "/" in name else [f"{directory}/" for directory in PATH.split(":")]
+    problem = "no such file" if "/" in name else f"not found in {PATH}"
+    for directory in directories:
+        path = directory + name
         try:
             mode = os.stat(path).st_mode
         except (FileNotFoundError, NotADirectoryError):
             continue
         if not stat.S_ISREG(mode):
-            seen = "not a file"
+            problem = "not a file"
         elif not os.access(path, os.X_OK):
-            seen = _noexec(path) or f"not executable{_for_whom(mode)}"
+            problem = _noexec(path) or f"not executable{_for_whom(mode)}"
         else:
             _touch(path)
             return path
-    raise OSError(seen)
+    raise OSError(problem)
 
 
-def _cause(path: str) -> str:
-    """Return what is wrong with the file, "" if nothing is found."""
+def _diagnose(path: str) -> str:
+    """Return a description of what is wrong with the executable at `path`, or ""."""
     flaw = executables.flaw(path, through_shell=False)
     return flaw.what if flaw else ""
 
 
 def _for_whom(mode: int) -> str:
-    """Name our user if the file is executable for others only: `ls` shows an x then."""
+    """Return a suffix that names our user ID if only other users may execute the file."""
     return f" for the user with id {os.geteuid()}" if mode & 0o111 else ""
 
 
 def _noexec(path: str) -> str:
-    """Say so if the file system is mounted noexec: access(2) gives the same error for both."""
+    """Return an explanation if `path` is on a noexec mount, which access(2) does not reveal."""
     is_noexec = os.statvfs(path).f_flag & os.ST_NOEXEC
     return "on a file system that runs no programs (noexec)" if is_noexec else ""
 
 
 def _touch(path: str) -> None:
-    """Read one byte, as the kernel will do: on a dead mount this call hangs, in the thread."""
+    """Read one byte of the executable, so that a dead mount blocks this thread and not spawn."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     except PermissionError:  # a file may be executable but not readable
@@ -144,10 +144,10 @@ def _touch(path: str) -> None:
 
 
 def make(options: Mapping[str, Any]) -> CommandProbe:
-    """Options: argv, style, output (pattern or null)."""
+    """Create the probe from the options argv, style and output (a pattern or null)."""
     argv, style, output = options["argv"], options["style"], options.get("output")
     if not argv or not argv[0] or any("\0" in word for word in argv):
-        raise ValueError("command: needs a program, and no word may hold a NUL")
+        raise ValueError("command: needs a program, and no argument may contain a NUL")
     if style not in STYLES:
         raise ValueError(f"command: style is one of {', '.join(STYLES)}")
     return CommandProbe(tuple(argv), style, None if output is None else BoundedPattern(output))

@@ -1,7 +1,7 @@
-"""One ICMP socket that several ping probes share.
+"""An ICMP socket shared by several ping probes.
 
-Rule: one reader passes each answer to the probe that sent its nonce; other packets are dropped.
-The reader runs only while a probe waits.
+A single reader passes each echo reply to the probe that sent its nonce and drops all other packets.
+The reader runs only while some probe is waiting.
 """
 
 import asyncio
@@ -19,30 +19,30 @@ BACKLOG_MAX: Final = 4096
 PACKET_MAX: Final = 2048
 SOL_RAW: Final = 255
 FILTER: Final = 1
-"""Number of ICMP_FILTER and ICMP6_FILTER: one bit for each packet type that is dropped."""
+"""The option number of ICMP_FILTER and ICMP6_FILTER, a bit mask of packet types to drop."""
 
 
 class EchoSocket:
-    """Sends echo requests, and calls the function that waits for the answer."""
+    """Sends ICMP echo requests and dispatches the replies to callbacks by nonce."""
 
     def __init__(self, version: int, sock: socket.socket, *, raw: bool) -> None:
         self._version, self._socket, self._raw = version, sock, raw
         self._waiting: dict[bytes, Callable[[], None]] = {}
         sock.setblocking(False)
         if raw:
-            # Without the filter it still works, with more packets to drop.
+            # The filter is only an optimization; without it, the reader drops more packets.
             with contextlib.suppress(OSError):
                 _keep_replies_only(version, sock)
 
     def expect(self, nonce: bytes, answered: Callable[[], None]) -> None:
-        """Call `answered` at each answer with this nonce."""
+        """Call `answered` for each echo reply that carries `nonce`."""
         if not self._waiting:
-            self._drain(BACKLOG_MAX)  # packets that came while no probe was waiting
+            self._drain(BACKLOG_MAX)  # discard packets from while no probe was waiting
             asyncio.get_running_loop().add_reader(self._socket, self._drain, PACKETS_AT_ONCE)
         self._waiting[nonce] = answered
 
     def forget(self, nonce: bytes) -> None:
-        """Stop waiting for this nonce."""
+        """Stop waiting for replies that carry `nonce`."""
         if self._waiting.pop(nonce, None) and not self._waiting:
             asyncio.get_running_loop().remove_reader(self._socket)
 
@@ -52,7 +52,6 @@ class EchoSocket:
         self._socket.sendto(packet, _socket_address(address))
 
     def close(self) -> None:
-        """Close the socket."""
         self._socket.close()
 
     def _drain(self, packets_max: int) -> None:
@@ -69,7 +68,7 @@ class EchoSocket:
 
 
 def _socket_address(address: str) -> tuple[Any, ...]:
-    """Return an address literal as sendto needs it; OSError if its interface does not exist."""
+    """Convert an IP literal to a socket address. Raises OSError for an unknown %interface."""
     host, _, interface = address.partition("%")
     if ":" not in host:
         return host, 0

@@ -1,7 +1,7 @@
-"""Connects to a host and port, by name or address, so that a cancelled run leaves nothing open.
+"""Opens TCP connections for probes, without leaking a socket if the run is cancelled.
 
-Rule: plain non-blocking sockets instead of asyncio transports, because they close at once. Names
-are looked up in a thread, because a resolver may hang (lifecheck/probes/offload.py).
+Plain non-blocking sockets are used instead of asyncio transports, because they close immediately.
+Names are resolved in a thread, because the resolver may hang (see `offload`).
 """
 
 import asyncio
@@ -19,7 +19,7 @@ Address = tuple[socket.AddressFamily, SocketAddress]
 
 
 class ConnectError(Exception):
-    """No connection was made; the text becomes the detail of an Outcome."""
+    """A probe could not connect; the message becomes the detail of its outcome."""
 
 
 class Endpoint:
@@ -31,29 +31,29 @@ class Endpoint:
         self._resolver: ThreadRunner[list[Address]] = ThreadRunner(f"looking up {host}")
 
     async def connect(self) -> socket.socket:
-        """Return a connected non-blocking socket. ConnectError says why there is none."""
-        seen = f"{self.name} has no address"
+        """Return a connected non-blocking socket, trying each address. Raises ConnectError."""
+        failure = f"{self.name} has no address"
         for family, address in await self.addresses():
             name = join(str(address[0]), self._port)
             try:
                 return await _connect(family, address)
             except OSError as error:
-                seen = messages.fault(error, name)
-        raise ConnectError(seen)
+                failure = messages.fault(error, name)
+        raise ConnectError(failure)
 
     async def addresses(self) -> list[Address]:
-        """Return the addresses of the host, at most ADDRESSES_MAX."""
+        """Resolve the host to at most ADDRESSES_MAX addresses. Raises ConnectError."""
         with contextlib.suppress(socket.gaierror, ValueError):
-            return self._look_up(socket.AI_NUMERICHOST)
+            return self._resolve(socket.AI_NUMERICHOST)
         try:
-            return await self._resolver.call(lambda: self._look_up(0))
+            return await self._resolver.call(lambda: self._resolve(0))
         except HangingError as error:
             raise ConnectError(str(error)) from None
         except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or str(error)
             raise ConnectError(messages.clean(f"cannot look up {self._host}: {reason}")) from None
 
-    def _look_up(self, flags: int) -> list[Address]:
+    def _resolve(self, flags: int) -> list[Address]:
         rows = socket.getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM, flags=flags)
         return [(row[0], row[4]) for row in rows[:ADDRESSES_MAX]]
 
@@ -63,9 +63,9 @@ async def _connect(family: socket.AddressFamily, address: SocketAddress) -> sock
         kind = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
         connection = undo.enter_context(socket.socket(family, kind))
         await asyncio.get_running_loop().sock_connect(connection, address)
-        # A local port on which nothing listens can connect to itself.
+        # A connection to an unused local port can connect to itself (TCP simultaneous open).
         if connection.getsockname() == connection.getpeername():
-            raise ConnectionRefusedError(errno.ECONNREFUSED, "only this probe itself is there")
+            raise ConnectionRefusedError(errno.ECONNREFUSED, "the probe connected to itself")
         undo.pop_all()
         return connection
 

@@ -1,6 +1,6 @@
-"""Probe `file`: a file exists and, if configured, was written to recently.
+"""Probe `file`: checks that a file exists and, optionally, that it was modified recently.
 
-A look at a file on a dead mount never returns. So it runs in a thread, and no answer is a failure.
+stat() on a dead mount never returns, so it runs in a thread, and a timeout is a failure.
 """
 
 import os
@@ -13,7 +13,7 @@ from lifecheck.probes.offload import HangingError, ThreadRunner
 
 
 class FileProbe:
-    """Looks at one path and its modification time."""
+    """Checks that a file exists and is not older than the configured age."""
 
     def __init__(self, path: str, age_max_ms: int | None) -> None:
         self.doing = f"looking at {messages.clean(path, 100)}"
@@ -21,19 +21,18 @@ class FileProbe:
         self._offload: ThreadRunner[os.stat_result] = ThreadRunner(self.doing)
 
     async def run(self) -> ProbeOutcome:
-        """Look at the file once."""
         try:
-            seen = await self._offload.call(lambda: os.stat(self._path))
+            status = await self._offload.call(lambda: os.stat(self._path))
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except OSError as error:
             return ProbeOutcome(False, messages.fault(error, self._path))
         except ValueError as error:
             return ProbeOutcome(False, messages.clean(f"{self._path}: {error}"))
-        return judge(self._path, time.time() - seen.st_mtime, self._age_max_ms)
+        return judge(self._path, time.time() - status.st_mtime, self._age_max_ms)
 
     def close(self) -> None:
-        """Nothing is kept."""
+        """Do nothing; this probe holds no resources between runs."""
 
 
 def judge(path: str, age_s: float, age_max_ms: int | None) -> ProbeOutcome:
@@ -48,5 +47,5 @@ def judge(path: str, age_s: float, age_max_ms: int | None) -> ProbeOutcome:
 
 
 def make(options: Mapping[str, Any]) -> FileProbe:
-    """Options: path, age_max_ms (or null)."""
+    """Create the probe from the options path and age_max_ms (or null)."""
     return FileProbe(options["path"], options.get("age_max_ms"))

@@ -1,8 +1,8 @@
-"""Follows a log file that grows, is rotated, truncated or replaced, like `tail -F`.
+"""Follows a log file across growth, rotation, truncation and replacement, like `tail -F`.
 
-Rule: reading starts at the end of the first file. Each later file is read from its beginning,
-after the old one has been read to its end. Every call may hang on a dead mount, so all of them run
-in the thread of the probe (lifecheck/probes/offload.py).
+Reading starts at the end of the first file. Each later file is read from its beginning, after the
+old one has been read to its end. Any call may hang on a dead mount, so all of them run in the
+probe's thread (see `offload`).
 """
 
 import os
@@ -17,16 +17,16 @@ JUMP_TO: Final = 4 * 1024 * 1024
 
 
 class LogBatch(NamedTuple):
-    """The result of one read."""
+    """The lines from one read of a log file; `more` is true if further data may be pending."""
 
     lines: list[bytes]
     note: str
-    """A remark for the outcome, such as "was replaced"; usually ""."""
+    """A remark for the probe's outcome, such as "was replaced"; usually empty."""
     more: bool
 
 
 class LogFollower:
-    """Reads the new lines of one log."""
+    """Reads the lines appended to a log file, following rotation."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -34,41 +34,40 @@ class LogFollower:
         self._position = 0
         self._lines = LineSplitter()
         self._at_start = True
-        self._ever_seen = False
+        self._ever_status = False
         self.untaken: LogBatch | None = None
-        """The last batch, until `take` returns it; it survives a run that was cancelled."""
+        """The last batch, kept until `take` so that a cancelled run loses no lines."""
 
     def read(self) -> None:
-        """Read up to CHUNK new bytes into `untaken`. OSError or ValueError if there is no log."""
+        """Read up to CHUNK new bytes into `untaken`. Raises OSError or ValueError if unreadable."""
         if self.untaken is None:
             self.untaken = self._read()
 
     def take(self) -> LogBatch:
-        """Return the last batch, once."""
+        """Return and clear the pending batch."""
         batch, self.untaken = self.untaken, None
         return batch or LogBatch([], "", False)
 
     def close(self) -> None:
-        """Close the file."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
     def _read(self) -> LogBatch:
         at_start, self._at_start = self._at_start, False
-        there = self._look()
+        current = self._stat()
         if self._fd < 0:
-            if there is None:
+            if current is None:
                 return LogBatch([], "does not exist now", False)
             self._open(at_end=at_start)
-        note = self._jump()
+        note = self._skip_backlog()
         data = os.pread(self._fd, CHUNK, self._position)
-        seen = os.fstat(self._fd)
-        replaced = there is not None and not os.path.samestat(seen, there)
+        status = os.fstat(self._fd)
+        replaced = current is not None and not os.path.samestat(status, current)
         if data:
             self._position += len(data)
             return LogBatch(self._lines.feed(data), note, replaced or len(data) == CHUNK)
-        if seen.st_size < self._position:
+        if status.st_size < self._position:
             self._position = 0
             return LogBatch(self._lines.finish(), "was emptied", True)
         if replaced:
@@ -76,28 +75,28 @@ class LogFollower:
             self._open(at_end=False)
             return LogBatch(last, "was replaced", True)
         return LogBatch(
-            self._lines.feed(b""), note or ("" if there else "does not exist now"), False
+            self._lines.feed(b""), note or ("" if current else "does not exist now"), False
         )
 
-    def _look(self) -> os.stat_result | None:
+    def _stat(self) -> os.stat_result | None:
         try:
-            seen = os.stat(self._path)
+            status = os.stat(self._path)
         except FileNotFoundError:
             if self._ever_seen:
                 return None
             raise
-        if not stat.S_ISREG(seen.st_mode):
+        if not stat.S_ISREG(status.st_mode):
             raise ValueError("not a regular file")
-        return seen
+        return status
 
     def _open(self, *, at_end: bool) -> None:
         fd = os.open(self._path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
         self.close()
-        self._fd, self._ever_seen = fd, True
+        self._fd, self._ever_status = fd, True
         self._position = os.fstat(fd).st_size if at_end else 0
         self._lines.drop()
 
-    def _jump(self) -> str:
+    def _skip_backlog(self) -> str:
         behind = os.fstat(self._fd).st_size - self._position
         if behind <= BEHIND_MAX:
             return ""

@@ -1,8 +1,7 @@
-"""ICMP echo packets, versions 4 and 6; pure (RFC 792, RFC 4443).
+"""Builds and parses ICMP and ICMPv6 echo packets (RFC 792, RFC 4443). No I/O.
 
-Rule: answers are recognised by their payload of 16 random bytes. The identifier is not enough:
-other programs on a raw socket may use the same one, and on an unprivileged socket the kernel
-replaces it.
+Replies are matched by a 16-byte random payload. The identifier field is not enough: another program
+on a raw socket may use the same one, and on an unprivileged socket the kernel replaces it.
 """
 
 import struct
@@ -24,7 +23,7 @@ def echo(version: int, identifier: int, sequence: int, nonce: bytes) -> bytes:
 
 def answered(version: int, packet: bytes, *, raw: bool) -> bytes | None:
     """Return the nonce in an echo reply; None for any other packet."""
-    if raw and version == 4:  # only here the packet starts with the IP header
+    if raw and version == 4:  # only raw IPv4 sockets include the IP header
         packet = packet[(packet[0] & 0x0F) * 4 :] if packet else b""
     if len(packet) != HEADER.size + NONCE_BYTES or packet[0] != REPLY[version] or packet[1]:
         return None

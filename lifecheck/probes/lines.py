@@ -1,6 +1,6 @@
-"""Splits the bytes of a log into lines; pure.
+"""Splits the bytes of a log into lines. No I/O.
 
-Rule: only the first LINE_MAX bytes of a line are kept, so that long lines cannot fill the memory.
+Only the first LINE_MAX bytes of a line are kept, so that long lines cannot exhaust memory.
 """
 
 from typing import Final
@@ -10,23 +10,23 @@ QUIET_LOOKS: Final = 2
 
 
 class LineSplitter:
-    """Splits bytes into lines, and keeps the last line until it is complete."""
+    """Splits a byte stream into lines, buffering the last line until it is complete."""
 
     def __init__(self) -> None:
         self._partial = bytearray()
         self._skipping = False
-        self._quiet_looks = 0
+        self._quiet_polls = 0
 
     def feed(self, data: bytes) -> list[bytes]:
         """Return the lines that `data` completes.
 
-        A line without a line end is returned once, after QUIET_LOOKS calls without new data: the
-        last message of a program that died is often cut short.
+        An unterminated line is returned once, after QUIET_LOOKS calls without new data, because the
+        last message of a crashed program is often cut short.
         """
         if not data:
             return self._unchanged()
         found = []
-        self._quiet_looks = 0
+        self._quiet_polls = 0
         *ended, rest = data.split(b"\n")
         for piece in ended:
             self._add(piece)
@@ -37,21 +37,21 @@ class LineSplitter:
         return found
 
     def finish(self) -> list[bytes]:
-        """Return the incomplete last line: the file will not grow any more."""
+        """Return the unterminated last line, if any, of a file that will not grow any more."""
         last = [] if self._skipping or not self._partial else [bytes(self._partial)]
         self.drop()
         return last
 
     def drop(self, *, skipping: bool = False) -> None:
-        """Start anew. `skipping`: the next bytes are the middle of a line, which is ignored."""
+        """Discard the buffered line. If `skipping`, also ignore input up to the next newline."""
         self._partial.clear()
         self._skipping = skipping
-        self._quiet_looks = 0
+        self._quiet_polls = 0
 
     def _add(self, piece: bytes) -> None:
         self._partial += piece[: LINE_MAX - len(self._partial)]
 
     def _unchanged(self) -> list[bytes]:
-        self._quiet_looks += 1
-        said = self._quiet_looks != QUIET_LOOKS  # return the line exactly once
-        return [] if said or self._skipping or not self._partial else [bytes(self._partial)]
+        self._quiet_polls += 1
+        not_due = self._quiet_polls != QUIET_LOOKS  # return the line exactly once
+        return [] if not_due or self._skipping or not self._partial else [bytes(self._partial)]

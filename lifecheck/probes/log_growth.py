@@ -1,7 +1,7 @@
-"""Probe `log_growth`: a log file is still being written to.
+"""Probe `log_growth`: checks that a log file is still being written to.
 
-Rule: a file has grown if it has more bytes than at the last look. A new or truncated file is
-compared with zero bytes, so log rotation counts neither as growth nor as a failure.
+A file has grown if it is larger than at the previous poll. A new or truncated file is compared with
+zero bytes, so log rotation by itself counts neither as growth nor as a failure.
 """
 
 import os
@@ -15,7 +15,7 @@ from lifecheck.probes.offload import HangingError, ThreadRunner
 
 
 class FileState(NamedTuple):
-    """The state of the file at one look."""
+    """The identity and size of a log file at one poll."""
 
     identity: tuple[int, int]
     """Device and inode."""
@@ -23,7 +23,7 @@ class FileState(NamedTuple):
 
 
 class GrowthTracker:
-    """Remembers when a file last grew; pure."""
+    """Tracks when a file last grew and judges whether that is recent enough. No I/O."""
 
     def __init__(self, path: str, within_ms: int) -> None:
         self._path, self._within_ms = path, within_ms
@@ -31,11 +31,11 @@ class GrowthTracker:
         self._grew_ms = 0.0
 
     def look(self, now_ms: float, current: FileState | None) -> ProbeOutcome:
-        """Return the outcome of a look. `current` is None if there is no file."""
+        """Record a poll and return its outcome. `current` is None if the file does not exist."""
         if self._last is None:
             if current is None:
                 return ProbeOutcome(False, messages.clean(f"{self._path} does not exist"))
-            self._grew_ms = now_ms  # the first look starts the first period
+            self._grew_ms = now_ms  # the first poll starts the first period
         elif current is not None:
             same = current.identity == self._last.identity and current.size >= self._last.size
             if current.size > (self._last.size if same else 0):
@@ -51,7 +51,7 @@ class GrowthTracker:
 
 
 class LogGrowthProbe:
-    """Watches the size of one file."""
+    """Checks that a log file has grown within the configured period."""
 
     def __init__(self, path: str, within_ms: int) -> None:
         self.doing = f"looking at {messages.clean(path, 100)}"
@@ -60,7 +60,6 @@ class LogGrowthProbe:
         self._offload: ThreadRunner[FileState | None] = ThreadRunner(self.doing)
 
     async def run(self) -> ProbeOutcome:
-        """Look at the file once."""
         try:
             current = await self._offload.call(lambda: look(self._path))
         except HangingError as error:
@@ -72,20 +71,20 @@ class LogGrowthProbe:
         return self._growth.look(time.monotonic() * 1000, current)
 
     def close(self) -> None:
-        """Nothing is kept."""
+        """Do nothing; this probe holds no resources between runs."""
 
 
 def look(path: str) -> FileState | None:
-    """Return the state of a file; None if there is none, ValueError if it is not a regular file."""
+    """Return a file's identity and size, or None if absent. Raises ValueError if not regular."""
     try:
-        seen = os.stat(path)
+        status = os.stat(path)
     except FileNotFoundError:
         return None
-    if not stat.S_ISREG(seen.st_mode):
+    if not stat.S_ISREG(status.st_mode):
         raise ValueError("not a regular file")
-    return FileState((seen.st_dev, seen.st_ino), seen.st_size)
+    return FileState((status.st_dev, status.st_ino), status.st_size)
 
 
 def make(options: Mapping[str, Any]) -> LogGrowthProbe:
-    """Options: path, within_ms."""
+    """Create the probe from the options path and within_ms."""
     return LogGrowthProbe(options["path"], options["within_ms"])

@@ -1,7 +1,6 @@
-"""Probe `log_match`: fails if a pattern has appeared in a log recently.
+"""Probe `log_match`: fails if a pattern has recently appeared in a log file.
 
-Rule: a matching line fails the probe for `hold_ms`. Only lines that were written while the probe
-was running count.
+A matching line fails the probe for `hold_ms`. Only lines written since the probe started count.
 """
 
 import asyncio
@@ -20,7 +19,7 @@ LINES_AT_ONCE: Final = 64
 
 
 class LogMatchProbe:
-    """Reads new lines and remembers the last match."""
+    """Searches the new lines of a log for a pattern and remembers the last match."""
 
     def __init__(self, path: str, pattern: BoundedPattern, hold_ms: int) -> None:
         self.doing = f"reading {messages.clean(path, 100)}"
@@ -31,7 +30,7 @@ class LogMatchProbe:
         self._line = ""
 
     async def run(self) -> ProbeOutcome:
-        """Read the new lines."""
+        """Read the new lines, and fail if one matched within the last `hold_ms`."""
         try:
             count, note = await self._read()
         except TooSlowError:
@@ -44,15 +43,14 @@ class LogMatchProbe:
             return ProbeOutcome(False, messages.clean(f"{self._path}: {error}"))
         since_ms = _now_ms() - self._matched_ms
         if since_ms <= self._hold_ms:
-            said = f"{since_ms / 1000:.1f} s ago: {self._line}"
-            return ProbeOutcome(False, messages.clean(f"{self._path} said {said}"))
+            match = f"{since_ms / 1000:.1f} s ago: {self._line}"
+            return ProbeOutcome(False, messages.clean(f"{self._path} said {match}"))
         state = f" ({note})" if note else ""
         return ProbeOutcome(
             True, messages.clean(f"{self._path}{state}: {count} new lines, no match")
         )
 
     def close(self) -> None:
-        """Close the file."""
         self._offload.afterwards(self._follower.close)
 
     async def _read(self) -> tuple[int, str]:
@@ -61,7 +59,7 @@ class LogMatchProbe:
             await self._offload.call(self._follower.read)
             batch = self._follower.take()
             count, note = count + len(batch.lines), batch.note or note
-            for lines in _portions(batch.lines):
+            for lines in _chunks(batch.lines):
                 found = self._pattern.first_of(lines)
                 if found is not None:
                     self._matched_ms, self._line = _now_ms(), messages.clean(found, 100)
@@ -72,18 +70,18 @@ class LogMatchProbe:
         return count, note
 
 
-def _portions(lines: list[bytes]) -> Iterator[list[str]]:
-    """Yield the lines in small portions, so that a search never blocks the loop for long."""
-    portion: list[str] = []
+def _chunks(lines: list[bytes]) -> Iterator[list[str]]:
+    """Yield the lines in small chunks, so that a search never blocks the event loop for long."""
+    chunk: list[str] = []
     size = 0
     for line in lines:
-        if portion and (size + len(line) > LINE_MAX or len(portion) == LINES_AT_ONCE):
-            yield portion
-            portion, size = [], 0
-        portion.append(messages.decoded(line))
+        if chunk and (size + len(line) > LINE_MAX or len(chunk) == LINES_AT_ONCE):
+            yield chunk
+            chunk, size = [], 0
+        chunk.append(messages.decoded(line))
         size += len(line)
-    if portion:
-        yield portion
+    if chunk:
+        yield chunk
 
 
 def _now_ms() -> float:
@@ -91,5 +89,5 @@ def _now_ms() -> float:
 
 
 def make(options: Mapping[str, Any]) -> LogMatchProbe:
-    """Options: path, pattern, hold_ms."""
+    """Create the probe from the options path, pattern and hold_ms."""
     return LogMatchProbe(options["path"], BoundedPattern(options["pattern"]), options["hold_ms"])

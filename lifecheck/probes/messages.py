@@ -1,4 +1,4 @@
-"""Builds the text of outcomes: short and printable, from received bytes and kernel errors."""
+"""Formats received bytes and OS errors as short, printable details of probe outcomes."""
 
 import errno
 import os
@@ -48,7 +48,7 @@ def last_line(text: str) -> str:
 
 
 def fault(error: OSError, subject: str) -> str:
-    """Return an OSError as a sentence about `subject`."""
+    """Describe an OSError in one line that names `subject`, such as a path or an endpoint."""
     phrase = PHRASES.get(error.errno or 0)
     if phrase:
         return clean(phrase.format(subject))

@@ -1,9 +1,9 @@
-"""Regular expressions of the configuration, with a limit on the time of a search.
+"""User-supplied regular expressions, with a CPU time limit on each search.
 
-Some patterns can search almost for ever, and that would block the loop. The regex engine handles
-signals while it works, and stops if a handler raises. So a timer ends a search after 50 ms of CPU
-time; real time would fail checks on a busy machine. Signal handlers run only in the main thread,
-where lifecheck has its loop; in other threads there is no limit.
+Some patterns backtrack almost indefinitely, which would block the event loop. The regex engine
+handles signals while it works and stops if a handler raises, so a timer aborts a search after 50 ms
+of CPU time; a wall-clock limit would fail checks on a busy machine. Signal handlers run only in the
+main thread, which has lifecheck's event loop; other threads have no limit.
 """
 
 import re
@@ -18,11 +18,11 @@ TOO_SLOW: Final = f"the pattern takes longer than {BUDGET_MS} ms of CPU: make it
 
 
 class TooSlowError(Exception):
-    """The search used up its CPU time."""
+    """A regular expression search exceeded its CPU time limit."""
 
 
 class BoundedPattern:
-    """One pattern; `text` is the pattern as configured."""
+    """A regular expression whose searches are limited to BUDGET_MS of CPU time."""
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -38,30 +38,30 @@ class BoundedPattern:
     def first_of(self, texts: Iterable[str]) -> str | None:
         """Return the first text that matches. BUDGET_MS is the limit for all of them together."""
         if threading.current_thread() is not threading.main_thread():
-            return self._look(texts)
+            return self._first_match(texts)
         with _CpuTimer():
-            return self._look(texts)
+            return self._first_match(texts)
 
-    def _look(self, texts: Iterable[str]) -> str | None:
+    def _first_match(self, texts: Iterable[str]) -> str | None:
         return next((text for text in texts if self._compiled.search(text)), None)
 
 
 class _CpuTimer:
-    """Raises TooSlowError in the main thread after BUDGET_MS of CPU time."""
+    """A context manager that raises TooSlowError in the main thread after BUDGET_MS of CPU time."""
 
     def __init__(self) -> None:
         self._armed = False
 
     def __enter__(self) -> None:
-        self._before = signal.signal(signal.SIGVTALRM, self._ring)
+        self._previous = signal.signal(signal.SIGVTALRM, self._on_alarm)
         self._armed = True
         signal.setitimer(signal.ITIMER_VIRTUAL, BUDGET_MS / 1000)
 
     def __exit__(self, *_: object) -> None:
         self._armed = False  # a signal that arrives after this line is ignored
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        signal.signal(signal.SIGVTALRM, self._before)
+        signal.signal(signal.SIGVTALRM, self._previous)
 
-    def _ring(self, _number: int, _frame: FrameType | None) -> None:
+    def _on_alarm(self, _number: int, _frame: FrameType | None) -> None:
         if self._armed:
             raise TooSlowError

@@ -1,7 +1,7 @@
-"""Probe `ping`: at least one of several addresses answers an ICMP echo.
+"""Probe `ping`: checks that at least one of several addresses answers an ICMP echo request.
 
-Rule: an echo goes to all addresses at once and again every 0.5 s; one answer is enough. The run
-has no time limit of its own: the caller cancels it, and `doing` names the addresses.
+Requests go to all addresses in parallel and are repeated every 0.5 s; one reply is enough. The run
+has no timeout of its own: the caller cancels it, and `doing` lists the addresses.
 """
 
 import asyncio
@@ -14,18 +14,18 @@ from typing import Any, Final
 from lifecheck.probes import PingSockets, ProbeOutcome, icmp, messages
 from lifecheck.probes.echoes import EchoSocket
 
-AGAIN_S: Final = 0.5
+RESEND_S: Final = 0.5
 ADDRESSES_MAX: Final = 64
 FAMILIES: Final = {4: socket.AF_INET, 6: socket.AF_INET6}
 PROTOCOLS: Final = {4: socket.IPPROTO_ICMP, 6: socket.IPPROTO_ICMPV6}
 NO_SOCKET: Final = (
-    "no socket for ICMP version {}: the guardian handed none over (it needs CAP_NET_RAW), "
+    "no socket for ICMP version {}: the guardian provided none (it needs CAP_NET_RAW), "
     "and our group is not in net.ipv4.ping_group_range"
 )
 
 
 class PingProbe:
-    """Sends echoes to a list of addresses."""
+    """Pings a list of addresses and succeeds on the first reply."""
 
     def __init__(self, addresses: Sequence[str], ping_sockets: PingSockets) -> None:
         self._addresses, self._ping_sockets = addresses, ping_sockets
@@ -34,65 +34,65 @@ class PingProbe:
         self.doing = f"waiting for an answer of {messages.clean(', '.join(addresses), 120)}"
 
     async def run(self) -> ProbeOutcome:
-        """Send echoes until one address answers."""
+        """Send echo requests until one address replies."""
         loop = asyncio.get_running_loop()
         start_s = loop.time()
         first: asyncio.Future[str] = loop.create_future()
-        asked: dict[bytes, tuple[EchoSocket, str]] = {}
+        pending: dict[bytes, tuple[EchoSocket, str]] = {}
         try:
-            faults = self._expect(asked, first)
+            errors = self._expect(pending, first)
             while True:  # until the caller cancels the run
-                faults += self._send(asked)
-                if not asked:
-                    return ProbeOutcome(False, messages.clean("; ".join(faults)))
-                await asyncio.wait({first}, timeout=AGAIN_S)
+                errors += self._send(pending)
+                if not pending:
+                    return ProbeOutcome(False, messages.clean("; ".join(errors)))
+                await asyncio.wait({first}, timeout=RESEND_S)
                 if first.done():
                     took = (loop.time() - start_s) * 1000
                     return ProbeOutcome(True, f"{first.result()} answered in {took:.1f} ms")
         finally:
-            for nonce, (echoes, _) in asked.items():
+            for nonce, (echoes, _) in pending.items():
                 echoes.forget(nonce)
 
     def close(self) -> None:
-        """Close the unprivileged sockets; the shared ones stay open."""
+        """Close this probe's unprivileged sockets; the shared raw sockets stay open."""
         for echoes in self._own.values():
             echoes.close()
         self._own.clear()
 
     def _expect(
-        self, asked: dict[bytes, tuple[EchoSocket, str]], first: "asyncio.Future[str]"
+        self, pending: dict[bytes, tuple[EchoSocket, str]], first: "asyncio.Future[str]"
     ) -> list[str]:
-        """Wait for answers, before anything is sent. Return the errors."""
-        faults = []
+        """Register a reply callback per address before anything is sent. Return the errors."""
+        errors = []
         for address in self._addresses:
             version = _version(address)
             try:
                 echoes = self._echoes(version)
             except OSError:
-                faults.append(NO_SOCKET.format(version))
+                errors.append(NO_SOCKET.format(version))
                 continue
             nonce = os.urandom(icmp.NONCE_BYTES)
             echoes.expect(nonce, partial(_settle, first, address))
-            asked[nonce] = (echoes, address)
-        return faults
+            pending[nonce] = (echoes, address)
+        return errors
 
-    def _send(self, asked: dict[bytes, tuple[EchoSocket, str]]) -> list[str]:
-        """Send to all addresses. One that fails is left out for the rest of this run."""
+    def _send(self, pending: dict[bytes, tuple[EchoSocket, str]]) -> list[str]:
+        """Send a request to each address; return the errors and drop the failed addresses."""
         self._sequence += 1
-        faults = []
-        for nonce, (echoes, address) in list(asked.items()):
+        errors = []
+        for nonce, (echoes, address) in list(pending.items()):
             try:
                 echoes.send(self._sequence, nonce, address)
-            except BlockingIOError:  # it is sent again in the next round
+            except BlockingIOError:  # retried with the next batch
                 continue
             except OSError as error:
-                faults.append(messages.fault(error, address))
-                del asked[nonce]
+                errors.append(messages.fault(error, address))
+                del pending[nonce]
                 echoes.forget(nonce)
-        return faults
+        return errors
 
     def _echoes(self, version: int) -> EchoSocket:
-        """Return the shared raw socket of this IP version, or else an unprivileged one."""
+        """Return the shared raw socket for an IP version, or else an unprivileged one."""
         raw = self._ping_sockets.icmp if version == 4 else self._ping_sockets.icmp6
         if raw is not None:
             shared = self._ping_sockets.shared.get(raw.fileno())
@@ -117,7 +117,7 @@ def _version(address: str) -> int:
 
 
 def make(options: Mapping[str, Any], ping_sockets: PingSockets) -> PingProbe:
-    """Options: addresses (literals; IPv6 ones may have a %interface)."""
+    """Create the probe from the option addresses (IP literals; IPv6 may have a %interface)."""
     addresses = tuple(options["addresses"])
     if not 0 < len(addresses) <= ADDRESSES_MAX:
         raise ValueError(f"ping: between 1 and {ADDRESSES_MAX} addresses")
@@ -125,5 +125,5 @@ def make(options: Mapping[str, Any], ping_sockets: PingSockets) -> PingProbe:
         try:
             socket.inet_pton(FAMILIES[_version(address)], address.partition("%")[0])
         except OSError:
-            raise ValueError(f"ping: {address!r} is no address") from None
+            raise ValueError(f"ping: {address!r} is not an IP address") from None
     return PingProbe(addresses, ping_sockets)

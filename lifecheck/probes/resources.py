@@ -1,7 +1,7 @@
-"""Probes `load`, `memory` and `disk`: a value of this machine is not too high.
+"""Probes `load`, `memory` and `disk`: check that the host's resource usage is below a limit.
 
-Rule: hysteresis. A value above the limit fails. After that it must fall to `clear` to pass again,
-so that a value close to the limit does not move the service back and forth.
+The limits have hysteresis. A value above the limit fails, and must then fall to `clear` to pass
+again, so that a value near the limit does not move the VIP back and forth.
 """
 
 import os
@@ -15,22 +15,22 @@ MEMINFO: Final = "/proc/meminfo"
 
 
 class UsageLimit:
-    """A limit with hysteresis."""
+    """An upper limit with hysteresis: once exceeded, the value must fall to `clear`."""
 
     def __init__(self, maximum: float, clear: float) -> None:
         self._maximum, self._clear = maximum, clear
         self._failed = False
 
     def judge(self, value: float, text: str) -> ProbeOutcome:
-        """Return the outcome for a new value; `text` describes it."""
+        """Compare a new reading with the limit and return the outcome; `text` describes it."""
         bound = self._clear if self._failed else self._maximum
-        again = "again well at" if self._failed else "at most"
+        label = "again well at" if self._failed else "at most"
         self._failed = value > bound
-        return ProbeOutcome(not self._failed, messages.clean(f"{text}, {again} {bound:g}"))
+        return ProbeOutcome(not self._failed, messages.clean(f"{text}, {label} {bound:g}"))
 
 
 class UsageProbe:
-    """Reads one value in a thread and compares it with its limit."""
+    """Reads a usage figure (load, memory or disk) in a thread and compares it with its limit."""
 
     def __init__(
         self, doing: str, limit: UsageLimit, read: Callable[[], tuple[float, str]]
@@ -40,7 +40,6 @@ class UsageProbe:
         self._offload: ThreadRunner[tuple[float, str]] = ThreadRunner(doing)
 
     async def run(self) -> ProbeOutcome:
-        """Read the value once."""
         try:
             value, text = await self._offload.call(self._read)
         except HangingError as error:
@@ -54,7 +53,7 @@ class UsageProbe:
         return self._limit.judge(value, text)
 
     def close(self) -> None:
-        """Nothing is kept."""
+        """Do nothing; this probe holds no resources between runs."""
 
 
 def memory_used_percent(meminfo: str) -> float:
@@ -87,8 +86,8 @@ def _memory() -> tuple[float, str]:
 
 
 def _disk(path: str) -> tuple[float, str]:
-    seen = os.statvfs(path)
-    percent = disk_used_percent(seen.f_blocks, seen.f_bfree, seen.f_bavail)
+    usage = os.statvfs(path)
+    percent = disk_used_percent(usage.f_blocks, usage.f_bfree, usage.f_bavail)
     return percent, f"{path} {percent} % used"
 
 

@@ -1,4 +1,4 @@
-"""Sends and receives bytes over a socket, plain or with TLS. No transports: they close late."""
+"""Plain and TLS byte streams over a socket, avoiding asyncio transports, which close late."""
 
 import asyncio
 import socket
@@ -9,17 +9,16 @@ RECORD: Final = 16 * 1024
 
 
 class PlainStream:
-    """A plain socket. Its creator closes it."""
+    """An unencrypted stream over a non-blocking socket, which the caller must close."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
 
     async def send(self, data: bytes) -> None:
-        """Send all bytes."""
         await asyncio.get_running_loop().sock_sendall(self._connection, data)
 
     async def recv(self, size: int) -> bytes:
-        """Return up to `size` bytes; b"" at the end."""
+        """Return up to `size` bytes, or b"" at EOF."""
         return await asyncio.get_running_loop().sock_recv(self._connection, min(size, RECORD))
 
 
@@ -35,7 +34,7 @@ class TlsStream:
     ) -> None:
         self._connection, self._tls, self._in, self._out = connection, tls, inward, outward
 
-    async def agree(self) -> None:
+    async def do_handshake(self) -> None:
         """Do the TLS handshake."""
         while True:  # OpenSSL limits the length of a handshake
             try:
@@ -48,13 +47,13 @@ class TlsStream:
                 return
 
     async def send(self, data: bytes) -> None:
-        """Send all bytes. They are kept in memory until sent, so there must be few."""
+        """Encrypt and send `data`, which must be small because it is buffered in memory."""
         self._tls.write(data)
         await self._flush()
 
     async def recv(self, size: int) -> bytes:
-        """Return up to `size` bytes; b"" at the end, even if the TLS closing message is missing."""
-        while True:  # each round has received at least one byte
+        """Return up to `size` bytes, or b"" at EOF, even without a TLS close_notify."""
+        while True:  # each iteration consumes at least one byte
             try:
                 return self._tls.read(size)
             except ssl.SSLWantReadError:
@@ -80,5 +79,5 @@ async def handshake(connection: socket.socket, context: ssl.SSLContext, host: st
     inward, outward = ssl.MemoryBIO(), ssl.MemoryBIO()
     tls = context.wrap_bio(inward, outward, server_hostname=host)
     stream = TlsStream(PlainStream(connection), tls, inward, outward)
-    await stream.agree()
+    await stream.do_handshake()
     return stream

@@ -1,7 +1,7 @@
-"""Turns the end of a command into an outcome, by the convention that the command follows.
+"""Interprets a command's exit status by a convention: plain, Nagios, LSB, OCF or Heartbeat.
 
-Rule: with every convention, a command that was ended by a signal has failed, and so has one with an
-exit code that the convention does not define.
+Under every convention, a command killed by a signal has failed, and so has one whose exit code the
+convention does not define.
 """
 
 import re
@@ -13,13 +13,15 @@ from lifecheck.probes import ProbeOutcome, messages
 
 Style = Literal["exit", "nagios", "lsb", "ocf", "heartbeat"]
 _stopped: Final = re.compile(r"stopped|not.*(running|\bok\b)", re.IGNORECASE | re.DOTALL).search
-_runs: Final = re.compile(r"(?i:running)|\bOK\b").search
-"""Heartbeat reads the output of its scripts in the same way, with one exception: `NOT OK` and
-`BROKEN` are failures here, and an OK there."""
+_running: Final = re.compile(r"(?i:running)|\bOK\b").search
+"""Heartbeat's rules for the output of its scripts, with one exception.
+
+`NOT OK` and `BROKEN` are failures here, whereas Heartbeat reads them as OK.
+"""
 
 
 class ExitCodeMeaning(NamedTuple):
-    """The meaning of one exit code."""
+    """Whether an exit code counts as success, and its description."""
 
     ok: bool
     meaning: str
@@ -59,27 +61,27 @@ CODES: Final[Mapping[str, Mapping[int, ExitCodeMeaning]]] = {
 GIVEN: Final[Mapping[str, Mapping[str, str]]] = {
     "ocf": {"OCF_ROOT": "/usr/lib/ocf", "OCF_RA_VERSION_MAJOR": "1", "OCF_RA_VERSION_MINOR": "1"}
 }
-"""Variables that a convention promises to its programs: OCF agents need OCF_ROOT."""
+"""Environment variables that a convention requires; OCF agents need OCF_ROOT."""
 
 
 def judge(style: Style, code: int, output: str) -> ProbeOutcome:
-    """Return the outcome of a command that has ended; a negative `code` is a signal."""
-    said = messages.first_line(output)
+    """Return the outcome of a finished command; a negative `code` is the signal that killed it."""
+    line = messages.first_line(output)
     if code < 0:
-        return _outcome(False, f"ended by {_signal(-code)}", "", said)
+        return _outcome(False, f"ended by {_signal(-code)}", "", line)
     if style == "heartbeat":
-        is_stopped, is_running = _stopped(output), _runs(output)
+        is_stopped, is_running = _stopped(output), _running(output)
         meaning = "" if is_running or is_stopped else "said neither OK nor running"
-        return _outcome(bool(is_running and not is_stopped), f"exit code {code}", meaning, said)
+        return _outcome(bool(is_running and not is_stopped), f"exit code {code}", meaning, line)
     row = CODES[style].get(
         code, ExitCodeMeaning(False, "" if style == "exit" else "not a code of " + style)
     )
-    return _outcome(row.ok, f"exit code {code}", row.meaning, said)
+    return _outcome(row.ok, f"exit code {code}", row.meaning, line)
 
 
-def _outcome(ok: bool, end: str, meaning: str, said: str) -> ProbeOutcome:
+def _outcome(ok: bool, end: str, meaning: str, line: str) -> ProbeOutcome:
     head = f"{end} ({meaning})" if meaning else end
-    return ProbeOutcome(ok, messages.clean(f"{head}: {said}" if said else head))
+    return ProbeOutcome(ok, messages.clean(f"{head}: {line}" if line else head))
 
 
 def _signal(number: int) -> str:

@@ -1,6 +1,6 @@
-"""Probe `tcp`: a port accepts a connection and, if configured, sends an expected answer.
+"""Probe `tcp`: checks that a port accepts a connection and, optionally, sends an expected reply.
 
-The kernel accepts connections even for a stopped process: only an answer proves that it works.
+The kernel accepts connections even for a stopped process, so only a reply proves that it works.
 """
 
 import asyncio
@@ -16,14 +16,13 @@ HEARD_MAX: Final = 4096
 
 
 class TcpProbe:
-    """Connects to one port; optionally sends a text and waits for an answer."""
+    """Connects to a TCP port, optionally sending a string and matching the reply."""
 
     def __init__(self, endpoint: Endpoint, send: bytes, expect: BoundedPattern | None) -> None:
         self.doing = ""
         self._endpoint, self._send, self._expect = endpoint, send, expect
 
     async def run(self) -> ProbeOutcome:
-        """Connect once."""
         name = self._endpoint.name
         self.doing = f"connecting to {name}"
         try:
@@ -32,16 +31,16 @@ class TcpProbe:
             return ProbeOutcome(False, str(error))
         with connection:
             try:
-                return await self._talk(connection)
+                return await self._exchange(connection)
             except TooSlowError:
                 return ProbeOutcome(False, TOO_SLOW)
             except OSError as error:
                 return ProbeOutcome(False, messages.fault(error, name))
 
     def close(self) -> None:
-        """Nothing is kept."""
+        """Do nothing; this probe holds no resources between runs."""
 
-    async def _talk(self, connection: socket.socket) -> ProbeOutcome:
+    async def _exchange(self, connection: socket.socket) -> ProbeOutcome:
         loop, name = asyncio.get_running_loop(), self._endpoint.name
         self.doing = f"sending to {name}"
         await loop.sock_sendall(connection, self._send)
@@ -50,13 +49,13 @@ class TcpProbe:
         received = b""
         wanted = f"not {messages.clean(self._expect.text, 60)!r}"
         while len(received) < HEARD_MAX:
-            said = f"{name} said {messages.quoted(received)}"
+            summary = f"{name} said {messages.quoted(received)}"
             if self._send and not received and not self._send.endswith(b"\n"):
-                said += " (`send` has no line end)"
-            self.doing = messages.clean(f"{said}, {wanted}", messages.DOING_MAX)
+                summary += " (`send` has no line end)"
+            self.doing = messages.clean(f"{summary}, {wanted}", messages.DOING_MAX)
             piece = await loop.sock_recv(connection, HEARD_MAX - len(received))
             if not piece:
-                return ProbeOutcome(False, messages.clean(f"{said} and closed, {wanted}"))
+                return ProbeOutcome(False, messages.clean(f"{summary} and closed, {wanted}"))
             received += piece
             if self._expect.search(messages.decoded(received)) is not None:
                 return ProbeOutcome(
@@ -68,7 +67,7 @@ class TcpProbe:
 
 
 def make(options: Mapping[str, Any]) -> TcpProbe:
-    """Options: host, port, send (text or null), expect (pattern or null)."""
+    """Create the probe from the options host, port, send (or null) and expect (or null)."""
     expect = options.get("expect")
     return TcpProbe(
         Endpoint(options["host"], options["port"]),

@@ -1,6 +1,6 @@
-"""The process watch: counts the processes of each check, and reports at once when one ends.
+"""The process watch, which counts the processes of each check and reports exits immediately.
 
-`watch` is its interface. `matching` and `cgroups` decide which processes belong to a rule,
-`pidfds` notices their end, `census` counts them, and `newcomers` finds new processes. `procfs`
-reads /proc. `accelerators` only make the watch faster.
+`watch` is its interface. `matching` and `cgroups` decide which processes match a rule, `pidfds`
+detects their exit, `counter` counts them, and `new_pids` finds new processes. `procfs` reads /proc.
+`accelerators` are optional and only speed up detection.
 """

@@ -1,7 +1,7 @@
-"""Finds the processes of a systemd unit: by the name of its control group below the cgroup2 mount.
+"""Finds the processes of a systemd unit by the name of its cgroup.
 
-Rule: only the control group counts, not the command line. If the unit is not in the cgroup2 tree,
-systemd's own v1 tree is searched.
+Only cgroup membership counts, not the command line. If the unit is not in the cgroup2 hierarchy,
+systemd's own v1 hierarchy is searched.
 """
 
 import os
@@ -10,24 +10,24 @@ from typing import Final
 from watchdog.system import procfs
 
 FOLDERS_MAX: Final = 20_000
-"""Maximum number of control groups in a search."""
+"""Maximum number of cgroups visited in one search."""
 SUFFIXES: Final = (".service", ".scope", ".slice")
 
 
 def roots() -> list[str]:
-    """Return where control groups are mounted, version 2 first."""
+    """Return the cgroup mount points, version 2 first."""
     named = [where for where, options in procfs.mounts("cgroup") if "name=systemd" in options]
     return [where for where, _ in procfs.mounts("cgroup2")] + named
 
 
 def find(unit: str) -> str | None:
-    """Return the folder of the unit's control group; None while the unit is not running."""
+    """Return the cgroup directory of a systemd unit, or None if the unit is not running."""
     names = {unit} if unit.endswith(SUFFIXES) else {f"{unit}.service"}
     seen = 0
     for root in roots():
-        for folder, below, _ in os.walk(root):
+        for directory, below, _ in os.walk(root):
             for name in names.intersection(below):
-                path = f"{folder}/{name}"
+                path = f"{directory}/{name}"
                 if members(path):
                     return path
             seen += 1
@@ -36,15 +36,15 @@ def find(unit: str) -> str | None:
     return None
 
 
-def members(folder: str) -> frozenset[int]:
-    """Return the processes in a control group and in those below it."""
+def members(directory: str) -> frozenset[int]:
+    """Return the pids in a cgroup and its descendants."""
     found: set[int] = set()
-    for count, (inner, _, _) in enumerate(os.walk(folder)):
+    for count, (inner, _, _) in enumerate(os.walk(directory)):
         if count > FOLDERS_MAX:
             break
         found.update(_procs(inner))
     return frozenset(found)
 
 
-def _procs(folder: str) -> list[int]:
-    return [int(line) for line in procfs.read_all(f"{folder}/cgroup.procs").split()]
+def _procs(directory: str) -> list[int]:
+    return [int(line) for line in procfs.read_all(f"{directory}/cgroup.procs").split()]

@@ -1,8 +1,8 @@
-"""Counts the processes of each rule, and looks for changes. Has no loop and no timer of its own.
+"""Counts the processes that match each rule. It has no event loop or timer of its own.
 
-A "target" is one thing to count: a prefix of a rule, or a whole rule without prefixes.
-Rule: each method that may change a count returns the targets that it touched, and the caller
-reports them. `inspect` and `unheld_changed` may run in a thread: they only read.
+A "target" is one thing to count: one command-line prefix of a rule, or a whole rule without
+prefixes. Each method that may change a count returns the affected targets, which the caller
+reports. `inspect` and `unheld_changed` only read, so they may run in a thread.
 """
 
 import itertools
@@ -18,48 +18,48 @@ from watchdog.system import procfs
 from watchdog.timing import clock
 
 FEW: Final = 16
-"""Targets with at most this many processes are checked again: a child may have had its title."""
+"""Targets with at most this many processes are rechecked: a child may have inherited the title."""
 PIDS_MAX: Final = 64
 Targets = frozenset[int] | set[int]
 
 
 class MatchCounts(NamedTuple):
-    """The counts of one rule; with several prefixes, those of the one with fewest processes."""
+    """The process counts of one rule; with several prefixes, of the one with the fewest."""
 
     alive: int
     exiting: int
     """Number of processes that have begun to exit."""
     detail: str
     pids: tuple[int, ...]
-    """At most PIDS_MAX of the processes."""
+    """Up to PIDS_MAX of the matching pids."""
 
 
 class ScanResult(NamedTuple):
-    """The result for one part of a scan."""
+    """The new and changed processes found in one slice of a /proc scan, and its CPU time."""
 
     new: list[TrackedProcess]
-    strange: list[int]
-    """Known processes that now belong to other targets."""
+    changed: list[int]
+    """Tracked processes that now match different targets."""
     cpu_s: float
 
 
 class ProcessCounter:
-    """The processes of all rules."""
+    """Maintains the set of processes that match each rule."""
 
     def __init__(self, rules: Sequence[ProcessRule], forget: Callable[[int], None]) -> None:
         self.rules = list(rules)
         self.matcher = Matcher(rules)
         self.table = TrackedProcesses(len(self.matcher.targets))
-        # A process that was born just now may be in the middle of an exec, without a command line.
+        # A process that has just started may be in the middle of an exec, without a command line.
         self._newcomers = NewPidTracker(max(procfs.newest() - YOUNG_MAX, 0), procfs.number_max())
         self._forget = forget
         self._last_ended = [0] * len(self.matcher.targets)
         self._hides_others = procfs.hides_others()
 
     def look(self, now_ms: int, at_most: int = YOUNG_MAX) -> tuple[set[int], bool]:
-        """Look at new processes, and again at up to `at_most` young ones.
+        """Examine new processes, and re-examine up to `at_most` recently started ones.
 
-        Return the touched targets, and False if there were too many new processes to look at.
+        Return the affected targets, and False if there were too many new processes to examine.
         """
         suspects = [*self.matcher.refresh(), *self._newcomers.again(now_ms, at_most)]
         born = self._newcomers.since(procfs.newest())
@@ -75,12 +75,12 @@ class ProcessCounter:
         return touched, born is not None
 
     def examine_young(self, pid: int, now_ms: int) -> set[int]:
-        """Examine a process, and again soon: its command line may still change."""
+        """Examine a new process and schedule a recheck, as its command line may still change."""
         self._newcomers.add(pid, now_ms)
         return self.examine(pid)
 
     def examine_few(self, targets: Iterable[int]) -> set[int]:
-        """Examine the processes of these targets, where there are at most FEW."""
+        """Re-examine the processes of each of `targets` that has at most FEW of them."""
         touched: set[int] = set()
         for target in targets:
             members = self.table.members[target]
@@ -89,7 +89,7 @@ class ProcessCounter:
         return touched
 
     def examine(self, pid: int) -> set[int]:
-        """Find out to which targets a process belongs now."""
+        """Update which targets `pid` matches; return the targets whose counts changed."""
         touched: set[int] = set()
         held = self.table.by_pid.get(pid)
         if held is not None and (held.has_ended() or (held.fd == UNHELD and has_ended(pid))):
@@ -111,29 +111,29 @@ class ProcessCounter:
         return touched
 
     def _examine_silent(self, held: TrackedProcess) -> set[int]:
-        """Handle a living process without a command line: it is in an exec, or exiting."""
+        """Handle a live process without a command line, which is either in exec or exiting."""
         if held.exiting or not procfs.is_exiting(held.pid):
             return set()
         self.table.mark_exiting(held)
         return set(held.targets)
 
     def inspect(self, pids: Sequence[int], measure: Callable[[int], None]) -> ScanResult:
-        """Find processes that are new or have changed their targets. Runs in a thread."""
+        """Find the processes among `pids` that are new or match other targets. Runs in a thread."""
         started_ns = time.thread_time_ns()
-        new, strange = [], []
+        new, changed = [], []
         for pid in pids:
             targets = self.matcher.find(pid)
             held = self.table.by_pid.get(pid)
             if held is not None:
                 measure(pid)
                 if held.targets != targets:
-                    strange.append(pid)
+                    changed.append(pid)
             elif targets and (found := hold(pid, self.matcher.find)) is not None:
                 new.append(found)
-        return ScanResult(new, strange, (time.thread_time_ns() - started_ns) / 1e9)
+        return ScanResult(new, changed, (time.thread_time_ns() - started_ns) / 1e9)
 
     def take(self, result: ScanResult) -> set[int]:
-        """Apply the result of `inspect`."""
+        """Apply the result of `inspect` to the table; return the affected targets."""
         touched: set[int] = set()
         for found in result.new:
             held = self.table.by_pid.get(found.pid)
@@ -144,12 +144,12 @@ class ProcessCounter:
                 touched |= self._add(found)
             else:
                 found.close()
-        for pid in result.strange:
+        for pid in result.changed:
             touched |= self.examine(pid)
         return touched
 
     def unheld_changed(self, unheld: Sequence[TrackedProcess]) -> list[int]:
-        """Return the processes without a pidfd that have ended or changed. Runs in a thread."""
+        """Return the pids without a pidfd that have exited or changed. Runs in a thread."""
         return [
             held.pid
             for held in unheld
@@ -157,7 +157,7 @@ class ProcessCounter:
         ]
 
     def note_exiting(self, pid: int) -> Targets:
-        """Handle a report that a process has begun to exit; it counts only if /proc confirms it."""
+        """Handle an event that `pid` has begun to exit; it counts only if /proc confirms it."""
         held = self.table.by_pid.get(pid)
         if held is None or held.exiting or held.has_ended() or not procfs.is_exiting(pid):
             return set()
@@ -165,7 +165,7 @@ class ProcessCounter:
         return held.targets
 
     def drop(self, held: TrackedProcess) -> set[int]:
-        """Remove a process that has ended or belongs to no target any more."""
+        """Remove a process that has exited or no longer matches; return its former targets."""
         self.table.drop(held)
         self._forget(held.pid)
         self._newcomers.expect(held.pid, clock.now_ms())  # a new process may already have this pid
@@ -178,18 +178,18 @@ class ProcessCounter:
         return set(found.targets)
 
     def rules_of(self, targets: Iterable[int]) -> set[int]:
-        """Return the rules to which these targets belong."""
+        """Return the indexes of the rules to which `targets` belong."""
         return {self.matcher.targets[target].rule for target in targets}
 
     def short(self, targets: Iterable[int] | None = None) -> list[int]:
-        """Return the targets with too few processes, out of `targets` or of all."""
+        """Return those of `targets` (default: all) that have fewer than `min_count` processes."""
         every = range(len(self.matcher.targets))
         return [
             target for target in (every if targets is None else targets) if self._is_short(target)
         ]
 
     def seen(self, index: int) -> MatchCounts:
-        """Return the counts of a rule."""
+        """Return the process counts of the rule at `index`."""
         own = [n for n, target in enumerate(self.matcher.targets) if target.rule == index]
         target = min(own, key=self._living)
         pids = tuple(itertools.islice(self.table.members[target], PIDS_MAX))

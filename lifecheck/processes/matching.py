@@ -1,9 +1,9 @@
-"""Decides which processes belong to a check: by command line, program, pidfile or systemd unit.
+"""Matches processes to a check by command line, executable, pidfile or systemd unit.
 
-Rule: all given conditions must hold. Each prefix is counted separately, because a service that has
-lost one kind of its processes is not healthy. A prefix is compared with the arguments joined by
-blanks, with a blank at the end: so `prog -x ` matches exactly that argument.
-Whether a process is alive is decided by its pidfd, not here.
+All given conditions must hold. Each prefix is counted separately, because a service that has lost
+one kind of its processes is not healthy. A prefix is compared with the arguments joined by spaces,
+plus a trailing space, so `prog -x ` matches exactly that argument. Whether a process is alive is
+decided by its pidfd, not here.
 """
 
 import os
@@ -19,12 +19,12 @@ SEARCH_AGAIN_MS: Final = 2_000
 """Minimum time between two searches for a unit that is not running."""
 COMMAND_SHOWN_MAX: Final = 200
 ALIKE_SIZE_MIN: Final = 3
-"""Shorter program names match too many other commands."""
+"""Minimum name length for suggesting similar processes; shorter names match too many."""
 NOWHERE: Final[frozenset[int]] = frozenset()
 
 
 class ProcessRule(NamedTuple):
-    """The processes that a `process` probe looks for."""
+    """The criteria by which a `process` probe selects processes."""
 
     prefixes: tuple[str, ...] = ()
     pidfile: str | None = None
@@ -32,11 +32,11 @@ class ProcessRule(NamedTuple):
     unit: str | None = None
     min_count: int = 1
     every_ms: int = 2_000
-    """Interval of the looks for new processes; a death is noticed without a look."""
+    """Interval at which to poll for new processes; exits are detected without polling."""
 
     @classmethod
     def of(cls, options: Mapping[str, Any], every_ms: int = 2_000) -> "ProcessRule":
-        """Return the rule for the options of a probe, which have been validated."""
+        """Build the rule from a probe's validated options."""
         return cls(
             prefixes=tuple(options.get("prefixes") or ()),
             pidfile=options.get("pidfile"),
@@ -55,17 +55,17 @@ class ProcessMatch(NamedTuple):
 
 
 class InspectionResult(NamedTuple):
-    """The result of one look."""
+    """The processes that matched a rule in a one-time scan."""
 
     found: list[ProcessMatch]
     what: str
-    """Description of the wanted processes."""
+    """A description of the rule's criteria."""
     fault: str
     """Why some processes could not be examined; "" if all could."""
 
 
 class MatchTarget(NamedTuple):
-    """One thing to count: a prefix of a rule, or the whole rule if it has no prefix."""
+    """One thing to count: a command-line prefix of a rule, or the whole rule if it has none."""
 
     rule: int
     what: str
@@ -73,12 +73,12 @@ class MatchTarget(NamedTuple):
 
 
 class Matcher:
-    """Finds the targets to which a process belongs."""
+    """Determines which rules and prefixes (targets) a process matches."""
 
     def __init__(self, rules: Sequence[ProcessRule]) -> None:
         self._rules = tuple(rules)
         self.targets = tuple(
-            MatchTarget(index, _words(rule, prefix), os.fsencode(prefix))
+            MatchTarget(index, _describe(rule, prefix), os.fsencode(prefix))
             for index, rule in enumerate(self._rules)
             for prefix in (rule.prefixes or ("",))
         )
@@ -91,8 +91,8 @@ class Matcher:
             if rule.pidfile is not None or rule.unit is not None
         }
         self.has_lists = bool(self._listed)
-        """True if `refresh` can change the result of `find`."""
-        self._folders: dict[int, str] = {}
+        """True if some rule uses a pidfile or a unit, so that `refresh` can affect `find`."""
+        self._cgroup_dirs: dict[int, str] = {}
         self._searched_ms: dict[int, int] = {}
         self._faults: dict[int, str] = {}
         self._forbidden: set[int] = set()
@@ -100,14 +100,11 @@ class Matcher:
         self._own = os.getpid()
 
     def named(self, index: int) -> frozenset[int]:
-        """Return the processes in the pidfile and unit of a rule, as of the last refresh."""
+        """Return the pids that a rule's pidfile and unit listed at the last `refresh`."""
         return self._listed.get(index, NOWHERE)
 
     def refresh(self) -> set[int]:
-        """Read pidfiles and control groups again.
-
-        Return the processes that were added or removed.
-        """
+        """Reread pidfiles and cgroups; return the pids that were added or removed."""
         touched: set[int] = set()
         for index, before in list(self._listed.items()):
             now = self._list(index)
@@ -116,7 +113,7 @@ class Matcher:
         return touched
 
     def find(self, pid: int) -> frozenset[int]:
-        """Return the targets of a process. May be called from any thread."""
+        """Return the indexes of the targets that `pid` matches. Thread-safe."""
         if pid == self._own:
             return NOWHERE
         line = procfs.command(pid) if self._reads_commands else b""
@@ -137,7 +134,7 @@ class Matcher:
         return frozenset(found)
 
     def begin_scan(self) -> None:
-        """Start a new count of processes whose program may not be read."""
+        """Restart counting the processes whose executable this user may not read."""
         self._forbidden_before = len(self._forbidden)
         self._forbidden = set()
 
@@ -182,20 +179,20 @@ class Matcher:
         return frozenset({number})
 
     def _from_unit(self, index: int, unit: str) -> frozenset[int]:
-        found = cgroups.members(self._folders[index]) if index in self._folders else NOWHERE
+        found = cgroups.members(self._cgroup_dirs[index]) if index in self._cgroup_dirs else NOWHERE
         if found:
             return found
         now_ms = clock.now_ms()
         if now_ms - self._searched_ms.get(index, -SEARCH_AGAIN_MS) >= SEARCH_AGAIN_MS:
             self._searched_ms[index] = now_ms
             if folder := cgroups.find(unit):
-                self._folders[index] = folder
+                self._cgroup_dirs[index] = folder
                 return cgroups.members(folder)
         self._faults[index] = f"unit {unit}: no control group with processes has this name"
         return NOWHERE
 
 
-def _words(rule: ProcessRule, prefix: str) -> str:
+def _describe(rule: ProcessRule, prefix: str) -> str:
     words = [f"command line `{prefix}`"] if prefix else []
     names = {"exe": rule.exe, "pidfile": rule.pidfile, "unit": rule.unit}
     words += [f"{name} {value}" for name, value in names.items() if value]
@@ -203,12 +200,12 @@ def _words(rule: ProcessRule, prefix: str) -> str:
 
 
 def look_once(rule: ProcessRule) -> InspectionResult:
-    """Look once for the processes of a rule with at most one prefix; for `quorumdog check test`."""
+    """Scan once for a rule with at most one prefix; used by `quorumdog check test`."""
     assert len(rule.prefixes) <= 1, "each prefix is counted by itself"
     matcher = Matcher([rule])
     matcher.refresh()
     found = [
-        ProcessMatch(pid, _shown(pid))
+        ProcessMatch(pid, _command_line(pid))
         for pid in sorted(procfs.pids())
         if matcher.find(pid) and not has_ended(pid)
     ]
@@ -219,35 +216,36 @@ def look_once(rule: ProcessRule) -> InspectionResult:
 
 
 def _other_than_named(pidfile: str, named: frozenset[int]) -> str:
-    """Describe the process in a pidfile that does not match the rule."""
+    """Explain why the process named in a pidfile does not match the rule."""
     pid = next(iter(named), 0)
     if not pid:
         return ""
     if has_ended(pid):
         return f"pidfile {pidfile}: there is no process {pid}"
-    return f"pidfile {pidfile}: process {pid} is `{_shown(pid)}`"
+    return f"pidfile {pidfile}: process {pid} is `{_command_line(pid)}`"
 
 
 def alike(prefix: str) -> tuple[str, list[ProcessMatch]]:
-    """Return the program name in a prefix, and all processes with that name in their command line.
+    """Return the program name in `prefix`, and all processes whose command line contains it.
 
-    Commands of quorumdog are left out: they contain the name of the check, which is often the same.
+    quorumdog's own commands are excluded, because they contain the check's name, which is often the
+    same.
     """
     words = re.sub(r"[^\w./@:-]", "", prefix.strip("/ ").split(" ", 1)[0]).strip(".:").split("/")
     name = words[-1].lower()
     if len(name) < ALIKE_SIZE_MIN:
         return name, []
-    lines = ((pid, _shown(pid)) for pid in sorted(procfs.pids()) if pid != os.getpid())
+    lines = ((pid, _command_line(pid)) for pid in sorted(procfs.pids()) if pid != os.getpid())
     return name, [
         ProcessMatch(*m) for m in lines if name in m[1].lower() and "quorumdog" not in m[1]
     ]
 
 
-def _shown(pid: int) -> str:
+def _command_line(pid: int) -> str:
     return procfs.command(pid).decode(errors="replace").strip()[:COMMAND_SHOWN_MAX]
 
 
 def has_ended(pid: int) -> bool:
-    """True if a process is gone, or is a zombie that its parent has not reaped."""
+    """Return whether `pid` no longer exists or is an unreaped zombie."""
     found = procfs.stat(pid)
     return found is None or (found.state in "ZX" and found.threads < 2)

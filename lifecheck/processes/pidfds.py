@@ -1,10 +1,10 @@
-"""Holds processes by pidfds, and counts them for each target.
+"""Tracks processes through pidfds and counts them per match target.
 
-Rule: a process is identified by its pidfd, never by its pid, because the kernel may reuse a pid at
-once; even the start time can then be equal. So the command line is read after the pidfd was
-opened, and counts only if the pidfd still says "alive". A pidfd becomes readable when the last
-thread has ended, reaped or not. It does not react to a stop, an exec or the end of the main
-thread.
+A process is identified by its pidfd, never by its pid, because the kernel may reuse a pid
+immediately; even the start time can then be equal. The command line is therefore read after the
+pidfd is opened, and counts only if the pidfd shows that the process is still alive. A pidfd becomes
+readable when the last thread has exited, whether reaped or not. It does not react to a stop, an
+exec or the exit of the main thread.
 """
 
 import errno
@@ -17,22 +17,22 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 UNHELD: Final = -1
-"""Used instead of a pidfd if none was available; such a process is polled."""
+"""Placeholder for a pidfd that could not be opened; such a process is polled instead."""
 NO_SUCH_PROCESS: Final = (errno.ESRCH, errno.EINVAL, errno.ENOENT)
-"""The process is gone, or the number belongs to a thread; which error depends on the kernel."""
+"""pidfd_open errors for an exited process or a thread ID; they vary by kernel version."""
 ENDED_MAX: Final = 512
-"""Number of deaths handled in one call."""
+"""Maximum number of process exits handled per call."""
 _GET_INFO: Final = 3 << 30 | 64 << 16 | 0xFF << 8 | 11
 """PIDFD_GET_INFO with a struct pidfd_info of 64 bytes (linux/pidfd.h)."""
 _WITH_EXIT: Final = 1 << 3
 _INFO: Final = struct.Struct("=Q52xi")
-"""Its mask and its exit code, which is the status that wait(2) returns."""
+"""The `mask` and `exit_code` (a wait(2) status) fields of struct pidfd_info."""
 RESERVE: Final = 128
-"""Descriptors kept free for probes and connections."""
+"""Number of file descriptors kept free for probes and connections."""
 
 
 class TrackedProcess:
-    """One process that belongs to at least one target."""
+    """A process that matches at least one target, with its pidfd."""
 
     __slots__ = ("exiting", "fd", "pid", "targets")
 
@@ -43,11 +43,11 @@ class TrackedProcess:
         self.exiting = False
 
     def has_ended(self) -> bool:
-        """True if the pidfd reports the end of the process."""
+        """Return whether the pidfd reports that the process has exited."""
         return self.fd != UNHELD and _is_readable(self.fd)
 
     def close(self) -> None:
-        """Close the pidfd of a process that is in no table."""
+        """Close the pidfd of a process that was never added to `TrackedProcesses`."""
         if self.fd != UNHELD:
             os.close(self.fd)
 
@@ -59,9 +59,9 @@ def _is_readable(fd: int) -> bool:
 
 
 def how_ended(fd: int) -> str:
-    """How the process of a pidfd has ended; "" if the kernel does not say it.
+    """Return the exit code or signal of a pidfd's process as text, or "" if unavailable.
 
-    It says it since Linux 6.15, and only when the parent has waited for the process.
+    The kernel provides it since Linux 6.15, and only after the parent has reaped the process.
     """
     info = bytearray(_INFO.pack(_WITH_EXIT, 0))
     try:
@@ -76,7 +76,7 @@ def how_ended(fd: int) -> str:
 
 
 def hold(pid: int, find: Callable[[int], frozenset[int]]) -> TrackedProcess | None:
-    """Open a pidfd for a process; None if `find` returns no targets or the process has ended."""
+    """Open a pidfd for `pid`; return None if the process matches no target or has exited."""
     try:
         fd = os.pidfd_open(pid)
     except OSError as error:
@@ -92,21 +92,21 @@ def hold(pid: int, find: Callable[[int], frozenset[int]]) -> TrackedProcess | No
 
 
 class TrackedProcesses:
-    """All held processes. One epoll descriptor reports every death."""
+    """The table of tracked processes. One epoll descriptor reports all their exits."""
 
     def __init__(self, targets: int) -> None:
         self.epoll = select.epoll()
         self.by_pid: dict[int, TrackedProcess] = {}
         self.members: tuple[dict[int, TrackedProcess], ...] = tuple({} for _ in range(targets))
-        """By target: its processes, oldest first."""
+        """The processes of each target, oldest first."""
         self.exiting = [0] * targets
-        """By target: the number of its processes that have begun to exit."""
+        """For each target, the number of its processes that have begun to exit."""
         self.unheld: dict[int, TrackedProcess] = {}
         self._by_fd: dict[int, TrackedProcess] = {}
         self.fds_max = raise_limit()
 
     def add(self, held: TrackedProcess) -> None:
-        """Add a process. Without a free descriptor it is only remembered, and polled."""
+        """Add a process. Beyond the descriptor limit, its pidfd is closed and it is polled."""
         if held.fd != UNHELD and len(self._by_fd) >= self.fds_max:
             os.close(held.fd)
             held.fd = UNHELD
@@ -122,7 +122,7 @@ class TrackedProcesses:
     def drop(self, held: TrackedProcess) -> None:
         """Remove a process and close its pidfd."""
         del self.by_pid[held.pid]
-        self._leave(held, held.targets)
+        self._remove_from_targets(held, held.targets)
         if held.fd == UNHELD:
             del self.unheld[held.pid]
             return
@@ -132,7 +132,7 @@ class TrackedProcesses:
 
     def move(self, held: TrackedProcess, targets: frozenset[int]) -> None:
         """Move a process to other targets, because its command line has changed."""
-        self._leave(held, held.targets)
+        self._remove_from_targets(held, held.targets)
         held.targets = targets
         for target in targets:
             self.members[target][held.pid] = held
@@ -146,7 +146,7 @@ class TrackedProcesses:
                 self.exiting[target] += 1
 
     def ended(self) -> list[TrackedProcess]:
-        """Return processes that have ended, at most ENDED_MAX; call again for more."""
+        """Return up to ENDED_MAX processes that have exited; call again for more."""
         return [self._by_fd[fd] for fd, _ in self.epoll.poll(0, ENDED_MAX)]
 
     def close(self) -> None:
@@ -155,14 +155,14 @@ class TrackedProcesses:
             self.drop(held)
         self.epoll.close()
 
-    def _leave(self, held: TrackedProcess, targets: Iterable[int]) -> None:
+    def _remove_from_targets(self, held: TrackedProcess, targets: Iterable[int]) -> None:
         for target in targets:
             del self.members[target][held.pid]
             self.exiting[target] -= held.exiting
 
 
 def raise_limit() -> int:
-    """Raise the soft limit of descriptors to the hard limit. Return how many pidfds fit."""
+    """Raise the soft RLIMIT_NOFILE to the hard limit, and return how many pidfds fit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

@@ -1,9 +1,9 @@
-"""Watches the processes of all rules: the kernel reports their end, and looks find new ones.
+"""Watches the processes of all rules: pidfds report exits, and polls find new processes.
 
-Rule: when processes are missing, new ones are looked for before the loss is reported: a daemon that
-forks twice or is replaced by its successor has not failed. A look takes microseconds
-(newcomers.py). A scan of all processes is needed only at the start, for late changes of a title
-and after lost events. It runs in a thread, because reading one hanging process can block.
+When processes are missing, the watch searches for new ones before it reports the loss, because a
+daemon that double-forks or is replaced by a successor has not failed. A poll examines only new pids
+and takes microseconds (new_pids.py). A full scan is needed only at start-up, for late title changes
+and after lost events. It runs in a thread, because reading a hung process can block.
 """
 
 import asyncio
@@ -22,30 +22,32 @@ from watchdog.system import procfs
 from watchdog.timing import clock
 
 HURRY_S: Final = (0.005, 0.01, 0.02, 0.05, 0.1)
-"""Pauses between the looks after a loss; the last one is repeated."""
+"""Delays between the polls after a process exit; the last one is repeated."""
 HURRY_MS: Final = 3_000
 SHORT_MS: Final = 60_000
-"""While processes are missing, looks continue at that pace, but no longer than this."""
+"""Fast polling continues while processes are missing, but for no longer than this."""
 SCAN_EVERY_S: Final = 10.0
 SCAN_SHARE: Final = 1 / 500
-"""Maximum share of one processor for a scan; with many processes it takes longer."""
+"""Maximum fraction of one CPU for a background scan; with many processes it takes longer."""
 SLICE: Final = 256
 UNHELD_EVERY_S: Final = 1.0
 STUCK_S: Final = 2.0
 SUCCESSORS_MAX: Final = 16
-"""Maximum number of young processes that are examined before a loss is reported, newest first. A
-busy machine starts hundreds, and a loss cannot wait for them; the rest follows after HURRY_S."""
+"""Maximum number of young processes, newest first, examined before a loss is reported.
+
+A busy machine starts hundreds, and the report cannot wait for them; the next poll covers the rest.
+"""
 LOOKS_MAX: Final = 4
-"""Maximum number of looks before a loss is reported, as a successor may also be replaced."""
+"""Maximum number of polls before a loss is reported, since a successor may also be replaced."""
 EXPLAINED_MAX: Final = 16
-"""Pidfds that are kept for a moment to find out how their processes have ended."""
+"""Maximum number of pidfds kept open briefly to read the exit status of their processes."""
 REAPED_S: Final = 0.2
-"""After this time, the parent of an ended process has usually waited for it."""
+"""Delay before reading an exit status, by which time the parent has usually reaped the process."""
 T = TypeVar("T")
 
 
 class WatchLog(Protocol):
-    """Logs events of the watch."""
+    """The logging interface that the process watch needs."""
 
     def info(self, event: str, /, **fields: str | float | bool | None) -> None:
         """Log an event."""
@@ -55,7 +57,7 @@ class WatchLog(Protocol):
 
 
 class ProcessWatch:
-    """Counts the processes of each rule; calls `changed` with its index after a change."""
+    """Counts the processes of each rule, and calls `changed` with a rule's index on a change."""
 
     def __init__(
         self,
@@ -69,57 +71,57 @@ class ProcessWatch:
         self._sources = AcceleratorSet(
             accelerators, self._renamed, self._exiting, self._events_lost
         )
-        self._census = ProcessCounter(rules, self._sources.forget)
-        self._has_looked = False
+        self._counter = ProcessCounter(rules, self._sources.forget)
+        self._has_scanned = False
         self._waiting: set[int] = set()
-        """Rules that are reported after the next scan."""
+        """Rules whose report is deferred until the next scan has finished."""
         self._missed = 0
-        """Number of looks that could not examine all new processes."""
+        """Number of polls that could not examine all new processes."""
         self._covered = 0
-        """How many of those looks have been made up for by a later scan."""
+        """How many of those incomplete polls a later full scan has covered."""
         self._scan_wanted = asyncio.Event()
         self._must_hurry = asyncio.Event()
         self._step = len(HURRY_S)
         self._lost_ms = clock.now_ms() - SHORT_MS
         self._limited = asyncio.Event()
         self._unexplained: dict[int, int] = {}
-        """The pidfds of processes that are missing, with their pids."""
+        """Maps the pidfds of exited processes whose status is still to be logged to their pids."""
 
     def seen(self, index: int) -> MatchCounts | None:
-        """Return the counts of a rule; None before the first look has ended."""
-        return self._census.seen(index) if self._has_looked else None
+        """Return the process counts of a rule, or None before the first scan has finished."""
+        return self._counter.seen(index) if self._has_scanned else None
 
     def accelerators(self) -> list[str]:
         """Return the names of the accelerators in use."""
         return list(self._sources.accelerators.in_use)
 
     def pace(self, index: int, every_ms: int) -> None:
-        """Set how often to look for new processes of a rule."""
-        rules = self._census.rules
+        """Set the interval at which to poll for new processes matching a rule."""
+        rules = self._counter.rules
         rules[index] = rules[index]._replace(every_ms=every_ms)
-        self._look_often()
+        self._poll_fast()
 
     def look_again(self, index: int) -> None:
-        """Scan all processes now; then `changed` is called."""
+        """Request a full scan, after which `changed` is called for the rule."""
         self._waiting.add(index)
         self._scan_wanted.set()
 
     async def run(self) -> None:
         """Watch until cancelled."""
         loop = asyncio.get_running_loop()
-        table = self._census.table
+        table = self._counter.table
         try:
             self._sources.open(loop)
             self._log_accelerators()
-            await self._scan(is_gentle=False)
-            self._look()
-            self._has_looked = True
+            await self._scan(is_background=False)
+            self._poll()
+            self._has_scanned = True
             loop.add_reader(table.epoll.fileno(), self._ended)
             self._sources.listen()
-            self._report(range(len(self._census.rules)))
+            self._report(range(len(self._counter.rules)))
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._looks())
-                group.create_task(self._scans())
+                group.create_task(self._poll_loop())
+                group.create_task(self._scan_loop())
                 group.create_task(self._poll_unheld())
                 group.create_task(self._sources.poll())
         finally:
@@ -132,25 +134,25 @@ class ProcessWatch:
         without = "; ".join(f"{name}: {why}" for name, why in refused.items())
         self._log.info("accelerators_opened", used=" ".join(used) or None, without=without or None)
 
-    # Events of the kernel.
+    # Kernel events.
 
     def _ended(self) -> None:
         lost: set[int] = set()
-        ended = self._census.table.ended()
+        ended = self._counter.table.ended()
         room = EXPLAINED_MAX - len(self._unexplained)
         kept = {os.dup(held.fd): held.pid for held in ended[:room]}
         for held in ended:
-            lost |= self._census.drop(held)
+            lost |= self._counter.drop(held)
         self._lost(lost)
-        if kept and self._census.short(lost):
+        if kept and self._counter.short(lost):
             self._unexplained |= kept
-            asyncio.get_running_loop().call_later(REAPED_S, self._explain, kept)
+            asyncio.get_running_loop().call_later(REAPED_S, self._log_exit_status, kept)
             return
         for fd in kept:
             os.close(fd)
 
-    def _explain(self, kept: Iterable[int]) -> None:
-        """Log how missing processes have ended, for `quorumdog why`."""
+    def _log_exit_status(self, kept: Iterable[int]) -> None:
+        """Log the exit status of the processes behind the pidfds `kept`, for `quorumdog why`."""
         for fd in kept:
             pid = self._unexplained.pop(fd)
             if how := how_ended(fd):
@@ -160,7 +162,7 @@ class ProcessWatch:
     def _exiting(self, pids: Iterable[int]) -> None:
         lost: set[int] = set()
         for pid in pids:
-            lost |= self._census.note_exiting(pid)
+            lost |= self._counter.note_exiting(pid)
         if lost:
             self._lost(lost)
 
@@ -168,10 +170,10 @@ class ProcessWatch:
         """Handle processes that called exec or changed their name."""
         now_ms = clock.now_ms()
         touched: set[int] = set()
-        if self._census.matcher.has_lists:
-            touched |= self._look()  # a pidfile or control group may include them now
+        if self._counter.matcher.has_lists:
+            touched |= self._poll()  # a pidfile or control group may include them now
         for pid in pids:
-            touched |= self._census.examine_young(pid, now_ms)
+            touched |= self._counter.examine_young(pid, now_ms)
         self._report_or_search(touched)
 
     def _events_lost(self) -> None:
@@ -183,20 +185,20 @@ class ProcessWatch:
     def _lost(self, targets: Iterable[int]) -> None:
         self._lost_ms = clock.now_ms()
         self._report_or_search(targets)
-        self._look_often()
+        self._poll_fast()
 
     def _report_or_search(self, targets: Iterable[int]) -> None:
-        """Report these targets. If processes are missing, look for successors first."""
-        census = self._census
-        lost, rules = set(targets), census.rules_of(targets)
+        """Report changed targets; if processes are missing, search for successors first."""
+        counter = self._counter
+        lost, rules = set(targets), counter.rules_of(targets)
         for _ in range(LOOKS_MAX):
-            short = census.short(lost)
+            short = counter.short(lost)
             if not short:
                 break
-            lost = census.examine_few(short)
-            # If a process ended during this look, its successor may be newer than the look.
-            lost |= self._look(SUCCESSORS_MAX)
-            rules |= census.rules_of(lost)
+            lost = counter.examine_few(short)
+            # If a process exited during this poll, its successor may have started after the poll.
+            lost |= self._poll(SUCCESSORS_MAX)
+            rules |= counter.rules_of(lost)
             if self._missed > self._covered:
                 self._waiting |= rules
                 self._scan_wanted.set()
@@ -204,71 +206,71 @@ class ProcessWatch:
         self._report(rules)
 
     def _report(self, rules: Iterable[int]) -> None:
-        if not self._has_looked:
+        if not self._has_scanned:
             return
-        if self._census.table.unheld and not self._limited.is_set():
+        if self._counter.table.unheld and not self._limited.is_set():
             self._limited.set()
-            self._log.warning("processes_limited", held=self._census.table.fds_max)
+            self._log.warning("processes_limited", held=self._counter.table.fds_max)
         waiting = (
-            self._waiting & self._census.rules_of(self._census.short()) if self._waiting else ()
+            self._waiting & self._counter.rules_of(self._counter.short()) if self._waiting else ()
         )
         for index in rules:
-            if index not in waiting:  # a scan still looks for its successor
+            if index not in waiting:  # a scan is still searching for a successor
                 self._changed(index)
 
-    # Looks and scans.
+    # Polls and scans.
 
-    def _look(self, at_most: int = YOUNG_MAX) -> set[int]:
-        touched, is_complete = self._census.look(clock.now_ms(), at_most)
+    def _poll(self, at_most: int = YOUNG_MAX) -> set[int]:
+        touched, is_complete = self._counter.look(clock.now_ms(), at_most)
         if not is_complete:
             self._missed += 1
             self._scan_wanted.set()
         return touched
 
-    def _look_often(self) -> None:
-        is_resting = self._step >= len(HURRY_S)
+    def _poll_fast(self) -> None:
+        is_idle = self._step >= len(HURRY_S)
         self._step = 0
-        if is_resting:
+        if is_idle:
             self._must_hurry.set()
 
-    async def _looks(self) -> None:
+    async def _poll_loop(self) -> None:
         while True:
             if await _within(self._must_hurry, self._pause_s()):
                 self._must_hurry.clear()
                 continue  # start again with a short pause
-            self._report_or_search(self._look())
+            self._report_or_search(self._poll())
 
     def _pause_s(self) -> float:
         if self._step < len(HURRY_S):
             self._step += 1
             return HURRY_S[self._step - 1]
         since_ms = clock.now_ms() - self._lost_ms
-        if since_ms < HURRY_MS or (since_ms < SHORT_MS and self._census.short()):
+        if since_ms < HURRY_MS or (since_ms < SHORT_MS and self._counter.short()):
             return HURRY_S[-1]
-        return min((rule.every_ms for rule in self._census.rules), default=2_000) / 1000
+        return min((rule.every_ms for rule in self._counter.rules), default=2_000) / 1000
 
-    async def _scans(self) -> None:
+    async def _scan_loop(self) -> None:
         while True:
             is_urgent = await _within(self._scan_wanted, SCAN_EVERY_S)
             self._scan_wanted.clear()
             waiting, self._waiting = self._waiting, set()  # later requests wait for the next scan
-            await self._scan(is_gentle=not is_urgent)
+            await self._scan(is_background=not is_urgent)
             self._report(waiting)
 
-    async def _scan(self, *, is_gentle: bool) -> None:
-        """Look at all processes, part by part. An urgent scan interrupts a gentle one."""
+    async def _scan(self, *, is_background: bool) -> None:
+        """Examine all processes, slice by slice. An urgent scan interrupts a background one."""
         missed = self._missed
-        census, measure = self._census, self._sources.measure
-        census.matcher.begin_scan()
-        census.matcher.refresh()
+        counter, measure = self._counter, self._sources.measure
+        counter.matcher.begin_scan()
+        counter.matcher.refresh()
         pids = await self._off_loop(procfs.pids)
         for start in range(0, len(pids), SLICE):
             part = pids[start : start + SLICE]
             result: ScanResult = await self._off_loop(
-                functools.partial(census.inspect, part, measure)
+                functools.partial(counter.inspect, part, measure)
             )
-            self._report_or_search(census.take(result))
-            if is_gentle and await _within(self._scan_wanted, result.cpu_s / SCAN_SHARE):
+            self._report_or_search(counter.take(result))
+            if is_background and await _within(self._scan_wanted, result.cpu_s / SCAN_SHARE):
                 return
         self._covered = missed
 
@@ -286,17 +288,17 @@ class ProcessWatch:
         await self._limited.wait()
         while True:
             await asyncio.sleep(UNHELD_EVERY_S)
-            if unheld := list(self._census.table.unheld.values()):
-                work = functools.partial(self._census.unheld_changed, unheld)
+            if unheld := list(self._counter.table.unheld.values()):
+                work = functools.partial(self._counter.unheld_changed, unheld)
                 lost: set[int] = set()
                 for pid in await self._off_loop(work):
-                    lost |= self._census.examine(pid)
+                    lost |= self._counter.examine(pid)
                 if lost:
                     self._lost(lost)
 
 
 async def _within(event: asyncio.Event, seconds: float) -> bool:
-    """True if the event was set within this time."""
+    """Wait up to `seconds` for `event`, and return whether it was set."""
     try:
         async with asyncio.timeout(seconds):
             return await event.wait()

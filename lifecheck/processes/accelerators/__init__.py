@@ -1,8 +1,9 @@
-"""They make the process watch faster where the kernel allows it. None is required.
+"""Optional kernel event sources ("accelerators") that make the process watch react sooner.
 
-Rule: an accelerator only says when to look at a process. A pidfd decides whether the process is
-alive, and /proc decides whether it has begun to exit. So an event does no harm if it is lost, late
-or meant for an earlier process with the same pid. Each accelerator can be disabled by its name.
+An accelerator only indicates when to examine a process. A pidfd decides whether the process is
+alive, and /proc decides whether it has begun to exit. An event therefore does no harm if it is
+lost, late, or meant for an earlier process with the same pid. Each accelerator can be disabled by
+name.
 """
 
 import os
@@ -14,11 +15,11 @@ EXIT_TRACEPOINT: Final = "exit_tracepoint"
 EXITING_POLL: Final = "exiting_poll"
 NAMES: Final = (PROCESS_CONNECTOR, EXIT_TRACEPOINT, EXITING_POLL)
 REST_S: Final = 0.005
-"""Minimum time between two wake-ups, so that many events are handled together."""
+"""Minimum time between two wake-ups, so that bursts of events are handled in batches."""
 
 
 class Accelerators:
-    """The configured accelerators, and the descriptors that the guardian opened for them."""
+    """The configured process event sources, and the descriptors the guardian opened for them."""
 
     def __init__(
         self,
@@ -31,7 +32,7 @@ class Accelerators:
         self.perf_fds = tuple(perf_fds)
         self.in_use: tuple[str, ...] = ()
         self.refused: dict[str, str] = {}
-        """By name: why a configured accelerator is not in use."""
+        """Maps the name of each configured but unused accelerator to the reason."""
         for fd in (connector_fd, *perf_fds):
             if fd is not None:
                 os.set_inheritable(fd, False)
@@ -41,7 +42,7 @@ class Accelerators:
             self.close_perf()
 
     def use(self, name: str) -> None:
-        """Record that an accelerator works."""
+        """Record that the accelerator `name` is in use."""
         self.in_use = (*self.in_use, name)
 
     def refuse(self, name: str, why: str) -> None:
@@ -50,18 +51,16 @@ class Accelerators:
         self.in_use = tuple(used for used in self.in_use if used != name)
 
     def take_connector(self) -> int | None:
-        """Return the connector socket; the caller must close it."""
+        """Transfer the process connector's descriptor to the caller, who must close it."""
         fd, self.connector_fd = self.connector_fd, None
         return fd
 
     def close_connector(self) -> None:
-        """Close the connector socket."""
         if self.connector_fd is not None:
             os.close(self.connector_fd)
             self.connector_fd = None
 
     def close_perf(self) -> None:
-        """Close the perf events."""
         for fd in self.perf_fds:
             os.close(fd)
         self.perf_fds = ()

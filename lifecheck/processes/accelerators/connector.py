@@ -1,9 +1,9 @@
-"""The kernel's process connector: it reports each exec, new process name and core dump at once.
+"""The netlink process connector, which reports each exec, process rename and core dump.
 
-Rule: a filter in the kernel drops all other events, so that many forks cause no wake-ups. Exits
-are left out because a pidfd reports them as early. Forks are left out because a child still has
-the command line of its parent; the next look finds it. If the socket's queue overflows, events are
-lost and all processes are looked at.
+A kernel-side filter drops all other events, so that frequent forks cause no wake-ups. Exits are
+filtered because a pidfd reports them just as early. Forks are filtered because a child still has
+its parent's command line; the next poll finds it. If the socket's queue overflows, events are lost
+and all processes are rescanned.
 """
 
 import contextlib
@@ -18,8 +18,10 @@ COMM: Final = 0x200
 COREDUMP: Final = 0x40000000
 _WANTED: Final = (EXEC, COMM, COREDUMP)
 _EVENT_AT: Final = 36
-"""Offset of the event: after the headers of netlink (16) and of the connector (20). The pids
-follow 16 bytes later."""
+"""Offset of the event, after the netlink (16 bytes) and connector (20 bytes) headers.
+
+The pids follow 16 bytes later.
+"""
 _EVENT: Final = struct.Struct("=I12xII")
 _SO_ATTACH_FILTER: Final = 26
 _SO_RCVBUFFORCE: Final = 33
@@ -31,11 +33,11 @@ _RETURN: Final = 0x06
 _IGNORE: Final = struct.pack("=IHHII IIIIHH I", 40, 3, 0, 0, 0, 1, 1, 0, 0, 4, 0, 2)
 """PROC_CN_MCAST_IGNORE. Before Linux 6.6 only root may send it (linux/cn_proc.h)."""
 EVENTS_MAX: Final = 512
-"""Events that are read at a time; the rest stays in the queue."""
+"""Maximum number of events read per call; the rest stay queued."""
 
 
 class Connector:
-    """Reads events from a socket that the guardian has subscribed."""
+    """Reads process events from a connector socket that the guardian has subscribed."""
 
     def __init__(self, fd: int) -> None:
         self._socket = socket.socket(fileno=fd)
@@ -48,11 +50,10 @@ class Connector:
         self.lost = 0
 
     def fileno(self) -> int:
-        """Return the descriptor to wait for."""
         return self._socket.fileno()
 
     def drain(self) -> tuple[set[int], set[int], bool]:
-        """Return the processes that changed, those that dump core, and whether events were lost."""
+        """Return (exec'd or renamed pids, pids dumping core, whether events were lost)."""
         changed: set[int] = set()
         dumping: set[int] = set()
         is_lost = False
@@ -77,7 +78,7 @@ class Connector:
         return changed, dumping, is_lost
 
     def close(self) -> None:
-        """Unsubscribe and close: the kernel creates events as long as it counts a subscriber."""
+        """Unsubscribe and close; the kernel generates events as long as it counts a subscriber."""
         with contextlib.suppress(OSError):
             self._socket.send(_IGNORE)
         self._socket.close()

@@ -1,8 +1,9 @@
-"""Polls processes with much memory, because the kernel reports their end late.
+"""Polls large processes, whose exit the kernel reports late.
 
-Between a kill and the event on the pidfd, about 80 ms pass for each GiB of memory. A flag in /proc
-shows at once that the process is exiting. So polling every 100 ms helps only with large processes,
-and only where the tracepoint is not available. The regular scan finds the large processes.
+After a kill, the pidfd becomes readable only after about 80 ms per GiB of memory, whereas a flag in
+/proc shows immediately that the process is exiting. Polling every 100 ms therefore helps only for
+large processes, and only if the exit tracepoint is unavailable. The regular scan finds the large
+processes.
 """
 
 from collections.abc import Callable, Iterator
@@ -11,15 +12,15 @@ from typing import Final
 from watchdog.system import procfs
 
 BIG: Final = 256 << 20
-"""Memory in bytes from which a process is polled."""
+"""Resident size in bytes from which a process is polled."""
 EVERY_S: Final = 0.1
 QUIET_S: Final = 1.0
-"""Poll interval while no process is that large."""
+"""Poll interval while no process is large enough to be polled."""
 POLLED_MAX: Final = 256
 
 
 class ExitingPoll:
-    """Remembers the large processes."""
+    """Tracks processes with a large resident size and polls whether they have begun to exit."""
 
     def __init__(self, sizes: Callable[[int], int] | None = None) -> None:
         self._size = sizes or _rss
@@ -31,14 +32,14 @@ class ExitingPoll:
         return list(self._big)
 
     def measure(self, pid: int) -> None:
-        """Add a process if it is large, remove it if not. May be called from any thread."""
+        """Start or stop polling `pid`, depending on its resident size. Thread-safe."""
         if self._size(pid) < BIG:
             self._big.pop(pid, None)
         elif len(self._big) < POLLED_MAX:
             self._big[pid] = None
 
     def forget(self, pid: int) -> None:
-        """Remove a process that has ended."""
+        """Stop polling a process that has exited."""
         self._big.pop(pid, None)
 
     def exiting(self) -> Iterator[int]:

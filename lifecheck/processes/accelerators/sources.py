@@ -1,8 +1,7 @@
-"""Opens the accelerators, adds them to the loop, and passes on their events.
+"""Opens the process event sources (accelerators) and forwards their events from the event loop.
 
-Rule: if an accelerator is not available, its name and the reason are recorded, and the watch works
-without it. A source that wakes the loop too often is paused for REST_S, so that many events cost
-few wake-ups.
+If an accelerator is unavailable, the reason is recorded and the watch works without it. A source
+that wakes the loop too often is paused for REST_S, so that a burst of events costs few wake-ups.
 """
 
 import asyncio
@@ -24,7 +23,7 @@ from watchdog.system import procfs
 
 
 class AcceleratorSet:
-    """The accelerators in use."""
+    """The open process event sources: netlink connector, exit tracepoint or exit polling."""
 
     def __init__(
         self,
@@ -42,13 +41,10 @@ class AcceleratorSet:
         self._rings: list[PerfRingBuffer] = []
         self._exiting: ExitingPoll | None = None
         self._woken_s: dict[int, float] = {}
-        self._resting: dict[int, asyncio.TimerHandle] = {}
+        self._paused: dict[int, asyncio.TimerHandle] = {}
 
     def open(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Open the sources.
-
-        This comes before the first scan, so that no event during it is lost.
-        """
+        """Open the configured sources. Call before the first scan, so that no event is lost."""
         self._loop = loop
         if PROCESS_CONNECTOR in self.accelerators.wanted:
             self._open_connector()
@@ -69,7 +65,7 @@ class AcceleratorSet:
             return
         if not procfs.is_first_namespace():
             os.close(fd)
-            why = "the kernel tells it only outside of containers"
+            why = "the kernel provides it only outside containers"
             self.accelerators.refuse(PROCESS_CONNECTOR, why)
             return
         try:
@@ -94,7 +90,7 @@ class AcceleratorSet:
         self.accelerators.use(EXIT_TRACEPOINT)
 
     def listen(self) -> None:
-        """Start to pass on events."""
+        """Start forwarding events to the callbacks."""
         if self._connector is not None:
             self._listen(self._connector.fileno(), self._drain_connector)
         for ring in self._rings:
@@ -107,14 +103,14 @@ class AcceleratorSet:
         now_s = self._loop.time()
         if now_s - self._woken_s.get(fd, 0.0) < REST_S:
             self._loop.remove_reader(fd)
-            self._resting[fd] = self._loop.call_later(REST_S, self._resume, fd, drain)
+            self._paused[fd] = self._loop.call_later(REST_S, self._resume, fd, drain)
         self._woken_s[fd] = now_s
         drain()
 
     def _resume(self, fd: int, drain: Callable[[], None]) -> None:
-        del self._resting[fd]
+        del self._paused[fd]
         self._listen(fd, drain)
-        drain()  # events of the pause may not trigger the reader
+        drain()  # events queued during the pause may not wake the reader
 
     def _drain_ring(self, ring: PerfRingBuffer) -> None:
         self._begun(ring.drain())
@@ -138,26 +134,26 @@ class AcceleratorSet:
             self._lost()
 
     async def poll(self) -> None:
-        """Poll the large processes until cancelled."""
+        """Poll large processes for the start of their exit, until cancelled."""
         while self._exiting is not None:
             await asyncio.sleep(EVERY_S if self._exiting.pids else QUIET_S)
             self._begun(self._exiting.exiting())
 
     def measure(self, pid: int) -> None:
-        """Check the size of a process. May be called from any thread."""
+        """Check whether `pid` is large enough to be polled. Thread-safe."""
         if self._exiting is not None:
             self._exiting.measure(pid)
 
     def forget(self, pid: int) -> None:
-        """Remove a process that has ended."""
+        """Stop polling a process that has exited."""
         if self._exiting is not None:
             self._exiting.forget(pid)
 
     def close(self) -> None:
         """Close all sources."""
-        for handle in self._resting.values():
+        for handle in self._paused.values():
             handle.cancel()
-        self._resting.clear()
+        self._paused.clear()
         self._close_connector()
         self._close_rings()
 
@@ -176,6 +172,6 @@ class AcceleratorSet:
         self.accelerators.close_perf()
 
     def _unlisten(self, fd: int) -> None:
-        if handle := self._resting.pop(fd, None):
+        if handle := self._paused.pop(fd, None):
             handle.cancel()
         self._loop.remove_reader(fd)

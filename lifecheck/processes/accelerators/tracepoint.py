@@ -1,8 +1,8 @@
-"""The tracepoint for the begin of a process's exit, read from the ring buffers of perf.
+"""Reads the kernel's process exit tracepoint from perf ring buffers, one per CPU.
 
-The pidfd of a killed process becomes readable only after its memory has been freed, about 80 ms for
-each GiB. The tracepoint fires before that. Rule: the program that opens the descriptors sets the
-filter `group_dead==1`, so that only the last thread of a process fires. Each processor has a ring.
+The pidfd of a killed process becomes readable only after its memory has been freed, which takes
+about 80 ms per GiB. The tracepoint fires before that. Whoever opens the descriptors must set the
+filter `group_dead==1`, so that only the last thread of a process fires it.
 """
 
 import mmap
@@ -10,7 +10,7 @@ import struct
 from typing import Final
 
 PAGES: Final = 8
-"""Data pages, a power of two; one more page holds the head of the ring."""
+"""Number of data pages, a power of two; one more page holds the ring's metadata."""
 _PAGE: Final = mmap.PAGESIZE
 _SIZE: Final = PAGES * _PAGE
 _HEAD_AT: Final = 1024
@@ -22,7 +22,7 @@ _KIND_SAMPLE: Final = 9
 
 
 class PerfRingBuffer:
-    """The ring buffer of one processor."""
+    """The perf ring buffer of exit events for one CPU."""
 
     def __init__(self, fd: int) -> None:
         self.fd = fd

@@ -74,7 +74,7 @@ def test_an_action_without_an_end_is_given_up(monkeypatch: pytest.MonkeyPatch) -
         stage.guard.restart("web", 10)
         await stage.until_ended(1)
 
-    assert play(story).ended == [RestartEnded(1, False, "the guardian did not say how it ended")]
+    assert play(story).ended == [RestartEnded(1, False, "the guardian reported no result")]
 
 
 def test_a_guardian_that_is_gone_ends_the_process() -> None:
@@ -109,4 +109,4 @@ def test_a_full_socket_is_an_end_too() -> None:
             stage.guard.restart("web", 60_000)
         await stage.until_ended(1)
 
-    assert "cannot be asked" in play(story).ended[0].detail
+    assert "cannot reach the guardian" in play(story).ended[0].detail

@@ -15,7 +15,7 @@ class StuckEndpoint:
     def __init__(self) -> None:
         self.released = threading.Event()
         self.endpoint = Endpoint("stuck.invalid", 1)
-        self.endpoint._look_up = self._wait  # type: ignore[method-assign]
+        self.endpoint._resolve = self._wait  # type: ignore[method-assign]
 
     def _wait(self, flags: int) -> list[Address]:
         if flags:

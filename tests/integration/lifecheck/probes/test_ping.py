@@ -91,6 +91,6 @@ def test_without_any_socket_the_missing_right_is_reported() -> None:
     except PermissionError:
         outcome = once(probe("ping", NO_PING_SOCKETS, addresses=["127.0.0.1"]))
         assert not outcome.ok
-        assert outcome.detail.startswith("no socket for ICMP version 4: the guardian handed none")
+        assert outcome.detail.startswith("no socket for ICMP version 4: the guardian provided")
     else:
         assert once(probe("ping", NO_PING_SOCKETS, addresses=["127.0.0.1"])).ok

@@ -372,7 +372,7 @@ def test_beyond_the_limit_of_descriptors_processes_are_looked_at() -> None:
         with nursery() as parent:
             pids = parent.spawn(5, name)
             async with watching(prefix(name)) as watched:
-                watched.watch._census.table.fds_max = 5
+                watched.watch._counter.table.fds_max = 5
                 pids += parent.spawn(3, name)
                 watched.watch.look_again(0)
                 await watched.until_alive(8)
@@ -402,7 +402,7 @@ def test_nothing_is_known_before_the_first_look() -> None:
 
     async def story() -> None:
         async with watching(ProcessRule(exe=sys.executable)) as watched:
-            watched.watch._has_looked = False
+            watched.watch._has_scanned = False
             assert watched.watch.seen(0) is None
 
     asyncio.run(story())

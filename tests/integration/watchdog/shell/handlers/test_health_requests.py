@@ -45,7 +45,7 @@ def test_a_running_check_can_be_changed(tmp_path: Path) -> None:
         ({"verb": "check_set", "name": "nope", "settings": {"every": "1s"}}, "there are: web"),
         ({"verb": "check_set", "name": "web", "settings": {"every": "soon"}}, "needs a duration"),
         ({"verb": "check_reset", "name": 7}, "does not know"),
-        ({"verb": "check_dance"}, "does not know the verb 'check_dance'"),
+        ({"verb": "check_dance"}, "does not know the command 'check_dance'"),
     ],
 )
 def test_an_impossible_request_is_refused(
