@@ -179,7 +179,7 @@ async def scans(count: int) -> dict[str, Any]:
             await asyncio.sleep(OLD_S)
             for _ in range(100):
                 before = time.process_time_ns()
-                counter.look(clock.now_ms())
+                counter.poll(clock.now_ms())
                 looks.append((time.process_time_ns() - before) / 1e6)
     return {
         "watched": count,

@@ -29,12 +29,12 @@ class CheckImpact(NamedTuple):
     epoch: int = 0
 
 
-def patience_of(plan: ProbePlan) -> Thresholds:
+def thresholds_of(plan: ProbePlan) -> Thresholds:
     """Return the thresholds that a `Detector` needs from a probe's plan."""
     return Thresholds(plan.fails, plan.rises, plan.window_ms, plan.start_delay_ms)
 
 
-def question_of(plan: ProbePlan) -> tuple[str, Mapping[str, object]]:
+def identity_of(plan: ProbePlan) -> tuple[str, Mapping[str, object]]:
     """Return what a probe tests (kind and options), without its timing and thresholds."""
     return plan.kind, plan.options
 
@@ -69,9 +69,9 @@ class CheckState:
         self.plan = plan
         self.probes = list(plan.probes)
         """The configured probes with any `check set` overrides applied."""
-        self.detectors = [Detector(patience_of(probe), now_ms) for probe in plan.probes]
+        self.detectors = [Detector(thresholds_of(probe), now_ms) for probe in plan.probes]
         self.restarts = CheckRestarts(plan.on_fail.restarts, plan.on_fail.within_ms)
-        self.by_hand = CheckOverrides()
+        self.overrides = CheckOverrides()
         self.epoch = 0
         self.fail_count = 0
         self.since_ms = now_ms
@@ -111,7 +111,7 @@ class CheckState:
 
     def restart_is_due(self, now_ms: int) -> bool:
         """Return whether to restart the service now; gives up if the restart limit is reached."""
-        wants = self.plan.on_fail.kind == "restart" and not self.by_hand.is_muted
+        wants = self.plan.on_fail.kind == "restart" and not self.overrides.is_muted
         is_down = self.is_counting and self.verdict is CheckVerdict.DOWN
         return wants and is_down and self.restarts.is_due(now_ms)
 
@@ -130,16 +130,16 @@ class CheckState:
 
         Without a new `for`, the expiry set by an earlier `for` remains in effect.
         """
-        by_hand = self.by_hand
-        wanted = read(by_hand.probes or self.probes, settings)
+        overrides = self.overrides
+        wanted = read(overrides.probes or self.probes, settings)
         lasting = {key: value for key, value in settings.items() if key != FOR}
-        if not lasting and not by_hand.settings:
+        if not lasting and not overrides.settings:
             raise SettingError("for: needs a setting to expire, as in fails=100 for=10m")
-        by_hand.settings |= lasting
-        by_hand.is_muted |= wanted.is_muted
+        overrides.settings |= lasting
+        overrides.is_muted |= wanted.is_muted
         if wanted.for_ms is not None:
-            by_hand.until_ms = now_ms + wanted.for_ms
-        probes = by_hand.probes = wanted.probes
+            overrides.until_ms = now_ms + wanted.for_ms
+        probes = overrides.probes = wanted.probes
         if timeouts := shortened(probes):
             probes = apply(probes, timeouts)
         if probes != self.probes:
@@ -147,16 +147,16 @@ class CheckState:
 
     def restore(self) -> None:
         """Drop all `check set` overrides, keeping the counters."""
-        self.by_hand = CheckOverrides()
+        self.overrides = CheckOverrides()
         self.change(list(self.plan.probes))
 
     def change(self, probes: list[ProbePlan]) -> None:
         """Replace the probes' settings, keeping their verdicts."""
         self.probes = probes
         for detector, probe in zip(self.detectors, probes, strict=True):
-            detector.change(patience_of(probe))
+            detector.change(thresholds_of(probe))
 
-    def take_plan(self, now_ms: int, plan: CheckPlan, epoch: int) -> None:
+    def apply_plan(self, now_ms: int, plan: CheckPlan, epoch: int) -> None:
         """Switch to the check's plan from a configuration reload, dropping `check set` overrides.
 
         A probe that tests the same thing as before keeps its detector, with verdict and counters.
@@ -164,20 +164,20 @@ class CheckState:
         `arm`.
         """
         was_armed = self.is_armed
-        left = dict(zip(self.detectors, map(question_of, self.probes), strict=True))
+        left = dict(zip(self.detectors, map(identity_of, self.probes), strict=True))
         self.detectors, new = [], []
         for probe in plan.probes:
-            detector = next((d for d, old in left.items() if old == question_of(probe)), None)
+            detector = next((d for d, old in left.items() if old == identity_of(probe)), None)
             if detector is None:
-                detector = Detector(patience_of(probe), now_ms)
+                detector = Detector(thresholds_of(probe), now_ms)
                 new.append(detector)
             left.pop(detector, None)
-            detector.patience = patience_of(probe)
+            detector.thresholds = thresholds_of(probe)
             self.detectors.append(detector)
         if any(detector.verdict is CheckVerdict.DOWN for detector in left):
             for detector in new:
                 detector.stay_down(self.reason)
-        self.plan, self.probes, self.by_hand = plan, list(plan.probes), CheckOverrides()
+        self.plan, self.probes, self.overrides = plan, list(plan.probes), CheckOverrides()
         self.restarts.change(plan.on_fail.restarts, plan.on_fail.within_ms)
         self.epoch = 0 if plan.when == "always" else epoch
         if self.is_armed != was_armed:
@@ -195,7 +195,7 @@ class CheckState:
     def impact(self) -> CheckImpact:
         """Return the effect of the check's current verdict on the node."""
         kind = self.plan.on_fail.kind
-        if not self.is_armed or self.by_hand.is_muted:
+        if not self.is_armed or self.overrides.is_muted:
             return CheckImpact()
         decides = kind in {"release", "restart"}
         if self.verdict is not CheckVerdict.DOWN:
@@ -286,7 +286,7 @@ class CheckState:
         return next((d.detail for d in self.detectors if d.verdict is wanted), "")
 
 
-def continued(
+def reconcile(
     checks: Sequence[CheckState], plans: Sequence[CheckPlan], now_ms: int, epoch: int
 ) -> list[CheckState]:
     """Return the check states for a reloaded plan; kept and renamed checks retain their state."""
@@ -295,11 +295,11 @@ def continued(
     dropped = [check for check in checks if check.plan.name not in names]
     found = []
     for plan in plans:
-        identities = list(map(question_of, plan.probes))
-        renamed = (old for old in dropped if list(map(question_of, old.probes)) == identities)
+        identities = list(map(identity_of, plan.probes))
+        renamed = (old for old in dropped if list(map(identity_of, old.probes)) == identities)
         check = by_name.get(plan.name) or next(renamed, None) or CheckState(plan, now_ms)
         if check in dropped:
             dropped.remove(check)
-        check.take_plan(now_ms, plan, epoch)
+        check.apply_plan(now_ms, plan, epoch)
         found.append(check)
     return found

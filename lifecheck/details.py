@@ -43,14 +43,14 @@ def row(check: CheckState, now_ms: int) -> dict[str, object]:
     pairs = zip(check.probes, check.detectors, strict=True)
     last_runs = [_last_run_ms(probe.kind, detector, now_ms) for probe, detector in pairs]
     last_ms = [each for each in last_runs if each is not None]
-    left_ms = check.by_hand.left_ms(now_ms)
+    left_ms = check.overrides.left_ms(now_ms)
     return {
         "name": check.plan.name,
         "verdict": check.verdict.value,
         "reason": check.seen(),
         "pending": check.pending(now_ms),
         "overdue": check.is_overdue,
-        "changed": str(check.by_hand),
+        "changed": str(check.overrides),
         "changed_left_s": None if left_ms is None else left_ms / 1000,
         "since_boot_s": check.since_ms / 1000,
         "last_boot_s": max(last_ms) / 1000 if last_ms else None,
@@ -86,7 +86,7 @@ def _probe(
 
 def _on_fail(check: CheckState) -> str:
     on_fail = check.plan.on_fail
-    if check.by_hand.is_muted:
+    if check.overrides.is_muted:
         return "report"
     match on_fail.kind:
         case "priority":

@@ -40,15 +40,15 @@ class Thresholds(NamedTuple):
 class Detector:
     """Tracks the recent outcomes of one probe and derives its verdict from them."""
 
-    def __init__(self, patience: Thresholds, now_ms: int) -> None:
-        self.patience = patience
+    def __init__(self, thresholds: Thresholds, now_ms: int) -> None:
+        self.thresholds = thresholds
         self.verdict = CheckVerdict.UNKNOWN
         self.detail = ""
         """Text of the latest outcome."""
         self.last_ms: int | None = None
         self.runs = 0
         self.failures = 0
-        self._counts_from_ms = now_ms + patience.start_delay_ms
+        self._counts_from_ms = now_ms + thresholds.start_delay_ms
         self._failed_at_ms: deque[int] = deque()
         self._passed = 0
         self._is_next_final = False
@@ -59,7 +59,7 @@ class Detector:
         """Reset the verdict to UNKNOWN and restart the start delay; keep `runs` and `failures`."""
         self.verdict = CheckVerdict.UNKNOWN
         self.last_ms = None
-        self._counts_from_ms = now_ms + self.patience.start_delay_ms
+        self._counts_from_ms = now_ms + self.thresholds.start_delay_ms
         self._clear_streaks()
         self._was_ok = True
         self._absent_until_ms = None
@@ -71,9 +71,9 @@ class Detector:
         self._counts_from_ms = 0
         self._is_next_final = True
 
-    def change(self, patience: Thresholds) -> None:
+    def change(self, thresholds: Thresholds) -> None:
         """Use new thresholds, and restart counting successes and failures."""
-        self.patience = patience
+        self.thresholds = thresholds
         self._failed_at_ms.clear()
         self._passed = 0
 
@@ -110,18 +110,18 @@ class Detector:
         if self.is_settled:
             return self._describe_flapping(now_ms)
         if self._was_ok:
-            return f"works again, {self._passed} of {self.patience.rises}"
+            return f"works again, {self._passed} of {self.thresholds.rises}"
         if now_ms < self._counts_from_ms:
             return f"failing, counts in {_seconds(self._counts_from_ms - now_ms)}"
-        return f"failing, {len(self._failed_at_ms)} of {self.patience.fails}"
+        return f"failing, {len(self._failed_at_ms)} of {self.thresholds.fails}"
 
     def _describe_flapping(self, now_ms: int) -> str:
         """Describe the recent failures within the window of a probe that is still UP."""
-        since_ms = now_ms - self.patience.window_ms
+        since_ms = now_ms - self.thresholds.window_ms
         count = sum(at_ms >= since_ms for at_ms in self._failed_at_ms)
-        if not count or not self.patience.window_ms or self.verdict is not CheckVerdict.UP:
+        if not count or not self.thresholds.window_ms or self.verdict is not CheckVerdict.UP:
             return ""
-        return f"works, but failed {count} of {self.patience.fails} times lately"
+        return f"works, but failed {count} of {self.thresholds.fails} times lately"
 
     def has_failed(self, fails: int) -> bool:
         """Return whether the probe has failed `fails` times but is not DOWN."""
@@ -141,10 +141,10 @@ class Detector:
 
     def _record_success(self) -> None:
         self._passed += 1
-        if not self.patience.window_ms:
+        if not self.thresholds.window_ms:
             self._failed_at_ms.clear()
         is_first = self.verdict is CheckVerdict.UNKNOWN
-        if is_first or self._is_next_final or self._passed >= self.patience.rises:
+        if is_first or self._is_next_final or self._passed >= self.thresholds.rises:
             self._decide(CheckVerdict.UP)
 
     def _record_failure(self, now_ms: int) -> None:
@@ -152,9 +152,9 @@ class Detector:
         if now_ms < self._counts_from_ms:
             return
         self._failed_at_ms.append(now_ms)
-        if self.patience.window_ms:
-            self._drop_before(now_ms - self.patience.window_ms)
-        if self._is_next_final or len(self._failed_at_ms) >= self.patience.fails:
+        if self.thresholds.window_ms:
+            self._drop_before(now_ms - self.thresholds.window_ms)
+        if self._is_next_final or len(self._failed_at_ms) >= self.thresholds.fails:
             self._decide(CheckVerdict.DOWN)
 
     def _drop_before(self, limit_ms: int) -> None:
@@ -164,7 +164,7 @@ class Detector:
     def _decide(self, verdict: CheckVerdict) -> None:
         if verdict is not self.verdict:
             self._clear_streaks()
-        elif len(self._failed_at_ms) > self.patience.fails:
+        elif len(self._failed_at_ms) > self.thresholds.fails:
             self._failed_at_ms.popleft()
         self.verdict = verdict
         self._is_next_final = False

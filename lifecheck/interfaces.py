@@ -20,10 +20,10 @@ class ProcessWatcher(Protocol):
     def seen(self, rule_index: int) -> ProcessCounts | None:
         """Return the current process counts of a rule, or None before the first scan."""
 
-    def look_again(self, rule_index: int) -> None:
+    def rescan(self, rule_index: int) -> None:
         """Rescan now, and call back afterwards even if nothing has changed."""
 
-    def pace(self, rule_index: int, every_ms: int) -> None:
+    def set_interval(self, rule_index: int, every_ms: int) -> None:
         """Set the interval at which to poll for new processes matching a rule."""
 
     def accelerators(self) -> list[str]:

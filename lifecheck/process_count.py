@@ -22,7 +22,7 @@ class ProcessCountRule:
         self._absent_for_ms = absent_for_ms
         self._absent_since_ms: int | None = None
 
-    def judge(self, now_ms: int, alive: int, exiting: int) -> ProcessCountOutcome:
+    def evaluate(self, now_ms: int, alive: int, exiting: int) -> ProcessCountOutcome:
         """Evaluate a count of `alive` processes, of which `exiting` have begun to exit."""
         if alive - exiting >= self._min_count:
             self._absent_since_ms = None

@@ -49,7 +49,7 @@ class ProcessProber:
         self._rule = ProcessCountRule(options["min_count"], options["absent_for_ms"])
         self._timer: asyncio.TimerHandle | None = None
 
-    def look(self) -> None:
+    def evaluate(self) -> None:
         """Evaluate the current process counts and record the outcome.
 
         Does nothing while the check is disarmed or restarting, or before the watch's first scan.
@@ -60,7 +60,7 @@ class ProcessProber:
         now_ms = clock.now_ms()
         # A restart must wait until the old process has exited, because it may still hold its port.
         counts_exiting = self._check.plan.on_fail.kind != "restart"
-        result = self._rule.judge(now_ms, counts.alive, counts.exiting if counts_exiting else 0)
+        result = self._rule.evaluate(now_ms, counts.alive, counts.exiting if counts_exiting else 0)
         if result.ok is not None:
             pause_ms = self.take(ProbeOutcome(result.ok, counts.detail))
             # The outcome may have triggered a restart, which suspends this probe.
@@ -77,4 +77,4 @@ class ProcessProber:
             self._timer = None
 
     def _evaluate_later(self, pause_ms: int) -> None:
-        self._timer = asyncio.get_running_loop().call_later(pause_ms / 1000, self.look)
+        self._timer = asyncio.get_running_loop().call_later(pause_ms / 1000, self.evaluate)

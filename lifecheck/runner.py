@@ -11,7 +11,7 @@ import signal
 from functools import partial
 from typing import Final, Protocol
 
-from lifecheck.check import CheckState, continued
+from lifecheck.check import CheckState, reconcile
 from lifecheck.details import details
 from lifecheck.detector import CheckVerdict, Detector
 from lifecheck.interfaces import InheritedSockets, ProbeFactories, ProcessWatcher
@@ -218,21 +218,21 @@ class CheckRunner:
         text = " ".join(f"{key}={value}" for key, value in settings.items())
         self._log.info("check_set", check=check.plan.name, settings=text)
         self._report()
-        left_ms = check.by_hand.left_ms(now_ms)
+        left_ms = check.overrides.left_ms(now_ms)
         left_s = None if left_ms is None else left_ms / 1000
-        return {"changed": str(check.by_hand), "changed_left_s": left_s}
+        return {"changed": str(check.overrides), "changed_left_s": left_s}
 
     def _schedule_expiry(self, check: CheckState, now_ms: int) -> None:
         """Set or cancel the timer that expires a check's `check set` overrides."""
         if (timer := self._expiry_timers.pop(check.plan.name, None)) is not None:
             timer.cancel()
-        left_ms = check.by_hand.left_ms(now_ms)
+        left_ms = check.overrides.left_ms(now_ms)
         if left_ms is not None:
             later = asyncio.get_running_loop().call_later
             self._expiry_timers[check.plan.name] = later(left_ms / 1000, self._restore, check)
 
     def _restore(self, check: CheckState) -> None:
-        settings = str(check.by_hand)
+        settings = str(check.overrides)
         check.restore()
         self._apply_timing(check)
         self._log.info("check_restored", check=check.plan.name, settings=settings)
@@ -252,7 +252,7 @@ class CheckRunner:
             if key in self._schedules:
                 self._schedules[key].timeout_ms = probe.timeout_ms
             elif self._watch is not None:
-                self._watch.pace(self._rules.index(key), probe.every_ms)
+                self._watch.set_interval(self._rules.index(key), probe.every_ms)
         if check.is_counting:
             self._wake(check)
 
@@ -284,7 +284,7 @@ class CheckRunner:
             elif self._watch is not None:
                 # The cached counts may miss a service that has just started, so rescan; the watch
                 # then calls back.
-                self._watch.look_again(self._rules.index(key))
+                self._watch.rescan(self._rules.index(key))
 
     def _probers_of(self, check: CheckState) -> list[Prober]:
         keys = [(check.plan.name, index) for index in range(len(check.probes))]
@@ -302,13 +302,13 @@ class CheckRunner:
         while self._expiry_timers:
             self._expiry_timers.popitem()[1].cancel()
         verdicts = {check: check.verdict for check in self._checks}
-        untouched = [check.plan for check in self._checks if not check.by_hand.settings]
+        untouched = [check.plan for check in self._checks if not check.overrides.settings]
         running: dict[Detector, Prober] = {}
         for check in self._checks:
             running |= zip(check.detectors, self._probers_of(check), strict=True)
-            if settings := str(check.by_hand):
+            if settings := str(check.overrides):
                 self._log.info("check_restored", check=check.plan.name, settings=settings)
-        self._checks = continued(self._checks, node.lifecheck.checks, clock.now_ms(), self._epoch)
+        self._checks = reconcile(self._checks, node.lifecheck.checks, clock.now_ms(), self._epoch)
         self._make_probers(running)
         connector = next(iter(opened.get("connector-fd", ())), None)
         self._make_watch(
@@ -367,7 +367,7 @@ class CheckRunner:
 
         def changed(rule_index: int) -> None:
             if self._watching is wanted:  # a replaced watch may call back until cancelled
-                self._process_probers[self._rules[rule_index]].look()
+                self._process_probers[self._rules[rule_index]].evaluate()
 
         self._watching = wanted
         rules = [ProcessRule.of(probe.options, probe.every_ms) for probe in probes]

@@ -1,8 +1,8 @@
 """Runs one probe periodically: first immediately, one run at a time, each with a timeout.
 
-A run that times out is cancelled and counts as failed. If it has not finished LET_GO_S later, the
-probe keeps failing and is not started again until that run finishes. Outcomes are passed to `take`,
-which returns the time until the next run.
+A run that times out is cancelled and counts as failed. If it has not finished CANCEL_GRACE_S later,
+the probe keeps failing and is not started again until that run finishes. Outcomes are passed to
+`take`, which returns the time until the next run.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from typing import Final
 from lifecheck.probes import Probe, ProbeOutcome
 from watchdog.log.writer import LogWriter
 
-LET_GO_S: Final = 0.25
+CANCEL_GRACE_S: Final = 0.25
 """Time allowed for a cancelled run to close its sockets and kill its processes."""
 
 TakeOutcome = Callable[[ProbeOutcome], int]
@@ -73,7 +73,7 @@ class ProbeSchedule:
             # Read `doing` first, because cancelling the run resets it.
             what = f"timed out after {self.timeout_ms} ms: {self._probe.doing}"
             run.cancel()
-            await asyncio.wait((run,), timeout=LET_GO_S)
+            await asyncio.wait((run,), timeout=CANCEL_GRACE_S)
             outcome = ProbeOutcome(ok=False, detail=what)
             if not run.done():
                 await self._wait_for_stuck_run(run, what)

@@ -49,7 +49,7 @@ class CommandProbe:
         self._child, self._doing = None, f"running {self._name}"
         try:
             path = await self._offload.call(lambda: find(self._argv[0]))
-            environment = {**ENVIRONMENT, **styles.GIVEN.get(self._style, {})}
+            environment = {**ENVIRONMENT, **styles.ENVIRONMENTS.get(self._style, {})}
             self._child = child = spawn(path, self._argv, environment)
         except HangingError as error:
             return ProbeOutcome(False, str(error))
@@ -78,7 +78,7 @@ class CommandProbe:
             self._child.forget()
 
     def _evaluate(self, code: int, output: str) -> ProbeOutcome:
-        outcome = styles.judge(self._style, code, output)
+        outcome = styles.interpret(self._style, code, output)
         if not outcome.ok or self._output is None:
             return outcome
         try:

@@ -38,7 +38,7 @@ class Endpoint:
             try:
                 return await _connect(family, address)
             except OSError as error:
-                failure = messages.fault(error, name)
+                failure = messages.describe_error(error, name)
         raise ConnectError(failure)
 
     async def addresses(self) -> list[Address]:

@@ -26,16 +26,16 @@ class FileProbe:
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except OSError as error:
-            return ProbeOutcome(False, messages.fault(error, self._path))
+            return ProbeOutcome(False, messages.describe_error(error, self._path))
         except ValueError as error:
             return ProbeOutcome(False, messages.clean(f"{self._path}: {error}"))
-        return judge(self._path, time.time() - status.st_mtime, self._age_max_ms)
+        return evaluate(self._path, time.time() - status.st_mtime, self._age_max_ms)
 
     def close(self) -> None:
         """Do nothing; this probe holds no resources between runs."""
 
 
-def judge(path: str, age_s: float, age_max_ms: int | None) -> ProbeOutcome:
+def evaluate(path: str, age_s: float, age_max_ms: int | None) -> ProbeOutcome:
     """Return the outcome for a file that was modified `age_s` ago, by the wall clock."""
     age_s = max(0.0, age_s)
     if age_max_ms is not None and age_s * 1000 > age_max_ms:

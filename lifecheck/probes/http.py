@@ -108,7 +108,7 @@ class HttpProbe:
                     reason += ": it does not speak TLS, so the URL begins with http://"
                 return ProbeOutcome(False, messages.clean(reason))
             except OSError as error:
-                return ProbeOutcome(False, messages.fault(error, self._endpoint.name))
+                return ProbeOutcome(False, messages.describe_error(error, self._endpoint.name))
             except ValueError as error:  # the host name is not allowed in TLS
                 return ProbeOutcome(False, messages.clean(f"{self._endpoint.name}: {error}"))
 

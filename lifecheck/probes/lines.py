@@ -6,7 +6,7 @@ Only the first LINE_MAX bytes of a line are kept, so that long lines cannot exha
 from typing import Final
 
 LINE_MAX: Final = 4 * 1024
-QUIET_LOOKS: Final = 2
+QUIET_POLLS: Final = 2
 
 
 class LineSplitter:
@@ -20,7 +20,7 @@ class LineSplitter:
     def feed(self, data: bytes) -> list[bytes]:
         """Return the lines that `data` completes.
 
-        An unterminated line is returned once, after QUIET_LOOKS calls without new data, because the
+        An unterminated line is returned once, after QUIET_POLLS calls without new data, because the
         last message of a crashed program is often cut short.
         """
         if not data:
@@ -53,5 +53,5 @@ class LineSplitter:
 
     def _unchanged(self) -> list[bytes]:
         self._quiet_polls += 1
-        not_due = self._quiet_polls != QUIET_LOOKS  # return the line exactly once
+        not_due = self._quiet_polls != QUIET_POLLS  # return the line exactly once
         return [] if not_due or self._skipping or not self._partial else [bytes(self._partial)]

@@ -30,7 +30,7 @@ class GrowthTracker:
         self._last: FileState | None = None
         self._grew_ms = 0.0
 
-    def look(self, now_ms: float, current: FileState | None) -> ProbeOutcome:
+    def poll(self, now_ms: float, current: FileState | None) -> ProbeOutcome:
         """Record a poll and return its outcome. `current` is None if the file does not exist."""
         if self._last is None:
             if current is None:
@@ -61,20 +61,20 @@ class LogGrowthProbe:
 
     async def run(self) -> ProbeOutcome:
         try:
-            current = await self._offload.call(lambda: look(self._path))
+            current = await self._offload.call(lambda: read_state(self._path))
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except OSError as error:
-            return ProbeOutcome(False, messages.fault(error, self._path))
+            return ProbeOutcome(False, messages.describe_error(error, self._path))
         except ValueError as error:
             return ProbeOutcome(False, messages.clean(f"{self._path}: {error}"))
-        return self._growth.look(time.monotonic() * 1000, current)
+        return self._growth.poll(time.monotonic() * 1000, current)
 
     def close(self) -> None:
         """Do nothing; this probe holds no resources between runs."""
 
 
-def look(path: str) -> FileState | None:
+def read_state(path: str) -> FileState | None:
     """Return a file's identity and size, or None if absent. Raises ValueError if not regular."""
     try:
         status = os.stat(path)

@@ -38,7 +38,7 @@ class LogMatchProbe:
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except OSError as error:
-            return ProbeOutcome(False, messages.fault(error, self._path))
+            return ProbeOutcome(False, messages.describe_error(error, self._path))
         except ValueError as error:
             return ProbeOutcome(False, messages.clean(f"{self._path}: {error}"))
         since_ms = _now_ms() - self._matched_ms

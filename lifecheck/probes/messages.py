@@ -47,7 +47,7 @@ def last_line(text: str) -> str:
     return next((line.strip() for line in reversed(text.splitlines()) if line.strip()), "")
 
 
-def fault(error: OSError, subject: str) -> str:
+def describe_error(error: OSError, subject: str) -> str:
     """Describe an OSError in one line that names `subject`, such as a path or an endpoint."""
     phrase = PHRASES.get(error.errno or 0)
     if phrase:

@@ -86,7 +86,7 @@ class PingProbe:
             except BlockingIOError:  # retried with the next batch
                 continue
             except OSError as error:
-                errors.append(messages.fault(error, address))
+                errors.append(messages.describe_error(error, address))
                 del pending[nonce]
                 echoes.forget(nonce)
         return errors

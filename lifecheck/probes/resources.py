@@ -21,7 +21,7 @@ class UsageLimit:
         self._maximum, self._clear = maximum, clear
         self._failed = False
 
-    def judge(self, value: float, text: str) -> ProbeOutcome:
+    def evaluate(self, value: float, text: str) -> ProbeOutcome:
         """Compare a new reading with the limit and return the outcome; `text` describes it."""
         bound = self._clear if self._failed else self._maximum
         label = "again well at" if self._failed else "at most"
@@ -46,11 +46,11 @@ class UsageProbe:
             return ProbeOutcome(False, str(error))
         except OSError as error:
             return ProbeOutcome(
-                False, messages.fault(error, self.doing.removeprefix("looking at "))
+                False, messages.describe_error(error, self.doing.removeprefix("looking at "))
             )
         except ValueError as error:
             return ProbeOutcome(False, messages.clean(f"{self.doing}: {error}"))
-        return self._limit.judge(value, text)
+        return self._limit.evaluate(value, text)
 
     def close(self) -> None:
         """Do nothing; this probe holds no resources between runs."""

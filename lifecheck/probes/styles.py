@@ -58,13 +58,13 @@ CODES: Final[Mapping[str, Mapping[int, ExitCodeMeaning]]] = {
     },
 }
 
-GIVEN: Final[Mapping[str, Mapping[str, str]]] = {
+ENVIRONMENTS: Final[Mapping[str, Mapping[str, str]]] = {
     "ocf": {"OCF_ROOT": "/usr/lib/ocf", "OCF_RA_VERSION_MAJOR": "1", "OCF_RA_VERSION_MINOR": "1"}
 }
 """Environment variables that a convention requires; OCF agents need OCF_ROOT."""
 
 
-def judge(style: Style, code: int, output: str) -> ProbeOutcome:
+def interpret(style: Style, code: int, output: str) -> ProbeOutcome:
     """Return the outcome of a finished command; a negative `code` is the signal that killed it."""
     line = messages.first_line(output)
     if code < 0:

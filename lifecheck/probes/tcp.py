@@ -12,7 +12,7 @@ from lifecheck.probes import ProbeOutcome, messages
 from lifecheck.probes.endpoint import ConnectError, Endpoint
 from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
 
-HEARD_MAX: Final = 4096
+REPLY_MAX: Final = 4096
 
 
 class TcpProbe:
@@ -35,7 +35,7 @@ class TcpProbe:
             except TooSlowError:
                 return ProbeOutcome(False, TOO_SLOW)
             except OSError as error:
-                return ProbeOutcome(False, messages.fault(error, name))
+                return ProbeOutcome(False, messages.describe_error(error, name))
 
     def close(self) -> None:
         """Do nothing; this probe holds no resources between runs."""
@@ -48,12 +48,12 @@ class TcpProbe:
             return ProbeOutcome(True, f"connected to {name}")
         received = b""
         wanted = f"not {messages.clean(self._expect.text, 60)!r}"
-        while len(received) < HEARD_MAX:
+        while len(received) < REPLY_MAX:
             summary = f"{name} said {messages.quoted(received)}"
             if self._send and not received and not self._send.endswith(b"\n"):
                 summary += " (`send` has no line end)"
             self.doing = messages.clean(f"{summary}, {wanted}", messages.DOING_MAX)
-            piece = await loop.sock_recv(connection, HEARD_MAX - len(received))
+            piece = await loop.sock_recv(connection, REPLY_MAX - len(received))
             if not piece:
                 return ProbeOutcome(False, messages.clean(f"{summary} and closed, {wanted}"))
             received += piece

@@ -9,7 +9,7 @@ from typing import Final
 
 from watchdog.system import procfs
 
-FOLDERS_MAX: Final = 20_000
+CGROUPS_MAX: Final = 20_000
 """Maximum number of cgroups visited in one search."""
 SUFFIXES: Final = (".service", ".scope", ".slice")
 
@@ -31,7 +31,7 @@ def find(unit: str) -> str | None:
                 if members(path):
                     return path
             seen += 1
-            if seen > FOLDERS_MAX:
+            if seen > CGROUPS_MAX:
                 return None
     return None
 
@@ -40,7 +40,7 @@ def members(directory: str) -> frozenset[int]:
     """Return the pids in a cgroup and its descendants."""
     found: set[int] = set()
     for count, (inner, _, _) in enumerate(os.walk(directory)):
-        if count > FOLDERS_MAX:
+        if count > CGROUPS_MAX:
             break
         found.update(_procs(inner))
     return frozenset(found)

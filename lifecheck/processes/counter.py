@@ -2,7 +2,7 @@
 
 A "target" is one thing to count: one command-line prefix of a rule, or a whole rule without
 prefixes. Each method that may change a count returns the affected targets, which the caller
-reports. `inspect` and `unheld_changed` only read, so they may run in a thread.
+reports. `inspect` and `polled_changed` only read, so they may run in a thread.
 """
 
 import itertools
@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from lifecheck.detector import DETAIL_MAX
-from lifecheck.processes.matching import Matcher, ProcessRule, has_ended
+from lifecheck.processes.matching import Matcher, ProcessRule, has_exited
 from lifecheck.processes.new_pids import YOUNG_MAX, NewPidTracker
-from lifecheck.processes.pidfds import UNHELD, TrackedProcess, TrackedProcesses, hold
+from lifecheck.processes.pidfds import NO_PIDFD, TrackedProcess, TrackedProcesses, track
 from watchdog.system import procfs
 from watchdog.timing import clock
 
@@ -56,7 +56,7 @@ class ProcessCounter:
         self._last_ended = [0] * len(self.matcher.targets)
         self._hides_others = procfs.hides_others()
 
-    def look(self, now_ms: int, at_most: int = YOUNG_MAX) -> tuple[set[int], bool]:
+    def poll(self, now_ms: int, at_most: int = YOUNG_MAX) -> tuple[set[int], bool]:
         """Examine new processes, and re-examine up to `at_most` recently started ones.
 
         Return the affected targets, and False if there were too many new processes to examine.
@@ -91,31 +91,33 @@ class ProcessCounter:
     def examine(self, pid: int) -> set[int]:
         """Update which targets `pid` matches; return the targets whose counts changed."""
         touched: set[int] = set()
-        held = self.table.by_pid.get(pid)
-        if held is not None and (held.has_ended() or (held.fd == UNHELD and has_ended(pid))):
-            touched |= self.drop(held)
-            held = None
+        process = self.table.by_pid.get(pid)
+        if process is not None and (
+            process.has_exited() or (process.fd == NO_PIDFD and has_exited(pid))
+        ):
+            touched |= self.drop(process)
+            process = None
         targets = self.matcher.find(pid)
-        if held is None:
-            found = hold(pid, self.matcher.find) if targets else None
+        if process is None:
+            found = track(pid, self.matcher.find) if targets else None
             return touched | (self._add(found) if found else set())
-        if targets == held.targets:
+        if targets == process.targets:
             return touched
-        if not targets >= held.targets and procfs.is_silent(pid):
-            return touched | self._examine_silent(held)
-        touched |= held.targets ^ targets
+        if not targets >= process.targets and procfs.is_silent(pid):
+            return touched | self._examine_silent(process)
+        touched |= process.targets ^ targets
         if targets:
-            self.table.move(held, targets)
+            self.table.move(process, targets)
         else:
-            self.drop(held)
+            self.drop(process)
         return touched
 
-    def _examine_silent(self, held: TrackedProcess) -> set[int]:
+    def _examine_silent(self, process: TrackedProcess) -> set[int]:
         """Handle a live process without a command line, which is either in exec or exiting."""
-        if held.exiting or not procfs.is_exiting(held.pid):
+        if process.exiting or not procfs.is_exiting(process.pid):
             return set()
-        self.table.mark_exiting(held)
-        return set(held.targets)
+        self.table.mark_exiting(process)
+        return set(process.targets)
 
     def inspect(self, pids: Sequence[int], measure: Callable[[int], None]) -> ScanResult:
         """Find the processes among `pids` that are new or match other targets. Runs in a thread."""
@@ -123,12 +125,12 @@ class ProcessCounter:
         new, changed = [], []
         for pid in pids:
             targets = self.matcher.find(pid)
-            held = self.table.by_pid.get(pid)
-            if held is not None:
+            process = self.table.by_pid.get(pid)
+            if process is not None:
                 measure(pid)
-                if held.targets != targets:
+                if process.targets != targets:
                     changed.append(pid)
-            elif targets and (found := hold(pid, self.matcher.find)) is not None:
+            elif targets and (found := track(pid, self.matcher.find)) is not None:
                 new.append(found)
         return ScanResult(new, changed, (time.thread_time_ns() - started_ns) / 1e9)
 
@@ -136,11 +138,11 @@ class ProcessCounter:
         """Apply the result of `inspect` to the table; return the affected targets."""
         touched: set[int] = set()
         for found in result.new:
-            held = self.table.by_pid.get(found.pid)
-            if held is not None and held.has_ended():
-                touched |= self.drop(held)
-                held = None
-            if held is None:
+            process = self.table.by_pid.get(found.pid)
+            if process is not None and process.has_exited():
+                touched |= self.drop(process)
+                process = None
+            if process is None:
                 touched |= self._add(found)
             else:
                 found.close()
@@ -148,30 +150,32 @@ class ProcessCounter:
             touched |= self.examine(pid)
         return touched
 
-    def unheld_changed(self, unheld: Sequence[TrackedProcess]) -> list[int]:
+    def polled_changed(self, polled: Sequence[TrackedProcess]) -> list[int]:
         """Return the pids without a pidfd that have exited or changed. Runs in a thread."""
         return [
-            held.pid
-            for held in unheld
-            if self.matcher.find(held.pid) != held.targets or has_ended(held.pid)
+            process.pid
+            for process in polled
+            if self.matcher.find(process.pid) != process.targets or has_exited(process.pid)
         ]
 
     def note_exiting(self, pid: int) -> Targets:
         """Handle an event that `pid` has begun to exit; it counts only if /proc confirms it."""
-        held = self.table.by_pid.get(pid)
-        if held is None or held.exiting or held.has_ended() or not procfs.is_exiting(pid):
+        process = self.table.by_pid.get(pid)
+        if process is None or process.exiting or process.has_exited() or not procfs.is_exiting(pid):
             return set()
-        self.table.mark_exiting(held)
-        return held.targets
+        self.table.mark_exiting(process)
+        return process.targets
 
-    def drop(self, held: TrackedProcess) -> set[int]:
+    def drop(self, process: TrackedProcess) -> set[int]:
         """Remove a process that has exited or no longer matches; return its former targets."""
-        self.table.drop(held)
-        self._forget(held.pid)
-        self._newcomers.expect(held.pid, clock.now_ms())  # a new process may already have this pid
-        for target in held.targets:
-            self._last_ended[target] = held.pid
-        return set(held.targets)
+        self.table.drop(process)
+        self._forget(process.pid)
+        self._newcomers.expect(
+            process.pid, clock.now_ms()
+        )  # a new process may already have this pid
+        for target in process.targets:
+            self._last_ended[target] = process.pid
+        return set(process.targets)
 
     def _add(self, found: TrackedProcess) -> set[int]:
         self.table.add(found)
@@ -219,8 +223,8 @@ class ProcessCounter:
             if last := self._last_ended[target]:
                 parts.append(f"pid {last} ended")
             parts += self._obstacles(index)
-        if self.table.unheld:
-            parts.append(f"{len(self.table.unheld)} without a descriptor: looked at each second")
+        if self.table.polled:
+            parts.append(f"{len(self.table.polled)} without a descriptor: looked at each second")
         text = "; ".join(parts)
         return "".join(char if char.isprintable() else "?" for char in text[:DETAIL_MAX])
 

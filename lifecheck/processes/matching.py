@@ -20,7 +20,7 @@ SEARCH_AGAIN_MS: Final = 2_000
 COMMAND_SHOWN_MAX: Final = 200
 ALIKE_SIZE_MIN: Final = 3
 """Minimum name length for suggesting similar processes; shorter names match too many."""
-NOWHERE: Final[frozenset[int]] = frozenset()
+EMPTY: Final[frozenset[int]] = frozenset()
 
 
 class ProcessRule(NamedTuple):
@@ -86,7 +86,7 @@ class Matcher:
         self._heads = tuple(target.prefix for target in self.targets)
         self._programs = [os.path.realpath(rule.exe) if rule.exe else "" for rule in self._rules]
         self._listed: dict[int, frozenset[int]] = {
-            index: NOWHERE
+            index: EMPTY
             for index, rule in enumerate(self._rules)
             if rule.pidfile is not None or rule.unit is not None
         }
@@ -101,7 +101,7 @@ class Matcher:
 
     def named(self, index: int) -> frozenset[int]:
         """Return the pids that a rule's pidfile and unit listed at the last `refresh`."""
-        return self._listed.get(index, NOWHERE)
+        return self._listed.get(index, EMPTY)
 
     def refresh(self) -> set[int]:
         """Reread pidfiles and cgroups; return the pids that were added or removed."""
@@ -115,10 +115,10 @@ class Matcher:
     def find(self, pid: int) -> frozenset[int]:
         """Return the indexes of the targets that `pid` matches. Thread-safe."""
         if pid == self._own:
-            return NOWHERE
+            return EMPTY
         line = procfs.command(pid) if self._reads_commands else b""
         if not line.startswith(self._heads):
-            return NOWHERE
+            return EMPTY
         program: str | None = None
         found = []
         for number, target in enumerate(self.targets):
@@ -172,14 +172,14 @@ class Matcher:
         except (OSError, ValueError) as error:
             why = error.strerror if isinstance(error, OSError) else "does not begin with a number"
             self._faults[index] = f"pidfile {path}: {why}"
-            return NOWHERE
+            return EMPTY
         if number < 1:
             self._faults[index] = f"pidfile {path}: has no process number"
-            return NOWHERE
+            return EMPTY
         return frozenset({number})
 
     def _from_unit(self, index: int, unit: str) -> frozenset[int]:
-        found = cgroups.members(self._cgroup_dirs[index]) if index in self._cgroup_dirs else NOWHERE
+        found = cgroups.members(self._cgroup_dirs[index]) if index in self._cgroup_dirs else EMPTY
         if found:
             return found
         now_ms = clock.now_ms()
@@ -189,7 +189,7 @@ class Matcher:
                 self._cgroup_dirs[index] = folder
                 return cgroups.members(folder)
         self._faults[index] = f"unit {unit}: no control group with processes has this name"
-        return NOWHERE
+        return EMPTY
 
 
 def _describe(rule: ProcessRule, prefix: str) -> str:
@@ -199,7 +199,7 @@ def _describe(rule: ProcessRule, prefix: str) -> str:
     return " and ".join(words)
 
 
-def look_once(rule: ProcessRule) -> InspectionResult:
+def scan_once(rule: ProcessRule) -> InspectionResult:
     """Scan once for a rule with at most one prefix; used by `quorumdog check test`."""
     assert len(rule.prefixes) <= 1, "each prefix is counted by itself"
     matcher = Matcher([rule])
@@ -207,7 +207,7 @@ def look_once(rule: ProcessRule) -> InspectionResult:
     found = [
         ProcessMatch(pid, _command_line(pid))
         for pid in sorted(procfs.pids())
-        if matcher.find(pid) and not has_ended(pid)
+        if matcher.find(pid) and not has_exited(pid)
     ]
     fault = matcher.fault(0)
     if not found and not fault and rule.pidfile is not None:
@@ -220,7 +220,7 @@ def _other_than_named(pidfile: str, named: frozenset[int]) -> str:
     pid = next(iter(named), 0)
     if not pid:
         return ""
-    if has_ended(pid):
+    if has_exited(pid):
         return f"pidfile {pidfile}: there is no process {pid}"
     return f"pidfile {pidfile}: process {pid} is `{_command_line(pid)}`"
 
@@ -245,7 +245,7 @@ def _command_line(pid: int) -> str:
     return procfs.command(pid).decode(errors="replace").strip()[:COMMAND_SHOWN_MAX]
 
 
-def has_ended(pid: int) -> bool:
+def has_exited(pid: int) -> bool:
     """Return whether `pid` no longer exists or is an unreaped zombie."""
     found = procfs.stat(pid)
     return found is None or (found.state in "ZX" and found.threads < 2)

@@ -14,8 +14,8 @@ RANGE_MAX: Final = 2_048
 """If more pids than this are new, all processes are scanned instead."""
 YOUNG_MAX: Final = 512
 YOUNG_MS: Final = 3_000
-UNBORN_MAX: Final = 64
-UNBORN_MS: Final = 100
+UNUSED_MAX: Final = 64
+UNUSED_MS: Final = 100
 RESERVED: Final = 300
 """The pid at which the kernel continues after wrapping around."""
 
@@ -52,7 +52,7 @@ class NewPidTracker:
 
     def expect(self, pid: int, now_ms: int) -> None:
         """Schedule a pid that has no visible process yet for re-examination."""
-        _put(self._unused, pid, now_ms + UNBORN_MS, UNBORN_MAX)
+        _put(self._unused, pid, now_ms + UNUSED_MS, UNUSED_MAX)
 
 
 def _put(table: dict[int, int], pid: int, until_ms: int, at_most: int) -> None:

@@ -16,7 +16,7 @@ import struct
 from collections.abc import Callable, Iterable
 from typing import Final
 
-UNHELD: Final = -1
+NO_PIDFD: Final = -1
 """Placeholder for a pidfd that could not be opened; such a process is polled instead."""
 NO_SUCH_PROCESS: Final = (errno.ESRCH, errno.EINVAL, errno.ENOENT)
 """pidfd_open errors for an exited process or a thread ID; they vary by kernel version."""
@@ -42,13 +42,13 @@ class TrackedProcess:
         self.targets = targets
         self.exiting = False
 
-    def has_ended(self) -> bool:
+    def has_exited(self) -> bool:
         """Return whether the pidfd reports that the process has exited."""
-        return self.fd != UNHELD and _is_readable(self.fd)
+        return self.fd != NO_PIDFD and _is_readable(self.fd)
 
     def close(self) -> None:
         """Close the pidfd of a process that was never added to `TrackedProcesses`."""
-        if self.fd != UNHELD:
+        if self.fd != NO_PIDFD:
             os.close(self.fd)
 
 
@@ -58,7 +58,7 @@ def _is_readable(fd: int) -> bool:
     return bool(poll.poll(0))
 
 
-def how_ended(fd: int) -> str:
+def exit_status(fd: int) -> str:
     """Return the exit code or signal of a pidfd's process as text, or "" if unavailable.
 
     The kernel provides it since Linux 6.15, and only after the parent has reaped the process.
@@ -75,7 +75,7 @@ def how_ended(fd: int) -> str:
     return f"signal {-code}" if code < 0 else f"exit code {code}"
 
 
-def hold(pid: int, find: Callable[[int], frozenset[int]]) -> TrackedProcess | None:
+def track(pid: int, find: Callable[[int], frozenset[int]]) -> TrackedProcess | None:
     """Open a pidfd for `pid`; return None if the process matches no target or has exited."""
     try:
         fd = os.pidfd_open(pid)
@@ -83,7 +83,7 @@ def hold(pid: int, find: Callable[[int], frozenset[int]]) -> TrackedProcess | No
         if error.errno in NO_SUCH_PROCESS:
             return None
         targets = find(pid)
-        return TrackedProcess(pid, UNHELD, targets) if targets else None
+        return TrackedProcess(pid, NO_PIDFD, targets) if targets else None
     targets = find(pid)
     if not targets or _is_readable(fd):
         os.close(fd)
@@ -101,48 +101,48 @@ class TrackedProcesses:
         """The processes of each target, oldest first."""
         self.exiting = [0] * targets
         """For each target, the number of its processes that have begun to exit."""
-        self.unheld: dict[int, TrackedProcess] = {}
+        self.polled: dict[int, TrackedProcess] = {}
         self._by_fd: dict[int, TrackedProcess] = {}
         self.fds_max = raise_limit()
 
-    def add(self, held: TrackedProcess) -> None:
+    def add(self, process: TrackedProcess) -> None:
         """Add a process. Beyond the descriptor limit, its pidfd is closed and it is polled."""
-        if held.fd != UNHELD and len(self._by_fd) >= self.fds_max:
-            os.close(held.fd)
-            held.fd = UNHELD
-        if held.fd == UNHELD:
-            self.unheld[held.pid] = held
+        if process.fd != NO_PIDFD and len(self._by_fd) >= self.fds_max:
+            os.close(process.fd)
+            process.fd = NO_PIDFD
+        if process.fd == NO_PIDFD:
+            self.polled[process.pid] = process
         else:
-            self._by_fd[held.fd] = held
-            self.epoll.register(held.fd, select.EPOLLIN)
-        self.by_pid[held.pid] = held
-        for target in held.targets:
-            self.members[target][held.pid] = held
+            self._by_fd[process.fd] = process
+            self.epoll.register(process.fd, select.EPOLLIN)
+        self.by_pid[process.pid] = process
+        for target in process.targets:
+            self.members[target][process.pid] = process
 
-    def drop(self, held: TrackedProcess) -> None:
+    def drop(self, process: TrackedProcess) -> None:
         """Remove a process and close its pidfd."""
-        del self.by_pid[held.pid]
-        self._remove_from_targets(held, held.targets)
-        if held.fd == UNHELD:
-            del self.unheld[held.pid]
+        del self.by_pid[process.pid]
+        self._remove_from_targets(process, process.targets)
+        if process.fd == NO_PIDFD:
+            del self.polled[process.pid]
             return
-        del self._by_fd[held.fd]
-        self.epoll.unregister(held.fd)
-        os.close(held.fd)
+        del self._by_fd[process.fd]
+        self.epoll.unregister(process.fd)
+        os.close(process.fd)
 
-    def move(self, held: TrackedProcess, targets: frozenset[int]) -> None:
+    def move(self, process: TrackedProcess, targets: frozenset[int]) -> None:
         """Move a process to other targets, because its command line has changed."""
-        self._remove_from_targets(held, held.targets)
-        held.targets = targets
+        self._remove_from_targets(process, process.targets)
+        process.targets = targets
         for target in targets:
-            self.members[target][held.pid] = held
-            self.exiting[target] += held.exiting
+            self.members[target][process.pid] = process
+            self.exiting[target] += process.exiting
 
-    def mark_exiting(self, held: TrackedProcess) -> None:
+    def mark_exiting(self, process: TrackedProcess) -> None:
         """Record that a process has begun to exit."""
-        if not held.exiting:
-            held.exiting = True
-            for target in held.targets:
+        if not process.exiting:
+            process.exiting = True
+            for target in process.targets:
                 self.exiting[target] += 1
 
     def ended(self) -> list[TrackedProcess]:
@@ -151,14 +151,14 @@ class TrackedProcesses:
 
     def close(self) -> None:
         """Remove all processes."""
-        for held in list(self.by_pid.values()):
-            self.drop(held)
+        for process in list(self.by_pid.values()):
+            self.drop(process)
         self.epoll.close()
 
-    def _remove_from_targets(self, held: TrackedProcess, targets: Iterable[int]) -> None:
+    def _remove_from_targets(self, process: TrackedProcess, targets: Iterable[int]) -> None:
         for target in targets:
-            del self.members[target][held.pid]
-            self.exiting[target] -= held.exiting
+            del self.members[target][process.pid]
+            self.exiting[target] -= process.exiting
 
 
 def raise_limit() -> int:

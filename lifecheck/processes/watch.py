@@ -17,27 +17,27 @@ from lifecheck.processes.accelerators.sources import AcceleratorSet
 from lifecheck.processes.counter import MatchCounts, ProcessCounter, ScanResult
 from lifecheck.processes.matching import ProcessRule
 from lifecheck.processes.new_pids import YOUNG_MAX
-from lifecheck.processes.pidfds import how_ended
+from lifecheck.processes.pidfds import exit_status
 from watchdog.system import procfs
 from watchdog.timing import clock
 
-HURRY_S: Final = (0.005, 0.01, 0.02, 0.05, 0.1)
+FAST_POLL_S: Final = (0.005, 0.01, 0.02, 0.05, 0.1)
 """Delays between the polls after a process exit; the last one is repeated."""
-HURRY_MS: Final = 3_000
+FAST_POLL_MS: Final = 3_000
 SHORT_MS: Final = 60_000
 """Fast polling continues while processes are missing, but for no longer than this."""
 SCAN_EVERY_S: Final = 10.0
 SCAN_SHARE: Final = 1 / 500
 """Maximum fraction of one CPU for a background scan; with many processes it takes longer."""
 SLICE: Final = 256
-UNHELD_EVERY_S: Final = 1.0
+POLLED_EVERY_S: Final = 1.0
 STUCK_S: Final = 2.0
 SUCCESSORS_MAX: Final = 16
 """Maximum number of young processes, newest first, examined before a loss is reported.
 
 A busy machine starts hundreds, and the report cannot wait for them; the next poll covers the rest.
 """
-LOOKS_MAX: Final = 4
+POLLS_MAX: Final = 4
 """Maximum number of polls before a loss is reported, since a successor may also be replaced."""
 EXPLAINED_MAX: Final = 16
 """Maximum number of pidfds kept open briefly to read the exit status of their processes."""
@@ -81,7 +81,7 @@ class ProcessWatch:
         """How many of those incomplete polls a later full scan has covered."""
         self._scan_wanted = asyncio.Event()
         self._must_hurry = asyncio.Event()
-        self._step = len(HURRY_S)
+        self._step = len(FAST_POLL_S)
         self._lost_ms = clock.now_ms() - SHORT_MS
         self._limited = asyncio.Event()
         self._unexplained: dict[int, int] = {}
@@ -95,13 +95,13 @@ class ProcessWatch:
         """Return the names of the accelerators in use."""
         return list(self._sources.accelerators.in_use)
 
-    def pace(self, index: int, every_ms: int) -> None:
+    def set_interval(self, index: int, every_ms: int) -> None:
         """Set the interval at which to poll for new processes matching a rule."""
         rules = self._counter.rules
         rules[index] = rules[index]._replace(every_ms=every_ms)
         self._poll_fast()
 
-    def look_again(self, index: int) -> None:
+    def rescan(self, index: int) -> None:
         """Request a full scan, after which `changed` is called for the rule."""
         self._waiting.add(index)
         self._scan_wanted.set()
@@ -122,7 +122,7 @@ class ProcessWatch:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._poll_loop())
                 group.create_task(self._scan_loop())
-                group.create_task(self._poll_unheld())
+                group.create_task(self._poll_without_pidfd())
                 group.create_task(self._sources.poll())
         finally:
             loop.remove_reader(table.epoll.fileno())
@@ -140,9 +140,9 @@ class ProcessWatch:
         lost: set[int] = set()
         ended = self._counter.table.ended()
         room = EXPLAINED_MAX - len(self._unexplained)
-        kept = {os.dup(held.fd): held.pid for held in ended[:room]}
-        for held in ended:
-            lost |= self._counter.drop(held)
+        kept = {os.dup(process.fd): process.pid for process in ended[:room]}
+        for process in ended:
+            lost |= self._counter.drop(process)
         self._lost(lost)
         if kept and self._counter.short(lost):
             self._unexplained |= kept
@@ -155,7 +155,7 @@ class ProcessWatch:
         """Log the exit status of the processes behind the pidfds `kept`, for `quorumdog why`."""
         for fd in kept:
             pid = self._unexplained.pop(fd)
-            if how := how_ended(fd):
+            if how := exit_status(fd):
                 self._log.info("process_ended", pid=pid, how=how)
             os.close(fd)
 
@@ -191,7 +191,7 @@ class ProcessWatch:
         """Report changed targets; if processes are missing, search for successors first."""
         counter = self._counter
         lost, rules = set(targets), counter.rules_of(targets)
-        for _ in range(LOOKS_MAX):
+        for _ in range(POLLS_MAX):
             short = counter.short(lost)
             if not short:
                 break
@@ -208,7 +208,7 @@ class ProcessWatch:
     def _report(self, rules: Iterable[int]) -> None:
         if not self._has_scanned:
             return
-        if self._counter.table.unheld and not self._limited.is_set():
+        if self._counter.table.polled and not self._limited.is_set():
             self._limited.set()
             self._log.warning("processes_limited", held=self._counter.table.fds_max)
         waiting = (
@@ -221,14 +221,14 @@ class ProcessWatch:
     # Polls and scans.
 
     def _poll(self, at_most: int = YOUNG_MAX) -> set[int]:
-        touched, is_complete = self._counter.look(clock.now_ms(), at_most)
+        touched, is_complete = self._counter.poll(clock.now_ms(), at_most)
         if not is_complete:
             self._missed += 1
             self._scan_wanted.set()
         return touched
 
     def _poll_fast(self) -> None:
-        is_idle = self._step >= len(HURRY_S)
+        is_idle = self._step >= len(FAST_POLL_S)
         self._step = 0
         if is_idle:
             self._must_hurry.set()
@@ -241,12 +241,12 @@ class ProcessWatch:
             self._report_or_search(self._poll())
 
     def _pause_s(self) -> float:
-        if self._step < len(HURRY_S):
+        if self._step < len(FAST_POLL_S):
             self._step += 1
-            return HURRY_S[self._step - 1]
+            return FAST_POLL_S[self._step - 1]
         since_ms = clock.now_ms() - self._lost_ms
-        if since_ms < HURRY_MS or (since_ms < SHORT_MS and self._counter.short()):
-            return HURRY_S[-1]
+        if since_ms < FAST_POLL_MS or (since_ms < SHORT_MS and self._counter.short()):
+            return FAST_POLL_S[-1]
         return min((rule.every_ms for rule in self._counter.rules), default=2_000) / 1000
 
     async def _scan_loop(self) -> None:
@@ -283,13 +283,13 @@ class ProcessWatch:
             self._report(waiting)
         return await future
 
-    async def _poll_unheld(self) -> None:
+    async def _poll_without_pidfd(self) -> None:
         """Poll the processes without a pidfd, as soon as there are any."""
         await self._limited.wait()
         while True:
-            await asyncio.sleep(UNHELD_EVERY_S)
-            if unheld := list(self._counter.table.unheld.values()):
-                work = functools.partial(self._counter.unheld_changed, unheld)
+            await asyncio.sleep(POLLED_EVERY_S)
+            if polled := list(self._counter.table.polled.values()):
+                work = functools.partial(self._counter.polled_changed, polled)
                 lost: set[int] = set()
                 for pid in await self._off_loop(work):
                     lost |= self._counter.examine(pid)

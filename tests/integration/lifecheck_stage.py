@@ -67,7 +67,7 @@ class FakeWatch:
         """The present counts."""
         return self.counts
 
-    def look_again(self, place: int) -> None:
+    def rescan(self, place: int) -> None:
         """Look again, and report what `found` contains."""
         self.looks += 1
         asyncio.get_running_loop().call_soon(self._looked)
@@ -77,7 +77,7 @@ class FakeWatch:
             self.counts = FakeCounts(self.found)
         self._changed(0)
 
-    def pace(self, place: int, every_ms: int) -> None:
+    def set_interval(self, place: int, every_ms: int) -> None:
         """Store it."""
         self.paces.append((place, every_ms))
 

@@ -14,7 +14,7 @@ PROCESS_CONNECTOR: Final = "process_connector"
 EXIT_TRACEPOINT: Final = "exit_tracepoint"
 EXITING_POLL: Final = "exiting_poll"
 NAMES: Final = (PROCESS_CONNECTOR, EXIT_TRACEPOINT, EXITING_POLL)
-REST_S: Final = 0.005
+PAUSE_S: Final = 0.005
 """Minimum time between two wake-ups, so that bursts of events are handled in batches."""
 
 

@@ -1,7 +1,7 @@
 """Opens the process event sources (accelerators) and forwards their events from the event loop.
 
 If an accelerator is unavailable, the reason is recorded and the watch works without it. A source
-that wakes the loop too often is paused for REST_S, so that a burst of events costs few wake-ups.
+that wakes the loop too often is paused for PAUSE_S, so that a burst of events costs few wake-ups.
 """
 
 import asyncio
@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable
 from lifecheck.processes.accelerators import (
     EXIT_TRACEPOINT,
     EXITING_POLL,
+    PAUSE_S,
     PROCESS_CONNECTOR,
-    REST_S,
     Accelerators,
 )
 from lifecheck.processes.accelerators.connector import Connector
@@ -101,9 +101,9 @@ class AcceleratorSet:
 
     def _ready(self, fd: int, drain: Callable[[], None]) -> None:
         now_s = self._loop.time()
-        if now_s - self._woken_s.get(fd, 0.0) < REST_S:
+        if now_s - self._woken_s.get(fd, 0.0) < PAUSE_S:
             self._loop.remove_reader(fd)
-            self._paused[fd] = self._loop.call_later(REST_S, self._resume, fd, drain)
+            self._paused[fd] = self._loop.call_later(PAUSE_S, self._resume, fd, drain)
         self._woken_s[fd] = now_s
         drain()
 

@@ -42,7 +42,7 @@ class Stage:
     def see(self, alive: int, exiting: int = 0) -> None:
         """The process watch reports a change."""
         self.counts = FakeCounts(alive, exiting)
-        self.watched.look()
+        self.watched.evaluate()
 
 
 def play(story: Callable[[], Awaitable[None]]) -> None:
@@ -98,7 +98,7 @@ def test_nothing_is_judged_before_the_first_look() -> None:
     async def story() -> None:
         stage = Stage()
         stage.counts = None
-        stage.watched.look()
+        stage.watched.evaluate()
         assert stage.outcomes == []
 
     play(story)

@@ -241,7 +241,7 @@ def test_a_reset_undoes_all_changes() -> None:
     subject.change([probe(fails=1)])
     subject.reset()
     assert subject.probes == list(subject.plan.probes)
-    assert subject.detectors[0].patience.fails == 3
+    assert subject.detectors[0].thresholds.fails == 3
 
 
 def test_a_muted_check_has_no_impact_but_keeps_its_verdict() -> None:
@@ -261,10 +261,10 @@ def test_a_later_change_does_not_take_the_end_away() -> None:
     subject = check("web", probe())
     subject.set(0, {"fails": "100", "for": "10m"})
     subject.set(60_000, {"every": "10s"})
-    assert str(subject.by_hand) == "fails=100 every=10s"
-    assert subject.by_hand.left_ms(60_000) == 540_000
+    assert str(subject.overrides) == "fails=100 every=10s"
+    assert subject.overrides.left_ms(60_000) == 540_000
     subject.set(60_000, {"for": "1h"})
-    assert subject.by_hand.left_ms(60_000) == 3_600_000
+    assert subject.overrides.left_ms(60_000) == 3_600_000
 
 
 def test_an_end_needs_something_that_ends() -> None:
@@ -283,4 +283,4 @@ def test_a_timeout_that_is_not_given_follows_every() -> None:
     ):
         subject.set(0, {"every": every})
         assert [one.timeout_ms for one in subject.probes] == timeouts_ms
-        assert str(subject.by_hand) == said
+        assert str(subject.overrides) == said

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from lifecheck.check import CheckImpact, continued
+from lifecheck.check import CheckImpact, reconcile
 from lifecheck.detector import CheckVerdict
 from tests.unit.lifecheck.checks import RESTART, check, plan, probe, quick
 from tests.unit.lifecheck.test_check import fail, succeed
@@ -25,7 +25,7 @@ def test_a_reload_alone_changes_no_health(new: CheckPlan, is_ok: bool) -> None:
     """A failing node must not get the VIP, and a healthy one must not lose it."""
     old = quick()
     old.record(0, 0, ok=is_ok, detail="seen")
-    (subject,) = continued([old], [new], 5, 7)
+    (subject,) = reconcile([old], [new], 5, 7)
     assert subject.impact().is_dead != is_ok
 
 
@@ -33,7 +33,7 @@ def test_a_corrected_probe_is_up_at_its_first_success() -> None:
     """`rises` is for a service that has failed, not for a wrong port in the file."""
     subject = quick()
     fail(subject)
-    subject.take_plan(1, plan("web", probe(options={"port": 81}, rises=9)), 0)
+    subject.apply_plan(1, plan("web", probe(options={"port": 81}, rises=9)), 0)
     succeed(subject)
     assert subject.verdict is CheckVerdict.UP
 
@@ -44,9 +44,9 @@ def test_failures_before_a_reload_count_and_changes_by_hand_end() -> None:
     subject.set(0, {"fails": "100", "on_fail": "report"})
     for _ in range(3):
         fail(subject)
-        subject.take_plan(1, plan(), 0)
+        subject.apply_plan(1, plan(), 0)
     assert subject.impact().is_dead
-    assert str(subject.by_hand) == ""
+    assert str(subject.overrides) == ""
 
 
 def test_used_restarts_stay_used() -> None:
@@ -56,7 +56,7 @@ def test_used_restarts_stay_used() -> None:
     subject.restart_ended(1, 1, ok=True, detail="")
     fail(subject, 2)
     assert not subject.restart_is_due(2)
-    subject.take_plan(3, subject.plan, 0)
+    subject.apply_plan(3, subject.plan, 0)
     assert subject.impact().is_dead
 
 
@@ -64,6 +64,6 @@ def test_a_new_check_of_the_coordinator_is_armed_only_there() -> None:
     """The node process says the epoch only when it changes."""
     new = plan("web", probe(fails=1), when="escalated")
     for epoch, impact in ((7, CheckImpact(is_dead=True, epoch=7)), (0, CheckImpact())):
-        (subject,) = continued([], [new], 0, epoch)
+        (subject,) = reconcile([], [new], 0, epoch)
         fail(subject)
         assert subject.impact() == impact

@@ -5,7 +5,7 @@ from lifecheck.detector import DETAIL_MAX, REPEAT_MS, CheckVerdict, Detector, Th
 EVERY_MS = 5000
 
 
-def patience(
+def thresholds(
     fails: int = 3, rises: int = 2, window_ms: int = 0, start_delay_ms: int = 0
 ) -> Thresholds:
     """Return the settings: by default 3 failures or 2 successes."""
@@ -23,51 +23,51 @@ def feed(detector: Detector, outcomes: str, start_ms: int = 0, step_ms: int = 10
 
 def test_nothing_is_known_before_the_first_outcome() -> None:
     """UNKNOWN never moves the VIP."""
-    assert Detector(patience(), 0).verdict is CheckVerdict.UNKNOWN
+    assert Detector(thresholds(), 0).verdict is CheckVerdict.UNKNOWN
 
 
 def test_the_first_success_counts_at_once() -> None:
     """The probe was not DOWN before, so no confirmation is needed."""
-    assert feed(Detector(patience(), 0), "+") == ["up"]
+    assert feed(Detector(thresholds(), 0), "+") == ["up"]
 
 
 def test_down_needs_failures_in_a_row() -> None:
     """One lost packet is no outage."""
-    found = feed(Detector(patience(), 0), "+--+---")
+    found = feed(Detector(thresholds(), 0), "+--+---")
     assert found == ["up", "up", "up", "up", "up", "up", "down"]
 
 
 def test_failures_from_the_start_are_down_as_soon_as_they_count() -> None:
     """A service that never ran counts like one that has stopped."""
-    assert feed(Detector(patience(), 0), "---") == ["unknown", "unknown", "down"]
+    assert feed(Detector(thresholds(), 0), "---") == ["unknown", "unknown", "down"]
 
 
 def test_up_needs_successes_in_a_row() -> None:
     """An unstable service must not get the VIP back after each success."""
-    detector = Detector(patience(), 0)
+    detector = Detector(thresholds(), 0)
     assert feed(detector, "---+-+-++")[3:] == ["down", "down", "down", "down", "down", "up"]
 
 
 def test_a_flap_after_up_starts_to_count_from_nothing() -> None:
     """The successes before it have cleared the old failures."""
-    assert feed(Detector(patience(), 0), "---++--")[-1] == "up"
+    assert feed(Detector(thresholds(), 0), "---++--")[-1] == "up"
 
 
 def test_a_window_counts_failures_between_successes() -> None:
     """A service that fails every second time is not healthy."""
-    detector = Detector(patience(window_ms=10_000), 0)
+    detector = Detector(thresholds(window_ms=10_000), 0)
     assert feed(detector, "+-+-+-")[-1] == "down"
 
 
 def test_failures_outside_the_window_are_forgotten() -> None:
     """Three failures in a week are no outage."""
-    detector = Detector(patience(window_ms=10_000), 0)
+    detector = Detector(thresholds(window_ms=10_000), 0)
     assert feed(detector, "+-+-+-", step_ms=5000)[-1] == "up"
 
 
 def test_a_failure_that_is_in_doubt_is_repeated_soon() -> None:
     """Each repetition then takes one second, not a whole interval."""
-    detector = Detector(patience(), 0)
+    detector = Detector(thresholds(), 0)
     feed(detector, "+")
     assert detector.pause_ms(EVERY_MS) == EVERY_MS
     feed(detector, "-")
@@ -79,19 +79,19 @@ def test_a_failure_that_is_in_doubt_is_repeated_soon() -> None:
 
 def test_failures_before_the_start_delay_do_not_count() -> None:
     """A database may need a long time for its recovery."""
-    detector = Detector(patience(start_delay_ms=10_000), 0)
+    detector = Detector(thresholds(start_delay_ms=10_000), 0)
     assert feed(detector, "-" * 10) == ["unknown"] * 10
     assert feed(detector, "---", start_ms=10_000)[-1] == "down"
 
 
 def test_a_success_within_the_start_delay_counts() -> None:
     """After a success there is no reason to wait longer."""
-    assert feed(Detector(patience(start_delay_ms=10_000), 0), "+") == ["up"]
+    assert feed(Detector(thresholds(start_delay_ms=10_000), 0), "+") == ["up"]
 
 
 def test_starting_over_knows_nothing_and_keeps_the_counts() -> None:
     """Outcomes from before an arming or a restart no longer apply."""
-    detector = Detector(patience(start_delay_ms=1000), 0)
+    detector = Detector(thresholds(start_delay_ms=1000), 0)
     feed(detector, "----", start_ms=2000)
     detector.start_over(20_000)
     assert detector.verdict is CheckVerdict.UNKNOWN
@@ -101,7 +101,7 @@ def test_starting_over_knows_nothing_and_keeps_the_counts() -> None:
 
 def test_after_a_reset_the_next_outcome_decides() -> None:
     """The operator has repaired the service, or wants to know at once if it still fails."""
-    detector = Detector(patience(), 0)
+    detector = Detector(thresholds(), 0)
     feed(detector, "---")
     detector.reset()
     assert (detector.verdict, detector.failures) == (CheckVerdict.DOWN, 0)
@@ -113,16 +113,16 @@ def test_after_a_reset_the_next_outcome_decides() -> None:
 
 def test_numbers_that_change_leave_the_verdict() -> None:
     """`check set` alone must never move the VIP."""
-    detector = Detector(patience(), 0)
+    detector = Detector(thresholds(), 0)
     feed(detector, "+--")
-    detector.change(patience(fails=2))
+    detector.change(thresholds(fails=2))
     assert detector.verdict is CheckVerdict.UP
     assert feed(detector, "--") == ["up", "down"]
 
 
 def test_it_is_settled_if_the_verdict_agrees_with_the_last_outcome() -> None:
     """Otherwise another look is needed: a process probe has no interval of its own."""
-    detector = Detector(patience(fails=2, rises=2), 0)
+    detector = Detector(thresholds(fails=2, rises=2), 0)
     assert not detector.is_settled
     seen = []
     for outcome in "+--++":
@@ -134,21 +134,21 @@ def test_it_is_settled_if_the_verdict_agrees_with_the_last_outcome() -> None:
 def test_a_year_of_failures_takes_no_room() -> None:
     """Memory must not grow with the number of failures."""
     for window_ms in (0, 10**12):
-        detector = Detector(patience(window_ms=window_ms), 0)
+        detector = Detector(thresholds(window_ms=window_ms), 0)
         feed(detector, "-" * 1000)
         assert len(detector._failed_at_ms) <= 4
 
 
 def test_a_detail_is_cut() -> None:
     """The text is part of every report."""
-    detector = Detector(patience(), 0)
+    detector = Detector(thresholds(), 0)
     detector.record(0, ok=True, detail="x" * 1000)
     assert len(detector.detail) == DETAIL_MAX
 
 
 def pending(outcomes: str, **numbers: int) -> str:
     """Return the pending state after these outcomes, one per second."""
-    detector = Detector(patience(**numbers), 0)
+    detector = Detector(thresholds(**numbers), 0)
     feed(detector, outcomes)
     return detector.pending(len(outcomes) * 1000)
 
@@ -167,14 +167,14 @@ def test_failures_between_successes_are_pending_with_a_window() -> None:
     """An unstable service may be one failure away from DOWN although it works now."""
     assert pending("+-+-+", window_ms=60_000) == "works, but failed 2 of 3 times lately"
     assert pending("+-+-+") == ""
-    detector = Detector(patience(window_ms=3000), 0)
+    detector = Detector(thresholds(window_ms=3000), 0)
     feed(detector, "+-+")
     assert detector.pending(60_000) == ""
 
 
 def test_an_absence_is_pending_while_it_may_still_end() -> None:
     """With absent_for a supervisor has time, and the operator sees that it is needed."""
-    detector = Detector(patience(), 0)
+    detector = Detector(thresholds(), 0)
     feed(detector, "+")
     detector.record_missing(9000, "no process")
     assert (detector.pending(2000), detector.detail) == ("failing, counts in 7.0 s", "no process")

@@ -8,36 +8,36 @@ GONE = ProcessCountOutcome(ok=False, due_ms=None)
 
 def test_enough_processes_pass() -> None:
     """The normal case."""
-    assert ProcessCountRule(2, 0).judge(0, alive=2, exiting=0) == OK
+    assert ProcessCountRule(2, 0).evaluate(0, alive=2, exiting=0) == OK
 
 
 def test_too_few_fail_at_once() -> None:
     """Each millisecond of delay here adds to the outage."""
-    assert ProcessCountRule(2, 0).judge(0, alive=1, exiting=0) == GONE
+    assert ProcessCountRule(2, 0).evaluate(0, alive=1, exiting=0) == GONE
 
 
 def test_one_that_begins_to_exit_counts_as_gone() -> None:
     """A large process needs about 80 ms for each GiB until it has ended."""
-    assert ProcessCountRule(1, 0).judge(0, alive=1, exiting=1) == GONE
+    assert ProcessCountRule(1, 0).evaluate(0, alive=1, exiting=1) == GONE
 
 
 def test_one_of_many_that_exits_is_nothing() -> None:
     """It is normal that a worker process ends."""
-    assert ProcessCountRule(1, 0).judge(0, alive=5, exiting=4) == OK
+    assert ProcessCountRule(1, 0).evaluate(0, alive=5, exiting=4) == OK
 
 
 def test_an_absence_waits_for_a_supervisor() -> None:
     """The supervisor may restart the service faster than the VIP moves."""
     presence = ProcessCountRule(1, 2000)
-    assert presence.judge(100, alive=0, exiting=0) == ProcessCountOutcome(None, 2100)
-    assert presence.judge(1500, alive=0, exiting=0) == ProcessCountOutcome(None, 2100)
-    assert presence.judge(2100, alive=0, exiting=0) == GONE
-    assert presence.judge(2200, alive=0, exiting=0) == GONE
+    assert presence.evaluate(100, alive=0, exiting=0) == ProcessCountOutcome(None, 2100)
+    assert presence.evaluate(1500, alive=0, exiting=0) == ProcessCountOutcome(None, 2100)
+    assert presence.evaluate(2100, alive=0, exiting=0) == GONE
+    assert presence.evaluate(2200, alive=0, exiting=0) == GONE
 
 
 def test_a_return_ends_the_absence() -> None:
     """Two short absences must not add up to a long one."""
     presence = ProcessCountRule(1, 2000)
-    presence.judge(0, alive=0, exiting=0)
-    assert presence.judge(1000, alive=1, exiting=0) == OK
-    assert presence.judge(1500, alive=0, exiting=0) == ProcessCountOutcome(None, 3500)
+    presence.evaluate(0, alive=0, exiting=0)
+    assert presence.evaluate(1000, alive=1, exiting=0) == OK
+    assert presence.evaluate(1500, alive=0, exiting=0) == ProcessCountOutcome(None, 3500)

@@ -151,7 +151,7 @@ def _processes(probe: ProbePlan) -> ProbeResult:
     said: list[str] = []
     counts = []
     for prefix in rule.prefixes or (None,):
-        result = matching.look_once(rule if prefix is None else rule._replace(prefixes=(prefix,)))
+        result = matching.scan_once(rule if prefix is None else rule._replace(prefixes=(prefix,)))
         found, more = result.found, len(result.found) - SHOWN_MAX
         counts.append(len(found))
         lines += [f"{match.pid:>7} {match.command}" for match in found[:SHOWN_MAX]]

@@ -101,7 +101,7 @@ def described(ended: CallExit, secrets: Iterable[str], meaning: str = "") -> str
     said = _ASSIGNED_SECRET.sub(
         rf"\1={HIDDEN}", reasons[-1] if reasons else messages.last_line(output)
     )
-    end = ended.fault or styles.judge("exit", ended.code, "").detail
+    end = ended.fault or styles.interpret("exit", ended.code, "").detail
     end = f"{end} ({meaning})" if meaning else end
     return messages.clean(f"{end}: {said}" if said else end)
 

@@ -19,7 +19,7 @@ from harness.process_lab import (
     until,
     watching,
 )
-from lifecheck.processes.matching import Matcher, ProcessRule, has_ended, look_once
+from lifecheck.processes.matching import Matcher, ProcessRule, has_exited, scan_once
 from tests.support import REPOSITORY
 
 Names = tuple[str, ...]
@@ -37,7 +37,7 @@ print(sum(bool(matcher.find(pid)) for pid in procfs.pids()), matcher.fault(0))
 
 def pids(rule: ProcessRule) -> list[int]:
     """The pids that one look finds."""
-    return [match.pid for match in look_once(rule).found]
+    return [match.pid for match in scan_once(rule).found]
 
 
 async def found(rule: ProcessRule, *expected: int) -> None:
@@ -65,7 +65,7 @@ def test_a_prefix_is_compared_with_blanks_for_nul() -> None:
             assert pids(ProcessRule(prefixes=(f"{name} 300 ",))) == [child.pid]
             assert pids(ProcessRule(prefixes=(f"{name} 30 ",))) == []
             assert pids(ProcessRule(prefixes=(f" {name}",))) == []
-            assert look_once(prefix(name)).found[0].command == f"{name} 300"
+            assert scan_once(prefix(name)).found[0].command == f"{name} 300"
 
     asyncio.run(story())
 
@@ -138,10 +138,10 @@ def test_a_pidfile_with_the_pid_of_another_process_is_reported(tmp_path: Path) -
     pidfile = tmp_path / "pid"
     with sleeper(name := title()) as child:
         pidfile.write_text(f" {child.pid} \n")
-        fault = look_once(ProcessRule(prefixes=("other",), pidfile=str(pidfile))).fault
+        fault = scan_once(ProcessRule(prefixes=("other",), pidfile=str(pidfile))).fault
         assert fault.startswith(f"pidfile {pidfile}: process {child.pid} is `")
     assert name
-    assert look_once(ProcessRule(pidfile=str(pidfile))).fault.endswith(
+    assert scan_once(ProcessRule(pidfile=str(pidfile))).fault.endswith(
         f"there is no process {child.pid}"
     )
 
@@ -209,10 +209,10 @@ def test_a_zombie_has_ended() -> None:
         name = title()
         with sleeper(name) as child:
             await found(prefix(name), child.pid)
-            assert not has_ended(child.pid)
+            assert not has_exited(child.pid)
             child.kill()
             await until(lambda: state(child.pid) == "Z")
-            assert has_ended(child.pid)
-        assert has_ended(child.pid)
+            assert has_exited(child.pid)
+        assert has_exited(child.pid)
 
     asyncio.run(story())

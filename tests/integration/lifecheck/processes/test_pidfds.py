@@ -11,12 +11,12 @@ import pytest
 from harness.process_lab import sleeper, title
 from lifecheck.processes import pidfds
 from lifecheck.processes.pidfds import (
-    UNHELD,
+    NO_PIDFD,
     TrackedProcess,
     TrackedProcesses,
-    hold,
-    how_ended,
+    exit_status,
     raise_limit,
+    track,
 )
 
 HERE = frozenset({0})
@@ -33,7 +33,7 @@ def table() -> Iterator[TrackedProcesses]:
 def test_a_process_that_changes_between_two_looks_is_not_held() -> None:
     """When the pidfd is open, the pid may belong to another process."""
     with sleeper(title()) as child:
-        assert hold(child.pid, lambda _: frozenset()) is None
+        assert track(child.pid, lambda _: frozenset()) is None
 
 
 def test_a_zombie_is_not_held() -> None:
@@ -41,8 +41,8 @@ def test_a_zombie_is_not_held() -> None:
     with sleeper(title()) as child:
         child.kill()
         os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
-        assert hold(child.pid, lambda _: HERE) is None
-    assert hold(child.pid, lambda _: HERE) is None
+        assert track(child.pid, lambda _: HERE) is None
+    assert track(child.pid, lambda _: HERE) is None
 
 
 def test_a_process_that_dies_during_the_look_is_not_held() -> None:
@@ -54,7 +54,7 @@ def test_a_process_that_dies_during_the_look_is_not_held() -> None:
             child.wait()
             return HERE
 
-        assert hold(child.pid, find) is None
+        assert track(child.pid, find) is None
 
 
 def test_a_thread_is_no_process() -> None:
@@ -71,7 +71,7 @@ def test_a_thread_is_no_process() -> None:
     thread.start()
     try:
         begun.wait()
-        assert hold(numbers[0], lambda _: HERE) is None
+        assert track(numbers[0], lambda _: HERE) is None
     finally:
         done.set()
         thread.join()
@@ -86,31 +86,31 @@ def test_without_descriptors_a_process_is_only_remembered(
         raise OSError(24, "Too many open files")
 
     monkeypatch.setattr(os, "pidfd_open", refuse)
-    held = hold(os.getpid(), lambda _: HERE)
-    assert held is not None
-    assert held.fd == UNHELD
-    assert not held.has_ended()
-    held.close()
-    assert hold(os.getpid(), lambda _: frozenset()) is None
+    process = track(os.getpid(), lambda _: HERE)
+    assert process is not None
+    assert process.fd == NO_PIDFD
+    assert not process.has_exited()
+    process.close()
+    assert track(os.getpid(), lambda _: frozenset()) is None
 
 
 def test_counts_follow_every_change_of_a_process(table: TrackedProcesses) -> None:
     """A process that is dying counts as dying for every target."""
     with sleeper(title()) as child:
-        held = hold(child.pid, lambda _: HERE)
-        assert held is not None
-        table.add(held)
-        table.mark_exiting(held)
-        table.mark_exiting(held)
+        process = track(child.pid, lambda _: HERE)
+        assert process is not None
+        table.add(process)
+        table.mark_exiting(process)
+        table.mark_exiting(process)
         assert table.exiting == [1, 0]
-        table.move(held, frozenset({1}))
+        table.move(process, frozenset({1}))
         assert table.exiting == [0, 1]
         assert [list(members) for members in table.members] == [[], [child.pid]]
         assert table.ended() == []
         child.kill()
         child.wait()
-        assert table.ended() == [held]
-        table.drop(held)
+        assert table.ended() == [process]
+        table.drop(process)
         assert table.exiting == [0, 0]
         assert table.by_pid == {}
 
@@ -119,10 +119,10 @@ def test_beyond_its_limit_the_table_gives_descriptors_back(table: TrackedProcess
     """Other parts of lifecheck need some, too."""
     table.fds_max = 0
     fd = os.pidfd_open(os.getpid())
-    held = TrackedProcess(os.getpid(), fd, HERE)
-    table.add(held)
-    assert held.fd == UNHELD
-    assert list(table.unheld) == [os.getpid()]
+    process = TrackedProcess(os.getpid(), fd, HERE)
+    table.add(process)
+    assert process.fd == NO_PIDFD
+    assert list(table.polled) == [os.getpid()]
     with pytest.raises(OSError, match="Bad file descriptor"):
         os.fstat(fd)
 
@@ -143,7 +143,7 @@ def test_how_a_process_has_ended_is_known_when_its_parent_has_waited() -> None:
     for command, how in (("kill -9 $$", "signal 9"), ("exit 3", "exit code 3")):
         child = subprocess.Popen(["/bin/sh", "-c", f"read go; {command}"], stdin=subprocess.PIPE)
         fd = os.pidfd_open(child.pid)
-        assert how_ended(fd) == ""
+        assert exit_status(fd) == ""
         child.communicate(b"go\n")
-        assert how_ended(fd) in ("", how)
+        assert exit_status(fd) in ("", how)
         os.close(fd)

@@ -207,7 +207,7 @@ def test_exec_into_another_program_leaves_the_check(names: Names) -> None:
                 assert watched.alive(1) == 0
                 tell(child, name)
                 await until(lambda: procfs.command(child.pid).startswith(name.encode()))
-                watched.watch.look_again(0)
+                watched.watch.rescan(0)
                 await watched.until_alive(1, 1)
                 assert watched.alive(0) == 0
                 assert watched.seen(1).pids == (child.pid,)
@@ -228,7 +228,7 @@ def test_a_process_that_calls_exec_on_itself_is_never_missed(names: Names) -> No
             ) as watched:
                 for _ in range(10):
                     tell(child)
-                    watched.watch.look_again(0)
+                    watched.watch.rescan(0)
                     assert await asyncio.to_thread(read_line, child) == first
                 assert {seen.alive for _, seen in watched.history} == {1}
 
@@ -374,7 +374,7 @@ def test_beyond_the_limit_of_descriptors_processes_are_looked_at() -> None:
             async with watching(prefix(name)) as watched:
                 watched.watch._counter.table.fds_max = 5
                 pids += parent.spawn(3, name)
-                watched.watch.look_again(0)
+                watched.watch.rescan(0)
                 await watched.until_alive(8)
                 assert watched.log.events == ["processes_limited"]
                 assert "3 without a descriptor" in watched.seen().detail
@@ -389,9 +389,9 @@ def test_a_rule_may_be_paced_and_looked_at_again() -> None:
 
     async def story() -> None:
         async with watching(prefix(title())) as watched:
-            watched.watch.pace(0, 500)
+            watched.watch.set_interval(0, 500)
             before = len(watched.history)
-            watched.watch.look_again(0)
+            watched.watch.rescan(0)
             await watched.until(lambda: len(watched.history) > before)
 
     asyncio.run(story())

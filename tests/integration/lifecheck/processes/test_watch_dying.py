@@ -82,7 +82,7 @@ def test_a_process_that_is_held_back_while_it_dies_is_dying_and_alive(
             assert not procfs.is_exiting(child.pid)
             async with watching(prefix(name), names=[EXITING_POLL] if names else ()) as watched:
                 await watched.until_alive(1)
-                watched.watch.look_again(0)  # measures how much memory it has
+                watched.watch.rescan(0)  # measures how much memory it has
                 with Stopped(child.pid) as stopped:
                     stopped.die(signal.SIGTERM)
                     assert procfs.is_exiting(child.pid)

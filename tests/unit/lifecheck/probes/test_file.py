@@ -1,17 +1,17 @@
 """The age of a file."""
 
-from lifecheck.probes.file import judge
+from lifecheck.probes.file import evaluate
 
 
 def test_a_file_must_not_be_older_than_allowed() -> None:
     """The text has both ages."""
-    assert judge("/f", 10.0, 10_000).ok
-    late = judge("/f", 10.1, 10_000)
+    assert evaluate("/f", 10.0, 10_000).ok
+    late = evaluate("/f", 10.1, 10_000)
     assert not late.ok
     assert late.detail == "/f was written 10.1 s ago, 10 s allowed"
-    assert judge("/f", 1e9, None).ok
+    assert evaluate("/f", 1e9, None).ok
 
 
 def test_a_file_from_the_future_is_new() -> None:
     """After the clock was set back, a file may be newer than now."""
-    assert judge("/f", -500.0, 1) == (True, "/f was written 0.0 s ago")
+    assert evaluate("/f", -500.0, 1) == (True, "/f was written 0.0 s ago")

@@ -7,7 +7,7 @@ OLD, NEW = (1, 1), (1, 2)
 
 def _looks(*states: tuple[float, FileState | None]) -> list[bool]:
     growth = GrowthTracker("/log", 1000)
-    return [growth.look(now_ms, current).ok for now_ms, current in states]
+    return [growth.poll(now_ms, current).ok for now_ms, current in states]
 
 
 def test_a_log_that_grows_is_well_and_a_silent_one_is_not() -> None:
@@ -25,10 +25,10 @@ def test_a_log_that_grows_is_well_and_a_silent_one_is_not() -> None:
 def test_a_file_that_was_never_there_fails_at_once() -> None:
     """A misspelt path must not pass for the whole first period."""
     growth = GrowthTracker("/log", 1000)
-    outcome = growth.look(0, None)
+    outcome = growth.poll(0, None)
     assert not outcome.ok
     assert outcome.detail == "/log does not exist"
-    assert growth.look(1, FileState(OLD, 0)).ok
+    assert growth.poll(1, FileState(OLD, 0)).ok
 
 
 def test_rotation_alone_is_neither_life_nor_death() -> None:
@@ -63,7 +63,7 @@ def test_a_file_of_the_same_size_that_is_another_one_has_grown() -> None:
 def test_a_file_that_stays_away_fails_when_the_time_is_over() -> None:
     """The text says that the file is missing."""
     growth = GrowthTracker("/log", 1000)
-    growth.look(0, FileState(OLD, 10))
-    outcome = growth.look(2000, None)
+    growth.poll(0, FileState(OLD, 10))
+    outcome = growth.poll(2000, None)
     assert not outcome.ok
     assert outcome.detail == "/log does not exist, last growth seen 2.0 s ago, 1 s allowed"

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lifecheck.detector import DETAIL_MAX
-from lifecheck.probes.messages import clean, decoded, fault, first_line, quoted
+from lifecheck.probes.messages import clean, decoded, describe_error, first_line, quoted
 
 
 @given(st.text())
@@ -45,7 +45,7 @@ def test_the_first_line_with_text_is_found() -> None:
 def test_an_error_is_a_sentence_about_its_subject() -> None:
     """The reader needs to know which program refused, not which system call failed."""
     refused = OSError(errno.ECONNREFUSED, "x")
-    assert fault(refused, "127.0.0.1:5432") == "connection refused by 127.0.0.1:5432"
-    assert fault(OSError(errno.EISDIR, "x"), "/a") == "/a: Is a directory"
-    assert fault(OSError("odd"), "/a") == "/a: odd"
-    assert fault(OSError(), "/a") == "/a: OSError"
+    assert describe_error(refused, "127.0.0.1:5432") == "connection refused by 127.0.0.1:5432"
+    assert describe_error(OSError(errno.EISDIR, "x"), "/a") == "/a: Is a directory"
+    assert describe_error(OSError("odd"), "/a") == "/a: odd"
+    assert describe_error(OSError(), "/a") == "/a: OSError"

@@ -9,15 +9,15 @@ def test_a_failed_limit_stays_failed_until_the_figure_is_clear() -> None:
     """Otherwise a value close to the limit would move the service back and forth."""
     limit = UsageLimit(90, 80)
     figures = [89, 90, 91, 90, 81, 80, 85, 90, 91]
-    found = [limit.judge(figure, "x").ok for figure in figures]
+    found = [limit.evaluate(figure, "x").ok for figure in figures]
     assert found == [True, True, False, False, False, True, True, True, False]
 
 
 def test_the_detail_has_value_and_limit() -> None:
     """The text shows the limit that applies now."""
     limit = UsageLimit(90, 80)
-    assert limit.judge(91, "memory 91 % used").detail == "memory 91 % used, at most 90"
-    assert limit.judge(85, "memory 85 % used").detail == "memory 85 % used, again well at 80"
+    assert limit.evaluate(91, "memory 91 % used").detail == "memory 91 % used, at most 90"
+    assert limit.evaluate(85, "memory 85 % used").detail == "memory 85 % used, again well at 80"
 
 
 def test_available_memory_does_not_count_as_used() -> None:

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lifecheck.detector import DETAIL_MAX
-from lifecheck.probes.styles import Style, judge
+from lifecheck.probes.styles import Style, interpret
 
 WELL = {"exit": {0}, "nagios": {0, 1}, "lsb": {0}, "ocf": {0, 8, 190, 191}}
 
@@ -15,16 +15,16 @@ WELL = {"exit": {0}, "nagios": {0, 1}, "lsb": {0}, "ocf": {0, 8, 190, 191}}
 @pytest.mark.parametrize("style", WELL)
 def test_only_the_codes_of_its_convention_are_well(style: Style) -> None:
     """Nagios plug-ins, LSB `status` and OCF `monitor` use different codes."""
-    assert {code for code in range(256) if judge(style, code, "").ok} == WELL[style]
+    assert {code for code in range(256) if interpret(style, code, "").ok} == WELL[style]
 
 
 @pytest.mark.parametrize("style", get_args(Style))
 def test_a_signal_is_never_well(style: Style) -> None:
     """A command that was killed has no result."""
-    outcome = judge(style, -9, "OK")
+    outcome = interpret(style, -9, "OK")
     assert not outcome.ok
     assert "SIGKILL" in outcome.detail
-    assert "signal 1000" in judge(style, -1000, "").detail
+    assert "signal 1000" in interpret(style, -1000, "").detail
 
 
 @pytest.mark.parametrize(
@@ -49,21 +49,21 @@ def test_a_signal_is_never_well(style: Style) -> None:
 )
 def test_status_text_is_read_as_heartbeat_reads_it(output: str, ok: bool) -> None:
     """The text `not running` contains the word `running` too."""
-    assert judge("heartbeat", 0, output).ok is ok
-    assert judge("heartbeat", 3, output).ok is ok, "only the text counts in this convention"
+    assert interpret("heartbeat", 0, output).ok is ok
+    assert interpret("heartbeat", 3, output).ok is ok, "only the text counts in this convention"
 
 
 def test_the_output_of_the_command_is_shown() -> None:
     """The output of the command explains the result best."""
-    detail = judge("nagios", 2, "\nCRITICAL - 3 of 4 paths down | paths=1\nmore").detail
+    detail = interpret("nagios", 2, "\nCRITICAL - 3 of 4 paths down | paths=1\nmore").detail
     assert detail == "exit code 2 (critical): CRITICAL - 3 of 4 paths down | paths=1"
-    assert judge("lsb", 3, "").detail == "exit code 3 (not running)"
-    assert judge("exit", 0, "fine").detail == "exit code 0: fine"
+    assert interpret("lsb", 3, "").detail == "exit code 3 (not running)"
+    assert interpret("exit", 0, "fine").detail == "exit code 0: fine"
 
 
 @given(st.sampled_from(get_args(Style)), st.integers(-300, 300), st.text())
 def test_any_end_has_a_printable_detail(style: Style, code: int, output: str) -> None:
     """Commands may print anything."""
-    detail = judge(style, code, output).detail
+    detail = interpret(style, code, output).detail
     assert detail.isprintable()
     assert 0 < len(detail) <= DETAIL_MAX

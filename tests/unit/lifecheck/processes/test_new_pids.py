@@ -5,8 +5,8 @@ from hypothesis import strategies as st
 
 from lifecheck.processes.new_pids import (
     RANGE_MAX,
-    UNBORN_MAX,
-    UNBORN_MS,
+    UNUSED_MAX,
+    UNUSED_MS,
     YOUNG_MAX,
     YOUNG_MS,
     NewPidTracker,
@@ -60,9 +60,9 @@ def test_the_young_are_looked_at_again_for_a_while() -> None:
     new.add(7, 1_000)
     new.add(8, 1_500)
     new.expect(9, 1_500)
-    assert new.again(1_500 + UNBORN_MS - 1) == [8, 7, 9]
-    assert new.again(1_500 + UNBORN_MS - 1, 1) == [8, 9]
-    assert new.again(1_500 + UNBORN_MS) == [8, 7]
+    assert new.again(1_500 + UNUSED_MS - 1) == [8, 7, 9]
+    assert new.again(1_500 + UNUSED_MS - 1, 1) == [8, 9]
+    assert new.again(1_500 + UNUSED_MS) == [8, 7]
     assert new.again(1_000 + YOUNG_MS) == [8]
     assert new.again(1_500 + YOUNG_MS) == []
 
@@ -74,6 +74,6 @@ def test_there_are_bounds() -> None:
         new.add(pid, 0)
         new.expect(TOP + pid, 0)
     again = new.again(0)
-    assert len(again) == YOUNG_MAX + UNBORN_MAX
+    assert len(again) == YOUNG_MAX + UNUSED_MAX
     assert 2 * YOUNG_MAX - 1 in again
     assert 0 not in again
