@@ -21,7 +21,7 @@ ROUNDS_MAX: Final = 10
 
 @dataclass
 class Side:
-    """One end: its channel, the data that it got, and the fault that ended it."""
+    """One end of a handshake: its channel, the data received, and the error that closed it."""
 
     channel: TlsChannel
     heard: bytes = b""
@@ -29,7 +29,7 @@ class Side:
     has_ended: bool = False
 
     def feed(self, data: bytes) -> None:
-        """Take `data`, and store the result."""
+        """Feed `data` to the channel and record the plaintext or the error."""
         try:
             self.heard += self.channel.feed(data)
         except TlsError as fault:
@@ -39,7 +39,7 @@ class Side:
 
 
 def node(name: str, authkey: Secret = AUTHKEY, cluster_id: bytes = CLUSTER_ID) -> Identity:
-    """The identity of a node by its authkey."""
+    """Return the TLS identity of a node, derived from its authkey."""
     return identity.from_authkey(authkey, CLUSTER, cluster_id, name, MEMBERS)
 
 
@@ -53,7 +53,7 @@ def shake(server: ssl.SSLContext, client: ssl.SSLContext) -> tuple[Side, Side]:
 
 
 def converse(listener: Side, dialler: Side) -> None:
-    """Carry bytes in both directions."""
+    """Relay bytes in both directions."""
     for _ in range(ROUNDS_MAX):
         there, back = dialler.channel.outgoing(), b""
         if there:

@@ -54,7 +54,7 @@ def node(number: int, name: str, state: int) -> dict[str, Any]:
 
 
 class FakeCluster:
-    """A handler with three nodes. A node that was called dead is LOST. Each change is pushed."""
+    """A handler for three nodes that marks a node reported dead as LOST and pushes changes."""
 
     def __init__(self) -> None:
         self.nodes = [node(0, "alpha", 4), node(1, "beta", 7), node(2, "gamma", 7)]
@@ -64,7 +64,6 @@ class FakeCluster:
         self.verdicts: list[tuple[str, str, str]] = []
 
     async def handle(self, client: Client, request: Request) -> Reply:
-        """Answer as a daemon would."""
         self.heard.append((client, request))
         match request:
             case NodeList(number):
@@ -96,7 +95,6 @@ class FakeCluster:
         return ok(self.node_list(-1))
 
     def gone(self, channel: Channel) -> None:
-        """Forget it."""
         del self.channels[channel.id]
         self.gone_ids.append(channel.id)
 
@@ -113,7 +111,6 @@ class FakeCluster:
         return ok()
 
     def push_all(self, event: str) -> None:
-        """Push to all clients."""
         for _, channel in list(self.channels.values()):
             channel.push("4", {**self.node_list(-1), "Event": event})
 
@@ -142,7 +139,6 @@ class Answering:
         self._answer = answer
 
     async def handle(self, client: Client, request: Request) -> Reply:
-        """Return the result of the function."""
         return await self._answer(client, request)
 
     def registered(self, client: Client, request: Register, channel: Channel) -> Reply:
@@ -162,7 +158,7 @@ def serving(
     key: bytes | None = None,
     limits: Limits | None = None,
 ) -> None:
-    """Run `story` beside a server at `path`."""
+    """Run the coroutine `story` while a server listens at `path`."""
 
     async def run() -> None:
         with bind(path) as listener:
@@ -186,7 +182,6 @@ class Served:
         self._thread = threading.Thread(target=self._run)
 
     def __enter__(self) -> Self:
-        """Start the server."""
         self._thread.start()
         return self
 
@@ -231,7 +226,6 @@ class RawClient:
         self._reader = FrameReader(REPLY_SIZE_MAX)
 
     def __enter__(self) -> Self:
-        """It is connected already."""
         return self
 
     def __exit__(
@@ -240,7 +234,6 @@ class RawClient:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """Close."""
         self.connection.close()
 
     def send(self, kind: str, body: bytes = b"") -> None:

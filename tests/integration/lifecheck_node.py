@@ -12,7 +12,7 @@ WAIT_S = 5.0
 
 
 async def eventually(is_so: Callable[[], bool]) -> None:
-    """Wait until it is true, for some seconds at most."""
+    """Wait a few seconds at most for a condition to hold."""
     for _ in range(5000):
         if is_so():
             return
@@ -27,7 +27,6 @@ class FakeLog:
         self.lines: list[tuple[str, dict[str, object]]] = []
 
     def info(self, event: str, /, **fields: object) -> None:
-        """Store it."""
         self.lines.append((event, fields))
 
     warning = error = info
@@ -50,14 +49,13 @@ class FakeNode:
         self.connections = 0
         self.refusal = ""
         self.busy = 0
-        """So many requests get the answer 5: try again."""
+        """Number of requests that are answered with type 5 (try again)."""
         self.answers = True
         self._writers: list[asyncio.StreamWriter] = []
         self._server: asyncio.Server | None = None
         self._arrived = asyncio.Event()
 
     async def start(self) -> None:
-        """Listen."""
         self._server = await asyncio.start_unix_server(self._serve, self.path)
 
     async def stop(self) -> None:

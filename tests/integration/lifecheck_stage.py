@@ -31,7 +31,6 @@ class FakeProbe:
         self._stage = stage
 
     async def run(self) -> ProbeOutcome:
-        """Return the outcome."""
         self._stage.runs += 1
         return self._stage.outcome
 
@@ -64,7 +63,6 @@ class FakeWatch:
         self._changed(0)
 
     def seen(self, place: int) -> FakeCounts | None:
-        """The present counts."""
         return self.counts
 
     def rescan(self, place: int) -> None:
@@ -82,7 +80,6 @@ class FakeWatch:
         self.paces.append((place, every_ms))
 
     def accelerators(self) -> list[str]:
-        """One."""
         return ["process_connector"]
 
     async def run(self) -> None:
@@ -118,7 +115,7 @@ class Stage:
         return CheckRunner(whole, inherited, log, ProbeFactories(self._probe, self._watch))
 
     def listen(self, _: object, take: Callable[[PlanUpdate], None]) -> None:
-        """Be the feed of the runner."""
+        """Act as the runner's plan feed."""
         self._take = take
 
     def reload(self, *checks: CheckPlan, **fields: Any) -> None:

@@ -70,13 +70,12 @@ class FakeCore:
         self.events: list[Event] = []
 
     def put_local(self, event: Event) -> None:
-        """Store it. When a link opens, send HELLO."""
+        """Record the event, and send HELLO when a link opens."""
         self.events.append(event)
         if self.says_hello and isinstance(event, LinkOpened):
             self.say(event.peer, hello(self.inc))
 
     def put_peer(self, event: MessageReceived) -> bool:
-        """Store it."""
         self.events.append(event)
         return True
 
@@ -172,7 +171,7 @@ async def linked(one: TestNode, other: TestNode) -> None:
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Wait until it is true. Fails after PATIENCE_S."""
+    """Wait until `condition` holds; fail after PATIENCE_S."""
     async with asyncio.timeout(PATIENCE_S):
         while not condition():  # noqa: ASYNC110
             await asyncio.sleep(0.005)

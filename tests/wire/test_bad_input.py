@@ -201,7 +201,7 @@ def cost(judge: Callable[[], object]) -> int:
 
 
 @pytest.mark.parametrize("bomb", BOMBS.values(), ids=BOMBS.keys())
-def test_a_bomb_is_refused_and_costs_little(bomb: bytes) -> None:
+def test_a_msgpack_bomb_is_refused_cheaply(bomb: bytes) -> None:
     """As the whole payload, and inside a beacon. The limits are in docs/protocol.md."""
     for payload in (bomb[:FRAME_SIZE_MAX], wrapped(bomb)[:FRAME_SIZE_MAX], wrapped(bomb)[:1024]):
         assert cost(partial(decoded, payload)) < MEMORY_MAX
@@ -252,7 +252,7 @@ def test_a_stream_of_tiny_pieces_is_kept_once() -> None:
     assert cost(trickle) < 4 * CHUNK_MAX
 
 
-def test_a_damaged_will_is_refused() -> None:
+def test_a_damaged_exit_release_is_refused() -> None:
     """Any machine can send one by UDP."""
     rng = Random(6)
     will = seal_will(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE)

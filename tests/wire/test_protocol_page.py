@@ -86,7 +86,7 @@ def test_every_limit_on_the_page_is_the_one_in_the_code(words: str) -> None:
     assert words in " ".join(PAGE.split())
 
 
-def test_the_table_of_ways_is_the_rule() -> None:
+def test_the_transport_table_on_the_page_matches_the_code() -> None:
     """Every message is in one row. GRANT is in two, because it answers two kinds of message."""
     table = PAGE.partition("## Rounds by UDP")[2].partition("## Wills")[0]
     rows = re.findall(r"^\| ([A-Z]\w+.*?) \| (.+?) \|$", table, re.MULTILINE)

@@ -1,4 +1,4 @@
-"""Many connections at once must not keep out root or the node's own user, and delay nothing."""
+"""A connection flood must not lock out root or the daemon's user, nor stall the event loop."""
 
 import asyncio
 import os
@@ -39,8 +39,7 @@ sys.stdin.read()
 """Opens `count` silent connections, and keeps the newest 2,000 until its input ends."""
 
 
-def test_idle_connections_give_way_to_the_newest(tmp_path: Path) -> None:
-    """An idle connection is closed with a reason when a new one needs its place."""
+def test_an_idle_connection_is_evicted_by_a_new_one(tmp_path: Path) -> None:
     path = tmp_path / "s"
 
     async def story(server: Server) -> None:
@@ -56,7 +55,7 @@ def test_idle_connections_give_way_to_the_newest(tmp_path: Path) -> None:
     serving(path, story, limits=Limits(quota, request_s=10))
 
 
-def test_busy_connections_do_not(tmp_path: Path) -> None:
+def test_a_busy_connection_is_not_evicted(tmp_path: Path) -> None:
     """For example a switchover that waits for other nodes."""
     path = tmp_path / "s"
     hold = asyncio.Event()
@@ -83,7 +82,7 @@ def test_busy_connections_do_not(tmp_path: Path) -> None:
     serving(path, story, handler=Answering(wait), limits=Limits(quota, request_s=10))
 
 
-def test_registered_clients_leave_room_for_a_question(tmp_path: Path) -> None:
+def test_registered_clients_leave_slots_for_single_requests(tmp_path: Path) -> None:
     """A client beyond the limit is refused, and `status` still works."""
     path = tmp_path / "s"
 
@@ -98,7 +97,7 @@ def test_registered_clients_leave_room_for_a_question(tmp_path: Path) -> None:
     serving(path, story)
 
 
-def test_queue_of_connections_is_accepted_one_by_one(tmp_path: Path) -> None:
+def test_pending_connections_are_accepted_one_at_a_time(tmp_path: Path) -> None:
     """Other tasks run after each of them, because the election uses the same loop."""
     path = tmp_path / "s"
 
@@ -120,7 +119,7 @@ def test_queue_of_connections_is_accepted_one_by_one(tmp_path: Path) -> None:
 
 
 def asked(path: Path) -> bool:
-    """True if a question was answered. The answer "try again" does not count."""
+    """Return whether a request succeeded; a "try again" reply does not count."""
     try:
         return bool(call(path, "ping"))
     except (RefusedError, UnreachableError):

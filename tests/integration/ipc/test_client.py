@@ -28,7 +28,7 @@ def states(body: dict[str, object]) -> list[object]:
     return [row["State"] for row in rows]
 
 
-def test_one_shots_are_functions(tmp_path: Path) -> None:
+def test_single_requests_are_plain_function_calls(tmp_path: Path) -> None:
     """List, verdicts by id and by name, and variables with their types."""
     path, cluster = tmp_path / "s", FakeCluster()
     with Served(path, cluster):
@@ -48,8 +48,7 @@ def test_one_shots_are_functions(tmp_path: Path) -> None:
     ]
 
 
-def test_refusal_is_an_error_with_the_daemons_sentence(tmp_path: Path) -> None:
-    """The author of the client finds it in a log."""
+def test_a_refusal_raises_an_error_with_the_daemons_message(tmp_path: Path) -> None:
     path = tmp_path / "s"
     with Served(path, FakeCluster(), key=b"k"):
         with pytest.raises(RefusedError, match="invalid KEY"):
@@ -61,7 +60,7 @@ def test_refusal_is_an_error_with_the_daemons_sentence(tmp_path: Path) -> None:
         assert states(nodes(path, key="k")) == [4, 7, 7]
 
 
-def test_subscription_tells_every_change(tmp_path: Path) -> None:
+def test_a_subscription_yields_every_change(tmp_path: Path) -> None:
     """The present list, then one after each change. Other requests can use the same connection."""
     path, cluster = tmp_path / "s", FakeCluster()
     with Served(path, cluster, key=b"k"), subscribe(path, "mine", key="k") as line:
@@ -82,8 +81,7 @@ def test_subscription_tells_every_change(tmp_path: Path) -> None:
             line.inform("nobody", "dead")
 
 
-def test_native_subscription_gets_our_own_pushes(tmp_path: Path) -> None:
-    """Lifecheck uses this."""
+def test_a_native_subscription_receives_native_pushes(tmp_path: Path) -> None:
     path = tmp_path / "s"
     with Served(path, FakeCluster()), subscribe(path, native=True) as line:
         assert line.wait(5) == Push("q", {"event": "disarmed"})
@@ -151,7 +149,7 @@ def test_broken_answer_is_explained(tmp_path: Path, data: bytes, why: str) -> No
     server.join()
 
 
-def test_server_that_trickles_is_given_up_in_time(tmp_path: Path) -> None:
+def test_a_reply_that_trickles_in_times_out(tmp_path: Path) -> None:
     """The timeout is for the whole answer, not for each byte."""
     path = tmp_path / "s"
     server = answering(path, pack_reply("7", {"text": "x" * 100}), pause_s=0.05)
@@ -162,7 +160,7 @@ def test_server_that_trickles_is_given_up_in_time(tmp_path: Path) -> None:
     server.join()
 
 
-def test_empty_refusal_has_a_sentence_all_the_same(tmp_path: Path) -> None:
+def test_an_empty_refusal_gets_a_default_message(tmp_path: Path) -> None:
     """pgpool sends an empty '6'."""
     path = tmp_path / "s"
     server = answering(path, pack_reply("6", None))

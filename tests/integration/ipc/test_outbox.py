@@ -16,7 +16,7 @@ from tests.integration.ipc_serving import FakeCluster, RawClient, body, frame_of
 
 
 async def until(condition: Callable[[], object]) -> None:
-    """Wait for something that the server does soon. The story has a timeout."""
+    """Wait until `condition` holds; the enclosing test has a timeout."""
     for _ in range(4000):
         if condition():
             return
@@ -38,8 +38,10 @@ def pushed(frame: Frame | None) -> tuple[str, object]:
 
 
 @pytest.mark.parametrize("data", [b"", b"\0", b"{}", b'{"Name":"watcher","x":1}'])
-def test_registration_brings_the_list_and_then_every_change(tmp_path: Path, data: bytes) -> None:
-    """In pgpool this crashes the watchdog ten seconds later."""
+def test_registration_returns_the_node_list_and_then_pushes_every_change(
+    tmp_path: Path, data: bytes
+) -> None:
+    """In pgpool, a registration crashes the watchdog ten seconds later."""
     path = tmp_path / "s"
     cluster = FakeCluster()
 
@@ -119,8 +121,7 @@ def test_two_registered_clients_have_channels_of_their_own(tmp_path: Path) -> No
     assert sorted(cluster.gone_ids) == [1, 2, 3, 4]
 
 
-def test_registered_client_may_be_silent_but_not_in_the_middle(tmp_path: Path) -> None:
-    """Silence between frames is allowed. A frame that is not completed ends the connection."""
+def test_a_registered_client_may_idle_between_frames_but_not_within_one(tmp_path: Path) -> None:
     path = tmp_path / "s"
     cluster = FakeCluster()
 
@@ -245,7 +246,7 @@ def test_requests_of_a_client_that_has_left_are_not_read(tmp_path: Path) -> None
     serving(path, story, handler=cluster)
 
 
-def test_push_that_is_too_long_costs_the_channel_only(tmp_path: Path) -> None:
+def test_an_oversized_push_closes_only_that_channel(tmp_path: Path) -> None:
     """This would be our own bug, and must not end the node process."""
     path = tmp_path / "s"
     cluster = FakeCluster()
@@ -261,8 +262,8 @@ def test_push_that_is_too_long_costs_the_channel_only(tmp_path: Path) -> None:
     serving(path, story, handler=cluster)
 
 
-def test_registered_client_that_is_killed_is_gone(tmp_path: Path) -> None:
-    """So its verdicts end."""
+def test_a_killed_registered_client_is_unregistered(tmp_path: Path) -> None:
+    """Unregistering withdraws its verdicts."""
     path = tmp_path / "s"
     cluster = FakeCluster()
 

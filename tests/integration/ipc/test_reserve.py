@@ -49,7 +49,7 @@ async def ends(clients: list[socket.socket]) -> list[bytes]:
 
 
 def crowd(family: socket.AddressFamily, stack: contextlib.ExitStack) -> list[socket.socket]:
-    """Clients that already have their descriptors."""
+    """Return client sockets that are created before descriptors run out."""
     made = [stack.enter_context(socket.socket(family)) for _ in range(WAITING)]
     for client in made:
         client.setblocking(False)
@@ -75,7 +75,7 @@ def test_waiting_clients_are_closed_one_by_one_and_the_reserve_returns() -> None
         assert reserve.kept == 0
 
 
-def test_the_peer_port_turns_a_crowd_away_and_does_not_spin() -> None:
+def test_the_peer_port_rejects_a_flood_without_busy_looping() -> None:
     """Ten checks per second, however many wait. Afterwards a peer can connect again."""
 
     async def story() -> None:
@@ -112,11 +112,9 @@ class Echo:
     """Answers every request with OK."""
 
     async def handle(self, client: Client, request: Request) -> Reply:
-        """Answer OK."""
         return ok()
 
     def registered(self, client: Client, request: Register, channel: Channel) -> Reply:
-        """Answer OK."""
         return ok()
 
     def gone(self, channel: Channel) -> None:
@@ -124,7 +122,7 @@ class Echo:
 
 
 def test_the_control_socket_reports_missing_descriptors(tmp_path: Path) -> None:
-    """So an operator's command prints the reason instead of hanging."""
+    """An operator's command then prints the reason instead of hanging."""
 
     async def story() -> None:
         with bind(tmp_path / "socket") as listener:

@@ -41,7 +41,7 @@ async def never(client: Client, request: Request) -> Reply:
 
 
 async def until_served(path: Path) -> None:
-    """Ask until the server accepts us. The story has a timeout."""
+    """Retry a request until the server accepts it; the enclosing test has a timeout."""
     for _ in range(1000):
         try:
             await asyncio.to_thread(call, path, "ping")
@@ -90,7 +90,7 @@ def test_request_in_single_bytes_is_answered(tmp_path: Path) -> None:
         ("3", b'{"NodeID":77}', 0),
     ],
 )
-def test_node_list_is_asked_for_in_any_writing(
+def test_the_node_list_request_is_accepted_in_any_formatting(
     tmp_path: Path, kind: str, data: bytes, count: int
 ) -> None:
     """With and without a NUL, keys in upper or lower case, two counts, blanks anywhere."""
@@ -141,7 +141,9 @@ def test_node_list_is_asked_for_in_any_writing(
         ("0", b'{"Native":"yes"}', "Native must be true or false"),
     ],
 )
-def test_bad_request_gets_a_sentence(tmp_path: Path, kind: str, data: bytes, reply: str) -> None:
+def test_a_bad_request_gets_an_error_message(
+    tmp_path: Path, kind: str, data: bytes, reply: str
+) -> None:
     """`{}` with type 3 crashes pgpool's watchdog. Here each error is one refusal."""
     path = tmp_path / "s"
 
@@ -167,7 +169,7 @@ def test_an_unknown_request_type_is_refused(tmp_path: Path, byte: bytes) -> None
 
 
 @pytest.mark.parametrize("length", [-1, -(2**31), 64 * 1024 + 1, 2**31 - 1])
-def test_impossible_length_is_refused_before_a_byte_of_it(tmp_path: Path, length: int) -> None:
+def test_an_invalid_length_is_refused_before_the_body_is_read(tmp_path: Path, length: int) -> None:
     """2 GiB are announced. The server refuses at once and closes."""
     path = tmp_path / "s"
 
@@ -241,7 +243,7 @@ def test_half_a_request_is_dropped_and_delays_no_other_client(tmp_path: Path) ->
     serving(path, story, limits=Limits(request_s=0.3))
 
 
-def test_trickle_does_not_buy_more_time(tmp_path: Path) -> None:
+def test_trickling_bytes_does_not_extend_the_timeout(tmp_path: Path) -> None:
     """The time limit is for the whole request, not for each byte."""
     path = tmp_path / "s"
 
@@ -318,8 +320,8 @@ def test_right_key_is_served(tmp_path: Path, field: str) -> None:
     serving(path, story, key="schlüssel".encode())
 
 
-def test_handler_that_takes_too_long_is_answered_for(tmp_path: Path) -> None:
-    """A command that waits for other nodes must not keep its place for ever."""
+def test_a_slow_handler_yields_a_timeout_reply(tmp_path: Path) -> None:
+    """A command that waits for other nodes must not hold its connection slot forever."""
     path = tmp_path / "s"
 
     async def story(server: Server) -> None:
@@ -336,7 +338,7 @@ def test_silent_server_times_the_client_out(tmp_path: Path) -> None:
         call(tmp_path / "s", "ping", timeout_s=0.2)
 
 
-def test_reply_with_bytes_that_are_no_text_is_sent_all_the_same(tmp_path: Path) -> None:
+def test_a_reply_with_non_utf8_bytes_is_still_sent(tmp_path: Path) -> None:
     """A file name may contain any bytes. They are escaped."""
     path = tmp_path / "s"
 

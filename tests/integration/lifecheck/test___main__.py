@@ -12,8 +12,8 @@ def test_descriptors_are_given_by_name() -> None:
     assert (found["icmp-fd"], found["connector-fd"], found["perf-fds"]) == ([], [], [])
 
 
-def test_a_list_is_numbers_with_commas() -> None:
-    """One perf event for each processor."""
+def test_a_descriptor_list_is_comma_separated() -> None:
+    """There is one perf event per CPU."""
     needed = ["--plan-fd", "3", "--guard-fd", "5"]
     assert read_options([*needed, "--perf-fds", "6,7"])["perf-fds"] == [6, 7]
 
@@ -30,12 +30,12 @@ def test_a_list_is_numbers_with_commas() -> None:
         ["--plan-fd", "3", "--guard-fd", "5,"],
     ],
 )
-def test_a_start_by_hand_is_refused_with_a_hint(arguments: list[str]) -> None:
+def test_a_manual_start_is_refused_with_a_hint(arguments: list[str]) -> None:
     """It only works with a guardian."""
     with pytest.raises(SystemExit, match="lifecheck: "):
         main(arguments)
 
 
-def test_the_exit_code_of_a_plan_that_does_not_fit_is_its_own() -> None:
+def test_an_unusable_plan_has_its_own_exit_code() -> None:
     """The guardian then waits a minute before it starts lifecheck again."""
     assert EXIT_REFUSED == 2

@@ -54,7 +54,7 @@ def play(story: Callable[[], Awaitable[None]]) -> None:
     asyncio.run(run())
 
 
-def test_a_death_is_judged_in_the_call_that_reports_it() -> None:
+def test_an_exit_is_evaluated_in_the_call_that_reports_it() -> None:
     """No other task runs in between."""
 
     async def story() -> None:
@@ -68,7 +68,7 @@ def test_a_death_is_judged_in_the_call_that_reports_it() -> None:
     play(story)
 
 
-def test_one_that_has_begun_to_exit_is_gone() -> None:
+def test_a_process_that_has_begun_to_exit_counts_as_gone() -> None:
     """A large process is reported early."""
 
     async def story() -> None:
@@ -79,7 +79,7 @@ def test_one_that_has_begun_to_exit_is_gone() -> None:
     play(story)
 
 
-def test_a_restart_waits_for_the_real_end() -> None:
+def test_a_restart_waits_until_the_process_has_fully_exited() -> None:
     """The old process still has its port. A new one would fail, and use up one of the restarts."""
 
     async def story() -> None:
@@ -92,7 +92,7 @@ def test_a_restart_waits_for_the_real_end() -> None:
     play(story)
 
 
-def test_nothing_is_judged_before_the_first_look() -> None:
+def test_nothing_is_evaluated_before_the_first_scan() -> None:
     """Until then it is unknown whether the process runs."""
 
     async def story() -> None:
@@ -104,7 +104,7 @@ def test_nothing_is_judged_before_the_first_look() -> None:
     play(story)
 
 
-def test_a_disarmed_check_judges_nothing_and_waits_for_nothing() -> None:
+def test_a_disarmed_check_evaluates_nothing_and_sets_no_timer() -> None:
     """Its service is expected to be stopped on this node."""
 
     async def story() -> None:
@@ -116,7 +116,7 @@ def test_a_disarmed_check_judges_nothing_and_waits_for_nothing() -> None:
     play(story)
 
 
-def test_an_absence_counts_when_it_has_lasted() -> None:
+def test_an_absence_counts_after_the_grace_period() -> None:
     """absent_for: a supervisor may restart the process in time."""
 
     async def story() -> None:
@@ -129,7 +129,7 @@ def test_an_absence_counts_when_it_has_lasted() -> None:
     play(story)
 
 
-def test_a_supervisor_that_is_fast_enough_leaves_no_trace() -> None:
+def test_a_restart_within_the_grace_period_is_not_a_failure() -> None:
     """The VIP does not move, and no failure is counted."""
 
     async def story() -> None:
@@ -159,7 +159,7 @@ def test_a_verdict_that_needs_more_outcomes_gets_them() -> None:
     play(story)
 
 
-def test_a_held_probe_waits_for_nothing() -> None:
+def test_a_suspended_probe_sets_no_timer() -> None:
     """The service is being restarted."""
 
     async def story() -> None:

@@ -1,4 +1,4 @@
-"""The running lifecheck takes another plan."""
+"""A running lifecheck applies a reloaded plan."""
 
 from pathlib import Path
 
@@ -26,7 +26,7 @@ def test_an_unchanged_probe_does_not_run_again_but_a_changed_one_does(tmp_path: 
 
 
 def test_a_missing_process_stays_missing_under_a_new_watch(tmp_path: Path) -> None:
-    """No report in between says anything else. The former watch does not count any more."""
+    """No report in between may differ, and the replaced watch is ignored."""
     stage = Stage(tmp_path, (plan("db", process()),))
 
     async def story() -> None:

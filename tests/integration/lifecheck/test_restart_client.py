@@ -1,4 +1,4 @@
-"""Restart actions: lifecheck asks the guardian for them, and gives up after a time."""
+"""Lifecheck requests restart actions from the guardian, with a timeout."""
 
 import asyncio
 import socket
@@ -13,7 +13,7 @@ from watchdog.child.packets import RestartEnded, RestartWanted, pack, unpack_fro
 
 
 class Stage:
-    """A Guard. The test has the guardian's end of its socket."""
+    """A `RestartClient` whose guardian side is played by the test."""
 
     def __init__(self) -> None:
         self.theirs, ours = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -22,12 +22,12 @@ class Stage:
         self.guard = RestartClient(ours, self.ended.append)
 
     async def until_ended(self, count: int) -> None:
-        """Wait for so many ends of actions."""
+        """Wait for `count` restart results."""
         await eventually(lambda: len(self.ended) >= count)
 
 
 def play(story: Callable[[Stage], Awaitable[None]]) -> Stage:
-    """Run `story` beside the guard."""
+    """Run `story` while the client is running."""
     stage = Stage()
 
     async def run() -> None:
@@ -41,7 +41,7 @@ def play(story: Callable[[Stage], Awaitable[None]]) -> Stage:
     return stage
 
 
-def test_an_action_is_requested_and_its_end_is_reported() -> None:
+def test_an_action_is_requested_and_its_result_is_reported() -> None:
     """One packet in each direction."""
 
     async def story(stage: Stage) -> None:
@@ -53,7 +53,7 @@ def test_an_action_is_requested_and_its_end_is_reported() -> None:
     assert play(story).ended == [RestartEnded(1, False, "exit 1")]
 
 
-def test_the_end_of_an_unknown_action_is_ignored() -> None:
+def test_the_result_of_an_unknown_action_is_ignored() -> None:
     """Lifecheck has given up, or the end is reported twice."""
 
     async def story(stage: Stage) -> None:
@@ -66,7 +66,7 @@ def test_the_end_of_an_unknown_action_is_ignored() -> None:
     assert len(play(story).ended) == 1
 
 
-def test_an_action_without_an_end_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_action_without_a_result_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every wait has a limit."""
     monkeypatch.setattr(module, "ANSWER_MARGIN_S", 0.01)
 
@@ -77,7 +77,7 @@ def test_an_action_without_an_end_is_given_up(monkeypatch: pytest.MonkeyPatch) -
     assert play(story).ended == [RestartEnded(1, False, "the guardian reported no result")]
 
 
-def test_a_guardian_that_is_gone_ends_the_process() -> None:
+def test_losing_the_guardian_stops_the_process() -> None:
     """Only a new guardian can start lifecheck again."""
 
     async def story(stage: Stage) -> None:
@@ -89,7 +89,7 @@ def test_a_guardian_that_is_gone_ends_the_process() -> None:
     assert isinstance(caught.value.exceptions[0], GuardianGoneError)
 
 
-def test_a_packet_that_cannot_be_ends_the_process() -> None:
+def test_an_invalid_packet_stops_the_process() -> None:
     """The guardian is of another version."""
 
     async def story(stage: Stage) -> None:
@@ -100,7 +100,7 @@ def test_a_packet_that_cannot_be_ends_the_process() -> None:
         play(story)
 
 
-def test_a_full_socket_is_an_end_too() -> None:
+def test_a_full_socket_fails_the_action() -> None:
     """A guardian that does not read must not stop the checks."""
 
     async def story(stage: Stage) -> None:

@@ -30,7 +30,7 @@ def test_a_dead_process_is_on_the_socket_before_the_callback_returns(tmp_path: P
     assert stage.log.events[-2:] == ["check_down", "stopped"]
 
 
-def test_the_early_signal_is_a_death(tmp_path: Path) -> None:
+def test_a_process_that_has_begun_to_exit_is_reported_as_dead(tmp_path: Path) -> None:
     """The failover can begin while the kernel still frees the memory of a large process."""
     stage = Stage(tmp_path, (plan("postgres", process()),))
 
@@ -90,7 +90,7 @@ def test_an_escalated_check_counts_where_and_while_it_is_armed(tmp_path: Path) -
     assert stage.log.events.count("check_armed") == stage.log.events.count("check_disarmed") == 1
 
 
-def test_a_service_that_has_just_been_started_is_looked_for_first(tmp_path: Path) -> None:
+def test_a_service_that_has_just_been_started_is_rescanned_first(tmp_path: Path) -> None:
     """The escalation hook has just started it, so earlier results do not count."""
     stage = Stage(tmp_path, (plan("db", process(), when="escalated"),))
 
@@ -120,8 +120,7 @@ def test_a_service_is_restarted_before_the_vip_moves(tmp_path: Path) -> None:
     play(stage, story)
 
 
-def test_a_restart_that_helps_moves_nothing(tmp_path: Path) -> None:
-    """The check goes on as before."""
+def test_a_successful_restart_does_not_move_the_vip(tmp_path: Path) -> None:
     stage = Stage(tmp_path, (plan("db", process(), on_fail=RESTART),))
 
     async def story() -> None:

@@ -24,7 +24,6 @@ class FakeProbe:
         self.free = asyncio.Event()
 
     async def run(self) -> ProbeOutcome:
-        """Take this long."""
         self.runs += 1
         self.at_a_time += 1
         self.at_a_time_max = max(self.at_a_time, self.at_a_time_max)
@@ -39,12 +38,11 @@ class FakeProbe:
         return FINE
 
     def close(self) -> None:
-        """Count the call."""
         self.closed += 1
 
 
 class Stage:
-    """A slot with a probe, and its outcomes."""
+    """A `ProbeSchedule` with its probe and the recorded outcomes."""
 
     def __init__(self, probe: FakeProbe, every_ms: int = 20, timeout_ms: int = 1000) -> None:
         self.probe = probe
@@ -62,7 +60,7 @@ class Stage:
         return self.every_ms
 
     async def until(self, count: int) -> None:
-        """Wait for so many outcomes."""
+        """Wait for `count` outcomes."""
         async with asyncio.timeout(5):
             while len(self.outcomes) < count:
                 self._came.clear()
@@ -70,7 +68,7 @@ class Stage:
 
 
 def play(make: Callable[[], Stage], story: Callable[[Stage], Awaitable[None]]) -> Stage:
-    """Run `story` beside the slot."""
+    """Run `story` while the schedule is running."""
 
     async def run() -> Stage:
         stage = make()
@@ -88,7 +86,7 @@ def play(make: Callable[[], Stage], story: Callable[[Stage], Awaitable[None]]) -
     return asyncio.run(run())
 
 
-def test_the_first_run_is_at_once_and_the_next_at_the_pace() -> None:
+def test_the_first_run_is_immediate_and_the_next_follows_the_interval() -> None:
     """A node that has just started needs a result soon."""
 
     async def story(stage: Stage) -> None:
@@ -128,7 +126,7 @@ def test_a_run_that_cannot_be_cancelled_counts_as_failed_until_it_ends() -> None
     assert stage.probe.at_a_time_max == 1
 
 
-def test_a_held_probe_does_not_run_until_it_is_woken() -> None:
+def test_a_suspended_probe_does_not_run_until_it_is_woken() -> None:
     """Probes of a disarmed check do not run."""
 
     async def story(stage: Stage) -> None:
@@ -141,7 +139,7 @@ def test_a_held_probe_does_not_run_until_it_is_woken() -> None:
     assert play(lambda: Stage(FakeProbe()), story).probe.runs >= 1
 
 
-def test_the_outcome_of_a_run_during_a_hold_is_dropped() -> None:
+def test_the_outcome_of_a_run_is_dropped_if_the_probe_was_suspended() -> None:
     """The service may have been stopped on purpose during this run."""
 
     async def story(stage: Stage) -> None:

@@ -16,7 +16,7 @@ def fill(admission: Admission, uid: int, count: int, *, idle: bool = False) -> l
     return visits
 
 
-def test_a_user_has_eight_places() -> None:
+def test_a_user_has_eight_slots() -> None:
     """The ninth is refused if none of them is idle."""
     admission = Admission(Quota(), OWN)
     fill(admission, 1000, 8)
@@ -25,7 +25,7 @@ def test_a_user_has_eight_places() -> None:
     assert admission.make_room(ninth) is None
 
 
-def test_all_others_together_leave_places_for_root_and_for_the_nodes_own_user() -> None:
+def test_other_users_together_leave_slots_for_root_and_the_daemons_user() -> None:
     """However many users there are, `status` of root and the built-in lifecheck get in."""
     admission = Admission(Quota(), OWN)
     fill(admission, 1000, 8)
@@ -44,14 +44,14 @@ def test_root_cannot_block_the_nodes_own_user() -> None:
     assert not admission.admit(Entry(OWN))
 
 
-def test_node_that_runs_as_root_has_both_shares() -> None:
+def test_a_daemon_that_runs_as_root_has_both_quotas() -> None:
     """Both are the same user then."""
     admission = Admission(Quota(), 0)
     fill(admission, 0, 16)
     assert not admission.admit(Entry(0))
 
 
-def test_newest_takes_the_place_of_the_oldest_idle_visit_of_its_user() -> None:
+def test_a_new_connection_evicts_the_oldest_idle_one_of_its_user() -> None:
     """Idle connections block no client, not even one of the same user."""
     admission = Admission(Quota(), OWN)
     fill(admission, 1000, 6)
@@ -63,7 +63,7 @@ def test_newest_takes_the_place_of_the_oldest_idle_visit_of_its_user() -> None:
     assert admission.make_room(Entry(1000)) is second
 
 
-def test_others_take_places_only_from_others() -> None:
+def test_other_users_evict_only_each_other() -> None:
     """They cannot replace an idle connection of root."""
     admission = Admission(Quota(), OWN)
     fill(admission, 0, 1, idle=True)
@@ -75,7 +75,7 @@ def test_others_take_places_only_from_others() -> None:
     assert admission.make_room(newcomer) is idle
 
 
-def test_place_that_was_left_twice_is_free_once() -> None:
+def test_removing_a_connection_twice_frees_one_slot() -> None:
     """A replaced connection leaves a second time when its socket is closed."""
     admission = Admission(Quota(per_user=1), OWN)
     (old,) = fill(admission, 1000, 1, idle=True)
@@ -87,15 +87,14 @@ def test_place_that_was_left_twice_is_free_once() -> None:
 
 
 @pytest.mark.parametrize(("uid", "most"), [(0, 6), (OWN, 6), (1000, 6)])
-def test_some_places_are_kept_for_clients_that_do_not_register(uid: int, most: int) -> None:
+def test_some_slots_are_reserved_for_clients_that_do_not_register(uid: int, most: int) -> None:
     """If all scripts of a user have registered, the user can still ask for the status."""
     admission = Admission(Quota(), OWN)
     visits = fill(admission, uid, 8)
     assert [admission.register(entry) for entry in visits] == [True] * most + [False] * 2
 
 
-def test_registered_visit_is_never_idle_for_others() -> None:
-    """It can never be replaced."""
+def test_a_registered_connection_is_never_evicted() -> None:
     admission = Admission(Quota(per_user=3), OWN)
     (entry,) = fill(admission, 1000, 1)
     assert admission.register(entry)
@@ -104,7 +103,7 @@ def test_registered_visit_is_never_idle_for_others() -> None:
 
 
 @given(st.lists(st.tuples(st.sampled_from([0, OWN, 1, 2, 3, 4]), st.booleans()), max_size=200))
-def test_no_crowd_outgrows_its_places(arrivals: list[tuple[int, bool]]) -> None:
+def test_no_group_exceeds_its_limit(arrivals: list[tuple[int, bool]]) -> None:
     """In any order of arrivals there are at most 32 connections."""
     admission = Admission(Quota(), OWN)
     for uid, idle in arrivals:

@@ -16,7 +16,7 @@ def test_socket_is_made_for_owner_and_group_only(tmp_path: Path) -> None:
         assert stat.S_IMODE(path.stat().st_mode) == 0o660
 
 
-def test_stale_socket_of_ours_is_replaced(tmp_path: Path) -> None:
+def test_a_stale_socket_is_replaced(tmp_path: Path) -> None:
     """A killed daemon leaves its socket behind."""
     path = tmp_path / "s"
     bind(path).close()
@@ -48,7 +48,7 @@ def test_symlink_in_the_way_is_never_followed(tmp_path: Path) -> None:
             bind(tmp_path / "s")
 
 
-def test_path_too_long_for_the_kernel_is_refused_by_name(tmp_path: Path) -> None:
+def test_an_overlong_path_is_refused_with_the_limit(tmp_path: Path) -> None:
     """The error of the kernel does not mention the limit."""
     with pytest.raises(SocketPathError, match="107 bytes"):
         bind(tmp_path / ("x" * 108))

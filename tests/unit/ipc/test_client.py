@@ -21,7 +21,7 @@ def test_request_that_is_too_long_is_not_sent(tmp_path: Path) -> None:
         call(tmp_path / "none", "ping", {"x": "y" * 70_000})
 
 
-def test_refusal_carries_the_daemons_sentence() -> None:
+def test_a_refusal_carries_the_daemons_message() -> None:
     """`kind` distinguishes a refusal (6) from a time-out of other nodes (8)."""
     error = RefusedError("6", "not the coordinator")
     assert (error.kind, str(error)) == ("6", "not the coordinator")

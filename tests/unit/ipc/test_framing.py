@@ -34,7 +34,7 @@ def test_empty_reply_has_no_body_at_all() -> None:
 
 
 @given(st.binary(max_size=300), st.lists(st.integers(1, 20), max_size=30))
-def test_frame_is_the_same_however_it_is_cut(data: bytes, cuts: list[int]) -> None:
+def test_a_frame_is_the_same_however_it_is_fragmented(data: bytes, cuts: list[int]) -> None:
     """Pgpool's clients write type, length and body separately."""
     stream = HEADER.pack(b"3", len(data)) + data
     reader = FrameReader()
@@ -85,7 +85,7 @@ def test_longest_request_passes() -> None:
         json.dumps({str(i): i for i in range(65)}).encode(),
     ],
 )
-def test_body_that_is_no_small_object_is_refused(data: bytes) -> None:
+def test_a_body_that_is_not_a_small_json_object_is_refused(data: bytes) -> None:
     """Too much depth, too many digits or too long: always the same exception."""
     with pytest.raises(FramingError):
         parse_body(data)

@@ -17,7 +17,7 @@ from ipc.server import is_same
     ],
     ids=range(5),
 )
-def test_blanks_and_marks_around_the_key_are_ignored(content: bytes) -> None:
+def test_whitespace_and_byte_order_marks_around_the_key_are_ignored(content: bytes) -> None:
     """The same key is typed into wd_authkey of pgpool.conf, without these characters."""
     assert key.clean(content) == b"grun"
 
@@ -30,7 +30,7 @@ def test_bytes_that_are_not_text_are_not_changed(content: bytes) -> None:
     assert key.clean(content) == content
 
 
-def test_a_request_may_hold_the_mark_that_the_file_has() -> None:
+def test_a_request_may_include_the_files_byte_order_mark() -> None:
     """Clients that read the file themselves may send the byte-order mark."""
     assert is_same("secret", b"secret")
     assert is_same("\ufeffsecret", b"secret")

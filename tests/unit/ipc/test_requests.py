@@ -180,7 +180,7 @@ def test_each_type_is_its_own_request(
 
 
 @pytest.mark.parametrize("kind", ["", "Z", "4", "7", "s", "qq", "\xff"])
-def test_unknown_type_is_refused_in_pgpools_words(kind: str) -> None:
+def test_an_unknown_type_is_refused_with_pgpools_message(kind: str) -> None:
     """The types of replies are not requests either."""
     with pytest.raises(BadRequestError, match="unknown IPC command type"):
         parse_request(kind, {})
@@ -242,7 +242,7 @@ VERBS = st.sampled_from(
 
 @pytest.mark.slow
 @given(st.sampled_from("023vqdfrci"), VERBS, st.dictionaries(FIELDS, JSON, max_size=8))
-def test_any_object_is_a_request_or_a_sentence(
+def test_any_object_yields_a_request_or_an_error_message(
     kind: str, verb: str, fields: dict[str, object]
 ) -> None:
     """No input from a client raises any other exception."""

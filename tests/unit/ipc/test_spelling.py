@@ -32,7 +32,7 @@ WHOLE: dict[str, dict[str, object]] = {
 
 
 @pytest.mark.parametrize("key", ["dry_run", "dry-run", "dryRun", "DryRun", "DRYRUN", "dry_Run"])
-def test_a_dry_run_is_one_however_its_words_are_joined(key: str) -> None:
+def test_dry_run_is_recognised_in_any_spelling_style(key: str) -> None:
     """If `--dry-run` were not recognised, the VIP would really move."""
     found = parse_verb({"verb": "switchover", "to": "beta", key: True})
     assert found == Switchover("beta", "operator", dry_run=True)
@@ -54,7 +54,7 @@ def slips(word: str) -> set[str]:
 @pytest.mark.parametrize(
     ("verb", "field"), [(verb, field) for verb, body in WHOLE.items() for field in body]
 )
-def test_a_slip_in_any_key_of_any_verb_is_refused(verb: str, field: str) -> None:
+def test_a_typo_in_any_key_of_any_command_is_refused(verb: str, field: str) -> None:
     """The error names the right field, and nothing is done."""
     assert WHOLE[verb].keys() == set(FIELDS[verb])
     rest = {key: value for key, value in WHOLE[verb].items() if key != field}
@@ -67,7 +67,7 @@ def test_a_slip_in_any_key_of_any_verb_is_refused(verb: str, field: str) -> None
 
 
 @pytest.mark.parametrize("field", OWN_FIELDS)
-def test_a_slip_inside_a_report_is_refused(field: str) -> None:
+def test_a_typo_inside_a_report_is_refused(field: str) -> None:
     """If a veto were ignored, the VIP would stay where it must not be."""
     own = {"verdict": "alive", f"{field}x": "y"}
     if field == "verdict":
@@ -77,7 +77,7 @@ def test_a_slip_inside_a_report_is_refused(field: str) -> None:
 
 
 @pytest.mark.parametrize("verb", [verb for verb in WHOLE if verb != "switchover"])
-def test_dry_run_of_a_verb_without_one_is_refused(verb: str) -> None:
+def test_a_dry_run_of_a_command_without_one_is_refused(verb: str) -> None:
     """Only a switchover has a dry run; other verbs must not really run instead."""
     for key in ("dry_run", "dry-run", "dryrn", "simulate"):
         with pytest.raises(BadRequestError, match=f"{verb} has no dry_run; nothing was done"):
@@ -86,13 +86,13 @@ def test_dry_run_of_a_verb_without_one_is_refused(verb: str) -> None:
 
 
 @pytest.mark.parametrize("key", ["target", "node", "name", "destination"])
-def test_another_word_for_the_target_is_refused(key: str) -> None:
+def test_a_synonym_for_the_target_is_refused(key: str) -> None:
     """Without a target the VIP moves to the best node, which may be another one."""
     with pytest.raises(BadRequestError, match="did you mean to"):
         parse_verb({"verb": "switchover", key: "beta"})
 
 
-def test_a_field_that_is_given_twice_must_say_the_same() -> None:
+def test_a_duplicate_field_must_have_the_same_value() -> None:
     """With both false and true it is unclear which was meant."""
     with pytest.raises(BadRequestError, match="dry_run is given twice"):
         parse_verb({"verb": "switchover", "dry_run": False, "dry-run": True})

@@ -19,7 +19,7 @@ def succeed(subject: CheckState, now_ms: int = 0) -> bool:
     return subject.record(now_ms, 0, ok=True, detail="answered")
 
 
-def test_it_is_down_as_soon_as_one_probe_is() -> None:
+def test_a_check_is_down_as_soon_as_one_probe_is() -> None:
     """A failure of a simple probe needs no confirmation by another one."""
     subject = check("web", probe(fails=1), probe("http", fails=1))
     assert not subject.record(0, 1, ok=True, detail="")
@@ -28,7 +28,7 @@ def test_it_is_down_as_soon_as_one_probe_is() -> None:
     assert subject.verdict is CheckVerdict.DOWN
 
 
-def test_it_is_up_when_all_probes_are() -> None:
+def test_a_check_is_up_when_all_probes_are() -> None:
     """An open port does not prove that the service works."""
     subject = check("web", probe(), probe("http"))
     subject.record(0, 0, ok=True, detail="")
@@ -46,7 +46,7 @@ def test_the_reason_stays_that_of_the_first_failure() -> None:
     assert subject.since_ms == 5
 
 
-def test_each_fall_is_counted_once() -> None:
+def test_each_transition_to_down_is_counted_once() -> None:
     """The counter says how often the check failed, not how long."""
     subject = quick()
     for outcome in (fail, fail, succeed, fail):
@@ -65,7 +65,6 @@ def test_each_fall_is_counted_once() -> None:
     ],
 )
 def test_the_impact_depends_on_on_fail(on_fail: OnFail, impact: CheckImpact) -> None:
-    """The effect depends only on on_fail."""
     subject = quick(on_fail=on_fail)
     fail(subject)
     assert subject.impact() == impact
@@ -80,7 +79,7 @@ def test_only_checks_that_can_release_the_node_leave_it_unknown(kind: str) -> No
     assert quick(on_fail=on_fail).impact().is_unknown is (kind in {"release", "restart"})
 
 
-def test_a_service_that_is_elsewhere_is_no_fault() -> None:
+def test_a_service_that_runs_elsewhere_is_not_a_failure() -> None:
     """It says where the VIP belongs, and is not a fault of the node."""
     subject = quick("patroni", on_fail=OnFail("elsewhere"))
     assert subject.impact() == CheckImpact()
@@ -90,7 +89,7 @@ def test_a_service_that_is_elsewhere_is_no_fault() -> None:
     assert subject.impact() == CheckImpact(elsewhere="")
 
 
-def test_a_disarmed_check_is_no_reason_against_a_standby() -> None:
+def test_a_disarmed_check_does_not_count_against_a_standby() -> None:
     """The service runs only on the node with the VIP."""
     subject = quick(when="escalated")
     assert subject.verdict is CheckVerdict.DISARMED
@@ -108,7 +107,7 @@ def test_an_armed_check_counts_under_its_epoch() -> None:
     assert subject.impact() == CheckImpact(is_dead=True, epoch=7)
 
 
-def test_disarming_takes_everything_back() -> None:
+def test_disarming_clears_the_verdict() -> None:
     """The service was stopped on purpose."""
     subject = quick(when="escalated")
     subject.arm(0, 7)
@@ -126,7 +125,7 @@ def test_arming_twice_changes_nothing() -> None:
     assert subject.verdict is CheckVerdict.DOWN
 
 
-def test_a_new_epoch_knows_nothing_of_the_old_one() -> None:
+def test_a_new_epoch_discards_earlier_outcomes() -> None:
     """Between both epochs the node did not lead."""
     subject = quick(when="escalated")
     subject.arm(0, 7)
@@ -181,7 +180,7 @@ def test_outcomes_during_a_restart_do_not_count() -> None:
     assert subject.verdict is CheckVerdict.DOWN
 
 
-def test_after_its_restarts_the_node_is_let_go() -> None:
+def test_the_node_is_released_after_the_restart_limit() -> None:
     """After N restarts within the window the check acts like on_fail = "release"."""
     subject = quick(on_fail=RESTART)
     restarted(subject, 0, 1)
@@ -193,7 +192,7 @@ def test_after_its_restarts_the_node_is_let_go() -> None:
     assert subject.text() == "web: refused (after 2 restarts, restart failed: exit 3)"
 
 
-def test_a_restart_that_helped_ends_the_matter() -> None:
+def test_a_successful_restart_clears_the_failure() -> None:
     """The first success after a restart counts at once."""
     subject = quick(on_fail=RESTART)
     restarted(subject, 0, 1)
@@ -225,7 +224,7 @@ def test_a_reset_clears_counts_and_the_restart_window() -> None:
     assert subject.restart_is_due(3)
 
 
-def test_changed_numbers_count_from_the_next_outcome() -> None:
+def test_changed_thresholds_apply_from_the_next_outcome() -> None:
     """`check set` applies until lifecheck restarts."""
     subject = check("web", probe(fails=3))
     fail(subject)
@@ -256,7 +255,7 @@ def test_a_muted_check_has_no_impact_but_keeps_its_verdict() -> None:
     assert subject.restart_is_due(2)
 
 
-def test_a_later_change_does_not_take_the_end_away() -> None:
+def test_a_later_override_keeps_the_expiry() -> None:
     """After the first `for=10m` the node must be protected again."""
     subject = check("web", probe())
     subject.set(0, {"fails": "100", "for": "10m"})
@@ -267,7 +266,7 @@ def test_a_later_change_does_not_take_the_end_away() -> None:
     assert subject.overrides.left_ms(60_000) == 3_600_000
 
 
-def test_an_end_needs_something_that_ends() -> None:
+def test_an_expiry_needs_a_setting_to_expire() -> None:
     """`for` alone changes nothing, so it must be refused."""
     with pytest.raises(SettingError, match="nothing is changed"):
         check().set(0, {"for": "10m"})

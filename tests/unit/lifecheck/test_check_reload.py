@@ -38,7 +38,7 @@ def test_a_corrected_probe_is_up_at_its_first_success() -> None:
     assert subject.verdict is CheckVerdict.UP
 
 
-def test_failures_before_a_reload_count_and_changes_by_hand_end() -> None:
+def test_a_reload_keeps_failures_and_drops_overrides() -> None:
     """Frequent reloads must not keep a failing check UP."""
     subject = check()
     subject.set(0, {"fails": "100", "on_fail": "report"})
@@ -61,7 +61,7 @@ def test_used_restarts_stay_used() -> None:
 
 
 def test_a_new_check_of_the_coordinator_is_armed_only_there() -> None:
-    """The node process says the epoch only when it changes."""
+    """The node process sends the epoch only when it changes."""
     new = plan("web", probe(fails=1), when="escalated")
     for epoch, impact in ((7, CheckImpact(is_dead=True, epoch=7)), (0, CheckImpact())):
         (subject,) = reconcile([], [new], 0, epoch)

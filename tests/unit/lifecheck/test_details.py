@@ -46,7 +46,7 @@ def test_a_row_has_the_verdict_and_its_time() -> None:
     }
 
 
-def test_a_process_is_looked_at_all_the_time() -> None:
+def test_a_process_probe_is_shown_as_running_continuously() -> None:
     """Its last outcome may be old although the process is watched all the time."""
     subject = check("db", process())
     assert row(subject, 9000)["last_boot_s"] is None
@@ -63,14 +63,14 @@ def test_on_fail_reads_as_it_was_written() -> None:
     assert row(muted, 0)["on_fail"] == "report"
 
 
-def test_everything_fits_when_there_is_little() -> None:
+def test_a_small_reply_is_not_shortened() -> None:
     """Nothing is left out without need."""
     found = details([quick()], ["process_connector"], 0)
     assert "cut" not in found
     assert found["accelerators"] == ["process_connector"]
 
 
-def test_as_many_checks_as_there_may_be_fit_into_one_frame() -> None:
+def test_the_maximum_number_of_checks_fits_in_one_frame() -> None:
     """The answer may have 64 KiB: texts are shortened first, then probes are left out."""
     checks = [check(f"check-{number}", *[probe() for _ in range(16)]) for number in range(64)]
     for subject in checks:
@@ -104,7 +104,7 @@ def test_a_failure_that_does_not_count_yet_is_in_the_row() -> None:
     assert found["overdue"] is True, "by the file it would be DOWN"
 
 
-def test_failures_within_the_patience_of_the_file_are_not_overdue() -> None:
+def test_failures_below_the_configured_threshold_are_not_overdue() -> None:
     """One lost packet must not cause warnings in the monitoring."""
     subject = check("web", probe(fails=3))
     subject.record(1000, 0, ok=True, detail="")

@@ -48,7 +48,7 @@ def test_up_needs_successes_in_a_row() -> None:
     assert feed(detector, "---+-+-++")[3:] == ["down", "down", "down", "down", "down", "up"]
 
 
-def test_a_flap_after_up_starts_to_count_from_nothing() -> None:
+def test_failures_after_recovery_are_counted_from_zero() -> None:
     """The successes before it have cleared the old failures."""
     assert feed(Detector(thresholds(), 0), "---++--")[-1] == "up"
 
@@ -65,7 +65,7 @@ def test_failures_outside_the_window_are_forgotten() -> None:
     assert feed(detector, "+-+-+-", step_ms=5000)[-1] == "up"
 
 
-def test_a_failure_that_is_in_doubt_is_repeated_soon() -> None:
+def test_an_unconfirmed_failure_is_retried_soon() -> None:
     """Each repetition then takes one second, not a whole interval."""
     detector = Detector(thresholds(), 0)
     feed(detector, "+")
@@ -89,7 +89,7 @@ def test_a_success_within_the_start_delay_counts() -> None:
     assert feed(Detector(thresholds(start_delay_ms=10_000), 0), "+") == ["up"]
 
 
-def test_starting_over_knows_nothing_and_keeps_the_counts() -> None:
+def test_starting_over_resets_the_verdict_and_keeps_the_counts() -> None:
     """Outcomes from before an arming or a restart no longer apply."""
     detector = Detector(thresholds(start_delay_ms=1000), 0)
     feed(detector, "----", start_ms=2000)
@@ -111,7 +111,7 @@ def test_after_a_reset_the_next_outcome_decides() -> None:
     assert feed(detector, "+") == ["down"]
 
 
-def test_numbers_that_change_leave_the_verdict() -> None:
+def test_changing_the_thresholds_keeps_the_verdict() -> None:
     """`check set` alone must never move the VIP."""
     detector = Detector(thresholds(), 0)
     feed(detector, "+--")
@@ -131,7 +131,7 @@ def test_it_is_settled_if_the_verdict_agrees_with_the_last_outcome() -> None:
     assert seen == [True, False, True, False, True]
 
 
-def test_a_year_of_failures_takes_no_room() -> None:
+def test_a_year_of_failures_uses_bounded_memory() -> None:
     """Memory must not grow with the number of failures."""
     for window_ms in (0, 10**12):
         detector = Detector(thresholds(window_ms=window_ms), 0)
@@ -139,7 +139,7 @@ def test_a_year_of_failures_takes_no_room() -> None:
         assert len(detector._failed_at_ms) <= 4
 
 
-def test_a_detail_is_cut() -> None:
+def test_a_long_detail_is_truncated() -> None:
     """The text is part of every report."""
     detector = Detector(thresholds(), 0)
     detector.record(0, ok=True, detail="x" * 1000)

@@ -16,12 +16,12 @@ def test_too_few_fail_at_once() -> None:
     assert ProcessCountRule(2, 0).evaluate(0, alive=1, exiting=0) == GONE
 
 
-def test_one_that_begins_to_exit_counts_as_gone() -> None:
+def test_a_process_that_begins_to_exit_counts_as_gone() -> None:
     """A large process needs about 80 ms for each GiB until it has ended."""
     assert ProcessCountRule(1, 0).evaluate(0, alive=1, exiting=1) == GONE
 
 
-def test_one_of_many_that_exits_is_nothing() -> None:
+def test_one_exiting_process_among_many_is_not_a_failure() -> None:
     """It is normal that a worker process ends."""
     assert ProcessCountRule(1, 0).evaluate(0, alive=5, exiting=4) == OK
 

@@ -9,7 +9,7 @@ def run(restarts: CheckRestarts, now_ms: int, ticket: int, *, ok: bool = True) -
     assert restarts.ended(ticket, ok=ok, detail="exit 1")
 
 
-def test_so_many_restarts_then_no_more() -> None:
+def test_restarts_stop_at_the_limit() -> None:
     """After that, another node must run the service."""
     restarts = CheckRestarts(2, 1000)
     for ticket in (1, 2):
@@ -19,7 +19,7 @@ def test_so_many_restarts_then_no_more() -> None:
     assert restarts.has_given_up
 
 
-def test_one_at_a_time() -> None:
+def test_only_one_restart_runs_at_a_time() -> None:
     """Two starts at the same time would disturb each other."""
     restarts = CheckRestarts(2, 1000)
     restarts.started(0, 1)
@@ -27,7 +27,7 @@ def test_one_at_a_time() -> None:
     assert not restarts.has_given_up
 
 
-def test_the_window_moves_on() -> None:
+def test_old_restarts_leave_the_window() -> None:
     """One failure per week is no reason to move."""
     restarts = CheckRestarts(1, 1000)
     run(restarts, 0, 1)
@@ -54,7 +54,7 @@ def test_a_service_that_was_up_for_a_moment_still_used_its_restarts() -> None:
     assert restarts.has_given_up
 
 
-def test_an_old_ticket_ends_nothing() -> None:
+def test_the_result_of_an_outdated_restart_is_ignored() -> None:
     """The result may arrive after the check was disarmed and armed again."""
     restarts = CheckRestarts(2, 1000)
     restarts.started(0, 7)
@@ -62,7 +62,7 @@ def test_an_old_ticket_ends_nothing() -> None:
     assert restarts.ticket == 7
 
 
-def test_a_failed_action_leaves_a_note() -> None:
+def test_a_failed_action_records_its_error() -> None:
     """The reason of the move contains the error of the restart."""
     restarts = CheckRestarts(1, 1000)
     run(restarts, 0, 1, ok=False)

@@ -44,7 +44,7 @@ def test_an_invalid_setting_is_refused_with_a_hint(settings: dict[str, str], wor
         apply([probe(), probe()], settings)
 
 
-def test_a_change_may_end_by_itself_and_may_be_for_the_check() -> None:
+def test_settings_may_expire_and_may_apply_to_the_whole_check() -> None:
     """For a restart of the service: for ten minutes no failure has an effect."""
     assert read([probe()], {"on_fail": "report", "for": "10m"}) == ([probe()], True, 600_000)
     assert read([probe()], {"fails": "9"}) == ([probe(fails=9)], False, None)

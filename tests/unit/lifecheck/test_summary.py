@@ -38,7 +38,7 @@ def health(*checks: CheckState) -> HealthSummary:
     return node_health(checks)
 
 
-def test_nothing_against_the_node_is_alive() -> None:
+def test_a_node_without_failed_checks_is_alive() -> None:
     """A standby whose checks are all disarmed is healthy."""
     assert health() == health(passed()) == health(quick(when="escalated")) == ALIVE
 
@@ -55,7 +55,7 @@ def test_the_reason_names_check_and_cause() -> None:
     )
 
 
-def test_several_reasons_are_the_first_and_the_names_of_the_others() -> None:
+def test_several_failures_give_the_first_reason_and_the_names_of_the_others() -> None:
     """The names have the order of the configuration."""
     assert health(failed("a"), failed("b"), failed("c")).reason == "a: gone (also: b, c)"
 
@@ -82,7 +82,7 @@ def test_vetoes_and_handicaps_leave_the_node_alive() -> None:
     assert found == HealthSummary("alive", "", 0, "gateway: gone", 12)
 
 
-def test_the_vip_belongs_where_all_say_so() -> None:
+def test_a_node_is_eligible_only_if_all_elsewhere_checks_are_up() -> None:
     """None means unknown; then the last known answer still counts."""
     follows = OnFail("elsewhere")
     here, unknown = quick("here", on_fail=follows), quick("unknown", on_fail=follows)

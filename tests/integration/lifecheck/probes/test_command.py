@@ -31,7 +31,7 @@ def test_the_conventions_are_applied() -> None:
     assert once(_sh("echo; echo running", style="heartbeat")).ok
 
 
-def test_an_agent_of_ocf_finds_its_functions() -> None:
+def test_an_ocf_agent_finds_its_shell_functions() -> None:
     """Every agent loads them from below OCF_ROOT."""
     outcome = once(_sh("echo $OCF_ROOT", style="ocf"))
     assert outcome == (True, "exit code 0 (running): /usr/lib/ocf")
@@ -39,7 +39,6 @@ def test_an_agent_of_ocf_finds_its_functions() -> None:
 
 
 def test_the_output_must_match_as_well() -> None:
-    """Only then is it a success."""
     assert once(_sh("echo x; echo ready", output="^ready$")).ok
     told = "no '^ready$' in its output: exit code 0: not ready"
     assert once(_sh("echo not ready", output="^ready$")) == (False, told)
@@ -69,8 +68,8 @@ def test_a_command_that_hangs_is_shown_with_its_last_output() -> None:
     asyncio.run(story())
 
 
-def test_only_the_first_word_is_ever_shown(tmp_path: Path) -> None:
-    """The other words may contain passwords."""
+def test_only_the_program_name_is_ever_shown(tmp_path: Path) -> None:
+    """Arguments may contain passwords."""
     missing = once(_command(str(tmp_path / "check"), "--password", "secret"))
     assert "secret" not in missing.detail
 
@@ -98,7 +97,7 @@ def test_only_the_first_word_is_ever_shown(tmp_path: Path) -> None:
 def test_the_error_for_a_program_that_cannot_be_started_names_the_reason(
     tmp_path: Path, make: Any, told: str
 ) -> None:
-    """The probe fails, and lifecheck goes on."""
+    """The probe fails, and lifecheck keeps running."""
     file = tmp_path / "check"
     make(file)
     outcome = once(_command(str(file)))
@@ -127,7 +126,7 @@ def test_a_program_that_vanishes_between_two_runs_fails_the_second(tmp_path: Pat
     assert [outcome.ok for outcome in asyncio.run(story())] == [True, False]
 
 
-def test_a_daemon_that_holds_the_output_does_not_hold_the_probe() -> None:
+def test_a_daemon_that_keeps_stdout_open_does_not_block_the_probe() -> None:
     """Reading until the end of the pipe would never end."""
     start = time.monotonic()
     assert once(_sh("sleep 66 & echo started")) == (True, "exit code 0: started")
@@ -162,7 +161,7 @@ def _state(pid: str) -> str:
         return "gone"
 
 
-def test_a_flood_of_output_is_cancelled_like_anything_else() -> None:
+def test_a_command_that_floods_its_output_can_be_cancelled() -> None:
     """Other tasks of the loop ran meanwhile."""
 
     async def story() -> None:
@@ -171,7 +170,7 @@ def test_a_flood_of_output_is_cancelled_like_anything_else() -> None:
     asyncio.run(story())
 
 
-def test_a_cancel_while_it_is_being_looked_for_starts_nothing(tmp_path: Path) -> None:
+def test_cancelling_during_the_path_lookup_starts_no_process(tmp_path: Path) -> None:
     """The answer of the thread comes too late."""
     mark = tmp_path / "mark"
 

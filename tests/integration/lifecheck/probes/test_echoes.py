@@ -57,7 +57,7 @@ def test_answers_from_before_the_ping_are_dropped() -> None:
         asyncio.run(story(line, other))
 
 
-def test_an_interface_that_is_not_there_is_an_error_of_sending() -> None:
+def test_a_missing_interface_is_a_send_error() -> None:
     """It may be created later, so the probe must exist already."""
     with socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as line:
         echoes = EchoSocket(6, line, raw=True)

@@ -65,7 +65,7 @@ def test_an_invalid_host_is_reported(host: str) -> None:
     asyncio.run(story())
 
 
-def test_addresses_are_written_as_people_write_them() -> None:
+def test_endpoints_are_formatted_as_host_and_port() -> None:
     """IPv6 needs brackets before a port."""
     assert join("::1", 80) == "[::1]:80"
     assert join("h", 80) == "h:80"

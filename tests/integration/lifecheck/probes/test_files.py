@@ -49,7 +49,7 @@ def test_a_log_must_grow_in_time(tmp_path: Path) -> None:
     ],
     ids=["missing", "folder", "fifo", "loop"],
 )
-def test_a_path_that_is_no_log_fails_with_a_reason(
+def test_a_path_that_is_not_a_log_fails_with_a_reason(
     tmp_path: Path, kind: str, make: object, told: str
 ) -> None:
     """A wrong path must not look healthy."""
@@ -79,7 +79,7 @@ def test_a_file_must_be_there_and_new_enough(tmp_path: Path) -> None:
     assert not once(probe("file", path="a\0b", age_max_ms=None)).ok
 
 
-def test_this_machine_has_a_load_memory_and_a_disk(tmp_path: Path) -> None:
+def test_load_memory_and_disk_usage_can_be_read_on_this_host(tmp_path: Path) -> None:
     """Real values, with limits that are always or never reached."""
     assert once(probe("load", max=1e6, clear=1e6)).ok
     assert not once(probe("load", max=-1.0, clear=-1.0)).ok

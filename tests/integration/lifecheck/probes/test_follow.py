@@ -45,7 +45,7 @@ def test_only_new_lines_are_read(log: Path) -> None:
 
 
 def test_a_renamed_log_is_read_to_its_end_and_then_the_new_one(log: Path) -> None:
-    """Lines may be written between the last look and the rotation."""
+    """Lines may be written between the last poll and the rotation."""
     follower = LogFollower(str(log))
     _new(follower)
     _add(log, "last\ncut")
@@ -56,7 +56,7 @@ def test_a_renamed_log_is_read_to_its_end_and_then_the_new_one(log: Path) -> Non
     follower.close()
 
 
-def test_a_log_that_goes_away_and_comes_back_is_read_from_its_beginning(log: Path) -> None:
+def test_a_log_that_is_deleted_and_recreated_is_read_from_its_beginning(log: Path) -> None:
     """Some programs create it only with the next line."""
     follower = LogFollower(str(log))
     _new(follower)
@@ -68,7 +68,7 @@ def test_a_log_that_goes_away_and_comes_back_is_read_from_its_beginning(log: Pat
     follower.close()
 
 
-def test_an_emptied_log_is_read_from_its_beginning(log: Path) -> None:
+def test_a_truncated_log_is_read_from_its_beginning(log: Path) -> None:
     """As with logrotate's copytruncate."""
     follower = LogFollower(str(log))
     _new(follower)
@@ -81,7 +81,7 @@ def test_an_emptied_log_is_read_from_its_beginning(log: Path) -> None:
     follower.close()
 
 
-def test_a_log_that_comes_late_is_read_whole(tmp_path: Path) -> None:
+def test_a_log_that_appears_later_is_read_completely(tmp_path: Path) -> None:
     """All its lines are new. Until then the probe reports that it is missing."""
     log = tmp_path / "log"
     follower = LogFollower(str(log))
@@ -105,8 +105,8 @@ def test_lines_of_a_cancelled_run_are_neither_lost_nor_read_twice(log: Path) -> 
     follower.close()
 
 
-def test_much_is_read_in_parts(log: Path) -> None:
-    """So other tasks of the loop can run."""
+def test_a_large_backlog_is_read_in_chunks(log: Path) -> None:
+    """This lets other tasks of the event loop run."""
     follower = LogFollower(str(log))
     _new(follower)
     _add(log, "0123456\n" * (CHUNK // 4))
@@ -118,7 +118,7 @@ def test_much_is_read_in_parts(log: Path) -> None:
     follower.close()
 
 
-def test_a_log_that_grows_faster_than_it_can_be_read_is_jumped_through(log: Path) -> None:
+def test_an_excessive_backlog_is_skipped(log: Path) -> None:
     """The newest lines matter most. The probe reports the gap."""
     follower = LogFollower(str(log))
     _new(follower)
@@ -144,8 +144,7 @@ def test_everything_but_a_regular_file_is_refused_without_opening_it(
         LogFollower(str(tmp_path / "log")).read()
 
 
-def test_a_log_that_becomes_a_folder_is_refused_too(log: Path) -> None:
-    """The probe must report it."""
+def test_a_log_that_becomes_a_directory_is_refused_too(log: Path) -> None:
     follower = LogFollower(str(log))
     _new(follower)
     log.unlink()

@@ -36,20 +36,20 @@ def _ask(talk: Talk, path: str = "/x", **options: Any) -> tuple[bool, str]:
     return asyncio.run(story())
 
 
-def test_the_expected_status_is_well() -> None:
+def test_the_expected_status_passes() -> None:
     """The body is not read."""
     assert _ask(saying(OK + b"\r\n")) == (True, "http://HOST/x answered 200")
 
 
-def test_another_status_is_not() -> None:
-    """The text of the failure contains it."""
+def test_an_unexpected_status_fails() -> None:
+    """The failure detail contains the status code."""
     answer = saying(b"HTTP/1.1 503 No\r\n\r\n")
     assert _ask(answer) == (False, "http://HOST/x answered 503")
     assert _ask(answer, status=[200, 503])[0]
 
 
 def test_a_redirect_is_not_followed() -> None:
-    """It leads to another place than the configured one."""
+    """It would test a different URL than the configured one."""
     answer = saying(b"HTTP/1.1 302 F\r\nLocation: http://127.0.0.1/\r\n\r\n")
     told = "http://HOST/x answered 302: redirects are not followed"
     assert _ask(answer) == (False, told)
@@ -103,7 +103,7 @@ def test_an_invalid_answer_fails_with_a_reason(talk: Talk, told: str) -> None:
     assert _ask(talk) == (False, told)
 
 
-def test_a_listener_that_never_answers_is_waited_for_until_the_cancel() -> None:
+def test_a_listener_that_never_answers_blocks_the_run_until_it_is_cancelled() -> None:
     """The same if the body never ends."""
 
     async def half(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -57,7 +57,7 @@ def test_a_match_is_seen_through_a_rotation(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_log_that_is_away_for_a_while_is_no_failure(tmp_path: Path) -> None:
+def test_a_temporarily_missing_log_is_not_a_failure(tmp_path: Path) -> None:
     """As after a rotation without `create`. The text says that it is missing."""
     log = tmp_path / "log"
     log.write_text("")
@@ -73,8 +73,8 @@ def test_a_log_that_is_away_for_a_while_is_no_failure(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_slow_pattern_fails_the_probe_and_reads_on(tmp_path: Path) -> None:
-    """The time for matching is limited, and the next run goes on after this line."""
+def test_a_slow_pattern_fails_the_probe_and_reading_continues(tmp_path: Path) -> None:
+    """Matching has a time limit, and the next run resumes after the offending line."""
     log = tmp_path / "log"
     log.write_text("")
 
@@ -106,7 +106,7 @@ def test_a_closed_reader_keeps_no_descriptor(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_megabytes_of_log_are_looked_through_while_the_loop_turns(tmp_path: Path) -> None:
+def test_searching_megabytes_of_log_does_not_block_the_event_loop(tmp_path: Path) -> None:
     """Other checks must not wait."""
     log = tmp_path / "log"
     log.write_text("")
@@ -129,7 +129,7 @@ def test_megabytes_of_log_are_looked_through_while_the_loop_turns(tmp_path: Path
 
 
 def test_long_lines_do_not_make_an_ordinary_pattern_too_slow(tmp_path: Path) -> None:
-    """A leading `.*` is common, and needs time by the square of the line's length."""
+    """A leading `.*` is common, and takes time quadratic in the line length."""
     log = tmp_path / "log"
     log.write_text("")
 

@@ -18,7 +18,6 @@ def _threads(but: set[threading.Thread]) -> int:
 
 
 def test_results_and_errors_of_the_call_are_passed_on() -> None:
-    """Results and errors."""
 
     def missing() -> int:
         raise FileNotFoundError(2, "x")
@@ -74,7 +73,7 @@ def test_the_clean_up_waits_for_the_thread_without_blocking_the_loop() -> None:
     asyncio.run(story())
 
 
-def test_a_thread_that_comes_back_after_the_loop_has_ended_is_no_fault() -> None:
+def test_a_call_that_returns_after_the_loop_has_closed_is_harmless() -> None:
     """Its result is dropped."""
     release = threading.Event()
 
@@ -105,7 +104,7 @@ asyncio.run(story())
 """
 
 
-def test_a_call_that_hangs_does_not_hold_the_end_of_the_process() -> None:
+def test_a_hung_call_does_not_delay_process_exit() -> None:
     """An executor would wait for its threads at the exit. A daemon thread does not."""
     start = time.monotonic()
     words = [sys.executable, "-c", PROGRAM]

@@ -26,7 +26,7 @@ def ping_sockets() -> Iterator[PingSockets]:
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "127.0.0.2", "::1", "::1%lo"])
-def test_this_machine_answers(ping_sockets: PingSockets, address: str) -> None:
+def test_loopback_answers_a_ping(ping_sockets: PingSockets, address: str) -> None:
     """IPv4 and IPv6. On loopback a raw socket also gets its own request."""
     outcome = once(probe("ping", ping_sockets, addresses=[address]))
     assert outcome.ok, outcome
@@ -66,8 +66,8 @@ def test_an_unreachable_target_is_reported_at_once(ping_sockets: PingSockets) ->
     assert not gone.ok
 
 
-def test_silence_is_waited_for_until_the_cancel(ping_sockets: PingSockets) -> None:
-    """Then the reader stops. In this test no target answers."""
+def test_silent_targets_block_the_run_until_it_is_cancelled(ping_sockets: PingSockets) -> None:
+    """The socket's reader must stop afterwards."""
 
     async def story() -> None:
         assert ping_sockets.icmp is not None
@@ -84,7 +84,7 @@ def test_silence_is_waited_for_until_the_cancel(ping_sockets: PingSockets) -> No
     asyncio.run(story())
 
 
-def test_without_any_socket_the_missing_right_is_reported() -> None:
+def test_without_any_socket_the_missing_privilege_is_reported() -> None:
     """Which groups may use datagram sockets is a setting of the kernel."""
     try:
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM, socket.IPPROTO_ICMP).close()

@@ -106,7 +106,7 @@ def test_only_the_first_four_kibibytes_are_read() -> None:
     asyncio.run(story())
 
 
-def test_a_silent_server_is_waited_for_until_the_cancel() -> None:
+def test_a_silent_server_blocks_the_run_until_it_is_cancelled() -> None:
     """As with a stopped process, for which the kernel accepts. No connection is left open."""
 
     async def story() -> None:
@@ -119,7 +119,7 @@ def test_a_silent_server_is_waited_for_until_the_cancel() -> None:
     asyncio.run(story())
 
 
-def test_a_question_without_a_line_end_is_named() -> None:
+def test_a_send_string_without_a_newline_gets_a_hint() -> None:
     """Most services wait for the end of the line."""
 
     async def story() -> None:
@@ -132,7 +132,7 @@ def test_a_question_without_a_line_end_is_named() -> None:
     asyncio.run(story())
 
 
-def test_a_full_backlog_is_waited_for_until_the_cancel() -> None:
+def test_a_full_backlog_blocks_the_run_until_it_is_cancelled() -> None:
     """If a program does not accept for long, connecting hangs."""
     with socket.socket() as line:
         line.bind(("127.0.0.1", 0))
@@ -154,7 +154,7 @@ def test_a_full_backlog_is_waited_for_until_the_cancel() -> None:
             filler.close()
 
 
-def test_a_reset_is_a_sentence_too() -> None:
+def test_a_connection_reset_is_reported() -> None:
     """The program has died during the probe."""
 
     async def slam(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -171,7 +171,7 @@ def test_a_reset_is_a_sentence_too() -> None:
     asyncio.run(story())
 
 
-def test_a_pattern_that_never_ends_fails_the_probe_and_not_the_loop() -> None:
+def test_a_runaway_pattern_fails_the_probe_without_blocking_the_loop() -> None:
     """lifecheck/probes/pattern.py limits its time."""
 
     async def story() -> None:

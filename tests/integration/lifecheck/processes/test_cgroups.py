@@ -9,7 +9,7 @@ from harness.process_lab import control_group, sleeper, title
 from lifecheck.processes import cgroups
 
 
-def test_there_is_a_hierarchy() -> None:
+def test_a_cgroup_hierarchy_is_found() -> None:
     """If both versions are mounted, version 2 is used."""
     for root in cgroups.roots():
         assert Path(root, "cgroup.procs").exists()

@@ -1,4 +1,4 @@
-"""What the process watch makes of its looks, without an event loop: late titles, and doubts."""
+"""The process counter without an event loop: late title changes and ambiguous states."""
 
 from collections.abc import Iterator
 
@@ -42,14 +42,14 @@ def own() -> Iterator[list[ProcessCounter]]:
 
 
 def census(own: list[ProcessCounter], *rules: ProcessRule) -> ProcessCounter:
-    """A census with these rules, after a look at all processes."""
+    """Return a counter for `rules` after a full scan."""
     own.append(ProcessCounter(rules, lambda _: None))
     scan(own[-1])
     return own[-1]
 
 
 def scan(one: ProcessCounter) -> set[int]:
-    """Look at all processes, as the slow scan does."""
+    """Scan all processes, as the background scan does."""
     return one.take(one.inspect(procfs.pids(), lambda _: None))
 
 
@@ -79,10 +79,10 @@ def test_a_process_with_an_empty_command_line_is_kept(own: list[ProcessCounter])
         assert one.seen(0).alive == 1
 
 
-def test_the_few_that_remain_are_asked_again(
+def test_a_few_remaining_processes_are_re_examined(
     own: list[ProcessCounter], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Thousands are not checked again at each death."""
+    """With thousands of processes, they are not all re-examined at each exit."""
     mark = title()
     with script(RETITLES, mark) as child:
         read_line(child)
@@ -104,7 +104,6 @@ def test_the_few_that_remain_are_asked_again(
 
 
 def test_a_process_found_twice_is_stored_once(own: list[ProcessCounter]) -> None:
-    """A process that is found twice is stored once, and the second descriptor is closed."""
     name = title()
     with sleeper(name) as child:
         one = ProcessCounter([prefix(name)], lambda _: None)

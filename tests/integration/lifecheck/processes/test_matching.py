@@ -41,9 +41,9 @@ def pids(rule: ProcessRule) -> list[int]:
 
 
 async def found(rule: ProcessRule, *expected: int) -> None:
-    """Wait until a look finds exactly these.
+    """Wait until a scan finds exactly the `expected` pids.
 
-    After an exec the command line is empty for a moment.
+    After an exec, the command line is briefly empty.
     """
     await until(lambda: pids(rule) == sorted(expected))
 
@@ -55,7 +55,7 @@ def test_options_of_a_probe_become_a_rule() -> None:
     assert ProcessRule.of({"unit": "x"}) == ProcessRule(unit="x")
 
 
-def test_a_prefix_is_compared_with_blanks_for_nul() -> None:
+def test_a_prefix_is_compared_with_space_separated_arguments() -> None:
     """`sleep 30` is also the beginning of `sleep 300`. With a blank at the end it is not."""
 
     async def story() -> None:
@@ -76,7 +76,7 @@ def test_the_watch_does_not_find_itself() -> None:
 
 
 @ACCELERATED
-def test_a_program_is_known_by_its_file(names: Names, tmp_path: Path) -> None:
+def test_a_program_is_identified_by_its_executable(names: Names, tmp_path: Path) -> None:
     """Not by its name. Symbolic links in the rule are followed."""
     program, link = tmp_path / "program", tmp_path / "link"
     shutil.copy("/bin/sleep", program)
@@ -123,7 +123,7 @@ def test_a_pidfile_names_the_process(names: Names, tmp_path: Path) -> None:
         ("9" * 63, ""),
     ],
 )
-def test_a_pidfile_may_hold_anything(text: str, why: str, tmp_path: Path) -> None:
+def test_a_pidfile_with_arbitrary_content_is_handled(text: str, why: str, tmp_path: Path) -> None:
     """Another program writes it."""
     file = tmp_path / "pid"
     file.write_text(text)
@@ -187,7 +187,7 @@ def test_a_unit_is_its_control_group(names: Names) -> None:
 
 
 @pytest.mark.root
-def test_a_missing_right_to_read_programs_is_reported(tmp_path: Path) -> None:
+def test_a_missing_permission_to_read_executables_is_reported(tmp_path: Path) -> None:
     """Only root and the same user can read them.
 
     The check must not just report that nothing runs.
@@ -202,8 +202,8 @@ def test_a_missing_right_to_read_programs_is_reported(tmp_path: Path) -> None:
     assert "use process= or pidfile= instead" in done.stdout
 
 
-def test_a_zombie_has_ended() -> None:
-    """A single look has no pidfd that shows it."""
+def test_a_zombie_counts_as_exited() -> None:
+    """A one-time scan has no pidfd to detect this."""
 
     async def story() -> None:
         name = title()

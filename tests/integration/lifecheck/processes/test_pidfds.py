@@ -30,13 +30,13 @@ def table() -> Iterator[TrackedProcesses]:
     made.close()
 
 
-def test_a_process_that_changes_between_two_looks_is_not_held() -> None:
+def test_a_process_that_changes_between_two_reads_is_not_tracked() -> None:
     """When the pidfd is open, the pid may belong to another process."""
     with sleeper(title()) as child:
         assert track(child.pid, lambda _: frozenset()) is None
 
 
-def test_a_zombie_is_not_held() -> None:
+def test_a_zombie_is_not_tracked() -> None:
     """Its pidfd can be opened, and is readable at once."""
     with sleeper(title()) as child:
         child.kill()
@@ -45,7 +45,7 @@ def test_a_zombie_is_not_held() -> None:
     assert track(child.pid, lambda _: HERE) is None
 
 
-def test_a_process_that_dies_during_the_look_is_not_held() -> None:
+def test_a_process_that_dies_during_the_read_is_not_tracked() -> None:
     """The pidfd shows it, whatever the command line was."""
     with sleeper(title()) as child:
 
@@ -57,7 +57,7 @@ def test_a_process_that_dies_during_the_look_is_not_held() -> None:
         assert track(child.pid, find) is None
 
 
-def test_a_thread_is_no_process() -> None:
+def test_a_thread_is_not_tracked_as_a_process() -> None:
     """Its id comes from the same range, and it shows the same command line."""
     begun, done = threading.Event(), threading.Event()
     numbers: list[int] = []
@@ -77,7 +77,7 @@ def test_a_thread_is_no_process() -> None:
         thread.join()
 
 
-def test_without_descriptors_a_process_is_only_remembered(
+def test_without_descriptors_a_process_is_tracked_without_a_pidfd(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The limit of the machine is reached, or pidfds are not permitted."""
@@ -115,7 +115,7 @@ def test_counts_follow_every_change_of_a_process(table: TrackedProcesses) -> Non
         assert table.by_pid == {}
 
 
-def test_beyond_its_limit_the_table_gives_descriptors_back(table: TrackedProcesses) -> None:
+def test_beyond_its_limit_the_table_closes_pidfds(table: TrackedProcesses) -> None:
     """Other parts of lifecheck need some, too."""
     table.fds_max = 0
     fd = os.pidfd_open(os.getpid())
@@ -138,8 +138,8 @@ def test_the_soft_limit_is_raised_to_the_hard_one() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def test_how_a_process_has_ended_is_known_when_its_parent_has_waited() -> None:
-    """Older kernels do not say it."""
+def test_the_exit_status_is_known_once_the_parent_has_reaped_the_process() -> None:
+    """Older kernels do not provide it."""
     for command, how in (("kill -9 $$", "signal 9"), ("exit 3", "exit code 3")):
         child = subprocess.Popen(["/bin/sh", "-c", f"read go; {command}"], stdin=subprocess.PIPE)
         fd = os.pidfd_open(child.pid)

@@ -81,7 +81,7 @@ while True:
 
 @ACCELERATED
 def test_a_kill_is_reported_and_a_new_process_is_found(names: Names) -> None:
-    """The normal case, without waiting for a look."""
+    """The normal case, detected without waiting for a poll."""
 
     async def story() -> None:
         name = title()
@@ -100,7 +100,7 @@ def test_a_kill_is_reported_and_a_new_process_is_found(names: Names) -> None:
 
 
 @ACCELERATED
-def test_a_stopped_process_lives(names: Names) -> None:
+def test_a_stopped_process_counts_as_alive(names: Names) -> None:
     """A debugger uses SIGSTOP, too. The death of another process is reported meanwhile."""
 
     async def story() -> None:
@@ -137,7 +137,7 @@ def test_a_zombie_counts_as_dead(names: Names) -> None:
 
 
 @ACCELERATED
-def test_a_process_whose_leading_thread_has_ended_lives(names: Names) -> None:
+def test_a_process_whose_main_thread_has_exited_counts_as_alive(names: Names) -> None:
     """/proc shows it as a zombie without a command line, but its other threads work."""
 
     async def story() -> None:
@@ -161,7 +161,7 @@ def test_a_process_whose_leading_thread_has_ended_lives(names: Names) -> None:
 
 @ACCELERATED
 @pytest.mark.root
-def test_a_number_that_is_given_out_again_is_another_process(names: Names) -> None:
+def test_a_reused_pid_is_a_different_process(names: Names) -> None:
     """This may happen before the watch notices the death.
 
     The new process counts only if its own command line matches.
@@ -243,10 +243,7 @@ def test_a_daemon_that_hands_over_to_its_child_is_never_missed(
     many: bool,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """As with the second fork of a daemon.
-
-    Also if there are too many new processes to look at each.
-    """
+    """As with the second fork of a daemon, even if there are too many new pids to examine each."""
     monkeypatch.setattr(
         watch, "SUCCESSORS_MAX", 10_000
     )  # other programs may start hundreds of processes meanwhile
@@ -298,7 +295,7 @@ def test_a_title_that_is_written_after_the_fork_counts(names: Names) -> None:
 
 
 @ACCELERATED
-def test_every_kind_of_process_has_to_be_there_often_enough(names: Names) -> None:
+def test_each_prefix_must_reach_the_minimum_count(names: Names) -> None:
     """Two prefixes, two processes for each. The lower count decides."""
 
     async def story() -> None:
@@ -364,7 +361,7 @@ def test_ten_thousand_processes_are_watched() -> None:
     asyncio.run(story())
 
 
-def test_beyond_the_limit_of_descriptors_processes_are_looked_at() -> None:
+def test_beyond_the_descriptor_limit_processes_are_polled() -> None:
     """The log and the detail say so. A death is still noticed."""
 
     async def story() -> None:
@@ -384,7 +381,7 @@ def test_beyond_the_limit_of_descriptors_processes_are_looked_at() -> None:
     asyncio.run(story())
 
 
-def test_a_rule_may_be_paced_and_looked_at_again() -> None:
+def test_the_poll_interval_can_be_changed_and_a_rescan_requested() -> None:
     """`check set every=` and `check reset` change the watch."""
 
     async def story() -> None:
@@ -397,7 +394,7 @@ def test_a_rule_may_be_paced_and_looked_at_again() -> None:
     asyncio.run(story())
 
 
-def test_nothing_is_known_before_the_first_look() -> None:
+def test_nothing_is_known_before_the_first_scan() -> None:
     """Until then no process may count as dead."""
 
     async def story() -> None:

@@ -1,4 +1,4 @@
-"""Deaths that take long (core dumps, much memory): reported at their beginning and at their end."""
+"""Slow exits (core dumps, large memory) are reported both when they begin and when they finish."""
 
 import asyncio
 import os
@@ -35,7 +35,7 @@ input()
 
 @pytest.fixture
 def cores(tmp_path: Path) -> Iterator[Path]:
-    """The folder for core dumps of children."""
+    """Provide the directory for the core dumps of children."""
     before, here = resource.getrlimit(resource.RLIMIT_CORE), Path.cwd()
     resource.setrlimit(resource.RLIMIT_CORE, (before[1], before[1]))
     os.chdir(tmp_path)
@@ -48,7 +48,7 @@ def cores(tmp_path: Path) -> Iterator[Path]:
 
 @pytest.mark.root
 @pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGSEGV], ids=["killed", "dumps core"])
-def test_a_long_death_is_reported_at_its_beginning(signum: int, cores: Path) -> None:
+def test_a_slow_exit_is_reported_when_it_begins(signum: int, cores: Path) -> None:
     """A failover can begin at once. Services with a shared disk wait until `alive` is 0."""
 
     async def story() -> None:
@@ -69,7 +69,7 @@ def test_a_long_death_is_reported_at_its_beginning(signum: int, cores: Path) -> 
 
 @pytest.mark.root
 @ACCELERATED
-def test_a_process_that_is_held_back_while_it_dies_is_dying_and_alive(
+def test_a_process_stalled_in_its_exit_counts_as_both_exiting_and_alive(
     names: tuple[str, ...],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -94,7 +94,7 @@ def test_a_process_that_is_held_back_while_it_dies_is_dying_and_alive(
     asyncio.run(story())
 
 
-def test_a_process_that_exits_by_itself_is_not_doomed_before() -> None:
+def test_a_process_is_not_reported_as_exiting_before_it_exits() -> None:
     """The kernel's flag is read, not guessed. An unknown pid does nothing."""
 
     async def story() -> None:

@@ -1,4 +1,4 @@
-"""What the keeper asks the guardian for."""
+"""Requests from a resource manager to the guardian."""
 
 import asyncio
 import socket
@@ -19,7 +19,6 @@ class FakeGuardian:
         self.asked: list[ServerFound] = []
 
     async def run(self) -> None:
-        """Until cancelled."""
         loop = asyncio.get_running_loop()
         self.connection.setblocking(False)
         while data := await loop.sock_recv(self.connection, 4096):
@@ -45,7 +44,7 @@ def play(story: Callable[[GuardianClient, FakeGuardian], Awaitable[None]]) -> No
     asyncio.run(run())
 
 
-def test_a_guardian_that_has_ended_answers_no_request() -> None:
+def test_a_request_fails_if_the_guardian_has_exited() -> None:
     """Otherwise the keeper would wait for ever."""
 
     async def run() -> None:

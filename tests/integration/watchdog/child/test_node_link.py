@@ -61,7 +61,7 @@ def play(stage: Stage, story: Callable[[], Awaitable[None]], *, start: bool = Tr
     asyncio.run(run())
 
 
-def test_it_registers_by_name_and_sends_its_report(tmp_path: Path) -> None:
+def test_the_link_registers_by_name_and_sends_its_report(tmp_path: Path) -> None:
     """A new node process has no reports yet."""
     stage = Stage(tmp_path)
 
@@ -88,7 +88,7 @@ def test_a_report_is_on_the_socket_when_the_call_returns(tmp_path: Path) -> None
     assert stage.node.frames[2][1]["number"] == 1
 
 
-def test_pushes_arrive_and_lists_are_left(tmp_path: Path) -> None:
+def test_native_pushes_are_delivered_and_node_lists_are_ignored(tmp_path: Path) -> None:
     """Type q is for lifecheck, type 4 for other clients."""
     stage = Stage(tmp_path)
 
@@ -102,7 +102,7 @@ def test_pushes_arrive_and_lists_are_left(tmp_path: Path) -> None:
     assert stage.listener.pushes == [{"event": "armed", "epoch": 3}]
 
 
-def test_it_comes_back_when_the_node_does(tmp_path: Path) -> None:
+def test_the_link_reconnects_when_the_node_restarts(tmp_path: Path) -> None:
     """The node process may restart while lifecheck runs."""
     stage = Stage(tmp_path)
 
@@ -173,7 +173,7 @@ def test_the_key_is_in_every_request(tmp_path: Path) -> None:
     assert [body["IPCAuthKey"] for _, body in stage.node.frames] == ["secret", "secret"]
 
 
-def test_nonsense_from_the_node_ends_the_connection(tmp_path: Path) -> None:
+def test_invalid_data_from_the_node_closes_the_connection(tmp_path: Path) -> None:
     """During an upgrade the node may have another version."""
     stage = Stage(tmp_path)
 
@@ -199,7 +199,7 @@ def test_a_report_refused_by_a_busy_node_is_sent_again_soon(tmp_path: Path) -> N
     play(stage, story)
 
 
-def test_it_repeats_its_report_before_the_report_expires(tmp_path: Path) -> None:
+def test_the_report_is_repeated_before_it_expires(tmp_path: Path) -> None:
     """A lifecheck that sends no reports counts as lost."""
     stage = Stage(tmp_path)
 

@@ -31,8 +31,8 @@ PATIENCE_MS: Final = 10_000
 PR_GET_DUMPABLE: Final = 3
 
 
-def test_a_child_ends_with_its_guardian() -> None:
-    """No other process would end it."""
+def test_a_child_dies_with_its_guardian() -> None:
+    """No other process would kill it."""
     with subprocess.Popen(
         [sys.executable, "-c", PARENT], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as parent:
@@ -45,7 +45,7 @@ def test_a_child_ends_with_its_guardian() -> None:
         os.close(pidfd)
 
 
-def test_no_other_process_of_the_user_looks_into_this_one() -> None:
+def test_other_processes_of_the_user_cannot_inspect_an_undumpable_one() -> None:
     """The process with the key and the one with the HTTP port have the same user."""
     code = (
         "import ctypes, os; from watchdog.child.startup import make_undumpable; make_undumpable(); "

@@ -1,4 +1,4 @@
-"""A started command: its process group, its output, and that nothing is left of it."""
+"""A spawned probe command: its process group, its output, and its clean-up."""
 
 import asyncio
 import os
@@ -31,13 +31,13 @@ def _alive(pid: int) -> bool:
     return stat.exists() and stat.read_text().rpartition(")")[2].split()[0] != "Z"
 
 
-def test_code_and_output_of_a_command_come_back() -> None:
+def test_the_exit_code_and_output_of_a_command_are_returned() -> None:
     """Stdout and stderr, in their order."""
     assert _run("echo a; echo b >&2; exit 7") == (7, b"a\nb\n")
     assert _run("kill -TERM $$") == (-signal.SIGTERM, b"")
 
 
-def test_its_environment_is_made_from_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_command_gets_a_fixed_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     """It does not get the environment of lifecheck."""
     monkeypatch.setenv("SECRET", "x")
     code, output = _run("env")
@@ -45,14 +45,14 @@ def test_its_environment_is_made_from_nothing(monkeypatch: pytest.MonkeyPatch) -
     assert (code, names - {"PWD", "SHLVL", "_"}) == (0, set(ENVIRONMENT))
 
 
-def test_it_has_a_session_of_its_own_and_nothing_on_its_input() -> None:
+def test_a_command_has_its_own_session_and_empty_stdin() -> None:
     """It gets no signals of a terminal, and cannot wait for input."""
     session, asked = (word for word in _run("cut -d' ' -f6 /proc/$$/stat; cat | wc -c")[1].split())
     assert int(session) != os.getsid(0)
     assert asked == b"0"
 
 
-def test_it_inherits_no_descriptor_and_no_ignored_signal() -> None:
+def test_a_command_inherits_no_descriptor_and_no_ignored_signal() -> None:
     """Python ignores SIGPIPE. A program that inherits this may never end in a pipe."""
     with socket.socket() as kept:
         kept.set_inheritable(True)
@@ -62,7 +62,7 @@ def test_it_inherits_no_descriptor_and_no_ignored_signal() -> None:
 
 
 @pytest.mark.slow
-def test_a_gigabyte_of_output_is_read_and_forgotten() -> None:
+def test_a_gigabyte_of_output_is_drained_and_discarded() -> None:
     """The memory stays small, and the program does not block on a full pipe."""
     code, output = _run("head -c 1073741824 /dev/zero; exit 3")
     assert (code, len(output)) == (3, OUTPUT_MAX)
@@ -74,7 +74,7 @@ def test_the_last_output_is_not_lost() -> None:
         assert _run("printf '%060000d' 7; exec true") == (0, b"0" * 59_999 + b"7")
 
 
-def test_a_command_is_done_when_its_first_process_is() -> None:
+def test_a_command_is_finished_when_its_main_process_exits() -> None:
     """A child that keeps the pipe open is killed with the group."""
 
     async def story() -> None:
@@ -87,7 +87,7 @@ def test_a_command_is_done_when_its_first_process_is() -> None:
     asyncio.run(story())
 
 
-def test_a_child_that_made_its_own_session_lives_on() -> None:
+def test_a_child_in_its_own_session_survives() -> None:
     """It is a daemon that should stay. It may keep the pipe open."""
 
     async def story() -> None:
@@ -101,7 +101,7 @@ def test_a_child_that_made_its_own_session_lives_on() -> None:
     asyncio.run(story())
 
 
-def test_letting_go_of_a_running_command_kills_its_whole_group() -> None:
+def test_abandoning_a_running_command_kills_its_whole_group() -> None:
     """Also processes that ignore SIGTERM. Lifecheck does not wait for their end."""
 
     async def story() -> None:
@@ -117,7 +117,7 @@ def test_letting_go_of_a_running_command_kills_its_whole_group() -> None:
     assert children() == before
 
 
-def test_a_killed_command_that_does_not_end_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_killed_command_that_does_not_exit_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """For example in state D, in which SIGKILL has no effect.
 
     Here the signal is blocked by the test.
@@ -139,7 +139,7 @@ def test_a_killed_command_that_does_not_end_is_named(monkeypatch: pytest.MonkeyP
     os.waitpid(left[0], 0)
 
 
-def test_a_command_that_was_waited_for_elsewhere_counts_as_failed() -> None:
+def test_a_command_that_was_reaped_elsewhere_counts_as_failed() -> None:
     """Then its exit code is unknown, which counts as a failure."""
 
     async def story() -> None:

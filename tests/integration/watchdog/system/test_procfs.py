@@ -15,8 +15,7 @@ NOBODY = 1 << 22
 """No process has such a high pid."""
 
 
-def test_a_living_process_has_everything() -> None:
-    """This process."""
+def test_all_fields_of_a_live_process_can_be_read() -> None:
     own = os.getpid()
     assert own in procfs.pids()
     assert procfs.exists(own)
@@ -58,12 +57,11 @@ def test_the_newest_pid_is_that_of_the_last_started_process() -> None:
 
 
 def test_mounts_are_found_by_their_kind() -> None:
-    """Among those of other kinds."""
     assert "/proc" in [where for where, _ in procfs.mounts("proc")]
     assert list(procfs.mounts("no such file system")) == []
 
 
-def test_a_program_that_was_replaced_is_the_one_at_its_path(tmp_path: Path) -> None:
+def test_a_replaced_executable_is_reported_by_its_path(tmp_path: Path) -> None:
     """After an upgrade the kernel shows "(deleted)" until the service restarts."""
     program = tmp_path / "prog"
     program.write_bytes(Path("/bin/sleep").read_bytes())
@@ -84,7 +82,7 @@ def test_a_container_is_known_by_its_namespaces() -> None:
 
 
 @pytest.mark.root
-def test_others_are_not_hidden_here() -> None:
+def test_hidepid_is_not_reported_without_the_mount_option() -> None:
     """The warning about hidepid is only for machines that have it."""
     assert not procfs.hides_others()
 

@@ -41,13 +41,13 @@ def test_a_reply_gives_back_its_nonce() -> None:
     "packet",
     [b"", b"\0", _reply(8), _reply(3), _reply(0, b"short"), _reply(0) + b"x", b"\0\1" + bytes(22)],
 )
-def test_other_packets_are_no_answers(packet: bytes) -> None:
+def test_other_packets_are_not_replies(packet: bytes) -> None:
     """On loopback a raw socket receives its own requests too."""
     assert answered(4, packet, raw=False) is None
 
 
 @given(st.binary(max_size=80), st.sampled_from([4, 6]), st.booleans())
-def test_garbage_is_no_answer_and_no_fault(packet: bytes, version: int, raw: bool) -> None:
+def test_garbage_is_ignored_without_an_error(packet: bytes, version: int, raw: bool) -> None:
     """Any machine may send any packet."""
     found = answered(version, packet, raw=raw)
     assert found is None or len(found) == NONCE_BYTES

@@ -24,7 +24,7 @@ def test_a_line_that_never_ends_is_kept_only_in_part() -> None:
     assert lines.feed(b"y\nz\n") == [b"x" * LINE_MAX, b"z"]
 
 
-def test_a_last_line_without_an_end_is_returned_once() -> None:
+def test_an_unterminated_last_line_is_returned_once() -> None:
     """The last message of a program that died is often cut short."""
     lines = LineSplitter()
     assert lines.feed(b"PANIC: no sp") == []
@@ -45,7 +45,7 @@ def test_a_line_that_grows_is_not_returned_before_its_end() -> None:
     assert lines.feed(b"\n") == [b"ready"]
 
 
-def test_after_a_jump_the_line_in_the_middle_is_left_out() -> None:
+def test_after_skipping_ahead_the_partial_line_is_dropped() -> None:
     """Half of a line could match although the whole line does not."""
     lines = LineSplitter()
     lines.drop(skipping=True)

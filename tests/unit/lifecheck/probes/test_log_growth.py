@@ -10,8 +10,8 @@ def _looks(*states: tuple[float, FileState | None]) -> list[bool]:
     return [growth.poll(now_ms, current).ok for now_ms, current in states]
 
 
-def test_a_log_that_grows_is_well_and_a_silent_one_is_not() -> None:
-    """The period starts at the first look, so a restart of lifecheck is no failure."""
+def test_a_growing_log_passes_and_a_silent_one_fails() -> None:
+    """The period starts at the first poll, so restarting lifecheck causes no failure."""
     assert _looks(
         (0, FileState(OLD, 10)),
         (1000, FileState(OLD, 10)),
@@ -31,7 +31,7 @@ def test_a_file_that_was_never_there_fails_at_once() -> None:
     assert growth.poll(1, FileState(OLD, 0)).ok
 
 
-def test_rotation_alone_is_neither_life_nor_death() -> None:
+def test_rotation_alone_counts_neither_as_growth_nor_as_failure() -> None:
     """logrotate creates a new empty file even if the program is dead."""
     assert _looks(
         (0, FileState(OLD, 10)),
@@ -55,7 +55,7 @@ def test_an_emptied_file_counts_again_from_its_first_byte() -> None:
     ) == [True, True, False, True, False, True]
 
 
-def test_a_file_of_the_same_size_that_is_another_one_has_grown() -> None:
+def test_a_replaced_file_of_the_same_size_has_grown() -> None:
     """Its content is new."""
     assert _looks((0, FileState(OLD, 10)), (2000, FileState(NEW, 10))) == [True, True]
 

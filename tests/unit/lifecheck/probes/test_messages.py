@@ -30,7 +30,7 @@ def test_a_long_text_ends_with_dots() -> None:
     assert clean("\x1b[31mred") == "?[31mred"
 
 
-def test_nothing_is_called_nothing() -> None:
+def test_empty_data_is_quoted_as_nothing() -> None:
     """An empty pair of quotes is easily overlooked."""
     assert quoted(b"") == "nothing"
     assert quoted(b"a\r\nb") == "'a b'"
@@ -42,7 +42,7 @@ def test_the_first_line_with_text_is_found() -> None:
     assert first_line("") == ""
 
 
-def test_an_error_is_a_sentence_about_its_subject() -> None:
+def test_an_error_description_names_its_subject() -> None:
     """The reader needs to know which program refused, not which system call failed."""
     refused = OSError(errno.ECONNREFUSED, "x")
     assert describe_error(refused, "127.0.0.1:5432") == "connection refused by 127.0.0.1:5432"

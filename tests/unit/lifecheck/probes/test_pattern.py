@@ -22,7 +22,7 @@ def test_the_first_text_that_matches_is_returned() -> None:
     assert BoundedPattern("b").first_of([]) is None
 
 
-def test_a_pattern_that_backtracks_for_ever_is_given_up() -> None:
+def test_a_pattern_that_backtracks_forever_is_aborted() -> None:
     """Otherwise one pattern and one long line would stop all checks of the node."""
     with pytest.raises(TooSlowError):
         BoundedPattern(EVIL).search("a" * 40 + "b")

@@ -5,7 +5,7 @@ import pytest
 from lifecheck.probes.resources import UsageLimit, disk_used_percent, memory_used_percent
 
 
-def test_a_failed_limit_stays_failed_until_the_figure_is_clear() -> None:
+def test_an_exceeded_limit_fails_until_the_value_falls_to_clear() -> None:
     """Otherwise a value close to the limit would move the service back and forth."""
     limit = UsageLimit(90, 80)
     figures = [89, 90, 91, 90, 81, 80, 85, 90, 91]

@@ -13,13 +13,13 @@ WELL = {"exit": {0}, "nagios": {0, 1}, "lsb": {0}, "ocf": {0, 8, 190, 191}}
 
 
 @pytest.mark.parametrize("style", WELL)
-def test_only_the_codes_of_its_convention_are_well(style: Style) -> None:
+def test_only_the_success_codes_of_the_convention_pass(style: Style) -> None:
     """Nagios plug-ins, LSB `status` and OCF `monitor` use different codes."""
     assert {code for code in range(256) if interpret(style, code, "").ok} == WELL[style]
 
 
 @pytest.mark.parametrize("style", get_args(Style))
-def test_a_signal_is_never_well(style: Style) -> None:
+def test_death_by_signal_always_fails(style: Style) -> None:
     """A command that was killed has no result."""
     outcome = interpret(style, -9, "OK")
     assert not outcome.ok
@@ -62,7 +62,7 @@ def test_the_output_of_the_command_is_shown() -> None:
 
 
 @given(st.sampled_from(get_args(Style)), st.integers(-300, 300), st.text())
-def test_any_end_has_a_printable_detail(style: Style, code: int, output: str) -> None:
+def test_any_exit_has_a_printable_detail(style: Style, code: int, output: str) -> None:
     """Commands may print anything."""
     detail = interpret(style, code, output).detail
     assert detail.isprintable()

@@ -1,4 +1,4 @@
-"""Finds the pids since the last look, and those to look at again."""
+"""Finding the pids assigned since the last poll, and those to re-examine."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -23,19 +23,19 @@ def test_new_pids_are_a_range() -> None:
     assert list(new.since(104) or ()) == [104]
 
 
-def test_after_the_highest_number_the_kernel_begins_again() -> None:
+def test_pids_wrap_around_after_the_maximum() -> None:
     """It continues at 300: lower pids belong to processes of the system's start."""
     new = NewPidTracker(TOP - 3, TOP)
     assert new.since(302) == [TOP - 2, TOP - 1, 300, 301, 302]
     assert list(new.since(303) or ()) == [303]
 
 
-def test_in_a_small_namespace_it_begins_lower() -> None:
+def test_in_a_small_namespace_pids_wrap_to_a_lower_value() -> None:
     """If fewer than 300 pids were ever assigned, the kernel starts from the beginning."""
     assert NewPidTracker(399, 400).since(5) == [5]
 
 
-def test_too_many_are_not_read_one_by_one() -> None:
+def test_too_many_new_pids_are_not_read_one_by_one() -> None:
     """If there are too many, all processes are scanned, and counting continues from there."""
     new = NewPidTracker(1, TOP)
     assert new.since(RANGE_MAX + 2) is None
@@ -54,7 +54,7 @@ def test_no_number_is_missed_or_given_twice(steps: list[int]) -> None:
     assert seen == expected
 
 
-def test_the_young_are_looked_at_again_for_a_while() -> None:
+def test_young_processes_are_re_examined_for_a_while() -> None:
     """The time is long enough for an exec or a new title."""
     new = NewPidTracker(1, TOP)
     new.add(7, 1_000)
@@ -67,8 +67,8 @@ def test_the_young_are_looked_at_again_for_a_while() -> None:
     assert new.again(1_500 + YOUNG_MS) == []
 
 
-def test_there_are_bounds() -> None:
-    """Many forks must not make a look expensive; the newest processes are kept."""
+def test_the_tables_of_pids_are_bounded() -> None:
+    """Many forks must not make a poll expensive; the newest processes are kept."""
     new = NewPidTracker(1, TOP)
     for pid in range(2 * YOUNG_MAX):
         new.add(pid, 0)

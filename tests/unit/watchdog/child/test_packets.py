@@ -174,7 +174,7 @@ def test_a_flag_is_zero_or_one() -> None:
 
 
 @given(st.binary(max_size=PACKET_SIZE_MAX))
-def test_garbage_gives_a_packet_error_and_nothing_else(data: bytes) -> None:
+def test_garbage_raises_only_packet_error(data: bytes) -> None:
     """A node process with a bug must not crash the guardian."""
     for unpack in (
         unpack_to_guardian,
@@ -195,7 +195,7 @@ def test_garbage_gives_a_packet_error_and_nothing_else(data: bytes) -> None:
     [NodeUp(b"short"), ArmExitRelease(b"x" * 257, ()), ArmExitRelease(b"", (("h", 1),) * 128)],
     ids=["incarnation", "will", "addresses"],
 )
-def test_an_impossible_field_is_a_bug_of_ours(packet: ToGuardian) -> None:
+def test_an_invalid_field_fails_an_assertion_when_packing(packet: ToGuardian) -> None:
     """It fails before anything is sent."""
     with pytest.raises(AssertionError):
         pack(packet)

@@ -51,12 +51,12 @@ def test_a_file_that_was_a_key_stays_the_same_key_byte_by_byte(content: bytes) -
     ],
     ids=range(10),
 )
-def test_a_text_of_random_bytes_is_the_key_that_it_spells(text: bytes) -> None:
+def test_hex_or_base64_text_decodes_to_the_key(text: bytes) -> None:
     """From `openssl rand -hex 32`, `wg genkey`, `xxd -p` or `base64 authkey`, however copied."""
     assert authkey.read(text) == authkey.ParsedKey(KEY)
 
 
-def test_random_texts_are_keys_and_no_two_are_the_same() -> None:
+def test_random_texts_are_valid_and_distinct_keys() -> None:
     """As the usual commands make them. One in a hundred thousand may look like words."""
     rng = random.Random(1)
     raw = [rng.randbytes(rng.choice((32, 33, 48, 64))) for _ in range(2_000)]
@@ -92,7 +92,7 @@ def test_random_texts_are_keys_and_no_two_are_the_same() -> None:
     ],
     ids=range(19),
 )
-def test_a_text_that_can_be_guessed_or_is_too_short_is_no_key(text: bytes, fault: str) -> None:
+def test_guessable_or_short_text_is_rejected(text: bytes, fault: str) -> None:
     """With less than 256 random bits, one connection is enough to search for the key offline."""
     found = authkey.read(text)
     assert not found.key
@@ -131,7 +131,7 @@ def test_random_keys_raise_no_notice() -> None:
     assert not [key for key in keys if authkey.read(key).notice]
 
 
-def test_the_fingerprint_is_short_and_the_same_for_the_same_key_alone() -> None:
+def test_the_fingerprint_is_short_and_differs_between_keys() -> None:
     """People read it aloud and compare it by eye."""
     assert authkey.fingerprint(authkey.of(HEX)) == authkey.fingerprint(KEY) == "e1d7-6462"
     assert authkey.fingerprint(KEY + b"\n") != authkey.fingerprint(KEY)

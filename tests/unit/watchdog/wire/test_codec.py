@@ -135,7 +135,7 @@ def test_a_refusal_says_what_where_and_why() -> None:
         (3, None, "StateRequest: the body is None, not a map"),
     ],
 )
-def test_every_place_of_the_envelope_is_checked(place: int, bad: object, words: str) -> None:
+def test_every_element_of_the_envelope_is_checked(place: int, bad: object, words: str) -> None:
     """In Python True == 1 and False == 0. In a message they are different."""
     envelope: list[object] = [STATE_REQUEST, 0, 0, {"rid": 1, "seq": 2}]
     envelope[place] = bad
@@ -172,7 +172,7 @@ def test_other_values_than_an_envelope_are_refused(envelope: object) -> None:
     ],
     ids=lambda payload: f"{len(payload)}-{payload[:6].hex()}",
 )
-def test_bytes_that_are_no_message_are_a_protocol_error(payload: bytes) -> None:
+def test_invalid_bytes_raise_protocol_error(payload: bytes) -> None:
     """Cut off, nested too deep, or with a false length: always the same error."""
     with pytest.raises(ProtocolError, match=r"^beta: not a message"):
         decode(payload, "beta")
@@ -232,7 +232,7 @@ def test_vote_of_a_transfer_carries_the_released_tenure() -> None:
 
 
 @pytest.mark.parametrize("seq", [0, 1, 127, 128, 65_536, 2**64 - 1])
-def test_one_packing_serves_every_receiver(seq: int) -> None:
+def test_one_encoding_serves_every_receiver(seq: int) -> None:
     """Only `seq` differs. The bytes are the same as when all is encoded at once."""
     for message in FULL:
         layout, packed = name_of(message), pack(message)
@@ -246,7 +246,7 @@ SEQS = (0, 1, 127, 128, 255, 256, 65535, 65536, 2**32 - 1, 2**32, 2**64 - 1)
 
 
 @pytest.mark.parametrize("seq", SEQS)
-def test_the_same_hello_under_another_number_is_known_again(seq: int) -> None:
+def test_a_cached_hello_is_reused_under_another_seq(seq: int) -> None:
     """The same body is decoded only once, whatever its `seq`."""
     first = decode(encode(HELLO), "beta")
     assert decode_numbered(encode(HELLO, seq), "beta") == (seq, first)
@@ -254,7 +254,7 @@ def test_the_same_hello_under_another_number_is_known_again(seq: int) -> None:
 
 
 @pytest.mark.parametrize("damage", [b"", b"\x93", b"\xc0", b"\xcf\0", b"\xd9\1a", b"\xff"])
-def test_a_known_hello_behind_a_bad_number_is_refused(damage: bytes) -> None:
+def test_a_cached_hello_with_an_invalid_seq_is_refused(damage: bytes) -> None:
     """The cache is only for the body, not for what comes before it."""
     head, body = pack(HELLO)
     decode(head + b"\0" + body, "beta")
@@ -264,7 +264,7 @@ def test_a_known_hello_behind_a_bad_number_is_refused(damage: bytes) -> None:
         decode(head + damage, "beta")
 
 
-def test_only_so_many_hellos_are_remembered() -> None:
+def test_the_hello_cache_is_bounded() -> None:
     """One per peer, for a limited number of peers."""
     for number in range(3 * HELLOS_MAX):
         said = replace(HELLO, priority=number)

@@ -1,9 +1,9 @@
-"""ProtocolError names the peer and the fault."""
+"""ProtocolError identifies the peer and the violation."""
 
 from watchdog.wire.errors import ProtocolError
 
 
-def test_protocol_error_names_the_peer_and_the_fault() -> None:
+def test_protocol_error_names_the_peer_and_the_violation() -> None:
     """Counters need them separately, the log needs them in one line."""
     error = ProtocolError("beta", "frame of 0 bytes")
     assert (error.peer, error.what) == ("beta", "frame of 0 bytes")

@@ -69,7 +69,7 @@ def test_a_value_beyond_its_bound_is_refused(
             read(value)
 
 
-def test_nil_is_taken_only_where_it_may_stand() -> None:
+def test_nil_is_accepted_only_in_optional_fields() -> None:
     """`leader` may be nil; the node of a tenure may not."""
     kind = fields.maybe(fields.NAME)
     assert (kind.read(None), kind.read("a"), kind.word) == (None, "a", "name, nil")
@@ -112,6 +112,6 @@ def test_a_pair_has_two_parts_of_their_kinds() -> None:
         (object(), "object"),
     ],
 )
-def test_a_refused_value_is_described_in_few_words(value: object, words: str) -> None:
+def test_a_refused_value_is_described_briefly(value: object, words: str) -> None:
     """A peer must not be able to fill the log with a value."""
     assert fields.describe(value) == words

@@ -21,7 +21,7 @@ def test_a_payload_that_no_peer_would_take_is_not_packed(size: int) -> None:
 
 
 @pytest.mark.parametrize("cut", [1, 2, 3, 4, 5, 7, 1000, 70_000, 10**6])
-def test_payloads_survive_every_cut(cut: int) -> None:
+def test_payloads_survive_any_fragmentation(cut: int) -> None:
     """TCP keeps only the order of the bytes."""
     stream = b"".join(pack(payload) for payload in PAYLOADS)
     splitter = FrameSplitter("beta")
@@ -47,7 +47,7 @@ def test_an_unfinished_frame_shows_as_pending() -> None:
 
 
 @pytest.mark.parametrize("length", [0, FRAME_SIZE_MAX + 1, 2**31, 2**32 - 1])
-def test_an_impossible_length_is_refused_before_its_frame_is_kept(length: int) -> None:
+def test_an_invalid_length_is_refused_before_its_frame_is_buffered(length: int) -> None:
     """Four bytes of a peer must not reserve 4 GiB."""
     splitter = FrameSplitter("beta")
     with pytest.raises(ProtocolError, match=f"beta: frame of {length} bytes") as caught:

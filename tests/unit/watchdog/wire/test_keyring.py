@@ -1,4 +1,4 @@
-"""Which key files open the file of keys, and what damage does."""
+"""Which authkeys decrypt the key ring file, and how corruption is handled."""
 
 import hashlib
 
@@ -20,7 +20,7 @@ def packed(ring: KeyRing = RING, configured: Key = B) -> bytes:
 
 
 def test_the_configured_key_and_all_later_ones_open_the_file() -> None:
-    """An earlier one is recognised, and an unknown one is a change by hand."""
+    """An earlier key is recognised as retired; an unknown one means a manual change."""
     assert [unpack_ring(packed(), key, CLUSTER_ID) for key in (B, C, D)] == [RING] * 3
     assert unpack_ring(packed(), OTHER, CLUSTER_ID) is None
     with pytest.raises(RetiredKeyError):

@@ -132,7 +132,7 @@ def test_a_record_beyond_its_bounds_is_not_written(record: HardState) -> None:
         (7, ["Alpha", 1], "expected a name"),
     ],
 )
-def test_every_place_of_a_record_is_checked(place: int, bad: object, words: str) -> None:
+def test_every_element_of_a_record_is_checked(place: int, bad: object, words: str) -> None:
     """A valid checksum does not prove that this program wrote the record."""
     array: list[Any] = msgpack.unpackb(pack_record(RECORD))
     array[place] = bad

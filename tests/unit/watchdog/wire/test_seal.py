@@ -1,4 +1,4 @@
-"""Every purpose has its own key, and a will can only release one incarnation."""
+"""Every purpose has its own key, and an exit release applies to only one incarnation."""
 
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
@@ -14,22 +14,22 @@ LONGEST = "n" * 63
 
 
 def will(node: str = "alpha", nonce: bytes = NONCE) -> bytes:
-    """The will of the sample incarnation."""
+    """Return the exit release of the sample incarnation."""
     return seal.seal_will(AUTHKEY, CLUSTER_ID, node, INC, nonce)
 
 
-def test_a_will_opens_to_its_node_and_incarnation() -> None:
+def test_an_exit_release_decrypts_to_its_node_and_incarnation() -> None:
     """It contains nothing else."""
     assert seal.open_will(AUTHKEY, CLUSTER_ID, will()) == ("alpha", INC)
 
 
-def test_the_longest_will_fits_the_guardians_packet() -> None:
+def test_the_longest_exit_release_fits_the_guardians_packet() -> None:
     """Its field there has a fixed size."""
     assert len(will(LONGEST)) <= seal.WILL_SIZE_MAX
     assert seal.open_will(AUTHKEY, CLUSTER_ID, will(LONGEST)) == (LONGEST, INC)
 
 
-def test_a_will_has_no_names_in_clear_text() -> None:
+def test_an_exit_release_has_no_names_in_cleartext() -> None:
     """The receiver finds the key by the incarnation, which means nothing to a listener."""
     assert INC in will()
     assert b"alpha" not in will()
@@ -37,7 +37,7 @@ def test_a_will_has_no_names_in_clear_text() -> None:
     assert will() != will(nonce=bytes(12))
 
 
-def test_no_byte_of_a_will_can_be_changed() -> None:
+def test_no_byte_of_an_exit_release_can_be_changed() -> None:
     """Header, nonce, text and tag are authenticated."""
     good = will()
     for place in range(len(good)):
@@ -48,7 +48,7 @@ def test_no_byte_of_a_will_can_be_changed() -> None:
                 seal.open_will(AUTHKEY, CLUSTER_ID, bytes(bad))
 
 
-def test_no_will_of_another_length_is_read() -> None:
+def test_a_truncated_or_padded_exit_release_is_refused() -> None:
     """Cut off at any place, or with bytes after its end."""
     good = will()
     for size in range(len(good)):
@@ -59,7 +59,7 @@ def test_no_will_of_another_length_is_read() -> None:
             seal.open_will(AUTHKEY, CLUSTER_ID, good + bytes(more))
 
 
-def test_another_cluster_or_key_does_not_open_a_will() -> None:
+def test_another_cluster_or_key_cannot_decrypt_an_exit_release() -> None:
     """The error names no node, because the header proves nothing."""
     for authkey, cluster_id in ((OTHER_KEY, CLUSTER_ID), (AUTHKEY, bytes(32))):
         with pytest.raises(ProtocolError, match="another key") as caught:
@@ -68,7 +68,7 @@ def test_another_cluster_or_key_does_not_open_a_will() -> None:
 
 
 def forge(header_inc: bytes, payload: bytes) -> bytes:
-    """A datagram that is sealed with the right key, but is not a will."""
+    """Return a datagram that is encrypted with the right key but is not an exit release."""
     key = seal._will_key(AUTHKEY, CLUSTER_ID, header_inc, 0)
     header = bytes([seal.WILL_VERSION, 0]) + header_inc
     return header + NONCE + ChaCha20Poly1305(key).encrypt(NONCE, payload, header)
@@ -87,7 +87,7 @@ LIVING = Release(Tenure("alpha", INC, 7), 0, None, gone=True, was_on=True)
     ],
 )
 def test_a_member_cannot_seal_anything_but_its_own_release(datagram: bytes, words: str) -> None:
-    """The right key alone does not make a datagram a will."""
+    """The right key alone does not make a datagram an exit release."""
     with pytest.raises(ProtocolError, match=words):
         seal.open_will(AUTHKEY, CLUSTER_ID, datagram)
 
@@ -101,7 +101,7 @@ def test_version_and_key_id_are_read_from_the_header() -> None:
         seal.open_will(AUTHKEY, CLUSTER_ID, b"\x09" + rotated[1:])
 
 
-def test_every_part_makes_another_key() -> None:
+def test_every_derivation_input_changes_the_key() -> None:
     """A key with two purposes would help an attacker."""
     keys = {
         seal.derive(AUTHKEY, "will", CLUSTER_ID),
@@ -125,13 +125,15 @@ def test_keys_are_the_same_in_every_version_of_this_program() -> None:
 
 
 @pytest.mark.parametrize(("authkey", "cluster_id"), [(b"short", CLUSTER_ID), (AUTHKEY, b"id")])
-def test_a_short_key_or_foreign_id_is_our_bug(authkey: bytes, cluster_id: bytes) -> None:
+def test_a_short_key_or_invalid_cluster_id_fails_an_assertion(
+    authkey: bytes, cluster_id: bytes
+) -> None:
     """Both are checked when they are read."""
     with pytest.raises(AssertionError):
         seal.derive(authkey, "will", cluster_id)
 
 
-def test_a_will_needs_a_whole_nonce() -> None:
-    """The shell draws it: nothing here is random."""
+def test_an_exit_release_needs_a_full_nonce() -> None:
+    """The caller supplies the nonce; this module uses no randomness."""
     with pytest.raises(AssertionError):
         will(nonce=b"short")

@@ -1,4 +1,4 @@
-"""A sealed round can be opened only by the process for which it was sealed."""
+"""A session datagram can be decrypted only by the process to which it was sent."""
 
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
@@ -33,7 +33,7 @@ def sealed(number: int = 7, acknowledged: int = 3, payload: bytes = PAYLOAD) -> 
     return ALPHA.seal(number, acknowledged, payload)
 
 
-def test_a_round_opens_to_its_message() -> None:
+def test_a_datagram_decrypts_to_its_message() -> None:
     """Number and tag can be read before, the rest only with the key."""
     datagram = sealed()
     head = read_head(datagram)
@@ -60,14 +60,14 @@ def test_both_directions_have_keys_and_tags_of_their_own() -> None:
     ],
     ids=["our incarnation", "theirs", "cluster", "secret", "key id"],
 )
-def test_another_process_cluster_or_key_opens_nothing(other: DatagramSession) -> None:
+def test_another_process_cluster_or_key_cannot_decrypt_a_datagram(other: DatagramSession) -> None:
     """Not even the tag is known there."""
     assert other.tag != BETA.tag
     with pytest.raises(ProtocolError, match="encrypted with another key"):
         other.open(sealed(), 7)
 
 
-def test_no_byte_of_a_round_can_be_changed() -> None:
+def test_no_byte_of_a_datagram_can_be_changed() -> None:
     """Header, acknowledgement, message and tag are authenticated."""
     good = sealed()
     for place in range(len(good)):
@@ -78,7 +78,7 @@ def test_no_byte_of_a_round_can_be_changed() -> None:
                 BETA.open(bytes(bad), read_head(bytes(bad)).number)
 
 
-def test_no_round_of_another_length_is_read() -> None:
+def test_a_truncated_or_padded_datagram_is_refused() -> None:
     """Cut off at any place, or with bytes after its end."""
     good = sealed()
     for bad in [*(good[:size] for size in range(len(good))), good + b"\0", good + bytes(2000)]:
@@ -86,7 +86,7 @@ def test_no_round_of_another_length_is_read() -> None:
             BETA.open(bad, read_head(bad).number)
 
 
-def test_the_number_is_part_of_the_seal() -> None:
+def test_the_datagram_number_is_authenticated() -> None:
     """It is the nonce. With another number, a replay could pass the window."""
     with pytest.raises(ProtocolError):
         BETA.open(sealed(), 8)
@@ -99,7 +99,7 @@ def test_a_round_has_no_names_in_clear_text() -> None:
         assert secret not in datagram
 
 
-def test_a_round_is_never_taken_for_a_will_nor_a_will_for_a_round() -> None:
+def test_session_datagrams_and_exit_releases_are_never_confused() -> None:
     """They use the same port, and differ in the first byte."""
     will = seal.seal_will(AUTHKEY, CLUSTER_ID, "alpha", INC, bytes(12))
     assert is_round(sealed())
@@ -119,7 +119,7 @@ def test_ordinary_messages_fit_a_datagram(message: Message) -> None:
     assert BETA.open(sealed(payload=payload), 7).payload == payload
 
 
-def test_the_longest_round_passes_every_network_in_one_piece() -> None:
+def test_the_longest_datagram_needs_no_fragmentation() -> None:
     """One byte more is refused before it is opened."""
     longest = sealed(payload=bytes(PAYLOAD_SIZE_MAX))
     assert len(longest) == SIZE_MAX
@@ -137,7 +137,7 @@ def test_a_round_of_another_version_or_key_is_refused_by_its_header() -> None:
             read_head(start + sealed()[2:])
 
 
-def test_the_bytes_of_a_round_are_for_ever() -> None:
+def test_the_datagram_encoding_is_frozen() -> None:
     """They were made by hand, from the description in docs/protocol.md."""
     material = seal.derive(AUTHKEY, "udp", CLUSTER_ID, context=INC + OTHER_INC, size=40)
     head = b"\x81\x00" + material[32:] + (7).to_bytes(8, "big")

@@ -1,4 +1,4 @@
-"""Which way a message takes, and which copy counts, on a network that may lose datagrams."""
+"""Transport selection and duplicate suppression on a network that may lose datagrams."""
 
 from dataclasses import dataclass, replace
 
@@ -59,7 +59,7 @@ class Pair:
     passes_back: bool = True
 
     def round(self) -> tuple[tuple[bool, bool], tuple[bool, bool]]:
-        """A BEACON and, if it arrives, its GRANT. Returns the ways of each."""
+        """Send a BEACON and, if it arrives, its GRANT; return the transports of each."""
         self.now_ns += BEACON_NS
         asked = self.leader.choose(BEACON, self.now_ns)
         assert asked.udp
@@ -86,12 +86,12 @@ def pair() -> Pair:
     return Pair(TransportSelector(REACH_NS), TransportSelector(REACH_NS))
 
 
-# --- the ways
+# --- transport selection
 
 
 @pytest.mark.parametrize("message", FULL, ids=lambda message: type(message).__name__)
-def test_every_kind_has_its_ways(message: Message) -> None:
-    """At first, decisions go both ways, and messages that introduce or restore a node by TCP."""
+def test_every_message_type_has_its_transports(message: Message) -> None:
+    """Initially, election messages use both transports, and HELLO and state messages use TCP."""
     expected = TCP if type(message).__name__ in BY_TCP_ONLY else BOTH
     assert TransportSelector(REACH_NS).choose(message, SECOND) == expected
     assert (type(message) in TWO_WAYS) is (expected == BOTH)
@@ -103,7 +103,7 @@ def test_a_round_that_is_answered_by_datagram_needs_no_tcp(pair: Pair) -> None:
     assert pair.rounds(50) == [(UDP, UDP)] * 50
 
 
-def test_decisions_go_both_ways_however_well_datagrams_work(pair: Pair) -> None:
+def test_election_decisions_use_both_transports_even_if_udp_works(pair: Pair) -> None:
     """They are rare, and an outage lasts until they arrive."""
     pair.rounds(5)
     for message in (sample(Vote), sample(Release), replace(VOTE_GRANT, is_vote=True)):
@@ -151,7 +151,7 @@ def test_an_acknowledgement_of_what_was_never_sent_proves_nothing() -> None:
 
 
 def test_an_older_acknowledgement_proves_nothing() -> None:
-    """Datagrams may change places. Only the newest one counts, when it is acknowledged."""
+    """Datagrams may be reordered; only an acknowledgement of the latest one counts."""
     ways = TransportSelector(REACH_NS)
     ways.next_datagram(SECOND)
     ways.next_datagram(SECOND)
@@ -162,7 +162,7 @@ def test_an_older_acknowledgement_proves_nothing() -> None:
     assert ways.works(SECOND)
 
 
-def test_numbers_go_on_for_a_new_process_of_the_peer() -> None:
+def test_numbering_continues_for_a_new_process_of_the_peer() -> None:
     """The number is the nonce, and must never be used twice."""
     first = TransportSelector(REACH_NS)
     used = {first.next_datagram(SECOND)[0] for _ in range(5)}
@@ -172,18 +172,18 @@ def test_numbers_go_on_for_a_new_process_of_the_peer() -> None:
 
 
 def test_a_replayed_number_is_not_new(pair: Pair) -> None:
-    """This is checked before the seal, so a replay costs nothing."""
+    """This is checked before decryption, so a replay is cheap."""
     pair.carry(pair.leader, pair.voter, passes=True)
     assert not pair.voter.is_new(1)
     assert pair.voter.is_new(2)
     assert pair.voter.received == 1
 
 
-# --- the copies
+# --- duplicates
 
 
 @pytest.mark.parametrize("first", list(Transport))
-def test_the_first_copy_counts_whichever_way_it_came(first: Transport) -> None:
+def test_the_first_copy_is_delivered_on_either_transport(first: Transport) -> None:
     """The other copy is dropped, once."""
     ways = TransportSelector(REACH_NS)
     other = Transport.TCP if first is Transport.UDP else Transport.UDP
@@ -193,7 +193,7 @@ def test_the_first_copy_counts_whichever_way_it_came(first: Transport) -> None:
     assert ways.copies == 1
 
 
-def test_a_message_that_is_sent_again_is_no_copy() -> None:
+def test_a_message_that_is_sent_again_is_not_a_duplicate() -> None:
     """Each of three RELEASEs has two copies. Three messages are delivered."""
     sender, receiver = TransportSelector(REACH_NS), TransportSelector(REACH_NS)
     release = sample(Release)
@@ -206,13 +206,13 @@ def test_a_message_that_is_sent_again_is_no_copy() -> None:
     assert handed_on == 3
 
 
-def test_messages_of_a_sender_that_counts_anew_are_accepted() -> None:
+def test_messages_of_a_sender_that_restarts_its_numbering_are_accepted() -> None:
     """An older version starts at 0 with every connection, and sends no datagrams."""
     ways = TransportSelector(REACH_NS)
     assert all(ways.heard(BEACON, seq, Transport.TCP) for seq in [*range(40), *range(40)])
 
 
-def test_a_message_that_goes_one_way_is_never_a_copy() -> None:
+def test_a_tcp_only_message_is_never_a_duplicate() -> None:
     """A HELLO has no second copy, whatever its number."""
     ways = TransportSelector(REACH_NS)
     assert ways.heard(BEACON, 1, Transport.UDP)
@@ -232,7 +232,7 @@ def test_the_memory_of_copies_is_bounded() -> None:
 # --- for `status` and alarms
 
 
-def test_nothing_is_known_of_a_way_that_is_not_used(pair: Pair) -> None:
+def test_the_state_of_unused_udp_is_unknown(pair: Pair) -> None:
     """Two standbys send no datagrams to each other."""
     assert pair.leader.is_answered(pair.now_ns) is None
     pair.rounds(3)
@@ -242,7 +242,7 @@ def test_nothing_is_known_of_a_way_that_is_not_used(pair: Pair) -> None:
     assert not pair.leader.is_blocked(later_ns)
 
 
-def test_a_way_that_is_never_answered_is_blocked_after_a_while(pair: Pair) -> None:
+def test_unanswered_udp_counts_as_blocked_after_a_while(pair: Pair) -> None:
     """After ten seconds of trying. The first answer ends it."""
     pair.passes_out = False
     begun_ns = pair.now_ns
@@ -258,7 +258,7 @@ def test_a_way_that_is_never_answered_is_blocked_after_a_while(pair: Pair) -> No
     assert pair.leader.is_answered(pair.now_ns) is True
 
 
-def test_a_few_unanswered_datagrams_long_ago_are_no_firewall(pair: Pair) -> None:
+def test_a_few_old_unanswered_datagrams_do_not_count_as_blocked(pair: Pair) -> None:
     """A RELEASE has no answer. The next one, minutes later, starts the time again."""
     pair.leader.next_datagram(pair.now_ns)
     pair.now_ns += 60 * SECOND
@@ -266,7 +266,7 @@ def test_a_few_unanswered_datagrams_long_ago_are_no_firewall(pair: Pair) -> None
     assert not pair.leader.is_blocked(pair.now_ns)
 
 
-def test_loss_does_not_count_as_a_firewall(pair: Pair) -> None:
+def test_partial_loss_does_not_count_as_blocked(pair: Pair) -> None:
     """There is no alarm as long as a few datagrams are answered."""
     for turn in range(1000):
         pair.passes_out = turn % 5 == 0

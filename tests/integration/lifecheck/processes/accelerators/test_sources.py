@@ -16,7 +16,7 @@ from lifecheck.processes.accelerators import (
 )
 
 
-def test_an_accelerator_that_cannot_be_had_is_named_with_its_reason() -> None:
+def test_an_unavailable_accelerator_is_reported_with_its_reason() -> None:
     """The watch works without it."""
 
     async def story() -> None:
@@ -34,7 +34,7 @@ def test_an_accelerator_that_cannot_be_had_is_named_with_its_reason() -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_a_descriptor_that_is_something_else_is_refused(name: str) -> None:
+def test_a_descriptor_of_the_wrong_kind_is_refused(name: str) -> None:
     """The watch works without it."""
 
     async def story() -> None:
@@ -53,7 +53,7 @@ def test_a_descriptor_that_is_something_else_is_refused(name: str) -> None:
 
 @pytest.mark.root
 @pytest.mark.parametrize("name", [PROCESS_CONNECTOR, EXIT_TRACEPOINT])
-def test_each_works_alone(name: str) -> None:
+def test_each_accelerator_works_alone(name: str) -> None:
     """Switching one off does not affect the others."""
     if os.geteuid() != 0:
         pytest.skip("accelerators need root")

@@ -33,7 +33,7 @@ def ring(path: Path, records: bytes, at: int) -> PerfRingBuffer:
 
 
 @pytest.mark.parametrize("at", [0, SIZE - 8, SIZE - 16, 5 * SIZE - 4])
-def test_a_record_may_go_over_the_end_of_the_ring(at: int, tmp_path: Path) -> None:
+def test_a_record_may_wrap_around_the_end_of_the_ring(at: int, tmp_path: Path) -> None:
     """The rest is at the beginning. Other kinds of records are skipped."""
     made = ring(tmp_path / "ring", SAMPLE + LOST + SAMPLE, at)
     assert made.drain() == [77, 77]

@@ -22,8 +22,8 @@ def current(node: TestNode, peer: str) -> Connection:
     return found
 
 
-def test_sockets_send_at_once_and_give_up_on_a_dead_peer_in_time() -> None:
-    """I7: TCP_NODELAY, and TCP_USER_TIMEOUT = max(soft, 1 s), in both directions."""
+def test_sockets_have_nodelay_and_a_user_timeout() -> None:
+    """TCP_USER_TIMEOUT is max(soft, 1 s), on incoming and outgoing connections."""
 
     async def story() -> None:
         pair = nodes("alpha", "beta")
@@ -121,7 +121,7 @@ def test_a_frame_that_is_not_finished_in_time_ends_the_link(
     asyncio.run(story())
 
 
-def test_a_frame_that_arrives_in_pieces_is_whole_and_its_deadline_is_forgotten() -> None:
+def test_a_fragmented_frame_is_reassembled_and_its_timeout_cancelled() -> None:
     """The time limit is for one frame, not for the connection."""
 
     async def story() -> None:
@@ -140,7 +140,7 @@ def test_a_frame_that_arrives_in_pieces_is_whole_and_its_deadline_is_forgotten()
     asyncio.run(story())
 
 
-def test_a_peer_without_hello_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_peer_that_sends_no_hello_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     """It has the right key, but sends nothing."""
     monkeypatch.setattr(connection, "HELLO_TIMEOUT_S", 0.2)
 
@@ -158,7 +158,7 @@ def test_a_peer_without_hello_is_not_waited_for(monkeypatch: pytest.MonkeyPatch)
     asyncio.run(story())
 
 
-def test_an_impossible_length_is_refused_before_anything_is_kept() -> None:
+def test_an_invalid_length_is_refused_before_anything_is_buffered() -> None:
     """For an announced size of 4 GiB no memory is allocated."""
 
     async def story() -> None:

@@ -1,4 +1,4 @@
-"""Rounds and wills over real UDP: accepted if the seal is right, otherwise counted. No answers."""
+"""Election datagrams and exit releases over real UDP: authenticated, or counted and ignored."""
 
 import asyncio
 import contextlib
@@ -30,7 +30,7 @@ BEACON = Beacon(1, Tenure("beta", INC, 1), 1, Instant(1, 1), 1200, b"d" * 32, 1)
 
 
 def will(node: str = "beta", authkey: Secret = AUTHKEY, inc: bytes = INC) -> bytes:
-    """The will of `node`."""
+    """Return the encrypted exit release of `node`."""
     return seal.seal_will(authkey.reveal(), CLUSTER_ID, node, inc, b"n" * 12)
 
 
@@ -82,10 +82,10 @@ def play(story: Callable[[Alpha, socket.socket], Awaitable[None]]) -> Alpha:
     return alpha
 
 
-# --- wills
+# --- exit releases
 
 
-def test_a_will_becomes_a_release_of_the_whole_incarnation() -> None:
+def test_an_exit_release_releases_the_whole_incarnation() -> None:
     """This makes a failover fast after the death of a process."""
 
     async def story(alpha: Alpha, sender: socket.socket) -> None:
@@ -105,7 +105,7 @@ def test_a_will_becomes_a_release_of_the_whole_incarnation() -> None:
     assert alpha.datagrams.stats()["wills"] == 1
 
 
-def test_a_will_ends_the_rounds_of_its_process() -> None:
+def test_an_exit_release_ends_the_session_of_its_process() -> None:
     """Its late datagrams do not count any more. Other processes are not affected."""
     alpha = Alpha()
     alpha.take(will(inc=b"j" * 16))
@@ -116,7 +116,7 @@ def test_a_will_ends_the_rounds_of_its_process() -> None:
     assert kinds == [Release, Beacon, Release]
 
 
-def test_an_invalid_will_is_counted_and_not_answered() -> None:
+def test_an_invalid_exit_release_is_counted_and_not_answered() -> None:
     """Garbage, another key, a stranger's name, our own name, one wrong bit."""
     flipped = bytearray(will())
     flipped[-1] ^= 1
@@ -158,7 +158,7 @@ def assert_silence(sender: socket.socket) -> None:
 
 
 def test_a_round_is_accepted_from_any_address() -> None:
-    """The seal shows the sender. Its machine may have several addresses."""
+    """Authentication identifies the sender, whose host may have several addresses."""
 
     async def story(alpha: Alpha, sender: socket.socket) -> None:
         sender.send(alpha.round(1))
@@ -172,7 +172,7 @@ def test_a_round_is_accepted_from_any_address() -> None:
     assert alpha.paths.stats()["beta"]["loss_in_percent"] == 0
 
 
-def test_a_replay_is_refused_before_its_seal() -> None:
+def test_a_replay_is_refused_before_decryption() -> None:
     """The same datagram, or another one with a used number."""
     alpha = Alpha()
     first = alpha.round(1)
@@ -185,7 +185,7 @@ def test_a_replay_is_refused_before_its_seal() -> None:
     assert len(messages(alpha)) == 3
 
 
-def test_a_forged_number_uses_nothing_up() -> None:
+def test_a_forged_number_does_not_advance_the_replay_window() -> None:
     """Otherwise a header with the number 2^63 would make all real numbers too old."""
     alpha = Alpha()
     good = alpha.round(1)
@@ -228,7 +228,7 @@ def test_a_new_process_of_the_peer_ends_the_old_one() -> None:
 
 
 def test_a_second_connection_of_the_same_process_changes_nothing() -> None:
-    """Its numbers go on."""
+    """Datagram numbering continues."""
     alpha = Alpha()
     first = alpha.round(1)
     alpha.take(first)
@@ -237,7 +237,7 @@ def test_a_second_connection_of_the_same_process_changes_nothing() -> None:
     assert alpha.take(alpha.round(2)) == {"replayed_round": 1}
 
 
-def test_after_a_farewell_no_message_counts() -> None:
+def test_no_message_is_accepted_after_a_final_release() -> None:
     """At a stop the RELEASE ends the incarnation. A beacon that arrives after it is dropped."""
     alpha = Alpha()
     gone = Release(Tenure("beta", INC, GONE_NO), 1, None, gone=True)
@@ -275,7 +275,7 @@ def test_no_size_breaks_the_port() -> None:
     assert alpha.inbox.events == []
 
 
-def test_a_flood_of_garbage_rests_the_port_and_rounds_pass_again_afterwards(
+def test_a_flood_of_garbage_pauses_reading_and_valid_datagrams_pass_afterwards(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Each time the limit is exceeded, the port is not read for a moment."""
@@ -309,7 +309,7 @@ def test_a_flood_of_garbage_rests_the_port_and_rounds_pass_again_afterwards(
     assert alpha.reports == [RefusalKind.UNKNOWN_ROUND]
 
 
-def test_a_will_with_a_wrong_seal_counts_more_than_noise(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_forged_exit_release_costs_more_than_noise(monkeypatch: pytest.MonkeyPatch) -> None:
     """It costs more, because its key must be derived first."""
     monkeypatch.setattr(module, "GARBAGE_NS", 60 * 10**9)
     noise, wills = Alpha(), Alpha()

@@ -1,4 +1,4 @@
-"""Strangers at the peer port: garbage, crowds, and unfinished handshakes. The links go on."""
+"""Garbage, floods and unfinished handshakes at the peer port do not disturb existing links."""
 
 import asyncio
 import contextlib
@@ -21,7 +21,7 @@ CROWD = 1000
 
 @contextlib.contextmanager
 def knocking(node: TestNode, source: str = "127.0.0.7") -> Iterator[socket.socket]:
-    """A TCP connection to `node` from an address of no member."""
+    """Open a TCP connection to `node` from a non-member's address."""
     with socket.socket() as sock:
         sock.bind((source, 0))
         sock.connect((node.plan.node.listen, node.plan.node.port))
@@ -130,7 +130,7 @@ def test_an_unfinished_handshake_is_counted_and_a_port_scan_is_not() -> None:
 
 
 def test_a_thousand_idle_connections_do_no_harm_to_a_live_peer() -> None:
-    """At most four per address are accepted. Messages go on, and a lost link comes back."""
+    """At most four per address are accepted. Messages keep flowing, and a lost link reconnects."""
 
     async def story() -> None:
         pair = nodes("alpha", "beta")
@@ -156,7 +156,7 @@ def test_a_thousand_idle_connections_do_no_harm_to_a_live_peer() -> None:
     asyncio.run(story())
 
 
-def test_without_a_free_descriptor_the_door_rests_and_opens_again(
+def test_without_a_free_descriptor_the_listener_pauses_and_recovers(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """EMFILE must not keep the loop busy, or end the node process."""
@@ -179,7 +179,7 @@ def test_without_a_free_descriptor_the_door_rests_and_opens_again(
     asyncio.run(story())
 
 
-def test_a_port_that_is_taken_is_refused_with_the_way_out() -> None:
+def test_a_port_in_use_is_reported_with_a_remedy() -> None:
     """Usually a second daemon is the reason."""
     port = free_port()
     taken = r"127\.0\.0\.1 port .* in use; another daemon"

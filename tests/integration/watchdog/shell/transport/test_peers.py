@@ -44,7 +44,7 @@ def test_two_nodes_get_a_link_that_begins_with_hello_each_way() -> None:
     asyncio.run(story())
 
 
-def test_only_a_peer_that_says_so_is_asked_for_its_history() -> None:
+def test_history_is_requested_only_from_a_peer_that_supports_it() -> None:
     """A node of the first release would end the connection. The core never sees the question."""
 
     async def story() -> None:
@@ -65,7 +65,7 @@ def test_only_a_peer_that_says_so_is_asked_for_its_history() -> None:
     asyncio.run(story())
 
 
-def test_only_a_peer_that_says_so_may_be_asked_to_change_a_check() -> None:
+def test_check_changes_are_requested_only_from_a_peer_that_supports_them() -> None:
     """An earlier version would close the link."""
 
     async def story() -> None:
@@ -81,7 +81,7 @@ def test_only_a_peer_that_says_so_may_be_asked_to_change_a_check() -> None:
     asyncio.run(story())
 
 
-def test_connections_are_offered_only_to_a_peer_that_knows_tickles() -> None:
+def test_connections_are_offered_only_to_a_peer_that_supports_tickles() -> None:
     """An earlier version would close the link."""
 
     async def story() -> None:
@@ -146,7 +146,7 @@ def test_a_peer_that_stops_is_noticed_at_once_and_dialled_again() -> None:
     asyncio.run(story())
 
 
-def test_a_second_process_of_a_node_replaces_the_first_for_good() -> None:
+def test_a_second_process_of_a_node_replaces_the_first_permanently() -> None:
     """The old link ends before the new HELLO is passed on. The old process cannot connect again."""
 
     async def story() -> None:
@@ -177,7 +177,7 @@ def test_a_second_process_of_a_node_replaces_the_first_for_good() -> None:
     asyncio.run(story())
 
 
-def test_a_node_with_another_authkey_stays_out_and_is_named_on_both_sides() -> None:
+def test_a_node_with_another_authkey_is_refused_and_both_sides_report_it() -> None:
     """`status` shows why there is no link."""
 
     async def story() -> None:
@@ -196,7 +196,7 @@ def test_a_node_with_another_authkey_stays_out_and_is_named_on_both_sides() -> N
     asyncio.run(story())
 
 
-def test_a_right_key_with_a_wrong_name_stays_out() -> None:
+def test_a_valid_key_with_a_wrong_name_is_refused() -> None:
     """Neither a stranger's name nor that of a member with another address is accepted."""
 
     async def story() -> None:
@@ -240,7 +240,7 @@ def test_no_message_is_sent_before_hello_or_without_a_link() -> None:
     asyncio.run(story())
 
 
-def test_a_peer_whose_first_message_is_no_hello_is_refused() -> None:
+def test_a_peer_whose_first_message_is_not_hello_is_refused() -> None:
     """Messages only count with an incarnation."""
 
     async def story() -> None:
@@ -260,7 +260,7 @@ def test_a_peer_whose_first_message_is_no_hello_is_refused() -> None:
 
 
 def test_a_malformed_frame_closes_the_link_and_is_counted() -> None:
-    """The peer has a bug, or another version. This node goes on."""
+    """The peer has a bug or another version; this node keeps running."""
 
     async def story() -> None:
         pair = nodes("alpha", "beta")
@@ -312,7 +312,7 @@ def test_a_waiting_dialler_wakes_when_the_uplink_is_back() -> None:
     asyncio.run(story())
 
 
-def test_stats_tell_about_a_link() -> None:
+def test_stats_describe_a_link() -> None:
     """What `status` shows of a peer."""
 
     async def story() -> None:

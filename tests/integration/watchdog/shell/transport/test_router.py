@@ -41,7 +41,7 @@ def frames(node: TestNode, peer: str) -> int:
     return node.peers.stats()[peer]["frames_out"]
 
 
-def test_rounds_that_are_answered_by_datagram_leave_tcp_alone() -> None:
+def test_rounds_that_are_answered_over_udp_do_not_use_tcp() -> None:
     """Only the first round uses both."""
 
     async def story() -> None:
@@ -63,7 +63,7 @@ def test_rounds_that_are_answered_by_datagram_leave_tcp_alone() -> None:
     asyncio.run(story())
 
 
-def test_rounds_go_on_by_datagram_when_tcp_is_gone() -> None:
+def test_rounds_continue_over_udp_when_tcp_is_down() -> None:
     """All connections are closed, and no new one is accepted."""
 
     async def story() -> None:
@@ -84,7 +84,7 @@ def test_rounds_go_on_by_datagram_when_tcp_is_gone() -> None:
     asyncio.run(story())
 
 
-def test_rounds_go_on_by_tcp_when_datagrams_are_lost() -> None:
+def test_rounds_continue_over_tcp_when_datagrams_are_lost() -> None:
     """From the second round on there is always a copy by TCP."""
 
     async def story() -> None:
@@ -102,7 +102,7 @@ def test_rounds_go_on_by_tcp_when_datagrams_are_lost() -> None:
     asyncio.run(story())
 
 
-def test_of_two_copies_one_is_handed_on() -> None:
+def test_only_one_of_two_copies_is_delivered() -> None:
     """A message that is sent three times arrives three times."""
 
     async def story() -> None:
@@ -134,7 +134,7 @@ def test_before_a_hello_nothing_goes_by_datagram() -> None:
     asyncio.run(story())
 
 
-def test_one_packing_serves_all_peers() -> None:
+def test_a_message_is_encoded_once_for_all_peers() -> None:
     """The copies only differ in the number for each peer."""
 
     async def story() -> None:

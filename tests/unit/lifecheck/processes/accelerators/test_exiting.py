@@ -24,7 +24,7 @@ def test_a_process_that_has_ended_is_removed() -> None:
     assert polled.pids == []
 
 
-def test_there_is_a_bound() -> None:
+def test_the_number_of_polled_processes_is_bounded() -> None:
     """Polling ten times per second must stay cheap."""
     polled = ExitingPoll(lambda _: BIG)
     for pid in range(POLLED_MAX + 10):

@@ -38,7 +38,7 @@ def test_commands_of_probes_do_not_inherit_the_descriptors() -> None:
     given.close_connector()
 
 
-def test_one_that_fails_later_is_in_use_no_more() -> None:
+def test_an_accelerator_that_fails_later_is_no_longer_in_use() -> None:
     """`status` shows the reason instead."""
     given = Accelerators([PROCESS_CONNECTOR])
     given.use(PROCESS_CONNECTOR)

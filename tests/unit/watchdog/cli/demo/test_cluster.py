@@ -25,7 +25,7 @@ LAYOUTS = {
 
 @pytest.mark.parametrize("name", LAYOUTS)
 def test_the_written_configuration_is_valid(name: str, tmp_path: Path) -> None:
-    """The only faults are about files that this test does not create."""
+    """The only errors concern files that this test does not create."""
     key = tmp_path / "key"
     key.write_bytes(bytes(range(100, 132)))
     key.chmod(0o600)

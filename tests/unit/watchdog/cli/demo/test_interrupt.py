@@ -7,7 +7,7 @@ import pytest
 from watchdog.cli.demo.interrupt import Interrupt, InterruptedDemoError, TooLateError
 
 
-def test_a_signal_is_noted_and_obeyed_at_the_next_wait() -> None:
+def test_a_signal_is_recorded_and_raised_at_the_next_wait() -> None:
     """An exception from the signal handler could leave something half created."""
     interrupt = Interrupt([signal.SIGUSR1])
     try:
@@ -22,7 +22,6 @@ def test_a_signal_is_noted_and_obeyed_at_the_next_wait() -> None:
 
 
 def test_release_restores_the_signal_handlers() -> None:
-    """The previous signal handlers are restored."""
     before = signal.getsignal(signal.SIGUSR1)
     Interrupt([signal.SIGUSR1]).release()
     assert signal.getsignal(signal.SIGUSR1) is before

@@ -18,8 +18,7 @@ def test_observations_come_back_in_the_order_of_time(tmp_path: Path) -> None:
     assert [o["kind"] for o in read(tmp_path / "file")] == ["early", "late", "same instant", "last"]
 
 
-def test_an_observation_without_a_time_was_seen_now(tmp_path: Path) -> None:
-    """The default is the current time."""
+def test_an_observation_defaults_to_the_current_time(tmp_path: Path) -> None:
     journal = Journal(tmp_path / "file")
     journal.write("first")
     journal.write("second")
@@ -28,7 +27,7 @@ def test_an_observation_without_a_time_was_seen_now(tmp_path: Path) -> None:
     assert 0 < first["t"] <= second["t"]
 
 
-def test_a_damaged_file_is_no_story(tmp_path: Path) -> None:
+def test_a_damaged_journal_is_rejected(tmp_path: Path) -> None:
     """An incomplete line means that observations are missing, so results would be wrong."""
     (tmp_path / "file").write_text('{"t": 1, "kind"', encoding="utf-8")
     with pytest.raises(ValueError, match="delimiter"):

@@ -1,4 +1,4 @@
-"""The choice of the folder for the demo."""
+"""The choice of the demo's temporary directory."""
 
 import tempfile
 from collections.abc import Iterator
@@ -11,13 +11,13 @@ from watchdog.cli.demo import temporary
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """Provide a folder with a short path below /tmp, which has the sticky bit."""
+    """Provide a directory with a short path below /tmp, which has the sticky bit."""
     with tempfile.TemporaryDirectory(prefix="qp-", dir="/tmp") as made:
         yield Path(made)
 
 
-def test_a_folder_of_ours_is_taken(folder: Path) -> None:
-    """TMPDIR may be in a home folder that other users cannot enter."""
+def test_a_directory_owned_by_the_user_is_chosen(folder: Path) -> None:
+    """TMPDIR may be in a home directory that other users cannot enter."""
     assert temporary.choose(str(folder)) == str(folder) or temporary.is_usable(
         "/tmp", is_shared=True
     )
@@ -27,14 +27,14 @@ def test_a_folder_of_ours_is_taken(folder: Path) -> None:
     assert temporary.is_usable(str(folder), is_shared=True)
 
 
-def test_a_folder_where_no_hook_would_run_is_passed_over(folder: Path) -> None:
+def test_a_directory_in_which_hooks_would_be_refused_is_skipped(folder: Path) -> None:
     """Many systems have a umask of 002, so the group may write there."""
     folder.chmod(0o775)
     assert temporary.choose(str(folder)) != str(folder)
 
 
 @pytest.mark.parametrize("name", ["missing", "x" * temporary.SIZE_MAX])
-def test_a_path_that_is_missing_or_too_long_is_passed_over(name: str, folder: Path) -> None:
+def test_a_missing_or_overlong_path_is_skipped(name: str, folder: Path) -> None:
     """The path of a socket is limited to 107 bytes."""
     if name != "missing":
         (folder / name).mkdir()

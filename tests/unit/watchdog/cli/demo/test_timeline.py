@@ -77,7 +77,7 @@ def test_an_overlap_of_an_instant_is_two_holders() -> None:
     assert any("2 HOLDERS AT ONCE: a and b" in text for text in problems(story))
 
 
-def test_other_addresses_are_no_vips() -> None:
+def test_other_addresses_do_not_count_as_vips() -> None:
     """Nodes have their own addresses too."""
     story = [start(), address(1, "a", up=True), address(2, "b", up=True, what="10.77.0.12")]
     assert holders(story).most == 1
@@ -124,7 +124,7 @@ def test_each_fault_has_its_own_window() -> None:
     assert [outage.gap_ns for outage in outages(story)] == [45 * MS, 200 * MS]
 
 
-def test_a_service_that_stays_away_is_a_problem() -> None:
+def test_a_service_that_never_recovers_is_a_problem() -> None:
     """There is no duration for an outage that did not end."""
     story = [one for one in failover() if one.get("node") != "beta"]
     assert [outage.gap_ns for outage in outages(story)] == [None]
@@ -157,7 +157,7 @@ def test_two_stamped_escalations_are_two_holders() -> None:
     assert holders(story).most == 2
 
 
-def test_lost_messages_make_the_figures_void() -> None:
+def test_lost_kernel_events_invalidate_the_results() -> None:
     """With missing observations the results would be wrong."""
     story = [*failover(), {"t": 301 * MS, "kind": "lost"}]
     assert any("void" in text for text in problems(story))
@@ -168,7 +168,7 @@ def test_a_demo_without_any_holder_is_a_problem() -> None:
     assert problems([start(), end(5)]) == ["nobody ever held the service"]
 
 
-def test_unanswered_questions_are_counted_from_the_first_answer() -> None:
+def test_unanswered_probes_are_counted_from_the_first_reply() -> None:
     """Before the first election there is no answer."""
     story = failover()
     story += [{"t": (105 + 5 * i) * MS, "kind": "asked", "seq": 105 + 5 * i} for i in range(8)]

@@ -3,15 +3,15 @@
 from watchdog.shell.transport.admission import PER_ADDRESS_MAX, TOTAL_MAX, HandshakeLimiter
 
 
-def test_one_address_gets_four_places() -> None:
-    """So one machine cannot take all places."""
+def test_one_address_gets_four_slots() -> None:
+    """One host must not be able to take all slots."""
     admission = HandshakeLimiter(["10.0.0.2"])
     assert [admission.admit("10.9.9.9") for _ in range(5)] == [True] * 4 + [False]
     admission.release("10.9.9.9")
     assert admission.admit("10.9.9.9")
 
 
-def test_a_crowd_of_strangers_leaves_the_members_their_places() -> None:
+def test_a_flood_from_non_members_leaves_the_members_their_slots() -> None:
     """A member must be able to return during a flood."""
     members = ["10.0.0.2", "10.0.0.3"]
     admission = HandshakeLimiter(members)
@@ -21,7 +21,7 @@ def test_a_crowd_of_strangers_leaves_the_members_their_places() -> None:
     assert admission.total == TOTAL_MAX
 
 
-def test_places_come_back_when_connections_end() -> None:
+def test_slots_are_freed_when_connections_close() -> None:
     """Otherwise no connection would be accepted after a while."""
     admission = HandshakeLimiter([])
     for _ in range(1000):
@@ -30,7 +30,7 @@ def test_places_come_back_when_connections_end() -> None:
     assert admission.total == 0
 
 
-def test_a_stranger_that_becomes_a_member_gives_its_places_back() -> None:
+def test_a_non_member_that_becomes_a_member_frees_its_slots() -> None:
     """It may be in its handshake when it is added."""
     members = [f"10.0.0.{number}" for number in range(1, 16)]
     admission = HandshakeLimiter(members)

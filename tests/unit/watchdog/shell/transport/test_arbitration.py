@@ -44,7 +44,7 @@ def test_a_replaced_incarnation_never_comes_back() -> None:
     assert arbitrate(contender(), None, (INC,)) is ArbitrationResult.OLD_PROCESS
 
 
-def test_of_two_crossing_connections_the_lower_names_one_stays_in_either_order() -> None:
+def test_of_two_simultaneous_connections_the_lower_names_one_is_kept_in_either_order() -> None:
     """The two ends may get the HELLOs in a different order."""
     by_lower, by_higher = contender(lower=True), contender(lower=False, opened_ms=1)
     assert arbitrate(by_higher, by_lower, ()) is ArbitrationResult.SURPLUS

@@ -19,7 +19,7 @@ def paths(inc: bytes = OURS) -> DatagramPaths:
 
 
 def test_before_a_hello_there_is_no_session() -> None:
-    """So all messages go by TCP."""
+    """Until then, all messages are sent over TCP."""
     path = paths().to("beta")
     assert path.session is None
     assert path.choose(BEACON, NOW_NS) == (False, True)
@@ -41,7 +41,7 @@ def test_a_hello_opens_the_session_with_its_process() -> None:
 
 
 def test_one_process_of_a_peer_at_a_time() -> None:
-    """The tag of the earlier process is deleted. Our own numbers go on."""
+    """The earlier process's tag is deleted, and our own numbering continues."""
     mine = paths()
     mine.start_session("beta", FIRST)
     path = mine.to("beta")
@@ -54,7 +54,7 @@ def test_one_process_of_a_peer_at_a_time() -> None:
     assert path.selector.next_datagram(NOW_NS) == (2, 0)
 
 
-def test_a_second_hello_of_the_same_process_keeps_all() -> None:
+def test_a_second_hello_of_the_same_process_keeps_the_session() -> None:
     """It is a new connection of the same process. Old numbers must stay invalid."""
     mine = paths()
     mine.start_session("beta", FIRST)
@@ -63,7 +63,7 @@ def test_a_second_hello_of_the_same_process_keeps_all() -> None:
     assert mine.to("beta").selector is selector
 
 
-def test_a_farewell_ends_the_session_of_that_process_only() -> None:
+def test_a_final_release_ends_the_session_of_that_process_only() -> None:
     """By UDP or TCP. A newer process is not affected."""
     mine = paths()
     mine.start_session("beta", SECOND_INC)

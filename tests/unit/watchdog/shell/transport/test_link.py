@@ -18,7 +18,7 @@ def link() -> PeerLink:
     return PeerLink("beta", "10.0.0.12", 9000, "alpha", Backoff(random.Random(1)))
 
 
-def test_an_incarnation_that_gave_way_is_remembered_and_the_current_one_is_not() -> None:
+def test_a_replaced_incarnation_is_remembered_and_the_current_one_is_not() -> None:
     """Only the current one may connect again."""
     beta = link()
     for inc in (b"a", b"a", b"b", b"b", b"c"):
@@ -63,7 +63,7 @@ def test_a_working_link_that_was_lost_is_dialled_at_once() -> None:
     assert backoff.failed() <= DELAY_MIN_NS
 
 
-def test_a_link_that_breaks_at_once_does_not_make_a_storm() -> None:
+def test_a_link_that_breaks_immediately_is_redialled_with_backoff() -> None:
     """Otherwise a peer that accepts and closes would be dialled without a pause."""
     backoff = Backoff(random.Random(3))
     assert all(backoff.lost(lasted_ns=5 * MS) > 100 * MS for _ in range(4))

@@ -40,7 +40,6 @@ class Pair:
 
 
 def test_nothing_is_known_before_the_first_datagram() -> None:
-    """Then there is no number."""
     assert Pair().percent() == (None,) * 4
 
 
@@ -52,7 +51,7 @@ def test_a_network_that_loses_nothing_has_no_loss() -> None:
     assert pair.percent() == (0, 0, 0, 0)
 
 
-def test_lost_rounds_are_losses_of_that_way_alone() -> None:
+def test_lost_rounds_count_only_in_their_direction() -> None:
     """Every fourth round is lost, every answer arrives."""
     pair = Pair()
     for turn in range(WINDOW * 2):
@@ -60,7 +59,7 @@ def test_lost_rounds_are_losses_of_that_way_alone() -> None:
     assert pair.percent() == (0, 25, 25, 0)
 
 
-def test_lost_answers_are_losses_of_the_other_way() -> None:
+def test_lost_answers_count_in_the_other_direction() -> None:
     """Every fourth answer is lost, every round arrives."""
     pair = Pair()
     for turn in range(WINDOW * 2):
@@ -108,7 +107,7 @@ def test_a_datagram_that_was_overtaken_is_not_lost() -> None:
     assert losses.inbound_percent(0) == 0
 
 
-def test_an_old_loss_is_no_news() -> None:
+def test_loss_is_not_reported_without_recent_traffic() -> None:
     """Standbys rarely exchange datagrams."""
     losses = PacketLoss(RTT, REACH)
     losses.received(1, 0, 0)

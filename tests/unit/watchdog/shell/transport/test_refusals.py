@@ -34,7 +34,7 @@ def test_each_kind_has_its_count_and_its_last_address() -> None:
     assert refusals.count(RefusalKind.TLS_VERSION) == 0
 
 
-def test_a_flood_is_one_line_of_log_in_ten_seconds_for_each_kind() -> None:
+def test_a_flood_logs_one_line_per_kind_every_ten_seconds() -> None:
     """Otherwise an attacker could fill the log."""
     clock = FakeClock()
     lines: list[tuple[RefusalKind, int]] = []
@@ -53,7 +53,7 @@ def test_a_flood_is_one_line_of_log_in_ten_seconds_for_each_kind() -> None:
     ]
 
 
-def test_usual_refusals_are_counted_in_the_next_log_line() -> None:
+def test_expected_refusals_are_counted_in_the_next_log_line() -> None:
     """The restart of a peer causes no log line. The next unusual refusal is logged with the sum."""
     lines: list[tuple[RefusalKind, int]] = []
     refusals = RefusalCounter(

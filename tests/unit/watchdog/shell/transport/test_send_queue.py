@@ -8,7 +8,7 @@ from watchdog.shell.transport.send_queue import OUTBOX_SIZE_MAX, CoalescedFrame,
 from watchdog.timing.instant import Instant
 
 
-def test_the_newest_beacon_takes_the_place_of_an_unsent_one_at_the_end() -> None:
+def test_a_new_beacon_replaces_an_unsent_one_and_moves_to_the_end() -> None:
     """Grants for an outdated beacon would not count any more."""
     outbox = SendQueue()
     for frame, slot in (
@@ -30,7 +30,7 @@ def test_a_newer_hello_keeps_the_place_of_the_older_one() -> None:
     assert outbox.take() == [b"h2", b"x"]
 
 
-def test_the_outbox_refuses_frames_beyond_its_limit_and_keeps_the_others() -> None:
+def test_the_queue_refuses_frames_beyond_its_limit_and_keeps_the_others() -> None:
     """A peer that never reads costs at most 256 KiB."""
     outbox = SendQueue()
     frame = bytes(1024)
@@ -48,7 +48,7 @@ def test_a_million_beacons_take_the_room_of_one() -> None:
         assert outbox.size == size
 
 
-def test_taking_empties_the_outbox() -> None:
+def test_taking_empties_the_queue() -> None:
     """Sent frames are not sent again, and do not replace later ones."""
     outbox = SendQueue()
     outbox.put(b"b1", CoalescedFrame.BEACON)

@@ -50,7 +50,7 @@ def test_bytes_may_be_cut_anywhere() -> None:
 
 
 def test_a_close_notify_is_noticed_as_the_end() -> None:
-    """A close in order is not a reset."""
+    """A clean close must be distinguished from a reset."""
     server, client = linked()
     client.channel.send_close_notify()
     server.feed(client.channel.outgoing())
@@ -58,7 +58,7 @@ def test_a_close_notify_is_noticed_as_the_end() -> None:
     assert server.fault is None
 
 
-def test_saying_goodbye_is_harmless_before_the_handshake() -> None:
+def test_close_notify_is_harmless_before_the_handshake() -> None:
     """A connection may be closed in any state."""
     side = listener()
     side.channel.send_close_notify()
@@ -110,7 +110,7 @@ def test_garbage_is_not_tls(name: str) -> None:
     assert len(side.channel.outgoing()) <= 7
 
 
-def test_a_replayed_recording_stays_out() -> None:
+def test_a_replayed_handshake_is_refused() -> None:
     """The server's part of the key is new each time, so recorded data cannot be decrypted."""
     alpha, beta = node("alpha"), node("beta")
     server = Side(TlsChannel(alpha.server_context, is_server=True))
@@ -143,7 +143,7 @@ def test_an_altered_record_ends_a_link() -> None:
     assert server.heard == b""
 
 
-def test_a_fault_has_a_readable_text() -> None:
+def test_an_error_has_a_readable_text() -> None:
     """`status` shows this text."""
     server, _ = shake(node("alpha").server_context, stranger())
     assert isinstance(server.fault, TlsError)
