@@ -1,8 +1,8 @@
-"""Decides how often a check may restart its service before the node gives up the VIP. Pure.
+"""Limits how often a check may restart its service before the node releases the VIP. No I/O.
 
-At most `limit` restarts run within `within_ms`. If one more is needed, the check gives up and acts
-like on_fail = "release". It stays so until the check is UP, armed anew or reset. The window alone
-does not end it: after `limit` useless restarts the service must not move back.
+At most `limit` restarts run within `within_ms`. If another is needed, the check gives up and acts
+like on_fail = "release" until it is UP, re-armed or reset. Expiry of the window does not undo that:
+after `limit` failed restarts the VIP must not move back.
 """
 
 import operator
@@ -11,12 +11,12 @@ from watchdog.timing.restart_budget import RestartBudget
 
 
 class CheckRestarts:
-    """The restarts of one check."""
+    """The restart history and restart limit of one check."""
 
     def __init__(self, limit: int, within_ms: int) -> None:
         self.budget = RestartBudget[int](limit, within_ms, operator.sub)
         self.ticket: int | None = None
-        """The restart that is running now."""
+        """The request ID of the restart in progress, or None."""
         self.has_given_up = limit == 0
         self.note = ""
         """Error of the last restart; "" if it succeeded."""
@@ -27,13 +27,13 @@ class CheckRestarts:
         return len(self.budget.spent)
 
     def change(self, limit: int, within_ms: int) -> None:
-        """Use other limits. Earlier restarts still count, and a check that gave up stays so."""
+        """Set new limits. Earlier restarts still count, and a check that gave up stays that way."""
         if not limit or not self.budget.limit:
             self.has_given_up = limit == 0
         self.budget.limit, self.budget.window = limit, within_ms
 
     def is_due(self, now_ms: int) -> bool:
-        """True if a service that is DOWN must be restarted now."""
+        """Return whether to restart a DOWN service now; give up if the limit is reached."""
         if self.ticket is not None or self.has_given_up:
             return False
         self.has_given_up = self.budget.is_exhausted(now_ms)
@@ -45,7 +45,7 @@ class CheckRestarts:
         self.budget.spend(now_ms)
 
     def ended(self, ticket: int, *, ok: bool, detail: str) -> bool:
-        """Record the end of a restart. False if `ticket` is not the one that runs now."""
+        """Record the result of a restart. Return False if `ticket` is not the one in progress."""
         if ticket != self.ticket:
             return False
         self.ticket = None
@@ -53,12 +53,12 @@ class CheckRestarts:
         return True
 
     def service_is_up(self) -> None:
-        """The service is UP. Earlier restarts still count in the window."""
+        """Record that the service is UP again. Earlier restarts still count towards the limit."""
         self.has_given_up = self.budget.limit == 0
         self.note = ""
 
     def forget(self) -> None:
-        """Clear the window, and ignore a restart that is still running."""
+        """Clear the restart history, and ignore the result of a restart in progress."""
         self.budget.spent.clear()
         self.ticket = None
         self.service_is_up()

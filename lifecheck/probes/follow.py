@@ -34,7 +34,7 @@ class LogFollower:
         self._position = 0
         self._lines = LineSplitter()
         self._at_start = True
-        self._ever_status = False
+        self._ever_seen = False
         self.untaken: LogBatch | None = None
         """The last batch, kept until `take` so that a cancelled run loses no lines."""
 
@@ -92,7 +92,7 @@ class LogFollower:
     def _open(self, *, at_end: bool) -> None:
         fd = os.open(self._path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
         self.close()
-        self._fd, self._ever_status = fd, True
+        self._fd, self._ever_seen = fd, True
         self._position = os.fstat(fd).st_size if at_end else 0
         self._lines.drop()
 

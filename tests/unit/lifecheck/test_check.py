@@ -268,7 +268,7 @@ def test_a_later_override_keeps_the_expiry() -> None:
 
 def test_an_expiry_needs_a_setting_to_expire() -> None:
     """`for` alone changes nothing, so it must be refused."""
-    with pytest.raises(SettingError, match="nothing is changed"):
+    with pytest.raises(SettingError, match="needs a setting to expire"):
         check().set(0, {"for": "10m"})
 
 

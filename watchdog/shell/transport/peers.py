@@ -379,7 +379,7 @@ class Peers:
         why = "it was removed, or `quorumdog node add` has not added it yet"
         if link is not None:
             why = (
-                f"the member of this name is at {link.address}. One machine reendpoints the other, "
+                f"the member of this name is at {link.address}. One machine replaces the other, "
                 "or a firewall rewrites source addresses there (SNAT, masquerade)"
             )
         why = f"{name} at {connection.address} is not a member: {why}"
