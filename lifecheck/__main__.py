@@ -49,7 +49,7 @@ def main(arguments: Sequence[str]) -> int:
     try:
         plan = parse_plan(document)
     except (ValueError, KeyError, TypeError) as error:
-        sys.stderr.write(f"lifecheck: the plan does not fit: {error!r}\n")
+        sys.stderr.write(f"lifecheck: the plan is invalid: {error!r}\n")
         return EXIT_REFUSED
     history = _socket(options["history-fd"])
     also = None if history is None else HistorySink(history, "lifecheck").put
@@ -91,7 +91,7 @@ async def _run(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> Non
     try:
         runner = CheckRunner(plan, inherited, log)
     except (ValueError, KeyError) as error:
-        raise LifecheckPlanError(f"the plan does not fit: {error!r}") from error
+        raise LifecheckPlanError(f"the plan is invalid: {error!r}") from error
     log.info("lifecheck_started", checks=len(plan.node.lifecheck.checks))
     # Everything allocated so far is permanent, so the garbage collector can skip it.
     gc.collect()

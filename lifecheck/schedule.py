@@ -90,7 +90,7 @@ class ProbeSchedule:
         while not run.done():
             pause_ms = 1000
             if not self._is_dropped:
-                pause_ms = self.take(ProbeOutcome(ok=False, detail=f"does not let go; {what}"))
+                pause_ms = self.take(ProbeOutcome(ok=False, detail=f"cannot be cancelled; {what}"))
             await asyncio.wait((run,), timeout=pause_ms / 1000)
         self._log.info("probe_freed", probe=self._name)
 

@@ -32,7 +32,7 @@ class CommandProbe:
         self._argv, self._style, self._output = argv, style, output
         self._name = messages.clean(argv[0], 80)
         self._doing = ""
-        self._offload: ThreadRunner[str] = ThreadRunner(f"looking at {self._name}")
+        self._offload: ThreadRunner[str] = ThreadRunner(f"checking {self._name}")
         self._child: ChildProcess | None = None
 
     @property

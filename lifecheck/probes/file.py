@@ -16,7 +16,7 @@ class FileProbe:
     """Checks that a file exists and is not older than the configured age."""
 
     def __init__(self, path: str, age_max_ms: int | None) -> None:
-        self.doing = f"looking at {messages.clean(path, 100)}"
+        self.doing = f"checking {messages.clean(path, 100)}"
         self._path, self._age_max_ms = path, age_max_ms
         self._offload: ThreadRunner[os.stat_result] = ThreadRunner(self.doing)
 

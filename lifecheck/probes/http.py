@@ -1,10 +1,10 @@
-"""Probe `http`: a GET returns an expected status and, if configured, an expected body.
+"""Probe `http`: checks that a GET returns an expected status and, optionally, an expected body.
 
-Rule: one HTTP/1.0 request, no redirects, and a limit on what is read; the body is read only if a
-pattern needs it. With https, certificates are not verified: the probe asks whether the service
-works, and a certificate rarely fits a loopback address.
+It sends one HTTP/1.0 request, follows no redirects and reads a bounded amount; the body is read
+only if a pattern needs it. Certificates are not verified for https: the probe tests whether the
+service works, and a certificate rarely matches a loopback address.
 
-The head is parsed leniently, because hand-written health endpoints often send a malformed status
+The header is parsed leniently, because hand-written health endpoints often send a malformed status
 line or conflicting headers, which h11 rejects. h11 decodes a chunked body. The pattern may also
 match the bytes as received, so that wrong chunking does not fail a check either.
 """
@@ -31,7 +31,7 @@ FEED_SIZE: Final = 256
 INTERIM: Final = (100, *range(102, 200))
 """Status codes that are followed by another response."""
 NO_TLS: Final = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
-"""Error names of OpenSSL for an answer that is not TLS."""
+"""OpenSSL error names for a reply that is not TLS."""
 
 
 class Url(NamedTuple):
@@ -51,7 +51,7 @@ class Url(NamedTuple):
 
     @property
     def host_header(self) -> str:
-        """Host and port as in the header Host: the default port is left out."""
+        """The value of the Host header, which omits the default port."""
         full = join(self.host, self.port)
         return full.rpartition(":")[0] if self.port == (443 if self.tls else 80) else full
 
@@ -79,7 +79,7 @@ class _Body:
 
 
 class HttpProbe:
-    """Requests one URL."""
+    """Requests a URL and checks the status code and, optionally, the body."""
 
     def __init__(self, url: Url, statuses: frozenset[int], body: BoundedPattern | None) -> None:
         self.doing = ""
@@ -87,7 +87,6 @@ class HttpProbe:
         self._endpoint = Endpoint(url.host, url.port)
 
     async def run(self) -> ProbeOutcome:
-        """Send one request."""
         self.doing = f"connecting to {self._endpoint.name}"
         try:
             connection = await self._endpoint.connect()
@@ -113,7 +112,7 @@ class HttpProbe:
                 return ProbeOutcome(False, messages.clean(f"{self._endpoint.name}: {error}"))
 
     def close(self) -> None:
-        """Nothing is kept."""
+        """Do nothing; this probe holds no resources between runs."""
 
     async def _ask(self, stream: PlainStream | TlsStream) -> ProbeOutcome:
         name = self._url.name
@@ -140,10 +139,10 @@ class HttpProbe:
         name, status = self._url.name, parse_status(head)
         if status is None:
             return ProbeOutcome(
-                False, messages.clean(f"{name} said {messages.quoted(head)}, which is no HTTP")
+                False, messages.clean(f"{name} said {messages.quoted(head)}, which is not HTTP")
             )
         if status not in self._statuses:
-            return ProbeOutcome(False, f"{name} answered {status}{_about(status)}")
+            return ProbeOutcome(False, f"{name} answered {status}{_status_hint(status)}")
         if self._body is None:
             return ProbeOutcome(True, f"{name} answered {status}")
         body, length = _Body(head), min(BODY_MAX, content_length(head))
@@ -160,17 +159,17 @@ class HttpProbe:
         return ProbeOutcome(found, messages.clean(text))
 
 
-def _about(status: int) -> str:
-    """Explain an unexpected status if its reason is not obvious."""
+def _status_hint(status: int) -> str:
+    """Return a hint for an unexpected status code whose cause is not obvious."""
     if 200 <= status < 300:
-        return ": `status` does not name it"
+        return ": not listed in `status`"
     if 300 <= status < 400:
         return ": redirects are not followed"
     return ": it asks for a password" if status in {401, 407} else ""
 
 
 def request(url: Url) -> bytes:
-    """Return the bytes of the request."""
+    """Return the encoded GET request for `url`."""
     lines = (
         f"GET {url.target} HTTP/1.0",
         f"Host: {url.host_header}",
@@ -192,7 +191,7 @@ def split_head(received: bytes) -> tuple[bytes, bytes] | None:
 
 
 def parse_status(head: bytes) -> int | None:
-    """Return the status code of a head; None if it is not HTTP."""
+    """Return the status code in a response header, or None if it is not HTTP."""
     parts = head.split(b"\n", 1)[0].split(None, 2)
     if len(parts) < 2 or not parts[0].startswith(b"HTTP/") or not parts[1].isdigit():
         return None
@@ -200,7 +199,7 @@ def parse_status(head: bytes) -> int | None:
 
 
 def content_length(head: bytes) -> int:
-    """Return the length of the body by its header; BODY_MAX if that is missing or invalid."""
+    """Return the Content-Length, or BODY_MAX if the header is missing or invalid."""
     for line in head.split(b"\n")[1:]:
         name, _, value = line.partition(b":")
         digits = value.strip()
@@ -210,14 +209,14 @@ def content_length(head: bytes) -> int:
 
 
 def parse_url(text: str) -> Url:
-    """Return the parts of a URL. ValueError says what is wrong with it."""
+    """Parse a probe URL. Raises ValueError if it is invalid or unsupported."""
     if len(text) > URL_MAX or not text.isascii() or not text.isprintable() or " " in text:
         raise ValueError(f"url: at most {URL_MAX} printable ASCII characters without blanks")
     parts = urlsplit(text)
     if parts.scheme not in {"http", "https"} or not parts.hostname:
         raise ValueError("url: must be http://HOST... or https://HOST...")
     if "@" in parts.netloc:
-        raise ValueError("url: a user or password in it would be shown to everybody")
+        raise ValueError("url: must not contain a user or password, which would be displayed")
     target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
     tls = parts.scheme == "https"
     port = parts.port if parts.port is not None else (443 if tls else 80)
@@ -232,7 +231,7 @@ def _context() -> ssl.SSLContext:
 
 
 def make(options: Mapping[str, Any]) -> HttpProbe:
-    """Options: url, status (list of codes), body (pattern or null)."""
+    """Create the probe from the options url, status (a list) and body (a pattern or null)."""
     body = options.get("body")
     pattern = None if body is None else BoundedPattern(body)
     return HttpProbe(parse_url(options["url"]), frozenset(options["status"]), pattern)

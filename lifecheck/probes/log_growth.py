@@ -54,7 +54,7 @@ class LogGrowthProbe:
     """Checks that a log file has grown within the configured period."""
 
     def __init__(self, path: str, within_ms: int) -> None:
-        self.doing = f"looking at {messages.clean(path, 100)}"
+        self.doing = f"checking {messages.clean(path, 100)}"
         self._path = path
         self._growth = GrowthTracker(path, within_ms)
         self._offload: ThreadRunner[FileState | None] = ThreadRunner(self.doing)

@@ -24,7 +24,7 @@ class UsageLimit:
     def evaluate(self, value: float, text: str) -> ProbeOutcome:
         """Compare a new reading with the limit and return the outcome; `text` describes it."""
         bound = self._clear if self._failed else self._maximum
-        label = "again well at" if self._failed else "at most"
+        label = "recovers at" if self._failed else "at most"
         self._failed = value > bound
         return ProbeOutcome(not self._failed, messages.clean(f"{text}, {label} {bound:g}"))
 
@@ -46,7 +46,7 @@ class UsageProbe:
             return ProbeOutcome(False, str(error))
         except OSError as error:
             return ProbeOutcome(
-                False, messages.describe_error(error, self.doing.removeprefix("looking at "))
+                False, messages.describe_error(error, self.doing.removeprefix("checking "))
             )
         except ValueError as error:
             return ProbeOutcome(False, messages.clean(f"{self.doing}: {error}"))
@@ -104,7 +104,7 @@ def _make_memory(options: Mapping[str, Any]) -> UsageProbe:
 def _make_disk(options: Mapping[str, Any]) -> UsageProbe:
     path: str = options["path"]
     limit = UsageLimit(options["max_percent"], _clear(options, "clear_percent", "max_percent"))
-    return UsageProbe(f"looking at {messages.clean(path, 100)}", limit, lambda: _disk(path))
+    return UsageProbe(f"checking {messages.clean(path, 100)}", limit, lambda: _disk(path))
 
 
 def _clear(options: Mapping[str, Any], key: str, instead: str) -> float:

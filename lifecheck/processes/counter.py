@@ -224,7 +224,7 @@ class ProcessCounter:
                 parts.append(f"pid {last} ended")
             parts += self._obstacles(index)
         if self.table.polled:
-            parts.append(f"{len(self.table.polled)} without a descriptor: looked at each second")
+            parts.append(f"{len(self.table.polled)} without a descriptor: polled every second")
         text = "; ".join(parts)
         return "".join(char if char.isprintable() else "?" for char in text[:DETAIL_MAX])
 

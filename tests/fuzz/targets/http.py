@@ -267,7 +267,7 @@ def answers() -> Target:
             raise AssertionError("a whole answer was not enough")
         assert len(outcome.detail) <= DETAIL_MAX, "a detail too long for a line"
         assert outcome.detail.isprintable(), "a detail that could forge a line"
-        if "which is no HTTP" in outcome.detail or "closed after" in outcome.detail:
+        if "which is not HTTP" in outcome.detail or "closed after" in outcome.detail:
             return REFUSED
         return VALID if outcome.ok else PAST
 

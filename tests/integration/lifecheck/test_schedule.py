@@ -121,7 +121,7 @@ def test_a_run_that_cannot_be_cancelled_counts_as_failed_until_it_ends() -> None
         await eventually(lambda: stage.outcomes[-1].ok)
 
     stage = play(lambda: Stage(FakeProbe(60, lets_go=False), timeout_ms=30), story)
-    assert "does not let go; timed out after 30 ms: thinking" in stage.outcomes[0].detail
+    assert "cannot be cancelled; timed out after 30 ms: thinking" in stage.outcomes[0].detail
     assert stage.log.events == ["probe_stuck", "probe_freed"]
     assert stage.probe.at_a_time_max == 1
 

@@ -170,7 +170,7 @@ def test_a_plan_that_does_not_fit_has_an_exit_code_of_its_own(tmp_path: Path) ->
                 assert await asyncio.wait_for(process.wait(), 5) == 2
 
     asyncio.run(run())
-    assert "lifecheck: the plan does not fit" in (tmp_path / "log").read_text()
+    assert "lifecheck: the plan is invalid" in (tmp_path / "log").read_text()
 
 
 def test_a_plan_with_an_unknown_probe_has_the_same_exit_code(tmp_path: Path) -> None:

@@ -91,4 +91,4 @@ def test_load_memory_and_disk_usage_can_be_read_on_this_host(tmp_path: Path) -> 
     missing = once(probe("disk", path="/nowhere", max_percent=100, clear_percent=90))
     assert missing == (False, "/nowhere does not exist")
     no_size = once(probe("disk", path="/proc", max_percent=100, clear_percent=90))
-    assert no_size == (False, "looking at /proc: a file system without a size")
+    assert no_size == (False, "checking /proc: a file system without a size")

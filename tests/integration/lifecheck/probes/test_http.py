@@ -57,7 +57,7 @@ def test_a_redirect_is_not_followed() -> None:
 
 @pytest.mark.parametrize(
     ("status", "more"),
-    [("204 No Content", ": `status` does not name it"), ("401 U", ": it asks for a password")],
+    [("204 No Content", ": not listed in `status`"), ("401 U", ": it asks for a password")],
 )
 def test_status_codes_that_need_a_setting_are_explained(status: str, more: str) -> None:
     """The page may work, but the check must be configured for this status."""
@@ -89,10 +89,10 @@ def test_a_huge_body_is_read_only_in_part() -> None:
     [
         (_closing, "http://HOST/x closed after saying nothing"),
         (saying(b"HTTP/1.1 2"), "http://HOST/x closed after saying 'HTTP/1.1 2'"),
-        (saying(b"\x00\xff\r\n\r\n"), "http://HOST/x said '?\ufffd', which is no HTTP"),
+        (saying(b"\x00\xff\r\n\r\n"), "http://HOST/x said '?\ufffd', which is not HTTP"),
         (
             saying(b"220 smtp ESMTP\r\n\r\n"),
-            "http://HOST/x said '220 smtp ESMTP', which is no HTTP",
+            "http://HOST/x said '220 smtp ESMTP', which is not HTTP",
         ),
         (_forever, "http://HOST/x sent more than 16384 bytes of headers"),
     ],

@@ -40,13 +40,13 @@ def test_while_a_call_hangs_no_other_is_begun() -> None:
 
     async def story() -> None:
         before = set(threading.enumerate())  # threads of other tests, which are about to end
-        offload: ThreadRunner[bool] = ThreadRunner("looking at /mount")
+        offload: ThreadRunner[bool] = ThreadRunner("checking /mount")
         for _ in range(3):
             with pytest.raises((TimeoutError, HangingError)):
                 async with asyncio.timeout(0.02):
                     await offload.call(release.wait)
             assert _threads(before) == 1
-        with pytest.raises(HangingError, match=r"looking at /mount has been hanging for 0 s"):
+        with pytest.raises(HangingError, match=r"checking /mount has been hanging for 0 s"):
             await offload.call(release.wait)
         release.set()
         await until(lambda: _threads(before) == 0)

@@ -17,7 +17,7 @@ def test_the_detail_has_value_and_limit() -> None:
     """The text shows the limit that applies now."""
     limit = UsageLimit(90, 80)
     assert limit.evaluate(91, "memory 91 % used").detail == "memory 91 % used, at most 90"
-    assert limit.evaluate(85, "memory 85 % used").detail == "memory 85 % used, again well at 80"
+    assert limit.evaluate(85, "memory 85 % used").detail == "memory 85 % used, recovers at 80"
 
 
 def test_available_memory_does_not_count_as_used() -> None:
