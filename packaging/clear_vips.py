@@ -1,12 +1,14 @@
-"""Removes VIPs, a primary database server and the kernel's gate; runs after the daemon has ended.
+"""Removes the VIPs, the primary, the services and the kernel gate after the daemon has exited.
 
-Rule: a daemon that is not running holds no VIP, and so no primary. A normal stop has already
-removed them; this is for a guardian that was killed. The gate is removed last, and only if no VIP
-is left on any interface: until then it blocks their traffic. Only the addresses in [vip] and
-[nodes] and `data_dir` are read, so this also works if the last edit has broken the configuration.
-Other addresses must stay: a node's own address that is in [vip] by mistake, and addresses that the
-kernel would delete together with the first one of their subnet. Only `ip` is needed to remove VIPs.
-Those that the file has lost since the last reload are found in the guardian's stored list.
+A daemon that is not running must hold none of them. A clean stop has already removed them; this
+script covers a guardian that was killed. The gate is removed last, and only if no VIP is left,
+because until then it blocks their traffic.
+
+Only `data_dir` and the addresses in [vip] and [nodes] are read, so an otherwise invalid
+configuration still works. VIPs that were deleted from the file since the last reload are found in
+the guardian's stored list. Removing the configured VIPs needs only `ip`. Other addresses are
+preserved: a node address listed in [vip] by mistake, and secondary addresses that the kernel would
+delete along with a primary one.
 """
 
 import contextlib
@@ -31,18 +33,18 @@ PROMOTE_SECONDARIES = 20
 LOOKS_MAX = 3
 SERVER_LOOKS_MAX = 1000
 SERVER_PAUSE_S = 0.01
-"""The kernel needs about 80 ms for each GiB of shared memory to end a server."""
+"""The kernel needs about 80 ms per GiB of shared memory to reclaim a killed server."""
 UTF16_MARKS = (b"\xff\xfe", b"\xfe\xff")
-"""First bytes of a file in UTF-16, as Windows saves it; the daemon can read these too."""
+"""Byte order marks of UTF-16, as written by Windows editors. The daemon accepts such files too."""
 
 
 def say(text: str) -> None:
-    """Write a line to the journal of the unit."""
+    """Write a line to the unit's journal."""
     print(f"clear_vips: {text}", file=sys.stderr)
 
 
 def read(file: str) -> dict[str, object]:
-    """Return the configuration. ValueError if the file is not TOML."""
+    """Parse the configuration file. Raises ValueError if it is not TOML."""
     raw = Path(file).read_bytes()
     encoding = "utf-16" if raw.startswith(UTF16_MARKS) else "utf-8-sig"
     return tomllib.loads(raw.decode(encoding))
@@ -74,9 +76,10 @@ def vips(config: dict[str, object]) -> Iterator[str]:
 
 
 def interfaces(config: dict[str, object], address: str) -> set[int] | None:
-    """Return the interfaces to search for a VIP; None: all, as the interface may have been renamed.
+    """Return the interfaces on which to look for a VIP, or None for all of them.
 
-    A link-local address may exist on several links, for example on a bridge for containers.
+    All are searched by default, because an interface may have been renamed. A link-local address
+    may legitimately exist on other links, such as a container bridge.
     """
     if not ipaddress.ip_address(address).is_link_local:
         return None
@@ -93,7 +96,7 @@ def interfaces(config: dict[str, object], address: str) -> set[int] | None:
 def ip(*words: str) -> str:
     """Run `ip` and return its output. Raises OSError if it fails, hangs, or cannot be run.
 
-    InterruptedError: it printed a warning, as it does if a list has changed while it was read.
+    Raises InterruptedError if it prints a warning, as it does when a dump was interrupted.
     """
     try:
         done = subprocess.run(
@@ -114,7 +117,7 @@ def ip(*words: str) -> str:
 
 
 def show(address: str) -> str:
-    """Return what `ip` shows for an address. A possibly incomplete list is read again."""
+    """Return the output of `ip address show` for an address, retrying an interrupted dump."""
     for _ in range(LOOKS_MAX - 1):
         with contextlib.suppress(InterruptedError):
             return ip("-o", "address", "show", "to", address)
@@ -122,7 +125,7 @@ def show(address: str) -> str:
 
 
 def places(address: str, where: set[int] | None) -> list[tuple[str, str]]:
-    """Return (interface, address with prefix) for each interface that has it. Raises OSError."""
+    """Return (interface, address with prefix) for each occurrence of an address. Raises OSError."""
     found = []
     for line in show(address).splitlines():
         words = line.split()
@@ -161,7 +164,7 @@ def remove(address: str, interface: str) -> str:
     try:
         if ":" not in address:
             keep_others(interface)
-    except OSError as error:  # remove the VIP anyway: two holders are worse
+    except OSError as error:  # remove the VIP anyway: a duplicate VIP is worse
         say(f"other addresses of {interface} may go with {address}: {error}")
     try:
         ip("address", "del", address, "dev", interface)
@@ -171,7 +174,7 @@ def remove(address: str, interface: str) -> str:
 
 
 def clear(address: str, where: set[int] | None) -> bool:
-    """Remove a VIP from all of these interfaces. True if it is certainly gone."""
+    """Remove a VIP from the given interfaces. Return True if it is verified gone."""
     try:
         held = places(address, where)
         faults = [remove(shown, interface) for interface, shown in held]
@@ -207,9 +210,12 @@ def clear_gate(config: dict[str, object]) -> str:
 
 
 def clear_stored(config: dict[str, object]) -> str | None:
-    """Remove the VIPs in the guardian's stored list. Return what is left; None without a list."""
+    """Remove the VIPs in the guardian's stored list.
+
+    Return what remains, or None without a list.
+    """
     try:
-        # Imported here, because removing the VIPs of the file must work without these modules.
+        # Imported here, because removing the configured VIPs must work without these modules.
         from watchdog.guardian.storage import locks, stored_vips  # noqa: PLC0415
     except ImportError:
         return None
@@ -223,9 +229,9 @@ def clear_stored(config: dict[str, object]) -> str | None:
 
 
 def end_database(folder: str) -> str:
-    """Kill the primary and the services that had the VIPs. Return the error text, or "".
+    """Kill the primary and the services that ran under the lease. Return what survives, or "".
 
-    The guardian has stored which process it is, so a server that was started later is spared.
+    The guardian has stored the server's identity, so a server that was started later is spared.
     """
     try:
         # Imported here, because removing a VIP must work without these modules.
@@ -257,7 +263,7 @@ def end_database(folder: str) -> str:
 
 
 def main(file: str) -> int:
-    """Remove all VIPs, the server and the gate. Return 0 if nothing is left."""
+    """Remove the VIPs, the server, the services and the gate. Return 0 if nothing remains."""
     try:
         config = read(file)
     except (OSError, ValueError) as error:
@@ -266,7 +272,7 @@ def main(file: str) -> int:
     kept = [address for address in vips(config) if not clear(address, interfaces(config, address))]
     stored = clear_stored(config)
     kept += [stored] if stored else []
-    # After the VIPs: the kernel may need seconds to end a server.
+    # After the VIPs, because a killed server may take seconds to exit.
     has_server = config.get("postgresql") or config.get("service")
     left = end_database(data_dir(config)) if has_server else ""
     if left:

@@ -1,1 +1,4 @@
-"""The main process of a node: holds the deadline, the VIPs and the hooks. Standard library only."""
+"""The privileged main process of a node: enforces the lease, and manages VIPs and hooks.
+
+It uses only the standard library.
+"""

@@ -1,4 +1,4 @@
-"""python -I -m watchdog.guardian --plan-fd N: what `quorumdog run` becomes."""
+"""Entry point `python -I -m watchdog.guardian --plan-fd N`, which `quorumdog run` executes."""
 
 import sys
 

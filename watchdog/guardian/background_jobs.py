@@ -1,7 +1,6 @@
-"""Work that may wait for a disk, the user database or the kernel, in a thread of its own.
+"""Runs blocking work (disk, user database, kernel) in a thread, off the event loop.
 
-The loop goes on meanwhile, and gets the outcome. The thread has the guardian's scheduling class,
-for the same reason as that of `ledger.Saver`.
+The thread uses the guardian's scheduling class, for the same reason as `ledger.LedgerWriter`.
 """
 
 import _thread
@@ -14,7 +13,7 @@ from watchdog.guardian.storage.ledger import STACK_SIZE
 
 
 class BackgroundJobs:
-    """One errand runs at a time."""
+    """Runs one blocking job at a time in a thread, and reports its result to the loop."""
 
     def __init__(self, loop: EventLoop, scheduling_class: str) -> None:
         self._class = scheduling_class
@@ -24,7 +23,7 @@ class BackgroundJobs:
         loop.watch(self._ended, self._on_ended)
 
     def run(self, work: Callable[[], str], done: Callable[[str], None]) -> None:
-        """Begin `work`, which returns an error text or "". The loop calls `done` with that."""
+        """Start `work`, which returns an error message or "". The loop passes that to `done`."""
         assert self._done is None, "two errands"
         self._done, self._why = done, "a thread of the guardian has failed; see the log"
         try:

@@ -1,6 +1,6 @@
-"""Sends the will of a node process, unchanged, to the addresses that came with it.
+"""Sends the exit release: the RELEASE datagram that a node process prepared for its own death.
 
-There is no answer. Lost datagrams are covered by copies, and by the voters' promises, which expire.
+It is not acknowledged. Loss is covered by repetition, and by the expiry of the voters' promises.
 """
 
 import contextlib
@@ -10,7 +10,7 @@ from watchdog.child.packets import ArmExitRelease
 
 
 class ExitReleaseSender:
-    """One UDP socket for each family."""
+    """Sends exit releases through one UDP socket per address family."""
 
     def __init__(self) -> None:
         self._sockets: dict[socket.AddressFamily, socket.socket] = {}
@@ -21,7 +21,7 @@ class ExitReleaseSender:
                 self._sockets[family] = channel
 
     def send(self, will: ArmExitRelease) -> None:
-        """Send one copy to every peer."""
+        """Send one copy of the datagram to every peer."""
         for address, port in will.addresses:
             family = socket.AF_INET6 if ":" in address else socket.AF_INET
             channel = self._sockets.get(family)

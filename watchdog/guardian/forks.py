@@ -1,7 +1,4 @@
-"""The first steps of a process that is a fork of the guardian, without a program of its own.
-
-Two such processes exist: the sentinel and the history process.
-"""
+"""Detaches a forked child of the guardian that does not exec: sentinel or history process."""
 
 import contextlib
 import gc
@@ -13,7 +10,7 @@ from watchdog.guardian.programs import processes
 
 
 def separate(name: str, kept: set[int]) -> None:
-    """Separate this process from the guardian. Of the descriptors, only the `kept` ones stay."""
+    """Reset signals, start a new session, and close all descriptors except `kept`."""
     signal.set_wakeup_fd(-1)
     for number in processes.OUR_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
@@ -26,12 +23,12 @@ def separate(name: str, kept: set[int]) -> None:
 
 
 def _close_all_but(kept: set[int]) -> None:
-    """Close the guardian's descriptors. Standard input and output become /dev/null."""
+    """Close all descriptors except stderr and `kept`; redirect stdin and stdout to /dev/null."""
     with contextlib.suppress(OSError):
         nothing = os.open(os.devnull, os.O_RDWR)
         for standard in (0, 1):
             os.dup2(nothing, standard)
     for name in os.listdir("/proc/self/fd"):
         if int(name) > sys.stderr.fileno() and int(name) not in kept:
-            with contextlib.suppress(OSError):  # the descriptor of the listing itself
+            with contextlib.suppress(OSError):  # the descriptor that listdir itself used
                 os.close(int(name))

@@ -1,8 +1,8 @@
-"""Writes the history of this node, so that nothing else waits for the disk.
+"""The process that writes this node's history, so that no other process waits for the disk.
 
-It is a fork of the guardian, made before there is a thread: so it has no interpreter of its own to
-start and to keep in memory. It restarts the writer if that is killed, and ends when all processes
-of this node have ended and their entries are written.
+It is forked from the guardian before any thread exists, which saves the start-up time and memory of
+another interpreter. It restarts the writer if that is killed. It exits when all other processes of
+the node have exited and their entries are written.
 """
 
 import gc
@@ -25,18 +25,19 @@ from watchdog.timing import clock
 
 NAME: Final = "qd-history"
 OOM_SCORE: Final = 0
-"""The guardian's own score would protect it from the kernel, which it does not need."""
+"""Resets the guardian's protection from the OOM killer, which this process does not need."""
 AGAIN_S: Final = 1.0
 INTERRUPTED: Final = "history_interrupted"
 EXIT_FAULT: Final = 1
 END_WITHIN_MS: Final = 300
-"""So long the guardian waits for the last entries. The service manager may kill what is left."""
+"""How long the guardian waits at exit for the last history entries to be written."""
 
 
 class HistoryProcess:
-    """`entries`: where all processes write. `questions`: where the node process asks.
+    """The guardian's handle on the history process.
 
-    Entries wait in the socket until `start`.
+    All processes write to the `entries` socket, where data queues until `start`. The node process
+    sends queries to `questions`.
     """
 
     def __init__(self) -> None:
@@ -46,20 +47,20 @@ class HistoryProcess:
         self.pid = 0
         self._pidfd = -1
         self._is_json = mmap.mmap(-1, 1)
-        """Shared with the fork."""
+        """The log format flag, shared with the forked process."""
 
     def use_json(self, is_json: bool) -> None:
-        """Choose the format of the lines that it logs about its writer."""
+        """Select the format of the history process's own log lines."""
         self._is_json[0] = is_json
 
     def start(self, plan: Plan, account: Account | None) -> None:
-        """Fork it. Call it before there is a thread, and before the scheduling class is set.
+        """Fork the process. Call before any thread exists and before the scheduling class is set.
 
-        `account`: the user of the node process, who owns the files.
+        `account` is the user of the node process, which owns the history files.
         """
         self.use_json(plan.node.log_json)
         gc.collect()
-        gc.freeze()  # as for the sentinel
+        gc.freeze()  # avoids copy-on-write of pages that only the garbage collector touches
         self.pid = os.fork()
         if self.pid == 0:
             self._live(plan, account)
@@ -68,7 +69,7 @@ class HistoryProcess:
         self._asked.close()
 
     def end(self) -> None:
-        """Wait until the last entries are written, for END_WITHIN_MS at most."""
+        """Wait up to END_WITHIN_MS for the last entries to be written."""
         self.entries.close()
         self.questions.close()
         if self._pidfd >= 0:
@@ -76,10 +77,10 @@ class HistoryProcess:
             poll.register(self._pidfd, select.POLLIN)
             poll.poll(END_WITHIN_MS)
 
-    # --- in the fork
+    # --- in the forked process
 
     def _live(self, plan: Plan, account: Account | None) -> Never:
-        """No code of the guardian may run in this process."""
+        """Supervise the history writer. Never returns, so no guardian code runs in the child."""
         try:
             separate(NAME, {self._written.fileno(), self._asked.fileno()})
             log = GuardianLog(sys.stderr.fileno(), is_json=plan.node.log_json, node=plan.node.name)
@@ -87,7 +88,7 @@ class HistoryProcess:
                 _give_up_rights(account)
                 while code := self._run_writer(plan):
                     log.use_json(is_json=bool(self._is_json[0]))
-                    if code < 0:  # otherwise it has logged why
+                    if code < 0:  # otherwise the writer has logged the reason
                         log.warning(INTERRUPTED, why=f"signal {-code} has ended its process")
                     clock.pause(AGAIN_S)
                 os._exit(0)
@@ -99,7 +100,7 @@ class HistoryProcess:
             os._exit(EXIT_FAULT)
 
     def _run_writer(self, plan: Plan) -> int:
-        """Run the writer in a child until it ends. Returns its exit code."""
+        """Run the writer in a child process, and return its exit code."""
         pid = os.fork()
         if pid:
             return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
@@ -110,7 +111,7 @@ class HistoryProcess:
 
 
 def _give_up_rights(account: Account | None) -> None:
-    """Be an ordinary process of the node's user."""
+    """Drop root privileges and OOM protection, and switch to the node's user."""
     processes.set_oom_score("self", OOM_SCORE)
     if account:
         os.setgroups(account.groups)

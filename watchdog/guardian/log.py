@@ -1,7 +1,7 @@
-"""The guardian's log on stderr: one line per event. It never waits for the reader.
+"""The guardian's non-blocking log on stderr, one line per event.
 
-Lines that cannot be written at once wait in a short queue. Lines that do not fit there are dropped,
-and their number is logged later. So a log reader that hangs cannot delay a deadline.
+Lines that cannot be written immediately wait in a short queue. On overflow they are dropped, and
+their count is logged later. A hung log reader therefore cannot delay lease enforcement.
 """
 
 import os
@@ -19,10 +19,10 @@ QUEUE_MAX: Final = 256
 
 
 class GuardianLog:
-    """Writes lines `event=... key=value ...`, or JSON objects."""
+    """Writes `event=... key=value` lines or JSON objects without blocking."""
 
     def __init__(self, fd: int, *, is_json: bool, node: str, also: Also | None = None) -> None:
-        """`also` gets each line too. It must not wait."""
+        """`also` receives a copy of each event and must not block."""
         self._fd = fd
         self._also = also
         self._style = LogStyle(node, "guardian", is_json)
@@ -36,19 +36,15 @@ class GuardianLog:
             self._fd = _without_blocking(fd)
 
     def use_json(self, *, is_json: bool) -> None:
-        """Choose the format of the next lines."""
         self._style = self._style._replace(as_json=is_json)
 
     def info(self, event: str, **fields: str | int) -> None:
-        """Log an event."""
         self._put("info", event, fields)
 
     def warning(self, event: str, **fields: str | int) -> None:
-        """Log an event that an operator should look at."""
         self._put("warning", event, fields)
 
     def alarm(self, event: str, **fields: str | int) -> None:
-        """Log a failure."""
         self._put("alarm", event, fields)
 
     def _put(self, level: Level, event: str, fields: dict[str, str | int]) -> None:
@@ -62,7 +58,7 @@ class GuardianLog:
             self._dropped += 1
 
     def flush(self) -> None:
-        """Write as many lines as possible without waiting."""
+        """Write as many queued lines as possible without blocking."""
         while self._queue and self._write(self._queue[0]):
             self._queue.popleft()
         if self._dropped and not self._queue:
@@ -87,9 +83,9 @@ class GuardianLog:
 
 
 def _without_blocking(fd: int) -> int:
-    """The same pipe, opened again without blocking.
+    """Reopen a pipe in non-blocking mode.
 
-    Other processes write to this pipe too, and may fill it between our poll and our write.
+    Other processes write to the same pipe, and may fill it between our poll and our write.
     """
     try:
         return os.open(f"/proc/self/fd/{fd}", os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)

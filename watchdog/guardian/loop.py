@@ -1,8 +1,7 @@
-"""The guardian's event loop: calls functions when a descriptor is ready or a time has come.
+"""The guardian's single-threaded event loop, with descriptor callbacks and timers.
 
-It does one thing at a time. After each call, the inputs that it has produced are processed before
-the next call. It waits only in poll, and timers follow CLOCK_BOOTTIME. `WakeupTimer` is for things
-that are due again and again.
+The inputs that a callback produces are processed before the next callback runs. The loop blocks
+only in poll(2), and its timers use CLOCK_BOOTTIME.
 """
 
 import contextlib
@@ -21,25 +20,25 @@ from watchdog.timing.instant import MS
 WATCHED_MAX: Final = 256
 CALLS_MAX: Final = 1024
 TIMER_EARLY_NS: Final = 50 * MS
-"""The timer may fire this much early: a new time within this range needs no system call."""
+"""The timer is not reprogrammed if it would fire less than this much early."""
 CALL_LATE_NS: Final = MS
-"""`WakeupTimer` calls this much later than due. That is still in time."""
+"""Margin by which `WakeupTimer` fires after a deadline, so that it has certainly passed."""
 
 Callback = Callable[[], None]
 
 
 class Timer:
-    """A descriptor that becomes readable at a time of CLOCK_BOOTTIME."""
+    """A timerfd on CLOCK_BOOTTIME."""
 
     def __init__(self) -> None:
         self.fd = libc.timerfd_create()
         self._armed: int | None = None
 
     def arm(self, at_ns: int | None) -> None:
-        """Fire at `at_ns`, or up to 50 ms earlier; None: never. A past time fires at once.
+        """Fire at `at_ns` or up to 50 ms earlier; never if it is None, immediately if it is past.
 
-        The deadline moves on a little at each look. The loop reads the clock after each wake-up, so
-        such a small change is not worth a system call.
+        The requested time drifts slightly on each iteration. The loop reads the clock after every
+        wake-up anyway, so a small change is not worth a system call.
         """
         armed = self._armed
         if at_ns is not None and armed is not None and 0 <= at_ns - armed < TIMER_EARLY_NS:
@@ -49,14 +48,14 @@ class Timer:
             self._armed = at_ns
 
     def clear(self) -> None:
-        """Call this after it has fired."""
+        """Consume an expiration, so that the descriptor is no longer readable."""
         self._armed = None
         with contextlib.suppress(BlockingIOError):
             os.read(self.fd, 8)
 
 
 class EventLoop:
-    """poll(2) over all descriptors, with one timer for all times."""
+    """A poll(2) loop that multiplexes all timeouts onto one timerfd."""
 
     def __init__(self) -> None:
         self._poll = select.poll()
@@ -67,7 +66,7 @@ class EventLoop:
         self.watch(self._timer.fd, self._timer.clear)
 
     def watch(self, fd: int, callback: Callback, events: int = select.POLLIN) -> None:
-        """Call `callback` when `fd` is ready, also on an error or a hang-up."""
+        """Call `callback` when `fd` is ready, or has an error or hang-up."""
         assert len(self._callbacks) < WATCHED_MAX, "too many descriptors"
         self._callbacks[fd] = callback
         self._poll.register(fd, events)
@@ -78,18 +77,18 @@ class EventLoop:
             self._poll.unregister(fd)
 
     def call_in(self, delay_ns: int, callback: Callback) -> None:
-        """Call `callback` once, in `delay_ns`."""
+        """Call `callback` once, after `delay_ns`."""
         assert len(self._calls) < CALLS_MAX, "too many timers"
         at_ns = clock.now().boot_ns + delay_ns
         heapq.heappush(self._calls, (at_ns, next(self._order), callback))
 
     def turn(self, deadline_ns: int | None, after_each: Callback) -> None:
-        """Wait for a descriptor or a time, at most until `deadline_ns`. Call what is ready."""
+        """Run one iteration: wait until `deadline_ns` at most, then run the ready callbacks."""
         first = self._calls[0][0] if self._calls else None
         instants = [at for at in (first, deadline_ns) if at is not None]
         self._timer.arm(min(instants) if instants else None)
         ready = [fd for fd, _ in self._poll.poll()]
-        after_each()  # deadlines that have passed come first
+        after_each()  # expired deadlines come first
         now = clock.now().boot_ns
         while self._calls and self._calls[0][0] <= now:
             heapq.heappop(self._calls)[2]()
@@ -102,9 +101,9 @@ class EventLoop:
 
 
 class WakeupTimer:
-    """Calls `look` when the earliest of `dues()` has come, or a little later.
+    """Calls a function shortly after the earliest deadline that `dues()` returns.
 
-    The loop cannot cancel a call. So no call is added if an earlier one will come in time.
+    Loop timers cannot be cancelled, so none is added if an earlier one is already pending.
     """
 
     def __init__(
@@ -116,7 +115,7 @@ class WakeupTimer:
         self._armed: list[int] = []
 
     def arm(self) -> None:
-        """Read `dues()` again. Call this whenever they may have changed."""
+        """Schedule the next wake-up. Call whenever the deadlines may have changed."""
         now = clock.now()
         dues = self._dues()
         if not dues:

@@ -1,6 +1,6 @@
-"""Performs the deadline's actions on this machine, and feeds the outcomes back as inputs.
+"""Executes the actions of `Deadline` on this host, and feeds the results back as inputs.
 
-It makes no decisions (docs/election.md, "The guardian").
+This module makes no decisions (docs/election.md, "The guardian").
 """
 
 import os
@@ -59,11 +59,11 @@ from watchdog.timing.instant import MS
 
 START_FAILED: Final = 127
 PROBES: Final = 2
-"""How often a probe asks for each VIP, because a frame may be lost."""
+"""Number of ARP or neighbour requests per VIP in one probe; a frame may be lost."""
 
 
 class StartupState(NamedTuple):
-    """What the start has prepared: how to start the processes, and the backstops."""
+    """Resources created during start-up: child commands, descriptors and backstops."""
 
     command: tuple[str, ...]
     handles: InheritedDescriptors
@@ -74,12 +74,12 @@ class StartupState(NamedTuple):
     sentinel: Sentinel | None = None
     gate: Gate | None = None
     reserved: tuple[socket.socket, ...] = ()
-    """One for each VIP (`locks.reserve_vips`)."""
+    """One reservation socket per VIP (`locks.reserve_vips`)."""
     history: HistoryProcess | None = None
 
 
 class Machine:
-    """Everything that the guardian acts on. `feed` takes the inputs for the deadline."""
+    """Executes the guardian's actions on the host. `feed` queues an input for `Deadline`."""
 
     def __init__(
         self,
@@ -120,7 +120,7 @@ class Machine:
         self._feeds = PlanFeeds(loop, is_used=bool(plan.node.file))
         self.reloads = ReloadCoordinator(plan, loop, self._reaper, log, self._feeds, self)
         self._probes: dict[object, dict[bytes, str]] = {}
-        """For each running probe: the machines that answered, with a text for each."""
+        """For each running probe, the hosts that answered and a description of each answer."""
         self._hardware = hardware_watchdog.HardwareWatchdog(
             plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
         )
@@ -130,19 +130,20 @@ class Machine:
 
     @property
     def needs_subreaper(self) -> bool:
-        """True if orphans of hooks or helpers must become our children: there are no cgroups."""
+        """True if the guardian must adopt orphans of hooks or helpers, for lack of cgroups."""
         needs = policy_of(self._plan).has_hooks and not self._hooks.has_cgroup
         return needs or self._helpers.needs_subreaper
 
     @property
     def has_gate(self) -> bool:
-        """True if there is a kernel gate. The first VIP of a new plan may bring it."""
+        """True if the kernel gate exists. A reload that adds the first VIP may create it."""
         return self._cover.gate is not None
 
     def clean(self, *, had_vips: bool) -> None:
-        """Remove what an earlier guardian has left (G8). If it `had_vips`, that may be a gate.
+        """Remove the VIPs and processes of a previous guardian (G8).
 
-        This starts no process, so `node.lock` is not needed yet.
+        `had_vips` means that it may also have left a gate. No process is started here, so
+        `node.lock` is not needed yet.
         """
         fault = self._vips.remove()
         if fault:
@@ -153,7 +154,7 @@ class Machine:
         self._helpers.clean()
 
     def begin(self, prepared: StartupState, deadline: Deadline) -> None:
-        """Everything is prepared: the deadline may begin, and start a node process."""
+        """Connect the start-up resources to the loop. Call before the first step of `deadline`."""
         self._begun_with = prepared
         self._deadline = deadline
         plan, history = prepared.handles.plan, prepared.handles.history
@@ -195,12 +196,12 @@ class Machine:
         self._server_work.begin()
 
     def reap(self) -> None:
-        """A child has ended."""
+        """Reap exited children and run their callbacks."""
         self._reaper.reap()
         self._hooks.look()
 
     def close(self) -> None:
-        """Remove everything before the guardian ends."""
+        """Stop all children and release all resources before the guardian exits."""
         self.reloads.stop()
         self._helpers.close()
         self._server_work.close()
@@ -208,14 +209,14 @@ class Machine:
         self._restarts.close()
         self._hooks.close()
         if self._vips.present() != 0 or self._server.is_ending or self._services.is_ending:
-            return  # something is left: the sentinel removes it, and the gate closes by itself
+            return  # the sentinel removes what is left, and the gate closes by itself
         if self._prepared.sentinel:
             self._loop.forget(self._prepared.sentinel.pidfd)
             self._prepared.sentinel.end()
         self._cover.end()
 
     def abandon(self) -> None:
-        """After a bug in the guardian: remove everything, as far as possible."""
+        """Remove the VIPs and kill all children, best effort, after an unhandled exception."""
         fault = self._vips.remove()
         self._hooks.clean()
         self._helpers.clean()
@@ -224,7 +225,7 @@ class Machine:
         self._log.alarm("abandoned", left=fault or "nothing")
 
     def perform(self, action: act.Action) -> None:
-        """Perform one action. Its outcome is fed as an input."""
+        """Execute one action. Its result is queued as an input."""
         match action:
             case act.SendToNode(packet):
                 self._tell(packet)
@@ -330,7 +331,7 @@ class Machine:
                 assert_never(action)
 
     def _check(self) -> None:
-        """Count the VIPs on the interfaces. If they cannot be listed, nothing counts as wrong."""
+        """Count the present and missing VIPs. Report no mismatch if addresses cannot be listed."""
         present = self._vips.present()
         known = present >= 0
         absent = len(self._vips.usable) - present if known else 0
@@ -368,9 +369,10 @@ class Machine:
     # --- reloads
 
     def take_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
-        """Take the VIPs and hooks of another plan (G13), or only examine them.
+        """Apply the VIPs and hooks of a new plan (G13), or only validate them if `is_dry`.
 
-        `done` is called once, maybe at once: with "", or with the reason why nothing has changed.
+        `done` is called once, possibly before this method returns, with "" or with the reason for
+        the refusal.
         """
         why = needs_restart(self._plan, plan)
         if self._plan_change and not self._plan_change.is_over:
@@ -399,7 +401,7 @@ class Machine:
         self._watch_changes()
 
     def hand_on(self, plan: Plan, sealed: SealedPlan) -> None:
-        """Run the helpers of `plan`, and give `sealed` to each child that starts from now on."""
+        """Run the helpers that `plan` needs, and pass `sealed` to all future children."""
         handles = self._prepared.handles._replace(plan=sealed)
         self._begun_with = self._prepared._replace(handles=handles)
         if self._prepared.history:
@@ -410,13 +412,13 @@ class Machine:
             libc.become_subreaper()
 
     def replace_helper(self, name: str, why: str) -> None:
-        """Kill a helper, so that it starts anew."""
+        """Kill the named helper process so that it is restarted."""
         self._helpers.replace(name, why)
 
     # --- the node process
 
     def _is_no_hook(self, pid: int) -> bool:
-        """True for a child that must survive when all processes of hooks are killed."""
+        """Return True if child `pid` must survive when all hook processes are killed."""
         begun_with = self._begun_with
         sentinel = begun_with.sentinel if begun_with else None
         if pid in (self._node.pid if self._node else 0, sentinel.pid if sentinel else 0):
@@ -465,7 +467,7 @@ class Machine:
             self._loop.forget(self._node.fd)
             self._feed(act.NodeClosed(f"bad packet: {error}"))
             return
-        self._warn_if("scheduling", self._node.give_class())  # its start is over
+        self._warn_if("scheduling", self._node.give_class())  # its start-up is complete
         if isinstance(packet, ArmExitRelease):
             self._server_work.peers = packet.addresses
         if isinstance(packet, ArmExitRelease) and self._prepared.sentinel:
@@ -495,7 +497,7 @@ class Machine:
     # --- VIPs
 
     def _watch_changes(self) -> None:
-        """Watch for changes of the VIPs and their interfaces by other programs."""
+        """Monitor the VIPs and their interfaces for changes made by other programs."""
         if self._changes:
             self._changes.follow(self._plan.held_vips)
         if self._changes or not self._plan.held_vips:
@@ -512,13 +514,13 @@ class Machine:
         self._loop.watch(changes.fd, changes.take)
 
     def _probe(self, rid: int, duration_ms: int) -> None:
-        probe = object()  # not `rid`: every node process counts from the start again
+        probe = object()  # `rid` is not unique: each node process restarts its counter
         self._probes[probe] = {}
         duration_ns = duration_ms * MS
         self._warn_if("probe_failed", self._vips.probe())
         for again in range(1, PROBES):
             self._loop.call_in(duration_ns * again // PROBES, self._probe_again)
-        # Answer only at the end: the old holder may still go off within this time.
+        # Reply only after the full duration: the previous holder may still release the VIPs.
         self._loop.call_in(duration_ns, lambda: self._end_probe(probe, rid))
 
     def _probe_again(self) -> None:

@@ -1,7 +1,7 @@
-"""The guardian's main program: start, locks, clean-up, and then the event loop until it ends.
+"""The guardian's main program: start-up, locking, clean-up and the event loop.
 
-`deadline` makes all decisions, `machine` performs them. This module has the order of the start
-(docs/election.md, G8), and the queue of inputs between the two.
+`rules.deadline` makes all decisions and `machine` executes them. This module defines the start-up
+order (docs/election.md, G8) and the input queue between the two.
 """
 
 import contextlib
@@ -40,13 +40,13 @@ from watchdog.wire import authkey
 EXIT_FAULT: Final = 1
 EXIT_REFUSED: Final = 2
 STEPS_MAX: Final = 10_000
-"""Inputs that are processed before the loop continues. More means an endless exchange."""
+"""Maximum number of inputs per loop iteration. Reaching it indicates an infinite feedback loop."""
 OOM_SCORE: Final = -1000
 STOPS: Final = (signal.SIGTERM, signal.SIGINT)
 
 
 class GuardianStartError(Exception):
-    """The guardian cannot start. The text says why and what to do."""
+    """The guardian cannot start. The message gives the cause and the remedy."""
 
     def __init__(self, text: str, code: int = EXIT_REFUSED) -> None:
         super().__init__(text)
@@ -61,7 +61,7 @@ class ChildCommands(NamedTuple):
 
 
 class Guardian:
-    """The running guardian, after its start."""
+    """Connects the event loop, the `Deadline` state machine and the `Machine` that acts for it."""
 
     def __init__(self, plan: Plan, log: GuardianLog) -> None:
         self._loop = EventLoop()
@@ -74,7 +74,7 @@ class Guardian:
         self._log = log
 
     def run(self, deadline: Deadline, prepared: StartupState) -> act.ExitGuardian:
-        """Run the loop until the deadline returns Exit."""
+        """Run the event loop until `Deadline` returns ExitGuardian."""
         self._deadline = deadline
         self.machine.begin(prepared, deadline)
         prepared.supervisor.arm(self._loop, lambda: deadline.in_words)
@@ -87,7 +87,7 @@ class Guardian:
         return self.machine.exit
 
     def _pump(self) -> None:
-        """Process all inputs. If a deadline has passed without one, add Ticked or Stalled."""
+        """Process all queued inputs, adding TimerFired or TimerLate if a timer has expired."""
         assert self._deadline, "pumping before the start"
         due = self._deadline.next_deadline
         if not self._inputs and due is not None:
@@ -107,7 +107,7 @@ class Guardian:
         raise AssertionError("the guardian answers itself without end")
 
     def _take_signals(self) -> int:
-        """Let signals wake the loop through a pipe, one byte each."""
+        """Route signals to the event loop through a pipe, one byte per signal."""
         readable, writable = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         signal.set_wakeup_fd(writable, warn_on_full_buffer=False)
         for number in processes.IGNORED:
@@ -131,7 +131,7 @@ def run(
     node_command: Sequence[str] = children.NODE_COMMAND,
     helper_commands: Mapping[str, Sequence[str]] = helpers.COMMANDS,
 ) -> int:
-    """Run the guardian. Returns the exit code. Tests pass other commands."""
+    """Run the guardian and return its exit code. Tests override the child commands."""
     if not __debug__:
         sys.stderr.write("quorumdog: assertions are off (-O), but they are safety checks\n")
         return EXIT_REFUSED
@@ -194,7 +194,7 @@ def _run(
     _check_last_resorts(plan)
     guardian = Guardian(plan, log)
     inherited = marks.own()
-    mark = marks.put_on()  # before any start of a process: only marked ones may be killed
+    mark = marks.put_on()  # before any child is spawned: only marked processes may be killed
     guardian.machine.clean(had_vips=_remove_former_vips(plan))
     if guardian.machine.needs_subreaper:
         libc.become_subreaper()
@@ -212,7 +212,7 @@ def _run(
         the_gate = _make_gate(plan, directories.tag_of(plan.node.data_dir), log)
     except GuardianStartError:
         if the_sentinel:
-            the_sentinel.end()  # otherwise it reports the death of a guardian that only refused
+            the_sentinel.end()  # otherwise it would report this refusal as a guardian crash
         raise
     _store_vips(plan, log)
     policy = replace(
@@ -248,7 +248,7 @@ def _run(
 def _fork_sentinel(
     plan: Plan, tag: str, node_lock: int, guardian_lock: int, mark: int, entries: socket.socket
 ) -> sentinel.Sentinel | None:
-    # Also without VIPs and hooks: a reload may bring some, and then it is too late for a fork.
+    # Fork even without VIPs and hooks: a reload may add some, and then it is too late to fork.
     if plan.node.is_witness and not sentinel.is_needed(plan):
         return None
     return sentinel.start(plan, tag, node_lock, guardian_lock, mark, entries)
@@ -257,7 +257,7 @@ def _fork_sentinel(
 def _leave_note(
     plan: Plan, mark: int, the_sentinel: sentinel.Sentinel | None, log: GuardianLog
 ) -> None:
-    """Write the note for the next guardian. Without it that one cannot kill what we leave."""
+    """Write the run record, which the next guardian needs to kill our orphaned processes."""
     try:
         pid = the_sentinel.pid if the_sentinel else 0
         run_record.write(plan.node.run_dir, plan.node.data_dir, mark, pid)
@@ -266,7 +266,7 @@ def _leave_note(
 
 
 def _make_gate(plan: Plan, tag: str, log: GuardianLog) -> gate.Gate | None:
-    """Create the kernel gate, closed, if it is configured and possible."""
+    """Create the kernel gate in the closed state, if it is configured and supported."""
     if not plan.held_vips or plan.node.gate == "none":
         return None
     made, why = gate.attempt(plan.held_vips, tag, plan.node.scheduling)
@@ -278,17 +278,17 @@ def _make_gate(plan: Plan, tag: str, log: GuardianLog) -> gate.Gate | None:
 
 
 def _remove_former_vips(plan: Plan) -> bool:
-    """Remove VIPs of a dead guardian that the plan does not have. True if it has left a list."""
+    """Remove the VIPs that a dead guardian recorded. Return True if it left such a list."""
     former = stored_vips.read(plan.node.data_dir)
     left = stored_vips.remove(former or (), {member.address for member in plan.node.members})
-    if left:  # its gate stays, and the lifetime of the address ends within seconds
+    if left:  # its gate stays closed, and the address expires within seconds
         why = f"a VIP of the previous run cannot be removed: {left}; start the daemon again"
         raise GuardianStartError(why, EXIT_FAULT)
     return former is not None
 
 
 def _store_vips(plan: Plan, log: GuardianLog) -> None:
-    """If this fails, a clean-up still finds the VIPs in the configuration file."""
+    """Record the VIPs on disk. On failure, a later clean-up relies on the configuration file."""
     stored_vips.forget(plan.node.data_dir)
     why = stored_vips.write(plan.node.data_dir, plan.held_vips) if plan.held_vips else ""
     if why:
@@ -296,7 +296,7 @@ def _store_vips(plan: Plan, log: GuardianLog) -> None:
 
 
 def _lock_folders(plan: Plan) -> tuple[int, int]:
-    """Lock both directories before anything in them changes: another daemon may use them."""
+    """Lock the data and run directories before changing them; another daemon may use them."""
     directories.make(plan.node.data_dir, directories.DATA_MODE)
     lock = locks.take_guardian_lock(plan.node.data_dir)
     directories.make(plan.node.run_dir, directories.RUN_MODE)
@@ -312,7 +312,7 @@ def _check_last_resorts(plan: Plan) -> None:
         why = why or service_groups.provide()
         name = service_groups.PREFIX + directories.group_tag_of(plan.node.data_dir)
         is_in_use = bool(service_groups.ServiceGroups(name).owed())
-    # The trial would disarm a watchdog that must still reset this machine.
+    # The self-test would disarm a watchdog that must still reset this machine.
     if policy.watchdog_ns and not is_in_use:
         seconds = policy.watchdog_ns // SECOND
         why = why or hardware_watchdog.trial(plan.node.watchdog_device, seconds)
@@ -331,10 +331,10 @@ def _check_capabilities(plan: Plan) -> None:
 
 
 def _keep_descriptors() -> None:
-    """Let no child inherit the descriptors that this process was started with."""
+    """Set close-on-exec on all inherited descriptors above stderr."""
     for name in os.listdir("/proc/self/fd"):
         if int(name) > sys.stderr.fileno():
-            with contextlib.suppress(OSError):  # the descriptor of the listing itself
+            with contextlib.suppress(OSError):  # the descriptor that listdir itself used
                 os.set_inheritable(int(name), False)
 
 
@@ -345,7 +345,7 @@ def _turn(guardian: Guardian, deadline: Deadline, prepared: StartupState, log: G
     try:
         end = guardian.run(deadline, prepared)
     except BaseException:
-        # After any error: nothing may stay on without a process that keeps the deadline.
+        # Nothing may stay active without a process that enforces the lease.
         guardian.machine.abandon()
         raise
     log.info("guardian_ended", code=end.code, why=end.why)
@@ -353,7 +353,7 @@ def _turn(guardian: Guardian, deadline: Deadline, prepared: StartupState, log: G
 
 
 def _key_memory(path: str) -> int:
-    """Memfd with the authkey, which the node process itself cannot open."""
+    """Return a sealed memfd with the authkey, whose file the node process may not open."""
     key = b""
     if path:
         try:

@@ -1,6 +1,6 @@
-"""The path by which a guardian of release 0.1.0 starts `watchdog.guardian.programs.privileged`.
+"""Alias of `watchdog.guardian.programs.privileged` for guardians of release 0.1.0.
 
-Such a guardian goes on running after the package was upgraded, until the service is restarted.
+Such a guardian keeps running after a package upgrade, until the service is restarted.
 """
 
 import sys

@@ -1,8 +1,8 @@
-"""Scheduling class: the guardian can only keep its deadline if it gets a processor in time.
+"""Sets scheduling classes, so that the guardian gets a CPU in time to enforce the lease.
 
-With `rt` it is SCHED_RR with reset-on-fork, because hooks that inherit the class could block the
-machine. The class is configured, never guessed: the timings of all nodes rely on the `slack` that
-belongs to it. If it is not permitted, the daemon does not start, and says what to do.
+`rt` means SCHED_RR with reset-on-fork, because a hook that inherited the class could lock up the
+host. The class is configured, never detected, because the timings of all nodes rely on its `slack`.
+If it is not permitted, the daemon refuses to start.
 """
 
 import contextlib
@@ -18,7 +18,7 @@ NODE_PRIORITY: Final = 9
 LAST_PRIORITY: Final = 1
 NICE: Final = -20
 STARTING_NICE: Final = -5
-"""Three times the share of an ordinary process."""
+"""Niceness of a starting node process: three times the CPU share of an ordinary process."""
 THREADS_MAX: Final = 64
 LIFTS_MAX: Final = 10
 LIFT_AGAIN_MS: Final = 20
@@ -30,11 +30,11 @@ WAYS_OUT: Final = (
 
 
 class NotPermittedError(Exception):
-    """The configured class is not permitted here. The text says what to do."""
+    """The configured scheduling class is not permitted. The message gives the remedy."""
 
 
 def apply_to_self(scheduling: str) -> None:
-    """Give the calling thread its class. Raises NotPermittedError."""
+    """Apply the scheduling class to the calling thread. Raises NotPermittedError."""
     try:
         if scheduling == "rt":
             policy = os.SCHED_RR | os.SCHED_RESET_ON_FORK
@@ -48,17 +48,17 @@ def apply_to_self(scheduling: str) -> None:
 
 
 def apply_at_start(scheduling: str) -> None:
-    """Give this process its class, and its session the same weight. Raises NotPermittedError."""
+    """Apply the scheduling class to this process and its session. Raises NotPermittedError."""
     apply_to_self(scheduling)
     lift_session(scheduling)
 
 
 def lift_session(scheduling: str) -> None:
-    """Give our session the niceness of the process. Call it once at the start.
+    """Give the session's autogroup the same niceness as this process. Call once at start-up.
 
-    Some kernels group processes by session (sched(7), "The autogroup feature"). Each session gets
-    the same share, and niceness counts only within it. If this process does not lead its session,
-    as in a terminal, the session belongs to the user and stays as it is.
+    With autogroups (sched(7)), each session gets an equal CPU share, and niceness applies only
+    within it. If this process is not the session leader, as in a terminal, the session belongs to
+    the user and is left alone.
     """
     if scheduling != "nice" or os.getsid(0) != os.getpid():
         return
@@ -66,31 +66,31 @@ def lift_session(scheduling: str) -> None:
         try:
             with open("/proc/self/autogroup", "w", encoding="ascii") as file:
                 file.write(str(NICE))
-        except BlockingIOError:  # another process did the same less than 0.1 s ago
+        except BlockingIOError:  # the kernel allows one change per 0.1 s
             select.poll().poll(LIFT_AGAIN_MS)
-        except OSError:  # a kernel without such groups, or not permitted
+        except OSError:  # no autogroup support, or not permitted
             return
         else:
             return
 
 
 def apply_to_starting_node(pid: int, scheduling: str) -> bool:
-    """True if the node process starts with a lower class; then `apply_to_node` comes later.
+    """Give a starting node process a moderate priority. Return True if `apply_to_node` must follow.
 
-    Its imports take about 0.4 s of processor time. With real-time priority they would stop the
-    user's service for that long, also on a machine with several processors. It has no lease yet.
+    Its imports take about 0.4 s of CPU time. At real-time priority they would stall the user's
+    service for that long, even on a multi-core host. The process holds no lease yet.
     """
     if scheduling != "rt":
         return False
     try:
         os.setpriority(os.PRIO_PROCESS, pid, STARTING_NICE)
-    except OSError:  # without CAP_SYS_NICE the class cannot be set after its change of user
+    except OSError:  # without CAP_SYS_NICE the class cannot be set after the user changes
         return False
     return True
 
 
 def apply_to_node(pid: int, scheduling: str) -> str:
-    """Give the node process its class, with a priority below our own. Returns the error text."""
+    """Apply the class to the node process, below the guardian's priority. Return an error or ""."""
     try:
         if scheduling == "rt":
             _make_real_time(pid)
@@ -102,7 +102,7 @@ def apply_to_node(pid: int, scheduling: str) -> str:
 
 
 def _make_real_time(pid: int) -> None:
-    """All threads, because a slower one could hold the interpreter's lock. Raises OSError."""
+    """Set SCHED_RR on all threads, since a slower one could hold the GIL. Raises OSError."""
     priority = os.sched_param(NODE_PRIORITY)
     os.sched_setscheduler(pid, os.SCHED_RR, priority)  # first, so that new threads inherit it
     with behind_all():
@@ -113,22 +113,21 @@ def _make_real_time(pid: int) -> None:
 
 
 def apply_to_hook(pid: int, scheduling: str) -> None:
-    """Give a hook normal niceness. The kernel resets SCHED_RR by itself at the fork."""
+    """Reset a child's niceness to 0. The kernel resets SCHED_RR by itself at fork."""
     if scheduling == "nice":
         try:
             os.setpriority(os.PRIO_PROCESS, pid, 0)
         except OSError:
-            return  # it has ended already
+            return  # the process has already exited
 
 
 @contextlib.contextmanager
 def behind_all() -> Iterator[None]:
-    """Lower our real-time priority to 1 for calls in which the kernel waits by spinning.
+    """Temporarily lower the real-time priority to 1, for system calls that busy-wait.
 
-    To reap a child, or to read a dying process in /proc, the kernel spins until no other process
-    holds an entry of it. If the holder has a lower priority than we have (an ending thread of the
-    node process, for example), it never runs while we spin. On one processor that would last for
-    ever.
+    When reaping a child or reading a dying process in /proc, the kernel spins until no other task
+    holds a reference to it. A holder with lower priority, such as an exiting thread of the node
+    process, cannot run meanwhile. On a single CPU that would be a livelock.
     """
     policy = os.sched_getscheduler(0) & ~os.SCHED_RESET_ON_FORK
     if policy not in (os.SCHED_RR, os.SCHED_FIFO):
@@ -143,7 +142,7 @@ def behind_all() -> Iterator[None]:
 
 
 def lock_memory() -> str:
-    """Keep our pages in memory. Returns why that is not permitted."""
+    """Lock this process's pages in memory. Return an error message, or ""."""
     try:
         libc.mlockall()
     except OSError as error:

@@ -1,7 +1,7 @@
-"""Notifies the service manager (systemd): ready, stopping, alive, and a status line.
+"""Sends readiness, stop, watchdog and status notifications to systemd.
 
-Without NOTIFY_SOCKET nothing is sent, and a manager that does not read is no fault. Only the
-guardian's loop sends the pings, because a loop that hangs keeps no deadline. Theory: sd_notify(3),
+Nothing is sent without NOTIFY_SOCKET, and send errors are ignored. Watchdog pings come only from
+the event loop, because a hung loop cannot enforce the lease. See sd_notify(3) and
 sd_watchdog_enabled(3).
 """
 
@@ -15,20 +15,19 @@ from watchdog.guardian.loop import EventLoop
 from watchdog.timing.instant import SECOND
 
 PERIOD_NS: Final = SECOND
-"""How often the status is checked if the manager expects no pings."""
+"""Interval of status updates if systemd expects no watchdog pings."""
 STATUS_MAX: Final = 200
 SPARE_NS: Final = 5 * SECOND
-"""Time for the clean-up after the last time limit of a stop."""
+"""Extra time requested from systemd for the clean-up after the last stop timeout."""
 _NS_PER_US: Final = 1_000
 
 
 def nothing() -> str:
-    """An empty status."""
     return ""
 
 
 class SystemdNotifier:
-    """The datagram socket from the environment, if there is one."""
+    """A client for the NOTIFY_SOCKET in `environ`. Does nothing if that is not set."""
 
     def __init__(self, environ: dict[str, str]) -> None:
         path = environ.get("NOTIFY_SOCKET", "")
@@ -38,7 +37,7 @@ class SystemdNotifier:
 
     @property
     def wants_pings(self) -> bool:
-        """True if the manager kills the daemon when its pings stop (WatchdogSec=)."""
+        """True if systemd kills the daemon when its pings stop (WatchdogSec=)."""
         return self._ping_ns > 0
 
     def tell(self, state: str) -> None:
@@ -54,11 +53,11 @@ class SystemdNotifier:
                 channel.close()
 
     def stopping(self, most_ns: int) -> None:
-        """The daemon stops, and may need `most_ns` for that, whatever TimeoutStopSec= says."""
+        """Report that the daemon is stopping, and extend TimeoutStopSec= to cover `most_ns`."""
         self.tell(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={(most_ns + SPARE_NS) // _NS_PER_US}")
 
     def arm(self, loop: EventLoop, status: Callable[[], str] = nothing) -> None:
-        """Ping now and at each interval, from `loop`. Send the status when it has changed."""
+        """Send watchdog pings and status changes, now and periodically from `loop`."""
         if not self._address:
             return
         words = ["WATCHDOG=1"] if self.wants_pings else []
@@ -72,7 +71,7 @@ class SystemdNotifier:
 
 
 def _ping_ns(environ: dict[str, str]) -> int:
-    """Half of the manager's timeout; 0 if it has none, or expects pings of another process."""
+    """Return half of systemd's watchdog timeout, or 0 if it expects no pings from this process."""
     period, pid = environ.get("WATCHDOG_USEC", ""), environ.get("WATCHDOG_PID", "")
     if not period.isdecimal() or pid not in {"", str(os.getpid())}:
         return 0
@@ -80,5 +79,5 @@ def _ping_ns(environ: dict[str, str]) -> int:
 
 
 def from_environment() -> SystemdNotifier:
-    """The service manager that started this process, if there is one."""
+    """Return a notifier for the service manager that started this process."""
     return SystemdNotifier(dict(os.environ))

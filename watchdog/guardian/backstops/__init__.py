@@ -1,1 +1,1 @@
-"""What removes the VIPs if the guardian fails: sentinel, hardware watchdog, self-fence."""
+"""Backstops that remove the VIPs if the guardian fails: sentinel, watchdog and self-fence."""

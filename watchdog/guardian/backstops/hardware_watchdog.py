@@ -1,9 +1,9 @@
 """The hardware watchdog: a timer that resets this machine unless it is petted in time.
 
-Opening the device arms it, so it is opened at the first pet. Closing it after the magic `V` disarms
-it. `rules/backstops.py` decides when to pet (docs/election.md, I5). Theory: the kernel's
-Documentation/watchdog/watchdog-api. A device without magic close is disarmed by every close, a
-device with `nowayout` by none.
+Opening the device arms it, so it is opened at the first pet. Closing it after writing the magic `V`
+disarms it. A device without magic close is disarmed by any close, and one with `nowayout` by none.
+`rules/backstops.py` decides when to pet (docs/election.md, I5). See the kernel's
+Documentation/watchdog/watchdog-api.
 """
 
 import errno
@@ -25,10 +25,10 @@ CLASSES: Final = "/sys/class/watchdog"
 _INFO: Final = struct.Struct("=II32s")
 _SECONDS: Final = struct.Struct("=i")
 _LEGACY: Final = (10, 130)
-"""Device numbers of /dev/watchdog, another name of /dev/watchdog0."""
+"""Device numbers of /dev/watchdog, an alias of /dev/watchdog0."""
 
 Control = Callable[[int, int, bytes], bytes]
-"""As fcntl.ioctl with bytes: takes the argument of the request, returns the answer."""
+"""The signature of `fcntl.ioctl` with a bytes argument."""
 
 
 def _ioctl(fd: int, request: int, argument: bytes) -> bytes:
@@ -36,11 +36,11 @@ def _ioctl(fd: int, request: int, argument: bytes) -> bytes:
 
 
 control: Control = _ioctl
-"""Sends a request to a device. Tests set another function, because they have no device."""
+"""The ioctl function. Tests replace it, because they have no device."""
 
 
 class HardwareWatchdog:
-    """One device. Every method returns an error text, or an empty one."""
+    """A watchdog device. Every method returns an error message, or "" on success."""
 
     def __init__(self, path: str, timeout_s: int, classes: str = CLASSES) -> None:
         self._path = path
@@ -65,7 +65,7 @@ class HardwareWatchdog:
         return ""
 
     def close(self) -> str:
-        """Disarm it, if it is armed."""
+        """Disarm and close the device, if it is armed."""
         if not self.is_armed:
             return ""
         fd, self._fd = self._fd, -1
@@ -77,7 +77,7 @@ class HardwareWatchdog:
         return ""
 
     def _arm(self) -> str:
-        """Open it and set its timeout. If the timeout cannot be set, it is disarmed again."""
+        """Open the device and set its timeout. Disarm it again if the timeout cannot be set."""
         try:
             fd = os.open(self._path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOCTTY)
         except OSError as error:
@@ -93,10 +93,10 @@ class HardwareWatchdog:
 
 
 def trial(path: str, timeout_s: int, classes: str = CLASSES) -> str:
-    """Why this device cannot be used; empty if it can.
+    """Test the watchdog device, and return why it cannot be used, or "".
 
-    If the kernel says that the device can be disarmed, it is opened for a moment. Otherwise only
-    the first pet will show whether it works.
+    The device is opened briefly, but only if sysfs reports that it can be disarmed. Otherwise only
+    the first pet shows whether it works.
     """
     fault = _node_fault(path) or _class_fault(path, timeout_s, classes)
     if fault:
@@ -110,7 +110,7 @@ def trial(path: str, timeout_s: int, classes: str = CLASSES) -> str:
 
 
 def _node_fault(path: str) -> str:
-    """What the device file shows without opening it."""
+    """Check the device file without opening it. Return an error message, or ""."""
     try:
         mode = os.stat(path).st_mode
     except OSError as error:
@@ -126,7 +126,7 @@ def _node_fault(path: str) -> str:
 
 
 def _class_fault(path: str, timeout_s: int, classes: str) -> str:
-    """What the kernel reports about the device without opening it."""
+    """Check the device's sysfs attributes. Return an error message, or ""."""
     if _attribute(path, "nowayout", classes) == "1":
         return (
             "has nowayout: once armed it cannot be disarmed, so every orderly step down would "
@@ -141,7 +141,7 @@ def _class_fault(path: str, timeout_s: int, classes: str) -> str:
 
 
 def _attribute(path: str, name: str, classes: str) -> str:
-    """An attribute of the device from sysfs; empty if there is none."""
+    """Return a sysfs attribute of the device, or "" if it is missing."""
     try:
         folder = _folder(path, Path(classes))
         return (folder / name).read_text(encoding="ascii").strip() if folder else ""
@@ -162,7 +162,7 @@ def _folder(path: str, classes: Path) -> Path | None:
 
 
 def _set_up(fd: int, timeout_s: int) -> str:
-    """Set the timeout of an open device. Returns why it cannot be used, or an empty text."""
+    """Set and verify the timeout of an open device. Return an error message, or ""."""
     try:
         options, _, _ = _INFO.unpack(control(fd, GETSUPPORT, bytes(_INFO.size)))
         if not options & CAN_MAGIC_CLOSE:
@@ -182,7 +182,7 @@ def _set_timeout(fd: int, timeout_s: int) -> None:
     try:
         control(fd, SETTIMEOUT, _SECONDS.pack(timeout_s))
     except OSError:
-        return  # the caller reads which timeout it has instead, and reports it
+        return  # the caller reads the timeout back and reports a mismatch
 
 
 def _wrong_timeout(wanted_s: int, found_s: int) -> str:
@@ -193,7 +193,7 @@ def _wrong_timeout(wanted_s: int, found_s: int) -> str:
 
 
 def _disarm(fd: int) -> str:
-    """Write the magic character and close. It is closed in any case."""
+    """Write the magic character and always close the device. Return an error message, or ""."""
     try:
         os.write(fd, MAGIC)
     except OSError as error:

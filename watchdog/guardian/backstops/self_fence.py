@@ -1,8 +1,8 @@
-"""Self-fence: resets this machine if it cannot go off in time, and if the operator wants that.
+"""Self-fencing: resets this machine if teardown misses its deadline, when so configured.
 
-Nothing is cleaned up or written to disk first, because what still runs is the fault. Theory: the
-kernel's Documentation/admin-guide/sysrq (`b`: reset at once, without sync or unmount). The trigger
-obeys root, whatever kernel.sysrq says.
+Nothing is cleaned up or synced first, because whatever is still running is the danger. See the
+kernel's Documentation/admin-guide/sysrq (`b`: reboot without sync or unmount). The trigger file
+works for root regardless of kernel.sysrq.
 """
 
 import os
@@ -12,13 +12,13 @@ TRIGGER: Final = "/proc/sysrq-trigger"
 RESET: Final = b"b"
 
 trigger_path: str = TRIGGER
-"""The file that resets the machine. Tests set another one."""
+"""The file that resets the machine. Tests replace it."""
 
 
 def fence(how: str, trigger: str = "") -> str:
-    """Reset this machine. If it returns, the text is the error.
+    """Reset this machine. Return an error message if that fails.
 
-    With `watchdog` the text is empty: the device is armed, and is not petted any more.
+    For `watchdog` this returns "" and does nothing: the device is armed and no longer petted.
     """
     assert how in {"watchdog", "sysrq"}, how
     if how == "watchdog":
@@ -36,7 +36,7 @@ def fence(how: str, trigger: str = "") -> str:
 
 
 def trial(how: str, trigger: str = "") -> str:
-    """Why this machine could not be reset in that way; empty if it can. Writes nothing."""
+    """Return why the machine cannot be reset by method `how`, or "". Has no side effects."""
     path = trigger or trigger_path
     if how != "sysrq" or os.access(path, os.W_OK):
         return ""

@@ -1,8 +1,8 @@
-"""Starts the sentinel process and gives it its orders through shared memory.
+"""Starts the sentinel process and controls it through shared memory.
 
-If the guardian is dead, or was stopped until the end of its tenure, the sentinel removes the VIPs
-and kills the hooks. `sentinel_life` is the code that runs there. The fork is made before there is a
-thread.
+If the guardian dies, or is stalled when its lease expires, the sentinel removes the VIPs and kills
+the hooks, the PostgreSQL primary and the services. `sentinel_loop` is the code of that process. It
+must be forked before any thread exists.
 """
 
 import contextlib
@@ -34,11 +34,11 @@ END_WITHIN_MS: Final = 2000
 
 
 class SentinelError(Exception):
-    """The sentinel could not be started. The text says why."""
+    """The sentinel process could not be started."""
 
 
 def is_needed(plan: Plan) -> bool:
-    """True if there are VIPs, hooks, a server or services that a sentinel would have to remove."""
+    """Return True if the plan has VIPs, hooks, a server or services for a sentinel to stop."""
     policy = policy_of(plan)
     return policy.has_vips or policy.has_hooks or policy.has_server or policy.has_services
 
@@ -51,9 +51,10 @@ def start(
     mark: int,
     entries: socket.socket | None = None,
 ) -> "Sentinel":
-    """Fork the sentinel, and wait until it is ready. Raises SentinelError.
+    """Fork the sentinel and wait until it is ready. Raises SentinelError.
 
-    `mark`: the mark of this guardian (see `marks`). `entries`: where to write to the history.
+    `mark` identifies this guardian's processes (see `marks`). `entries` is the socket for history
+    entries.
     """
     page = SharedPage()
     wake = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
@@ -71,7 +72,7 @@ def start(
         entries=entries,
     )
     gc.collect()
-    gc.freeze()  # so the child's garbage collector writes to no page, and none is copied
+    gc.freeze()  # keeps the child's garbage collector from dirtying copy-on-write pages
     pid = os.fork()
     if pid == 0:
         be_sentinel(given)
@@ -99,7 +100,7 @@ def _wait_until_ready(readable: int) -> str:
 
 
 class Sentinel:
-    """The running sentinel. No method waits for it, except `end`."""
+    """The guardian's handle on the sentinel process. Only `stop` blocks."""
 
     def __init__(self, pid: int, page: SharedPage, wake: int) -> None:
         self.pid = pid
@@ -111,7 +112,7 @@ class Sentinel:
         self._last = (Instant(0, 0), 0)
 
     def watch(self, s: Instant, hard_ns: int) -> None:
-        """Everything must be off by `s` + `hard_ns`. Call it before going on, and for a new `s`."""
+        """Set the teardown deadline to `s` + `hard_ns`. Call before escalating and on renewal."""
         self._last = (s, hard_ns)
         self._page.write_watched(WatchedClaim(is_on=True, s=s, hard_ns=hard_ns))
         if not self._watched:
@@ -119,46 +120,46 @@ class Sentinel:
             os.eventfd_write(self._wake, 1)
 
     def unwatch(self) -> None:
-        """Everything is confirmed off."""
+        """Cancel the sentinel's deadline, because teardown is confirmed."""
         s, hard_ns = self._last
         self._watched = False
         self._page.write_watched(WatchedClaim(is_on=False, s=s, hard_ns=hard_ns))
 
     def node_started(self, pid: int) -> None:
-        """Child `pid` is the node process. It has not been waited for yet."""
+        """Record child `pid`, which has not been reaped, as the node process."""
         found = processes.stat_of(pid)
         self._node = NodeRecord(pid, found.start if found else 0, b"")
         self._page.write_node(self._node)
 
     def node_gone(self) -> None:
-        """The node process was waited for. Its will is kept until the next process is alive."""
+        """Record that the node process was reaped. Its exit release stays until the next starts."""
         self._node = self._node._replace(pid=0, start=0)
         self._page.write_node(self._node)
 
     def arm_will(self, will: ArmExitRelease) -> None:
-        """Store what to send when the node process has ended and everything is off."""
+        """Store the exit release that the sentinel sends after cleaning up for a dead guardian."""
         self._node = self._node._replace(will=pack(will))
         self._page.write_node(self._node)
 
     def name_server(self, server: str) -> None:
-        """This database server must end with the tenure; empty: none."""
+        """Record the PostgreSQL server to kill when the lease expires; empty for none."""
         self._page.write_server(server)
-        if self._watched:  # it holds a descriptor of the server's first process
+        if self._watched:  # wake the sentinel so that it opens a pidfd of the postmaster
             os.eventfd_write(self._wake, 1)
 
     def assign(self, duties: CleanupTargets) -> None:
-        """Give it other duties. It reads them before it acts, so they count at once."""
+        """Replace the clean-up targets. The sentinel rereads them before it acts."""
         self._page.write_duties(duties)
         os.eventfd_write(self._wake, 1)
 
     def end(self) -> None:
-        """Kill it before it acts, even if it is stopped. Call it only when everything is off."""
-        with contextlib.suppress(OSError):  # it is gone already
+        """Kill and reap the sentinel, even if it is stopped. Call only after teardown."""
+        with contextlib.suppress(OSError):  # the process has already exited
             signal.pidfd_send_signal(self.pidfd, signal.SIGKILL)
         poll = select.poll()
         poll.register(self.pidfd, select.POLLIN)
         poll.poll(END_WITHIN_MS)
-        # The reaper may have waited for it already.
+        # The reaper may already have reaped it.
         with contextlib.suppress(ChildProcessError), scheduling.behind_all():
             os.waitpid(self.pid, os.WNOHANG)
         os.close(self.pidfd)

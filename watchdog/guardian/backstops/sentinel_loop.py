@@ -1,10 +1,10 @@
-"""The code of the sentinel process: it removes everything if the guardian fails to do so.
+"""The sentinel process, which tears the node down if the guardian fails to.
 
-It acts in two cases (docs/election.md, G10): the guardian is dead, or VIPs, hooks or a primary
-database server are still on at `hard` - slack. Until everything is confirmed gone, it makes no call
-that another program could block. After that, and only for a dead guardian, it sends the will,
-deletes the gate's tables and exits, so that the next guardian can start. A guardian that was only
-stopped sees by its own deadline that its time is over.
+It acts in two cases (docs/election.md, G10): the guardian has died, or teardown is not confirmed at
+`hard` - slack. Until VIPs, hooks, primary and services are confirmed gone, it makes no call that
+another program could block. If the guardian is dead, it then sends the exit release, deletes the
+gate's tables and exits, so that the next guardian can start. A guardian that was only stalled
+detects the expired lease by its own timer.
 """
 
 import contextlib
@@ -45,11 +45,13 @@ from watchdog.timing.instant import MS, SECOND, Instant
 NAME: Final = "qd-sentinel"
 READY: Final = b"ready"
 PRIORITY: Final = 11
-"""Above the guardian's, because it must run when the guardian does not."""
+"""Real-time priority; above the guardian's, so that a spinning guardian cannot starve it."""
 EAGER_LOOKS: Final = 50
 EAGER_NS: Final = MS
-"""Pause between the first tries: a killed process takes a moment to end, and the service manager
-may kill the sentinel soon."""
+"""Interval of the first retries.
+
+Killed processes exit quickly, and the service manager may soon kill the sentinel.
+"""
 RETRY_NS: Final = 50 * MS
 TELL_GAP_NS: Final = SECOND
 WILL_COPIES: Final = 3
@@ -60,7 +62,7 @@ EXIT_FAULT: Final = 1
 
 
 class SentinelContext(NamedTuple):
-    """What it inherits from the guardian by the fork."""
+    """The state that the sentinel inherits from the guardian through fork."""
 
     plan: Plan
     tag: str
@@ -72,11 +74,11 @@ class SentinelContext(NamedTuple):
     mark: int
     ready: int
     entries: socket.socket | None
-    """Where it writes its entries for the history."""
+    """Socket for history entries."""
 
 
 def be_sentinel(given: SentinelContext) -> Never:
-    """Run the sentinel. It never returns: no code of the guardian may run in this process."""
+    """Run the sentinel in the forked child. Never returns, so no guardian code runs there."""
     try:
         os.close(given.guardian_lock)
         fault = _separate(given)
@@ -95,10 +97,10 @@ def be_sentinel(given: SentinelContext) -> Never:
 
 
 def _separate(given: SentinelContext) -> str:
-    """Separate this process from the guardian. Returns why it cannot run in time, or ""."""
+    """Detach from the guardian and set the priority. Return an error message, or ""."""
     entries = {given.entries.fileno()} if given.entries else set()
     separate(NAME, {given.wake, given.node_lock, given.ready} | entries)
-    scheduling.lock_memory()  # the guardian has logged it if this is not permitted
+    scheduling.lock_memory()  # the guardian has already logged a failure
     scheduling.lift_session(given.plan.node.scheduling)
     if given.plan.node.scheduling != "rt":
         return ""  # niceness was inherited
@@ -115,7 +117,7 @@ def _live(given: SentinelContext, log: GuardianLog, fault: str) -> int:
         return EXIT_FAULT
     guardian = os.pidfd_open(given.guardian)
     if os.getppid() != given.guardian:
-        return EXIT_FAULT  # it died at once, before anything was on
+        return EXIT_FAULT  # the guardian died before it could escalate
     life = SentinelLoop(given, guardian, log)
     os.write(given.ready, READY)
     life.run()
@@ -123,10 +125,10 @@ def _live(given: SentinelContext, log: GuardianLog, fault: str) -> int:
 
 
 def may_send_will(watched: WatchedClaim, now: Instant, *, has_de_escalation: bool) -> bool:
-    """True if voters may be informed that the tenure is over. Everything must be off.
+    """Return True if voters may be released from their promises. Requires a finished teardown.
 
-    The sentinel cannot run the de-escalation hook, and what the hook ends may run elsewhere. So
-    with such a hook no will is sent before `hard`.
+    The sentinel cannot run the de-escalation hook, which may have to stop something on another
+    host. If such a hook is configured, no exit release is sent before `hard`.
     """
     if not has_de_escalation or not watched.hard_ns:
         return True
@@ -134,7 +136,7 @@ def may_send_will(watched: WatchedClaim, now: Instant, *, has_de_escalation: boo
 
 
 class SentinelLoop:
-    """The loop of the sentinel. `guardian` is the guardian's pidfd."""
+    """The sentinel's event loop. `guardian` is a pidfd of the guardian."""
 
     def __init__(self, given: SentinelContext, guardian: int, log: GuardianLog) -> None:
         self._plan = given.plan
@@ -154,19 +156,19 @@ class SentinelLoop:
         has_services = policy_of(given.plan).has_services
         self._services = ServiceGroups(PREFIX + given.tag) if has_services else None
         self._is_off = False
-        """What the page says is on was confirmed gone."""
+        """True once everything that the shared page lists as active is confirmed gone."""
         self._next_log_line: Due | None = None
         self._poll = select.poll()
         for fd in (guardian, given.wake, self._timer.fd):
             self._poll.register(fd, select.POLLIN)
 
     def run(self) -> None:
-        """Watch the guardian until it is dead and everything of it is gone."""
+        """Monitor the guardian until it dies, then clean up after it."""
         while self._guardian not in self._wait():
             self._check()
         self._clean_up_after_death()
 
-    # --- while the guardian lives
+    # --- while the guardian is alive
 
     def _wait(self) -> set[int]:
         now = clock.now()
@@ -176,7 +178,7 @@ class SentinelLoop:
             self._timer.clear()
         if self._wake in ready:
             with contextlib.suppress(BlockingIOError):
-                os.read(self._wake, COUNT_SIZE)  # unlike eventfd_read, it continues after a SIGSTOP
+                os.read(self._wake, COUNT_SIZE)  # unlike eventfd_read, this survives a SIGSTOP
         return ready
 
     def _wake_at(self, now: Instant) -> int | None:
@@ -192,13 +194,13 @@ class SentinelLoop:
         return Due(watched.s, watched.hard_ns - self._plan.timing.slack_ns)
 
     def _check(self) -> None:
-        """Act if the time for what is on has passed."""
+        """Tear the node down if the guardian has missed its deadline."""
         self._read()
         if not self._watched.is_on or not self._due.is_past(clock.now()):
             self._is_off = False
             return
-        # A stopped guardian that runs for a moment may finish the action in which it was stopped,
-        # for example add a VIP. So this goes on until the page says something else.
+        # A stalled guardian that runs briefly may finish its current action, such as adding a VIP.
+        # So repeat the teardown until the shared page changes.
         why = self._take_off(self._node.pid, is_again=self._is_off)
         if why:
             self._is_off = False
@@ -208,7 +210,7 @@ class SentinelLoop:
             self._log.alarm("sentinel_acted", why="the guardian did not go off in time")
 
     def _read(self) -> None:
-        """Read the page. If that fails now, the last state counts: its deadline is earlier."""
+        """Reload the shared page. On failure keep the last state, whose deadline is earlier."""
         self._watched = self._page.read_watched() or self._watched
         self._node = self._page.read_node() or self._node
         duties = self._page.read_duties()
@@ -225,9 +227,9 @@ class SentinelLoop:
             self._server, self._ender = server, ProcessKiller.of(server)
 
     def _take_off(self, node: int, *, is_again: bool) -> str:
-        """Remove the VIPs, kill hooks, server and services. Return what is left."""
+        """Remove the VIPs and kill hooks, server and services. Return what remains, or ""."""
         vip = self._vips.remove()
-        # While this node is off, a primary may run: it is taken over as it is.
+        # A primary may run without a lease, waiting to be adopted, and is then spared.
         server = self._ender.end() if self._ender and self._watched.is_on else ""
         services = self._services.end() if self._services and self._watched.is_on else ""
         rest = self._leftovers.kill(node, is_again=is_again)
@@ -254,7 +256,7 @@ class SentinelLoop:
         self._send_will(self._node)
         if not self._had_vips:
             return
-        # These come last, because the rules of other programs, or the disk, may delay them.
+        # Do this last, because the disk or another program's nftables rules may delay it.
         fault = "" if self._plan.node.gate == "none" else gate.clear(self._tag)
         if fault:
             self._log.warning("gate_left", why=fault)
@@ -270,13 +272,13 @@ class SentinelLoop:
 
     def _send_will(self, node: NodeRecord) -> None:
         if self._services and self._services.owed():
-            return  # shared storage is still in use, so the others must fence this node
+            return  # shared storage is still in use, so the other nodes must fence this one
         policy = policy_of(self._plan)
         if not node.will or not may_send_will(
             self._watched, clock.now(), has_de_escalation=policy.has_de_escalation
         ):
             return
-        with contextlib.suppress(PacketError):  # the guardian has checked it
+        with contextlib.suppress(PacketError):  # the guardian has validated the packet
             will = unpack_to_guardian(node.will)
             if isinstance(will, ArmExitRelease):
                 sender = ExitReleaseSender()

@@ -1,11 +1,12 @@
-"""The memory that guardian and sentinel share: what is on, until when, and the will.
+"""The shared memory through which the guardian controls the sentinel.
 
-It also has the database server that must end with the tenure, and the VIPs after a reload.
+It holds the lease deadline, the node process and its exit release, the PostgreSQL server to kill,
+and the VIPs after a reload.
 
-The guardian may be killed or stopped in the middle of a write. So a record has two slots, written
-in turn, and a slot counts only if it is complete (number, size and CRC). The reader gets the newest
-complete one. At worst that is the one before, whose deadline is earlier. Writing needs no system
-call.
+The guardian may be killed or stopped in the middle of a write. Each record therefore has two slots
+that are written alternately, and a slot is valid only if its sequence number, size and CRC match.
+The reader gets the newest valid slot: at worst the previous value, whose deadline is earlier.
+Writing needs no system call.
 """
 
 import json
@@ -19,10 +20,10 @@ from watchdog.plan.model import VipPlan
 from watchdog.timing.instant import Instant
 
 READS_MAX: Final = 16
-"""Attempts to read a record while it is being written. Each write leaves one slot alone."""
+"""Read attempts for a record under concurrent writes. Each write leaves one slot intact."""
 SLOTS: Final = 2
 _HEAD: Final = struct.Struct("=QII")
-"""Number of the write (0: none), size of the payload, CRC of both and the payload."""
+"""Slot header: sequence number (0 if unused), payload size, and a CRC over both and the payload."""
 _WATCHED: Final = struct.Struct("=?QQQ")
 _NODE: Final = struct.Struct("=QQ")
 
@@ -30,35 +31,35 @@ WATCHED_SIZE: Final = _WATCHED.size
 NODE_SIZE: Final = _NODE.size + PACKET_SIZE_MAX
 SERVER_SIZE: Final = 1024
 DUTIES_SIZE: Final = 16384
-"""Enough for the VIPs of two plans."""
+"""Large enough for the VIPs of the old and the new plan during a reload."""
 
 
 class WatchedClaim(NamedTuple):
-    """What may be on, counted from `s`. While off, `s` and `hard_ns` are those of the last time."""
+    """The lease that the sentinel enforces. It began at `s`; after teardown, the last lease."""
 
     is_on: bool
     s: Instant
     hard_ns: int
-    """0: nothing was on since the guardian's start."""
+    """0 if this guardian has never escalated."""
 
 
 class NodeRecord(NamedTuple):
-    """The node process, and the packet with its will, or with that of the last process."""
+    """The identity of the node process, and the most recent exit release packet."""
 
     pid: int
-    """0: there is none."""
+    """0 if no node process is running."""
     start: int
     will: bytes
-    """Empty: there is none."""
+    """Empty if no exit release is stored."""
 
 
 class CleanupTargets(NamedTuple):
-    """What the sentinel has to remove, if that is not what the plan of the start says."""
+    """What the sentinel must remove after a reload has changed the start-up plan."""
 
     vips: tuple[VipPlan, ...]
     has_hooks: bool
     had_vips: bool
-    """There may be a gate and a stored list, even if `vips` is empty now."""
+    """True if a gate and a stored VIP list may exist, even if `vips` is now empty."""
     log_json: bool
 
 
@@ -67,7 +68,7 @@ NOBODY: Final = NodeRecord(0, 0, b"")
 
 
 class SharedRecord:
-    """Two slots in a piece of memory, with one writer and one reader in different processes."""
+    """A two-slot record in shared memory, with one writer and one reader process."""
 
     def __init__(self, memory: memoryview, size_max: int) -> None:
         assert len(memory) == record_size(size_max), "memory of another size"
@@ -77,17 +78,17 @@ class SharedRecord:
         self._number = 0
 
     def write(self, payload: bytes) -> None:
-        """Write the payload into the slot that does not have the newest one."""
+        """Write `payload` over the older of the two slots."""
         assert len(payload) <= self._size_max, "a payload that has no place"
         self._number += 1
         slot = self._slots[self._number % SLOTS]
-        # The slot is invalid from the first byte on. The head makes it valid, so it comes last.
+        # Invalidate the slot first. The header makes it valid again, so it is written last.
         slot[: _HEAD.size] = bytes(_HEAD.size)
         slot[_HEAD.size : _HEAD.size + len(payload)] = payload
         slot[: _HEAD.size] = _HEAD.pack(self._number, len(payload), _sum(self._number, payload))
 
     def read(self) -> bytes | None:
-        """The newest complete payload; None if there is none."""
+        """Return the newest complete payload, or None."""
         for _ in range(READS_MAX):
             found = [whole for slot in self._slots if (whole := self._whole(slot))]
             if found:
@@ -103,7 +104,7 @@ class SharedRecord:
 
 
 def record_size(size_max: int) -> int:
-    """Size of a record in bytes. Each slot begins at a cache line of its own."""
+    """Return the size of a record in bytes, with each slot aligned to a cache line."""
     return SLOTS * -(-(_HEAD.size + size_max) // 64) * 64
 
 
@@ -112,7 +113,7 @@ def _sum(number: int, payload: bytes) -> int:
 
 
 class SharedPage:
-    """Create it before the fork: only this process and its child have this memory."""
+    """Anonymous shared memory for guardian and sentinel. Create it before the fork."""
 
     def __init__(self) -> None:
         watched_size = record_size(WATCHED_SIZE)
@@ -129,11 +130,10 @@ class SharedPage:
         self.write_server("")
 
     def write_watched(self, watched: WatchedClaim) -> None:
-        """Store what is on from now on."""
         self._watched.write(_WATCHED.pack(watched.is_on, *watched.s, watched.hard_ns))
 
     def read_watched(self) -> WatchedClaim | None:
-        """What is on; None if that cannot be read at this moment."""
+        """Return the watched lease, or None if no consistent value could be read."""
         payload = self._watched.read()
         if payload is None:
             return None
@@ -141,11 +141,10 @@ class SharedPage:
         return WatchedClaim(is_on, Instant(boot_ns, raw_ns), hard_ns)
 
     def write_node(self, node: NodeRecord) -> None:
-        """Store which node process is alive, and its will."""
         self._node.write(_NODE.pack(node.pid, node.start) + node.will)
 
     def read_node(self) -> NodeRecord | None:
-        """The node process; None if that cannot be read at this moment."""
+        """Return the node process record, or None if no consistent value could be read."""
         payload = self._node.read()
         if payload is None:
             return None
@@ -153,20 +152,19 @@ class SharedPage:
         return NodeRecord(pid, start, payload[_NODE.size :])
 
     def write_server(self, server: str) -> None:
-        """Store which database server must end with the tenure; empty: none."""
+        """Store the identity of the PostgreSQL server to kill; empty for none."""
         self._server.write(server.encode())
 
     def read_server(self) -> str | None:
-        """The database server; None if that cannot be read at this moment."""
+        """Return the server's identity, or None if no consistent value could be read."""
         payload = self._server.read()
         return None if payload is None else payload.decode()
 
     def write_duties(self, duties: CleanupTargets) -> None:
-        """Store what the sentinel has to remove from now on."""
         self._duties.write(json.dumps(duties).encode())
 
     def read_duties(self) -> CleanupTargets | None:
-        """The duties; None if they have never changed, or cannot be read at this moment."""
+        """Return the clean-up targets, or None if they are unchanged or could not be read."""
         payload = self._duties.read()
         if not payload:
             return None

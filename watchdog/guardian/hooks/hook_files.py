@@ -1,8 +1,8 @@
-"""Checks if a hook's file can be run safely: only trusted users may be able to change it.
+"""Checks that a hook's file is safe to run: only trusted users may be able to change it.
 
-The file and every directory above it must belong to root, to the guardian's user or to the hooks'
-user, and other users must not be able to write there. Symbolic links are followed. A sticky
-directory may be writable, because it protects its entries.
+The file and all its parent directories must belong to root, the guardian's user or the hooks' user,
+and must not be writable by others. Symbolic links are followed. A sticky directory may be writable,
+because it protects its entries.
 """
 
 import os
@@ -15,7 +15,10 @@ from watchdog.system import executables
 
 
 class HookRefusal(NamedTuple):
-    """Why a hook cannot be run. `what` follows "the hook FILE"; `advice`, `command`: remedies."""
+    """Why a hook cannot run.
+
+    `what` completes "the hook FILE ..."; the other fields are remedies.
+    """
 
     what: str
     advice: str = ""
@@ -23,7 +26,7 @@ class HookRefusal(NamedTuple):
 
 
 def fault(argv: tuple[str, ...], owners: set[int], account: users.Account | None = None) -> str:
-    """The refusal in one line for the log; empty if the hook can be run."""
+    """Return a one-line explanation of why the hook cannot run, or ""."""
     found = refusal(argv, owners, account)
     if not found:
         return ""
@@ -35,9 +38,9 @@ def fault(argv: tuple[str, ...], owners: set[int], account: users.Account | None
 def refusal(
     argv: tuple[str, ...], owners: set[int], account: users.Account | None = None
 ) -> HookRefusal | None:
-    """Why the hook cannot be run; None if it can.
+    """Return why the hook cannot run, or None.
 
-    `owners`: trusted uids. `account`: the user who runs it, if not the guardian's own.
+    `owners` are the trusted uids. `account` runs the hook, or None for the guardian's own user.
     """
     path = argv[0]
     name = shlex.quote(path)

@@ -1,9 +1,9 @@
-"""All processes that hooks, a helper or restart actions have started, to kill together.
+"""Groups the processes started by hooks, a helper or restart actions, to kill them together.
 
-Where possible it is a cgroup v2; it needs no controller, and a daemon that forks twice stays in it.
-Otherwise the group is all descendants of the guardian, which is a subreaper then and so inherits
-orphans. It counts as empty only if the kernel shows no process in it, not because a signal was
-sent.
+The group is a cgroup v2 where possible; that needs no controller and contains double-forking
+daemons. Otherwise it consists of the guardian's descendants, and the guardian becomes a subreaper
+to inherit orphans. A group counts as empty only when the kernel shows no process in it, not when
+the signal was sent.
 """
 
 import contextlib
@@ -20,7 +20,7 @@ Watch = Callable[[int, Callable[[], None], int], None]
 
 
 def find_mount(mountinfo: str) -> str:
-    """Where cgroup2 is mounted, from the text of /proc/self/mountinfo; empty: nowhere."""
+    """Return the cgroup2 mount point in the text of /proc/self/mountinfo, or ""."""
     for line in mountinfo.splitlines():
         fields, _, tail = line.partition(" - ")
         words = fields.split(" ")
@@ -30,7 +30,7 @@ def find_mount(mountinfo: str) -> str:
 
 
 def own_path(cgroup: str) -> str:
-    """The path of our cgroup below the mount, from the text of /proc/self/cgroup."""
+    """Return the cgroup v2 path in the text of /proc/PID/cgroup, relative to the mount point."""
     for line in cgroup.splitlines():
         if line.startswith("0::"):
             return line[3:].strip("/")
@@ -46,9 +46,11 @@ def _read(path: str) -> str:
 
 
 class HookGroup:
-    """Without a cgroup: our descendants, except children with `is_spared(pid)` and theirs.
+    """A killable process group: a cgroup, or else the guardian's descendants.
 
-    `is_used`: create the cgroup. Otherwise it is only opened if an earlier guardian has left it.
+    Without a cgroup, children for which `is_spared(pid)` is true are excluded with their
+    descendants. Unless `is_used`, the cgroup is not created, only opened if a previous guardian
+    left it.
     """
 
     def __init__(self, name: str, is_spared: Callable[[int], bool], *, is_used: bool) -> None:
@@ -62,7 +64,7 @@ class HookGroup:
             self._open(self._place, is_used)
 
     def use(self) -> None:
-        """Create the cgroup of a group that was not used so far. Call `watch` again afterwards."""
+        """Create the cgroup of a previously unused group. Call `watch` again afterwards."""
         if self._place and not self.path and not self._is_used:
             self._open(self._place, is_used=True)
         self._is_used = True
@@ -80,7 +82,7 @@ class HookGroup:
 
     @property
     def join_file(self) -> str:
-        """A process that writes 0 here joins the group; /dev/null if there is no cgroup."""
+        """The file to which a process writes 0 to join the cgroup; /dev/null without a cgroup."""
         return os.path.join(self.path, "cgroup.procs") if self.path else "/dev/null"
 
     @property
@@ -91,14 +93,17 @@ class HookGroup:
         return not processes.descendants(self._is_spared)
 
     def kill_the_rest(self) -> bool:
-        """Without a cgroup: SIGKILL our processes, found by one look. True if there were none."""
+        """Without a cgroup, scan /proc once and SIGKILL the members.
+
+        Return True if there were none.
+        """
         found = processes.descendants(self._is_spared)
         for pid, start in found.items():
             processes.kill(pid, start)
         return not found
 
     def kill(self) -> None:
-        """SIGKILL all processes in it. They may take a moment to end: see `is_empty`."""
+        """SIGKILL all members. They exit asynchronously; see `is_empty`."""
         if not self.path:
             self.kill_the_rest()
             return
@@ -118,9 +123,9 @@ class HookGroup:
                     processes.kill(int(pid), found.start)
 
     def watch(self, watch: Watch, changed: Callable[[], None]) -> None:
-        """Call `changed` when the group may have become empty, or has got a process."""
+        """Call `changed` whenever the cgroup becomes empty or populated."""
         if not self.path:
-            return  # SIGCHLD reports it, because orphans become our children
+            return  # SIGCHLD reports exits instead, because the guardian adopts orphans
 
         def on_event() -> None:
             os.pread(self._events, 4096, 0)

@@ -1,8 +1,8 @@
-"""Writes what a hook prints to the log: the first 64 KiB or 500 lines.
+"""Logs the output of a hook, up to 64 KiB or 500 lines.
 
-The pipe stays open while any process has it, or until `finish`: otherwise a service that the hook
-has started would die of SIGPIPE. Output beyond the limit is discarded in steps, without copying, so
-that it takes no processor time from the deadline.
+The pipe stays open until its last writer closes it or `finish` is called; otherwise a service
+started by the hook would die of SIGPIPE. Excess output is discarded at a limited rate and without
+copying, so that it cannot take CPU time from lease enforcement.
 """
 
 import contextlib
@@ -16,18 +16,18 @@ from watchdog.timing.instant import MS
 
 OUTPUT_MAX: Final = 64 * 1024
 LINES_MAX: Final = 500
-"""A line in the log is much longer than the shortest line of a hook."""
+"""Lines are limited too, because each log line adds overhead to even the shortest output."""
 CHUNK: Final = 16 * 1024
 DRAIN_SIZE: Final = 1 << 20
 DRAIN_GAP_NS: Final = 10 * MS
 LINE_MAX: Final = 1000
 LAST_READS: Final = OUTPUT_MAX // CHUNK + 1
-"""Enough reads for all that may be kept. A process that writes on must not be read for ever."""
+"""Reads in `finish`: enough for OUTPUT_MAX, and bounded in case a process keeps writing."""
 SPLICE_F_NONBLOCK: Final = 2
 
 
 class HookOutput:
-    """Reads `fd` until all processes have closed it, or `finish`. `line(text)` gets the lines."""
+    """Reads a hook's output pipe until EOF or `finish`, and passes each line to `line`."""
 
     def __init__(self, fd: int, loop: EventLoop, line: Callable[[str], None]) -> None:
         self.is_open = True
@@ -38,12 +38,12 @@ class HookOutput:
         self._lines_left = LINES_MAX
         self._rest = b""
         os.set_blocking(fd, False)
-        with contextlib.suppress(OSError):  # the user's limit is reached: discarding is slower then
+        with contextlib.suppress(OSError):  # over the user's pipe limit; discarding is then slower
             fcntl.fcntl(fd, fcntl.F_SETPIPE_SZ, DRAIN_SIZE)
         loop.watch(fd, self._on_readable)
 
     def finish(self) -> None:
-        """Read what is there and close the pipe. Only for hooks that start nothing lasting."""
+        """Read the buffered output and close the pipe. Only for hooks that leave no daemons."""
         for _ in range(LAST_READS):
             if self.is_open and self._left > 0:
                 self._on_readable()
@@ -95,7 +95,7 @@ class HookOutput:
         self._loop.call_in(DRAIN_GAP_NS, self._watch_again)
 
     def _watch_again(self) -> None:
-        if self.is_open:  # otherwise the number may belong to another file now
+        if self.is_open:  # otherwise the descriptor number may have been reused
             self._loop.watch(self._fd, self._on_readable)
 
     def _close(self) -> None:

@@ -1,8 +1,8 @@
-"""Starts a hook with the configured command, its own environment, and JSON on stdin.
+"""Starts a hook with its configured command, a clean environment, and JSON on stdin.
 
-The command never contains words from a packet. The file is checked before each start. The hook
-leads a session of its own, and is in its group before any code of it runs. docs/hooks.md describes
-what hooks can rely on.
+The command line never contains data from a packet. The file is checked before each start. The hook
+leads its own session, and joins its cgroup before any of its code runs. docs/hooks.md describes the
+guarantees.
 """
 
 import json
@@ -25,14 +25,14 @@ JOIN: Final = (
     '[ "$3" = 0 ] || ulimit -p "$3" 2>/dev/null || ulimit -u "$3" 2>/dev/null; '
     'shift 3; exec "$@"'
 )
-"""Constant shell code: joins the group, sets the OOM score and the process limit, then becomes the
-hook."""
+"""Fixed shell code that joins the cgroup, sets OOM score and process limit, and execs the hook."""
 PROCESSES_MAX: Final = {"state_change": 4096}
-"""Processes and threads that the user of such a hook may have. For root there is no limit.
+"""RLIMIT_NPROC by hook event; it has no effect for root.
 
-Only for hooks that start no services, because a service would inherit the limit."""
+Only hooks that start no services are limited, because a service would inherit the limit.
+"""
 OUTPUTS_MAX: Final = 64
-"""Pipes that processes left by earlier hooks may hold."""
+"""Maximum number of output pipes that processes left by earlier hooks may keep open."""
 NOT_KEPT: Final = (
     f"(its output is not kept: what earlier hooks left running still holds {OUTPUTS_MAX} pipes; "
     "let it log elsewhere)"
@@ -40,14 +40,14 @@ NOT_KEPT: Final = (
 
 
 class StartedHook(NamedTuple):
-    """The first process of a hook. `output` is None if its output is not kept."""
+    """The main process of a running hook. `output` is None if its output is discarded."""
 
     pid: int
     output: HookOutput | None
 
 
 class HookData(NamedTuple):
-    """The data for a hook: the same in its environment and as JSON on stdin."""
+    """The event data that a hook receives, both in its environment and as JSON on stdin."""
 
     event: str
     epoch: int = 0
@@ -62,17 +62,17 @@ class HookData(NamedTuple):
 
 
 def in_group(group: HookGroup, oom_score: int, argv: list[str]) -> list[str]:
-    """Command that joins the group and then becomes `argv`. The shell parses no word of `argv`."""
+    """Return a command that joins `group` and execs `argv`. The shell never parses `argv`."""
     return ["/bin/sh", "-c", JOIN, "sh", group.join_file, str(oom_score), "0", *argv]
 
 
 def user_of(plan: Plan) -> users.Account | None:
-    """The user who runs the hooks, if not the guardian's own. It may take long."""
+    """Look up the account that runs hooks; None for the guardian's own. May block."""
     return users.find(plan.hooks.user) if plan.hooks.user else None
 
 
 def fault(plan: Plan, argv: tuple[str, ...], account: users.Account | None) -> str:
-    """Why a hook would not be started, with what to do; empty when it would."""
+    """Return why a hook cannot be started, with the remedy, or ""."""
     if plan.hooks.user and not account:
         return f"hooks.user: there is no user {plan.hooks.user}"
     owners = {0, os.geteuid()} | ({account.uid} if account else set())
@@ -86,14 +86,14 @@ def command(
     join_file: str = "/dev/null",
     oom_score: int = 0,
 ) -> list[str]:
-    """The command that starts a hook: in its group, with its limits, as its user."""
+    """Return the command line that starts a hook in its cgroup, with its limits and user."""
     whose = users.prefix(account, keeps_nothing=False) if account else []
     numbers = [str(oom_score), str(PROCESSES_MAX.get(event, 0))]
     return ["/bin/sh", "-c", JOIN, "sh", join_file, *numbers, *whose, *argv]
 
 
 def told(plan: Plan, facts: HookData) -> dict[str, str | int]:
-    """The JSON for a hook's stdin, as a dict."""
+    """Return the JSON object for a hook's stdin."""
     return {
         "schema": 1,
         **facts._asdict(),
@@ -105,14 +105,14 @@ def told(plan: Plan, facts: HookData) -> dict[str, str | int]:
 
 
 def environment(said: Mapping[str, str | int]) -> dict[str, str]:
-    """The whole environment of a hook, with the same data as on stdin."""
+    """Return the complete environment of a hook, with the same data as its stdin."""
     values = {f"QUORUMDOG_{name.upper()}": str(value) for name, value in said.items()}
     del values["QUORUMDOG_SCHEMA"]
     return {"PATH": PATH, "LC_ALL": "C.UTF-8", **values}
 
 
 class HookStarter:
-    """Knows the user of the hooks, and keeps their output."""
+    """Spawns hooks as the configured user, and logs their output."""
 
     def __init__(self, plan: Plan, loop: EventLoop, log: GuardianLog) -> None:
         self._plan = plan
@@ -122,28 +122,28 @@ class HookStarter:
         self._outputs: set[HookOutput] = set()
 
     def follow(self, plan: Plan, account: users.Account | None) -> None:
-        """Use another plan from now on. `account`: its `user_of`."""
+        """Switch to a new plan. `account` is the result of `user_of(plan)`."""
         self._plan, self._account = plan, account
 
     def fault(self, argv: tuple[str, ...]) -> str:
-        """Why the hook would not be started, and what to do; empty if it would."""
+        """Return why the hook cannot be started, with the remedy, or ""."""
         return fault(self._plan, argv, self._account)
 
     @property
     def is_crowded(self) -> bool:
-        """True if too many processes that earlier hooks have left still hold their output."""
+        """True if processes left by earlier hooks keep too many output pipes open."""
         return sum(output.is_open for output in self._outputs) >= OUTPUTS_MAX
 
     def start(
         self, argv: tuple[str, ...], facts: HookData, group: HookGroup, oom_score: int = 0
     ) -> int:
-        """Start a hook and return its pid. Its output is read while it is open. Raises OSError."""
+        """Start a hook and return its pid. Its output is logged until EOF. Raises OSError."""
         return self.begin(argv, facts, group, oom_score).pid
 
     def begin(
         self, argv: tuple[str, ...], facts: HookData, group: HookGroup, oom_score: int = 0
     ) -> StartedHook:
-        """As `start`, for a caller that ends the output itself because nothing lasting is left."""
+        """Like `start`, but also return the output reader, so that the caller can close it."""
         why = self.fault(argv)
         if why:
             raise OSError(why)
@@ -161,7 +161,7 @@ class HookStarter:
         return StartedHook(pid, None if output is None else self._capture(output, facts.event))
 
     def _pipe(self, event: str) -> tuple[int | None, int]:
-        """Our end of the output, and the hook's. Each open pipe needs a place in the loop."""
+        """Return both ends of a hook's output pipe, or (None, /dev/null) at the pipe limit."""
         if self.is_crowded:
             self._log.info("hook_output", hook=event, text=NOT_KEPT)
             return None, os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)

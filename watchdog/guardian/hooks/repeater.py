@@ -1,8 +1,8 @@
-"""Runs the escalation hook again after a VIP was added again, to restore its routes.
+"""Reruns the escalation hook after a VIP was restored, so that it can recreate its routes.
 
-The VIPs stay, whatever the outcome. What the first run has left running goes on, and a failure is
-only an alarm. The run is a guest of the hooks' group, so it ends before the de-escalation hook
-begins. One runs at a time; requests in the meantime cause one more run (docs/hooks.md).
+The VIPs are kept whatever the result; a failure only raises an alarm. Processes left by the first
+run are spared. The rerun is in the hooks' group, so it is killed before the de-escalation hook
+starts. Requests during a run are coalesced into one more run (docs/hooks.md).
 """
 
 from collections.abc import Callable
@@ -17,7 +17,7 @@ from watchdog.timing.instant import MS
 
 
 class HookRepeater:
-    """`is_settled()`: whether programs that must end with the tenure may start now."""
+    """Reruns the escalation hook, one run at a time, while `is_settled()` is true."""
 
     def __init__(
         self,
@@ -38,13 +38,13 @@ class HookRepeater:
         )
 
     def follow(self, argv: tuple[str, ...]) -> None:
-        """Run another escalation hook from now on; empty: none."""
+        """Replace the escalation hook's command; empty for none."""
         self._argv = argv
         if not argv:
             self._next = None
 
     def run(self, order: RepeatHook) -> None:
-        """Run the hook, or once more after the present run. HookRepeated follows."""
+        """Run the hook now, or after the current run. HookRepeated follows."""
         if self._pid:
             self._next = order
             return

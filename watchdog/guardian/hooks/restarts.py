@@ -1,9 +1,9 @@
-"""Runs the restart action of a check when lifecheck asks for it.
+"""Runs the restart action of a check at the request of lifecheck.
 
-Lifecheck only names the check; command, timeout and count come from the guardian's own plan. An
-action of an `always` check may start a service that outlives the tenure, so it has a group of its
-own. An action of an `escalated` check runs in the hooks' group, and only while this node is on and
-its escalation hook has succeeded (docs/hooks.md).
+Lifecheck sends only the check's name; command, timeout and rate limit come from the guardian's own
+plan. The action of an `always` check may start a service that outlives the lease, so it has its own
+cgroup. The action of an `escalated` check runs in the hooks' group, and only while this node holds
+the VIPs and its escalation hook has succeeded (docs/hooks.md).
 """
 
 from collections.abc import Callable
@@ -27,7 +27,7 @@ EVENT: Final = "restart"
 
 
 class _Running(NamedTuple):
-    """One action that is running."""
+    """A running restart action."""
 
     check: CheckPlan
     ticket: int
@@ -36,7 +36,7 @@ class _Running(NamedTuple):
 
 
 class RestartRunner:
-    """`is_settled()`: whether programs that must end with the tenure may start now."""
+    """Runs restart actions. Those of `escalated` checks start only while `is_settled()`."""
 
     def __init__(
         self,
@@ -56,11 +56,11 @@ class RestartRunner:
         self._starter = starter
         self._checks: dict[str, CheckPlan] = {}
         self._limits: dict[str, RestartBudget[Instant]] = {}
-        """Also of checks that a reload has removed: their actions may still run or be asked for."""
+        """Includes checks removed by a reload, whose actions may still be running or requested."""
         self._running: dict[str, _Running] = {}
         self._timed_out: set[str] = set()
         self._logged_refusals: dict[str, str] = {}
-        """The refusal that was logged last for each check. The same one is not logged again."""
+        """The last refusal logged for each check, to suppress repetitions."""
         self._answer: Callable[[RestartEnded], None] | None = None
         self._is_stopping = False
         self._group_name = f"quorumdog-restart-{tag}"
@@ -69,7 +69,10 @@ class RestartRunner:
         self.take_plan(plan)
 
     def take_plan(self, plan: Plan) -> None:
-        """Use the actions of `plan` from now on. Earlier restarts still count."""
+        """Switch to the restart actions of `plan`.
+
+        Earlier restarts still count towards the limits.
+        """
         checks = plan.node.lifecheck.checks
         self._checks = {check.name: check for check in checks if check.on_fail.kind == "restart"}
         for name, check in self._checks.items():
@@ -79,17 +82,17 @@ class RestartRunner:
             self._group = HookGroup(self._group_name, lambda _: True, is_used=True)
 
     def keeps(self, pid: int) -> bool:
-        """True if our child `pid` belongs to an action that outlives the tenure."""
+        """Return True if child `pid` belongs to a restart action that outlives the lease."""
         if any(pid == r.pid and r.check.when == "always" for r in self._running.values()):
             return True
         return processes.oom_score_of(pid) == processes.KEPT_OOM_SCORE
 
     def knows(self, check: str) -> bool:
-        """True if that check has a restart action, or had one before a reload."""
+        """Return True if the check has a restart action, or had one before a reload."""
         return check in self._limits
 
     def run(self, wanted: RestartWanted, answer: Callable[[RestartEnded], None]) -> None:
-        """Run the action of a known check. `answer` is called once, maybe at once."""
+        """Run a known check's restart action. `answer` is called once, possibly immediately."""
         if wanted.check not in self._checks:
             answer(RestartEnded(wanted.ticket, ok=False, detail="a reload has removed the action"))
             return
@@ -104,28 +107,28 @@ class RestartRunner:
             answer(RestartEnded(wanted.ticket, ok=False, detail=fault))
 
     def forget_asker(self) -> None:
-        """Lifecheck has ended: running actions go on, and are not answered."""
+        """Drop pending replies, because lifecheck has exited. Running actions continue."""
         self._answer = None
         self._running = {name: r._replace(ticket=0) for name, r in self._running.items()}
 
     def warn(self) -> None:
-        """Log at the start which actions could not be run."""
+        """Log a warning for each restart action that cannot be run."""
         for check in self._checks.values():
             fault = self._starter.fault(check.on_fail.argv)
             if fault:
                 self._log.warning("hook_unusable", check=check.name, why=fault)
 
     def stop(self) -> None:
-        """Start no more of them: the daemon stops."""
+        """Refuse further restart actions, because the daemon is stopping."""
         self._is_stopping = True
 
     def close(self) -> None:
-        """Kill the running actions. Services that they have started stay."""
+        """Kill the running restart actions, but not the services that they have started."""
         for running in self._running.values():
             kill_session(running.pid)
         self._group.remove()
 
-    # --- inside
+    # --- internals
 
     def _fault(self, check: CheckPlan) -> str:
         if self._is_stopping:

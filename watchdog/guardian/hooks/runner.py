@@ -1,9 +1,9 @@
-"""Runs the hooks, and other programs that must end with the tenure ("guests").
+"""Runs the hooks, and "guests": other programs that must be killed at teardown.
 
-The deadline decides when a hook starts and when it is killed. A hook has ended when its first
-process ends. Processes that it leaves running stay in its group and keep its output pipe; those of
-a state_change hook are killed. No guest runs beside the de-escalation hook. docs/hooks.md describes
-what hooks can rely on.
+`Deadline` decides when a hook is started and killed. A hook has finished when its main process
+exits. Processes that it leaves behind stay in its group and keep its output pipe, except those of
+the state_change hook, which are killed. No guest runs concurrently with the de-escalation hook.
+docs/hooks.md describes the guarantees.
 """
 
 import contextlib
@@ -32,13 +32,13 @@ from watchdog.timing.instant import MS
 NOTIFIES_MAX: Final = 16
 NOTIFY_CPU_S: Final = 10
 SCAN_GAP_NS: Final = 5 * MS
-"""Without a cgroup: all processes of the machine are looked at no more often than this."""
+"""Minimum interval between scans of all processes when there is no cgroup."""
 CLOSING_LOOKS_MAX: Final = 200
 CLOSING_PAUSE_S: Final = 0.005
 
 
 class HookRunner:
-    """`feed` takes the answers for the deadline. `is_spared(pid)`: a child that is no hook."""
+    """Starts and kills hooks. `is_spared(pid)` identifies children that are not hooks."""
 
     def __init__(
         self,
@@ -84,7 +84,7 @@ class HookRunner:
         return bool(self._group.path)
 
     def follow(self, plan: Plan) -> None:
-        """Start the hooks of another plan from now on. What runs goes on."""
+        """Use the hooks of a new plan from now on. Running hooks continue."""
         self._plan = plan
         if policy_of(plan).has_hooks:
             self._group.use()
@@ -95,7 +95,7 @@ class HookRunner:
             self._notifies.clear()
 
     def fault(self) -> str:
-        """Why an escalation or de-escalation hook would fail; empty if the files are in order."""
+        """Return why the escalation or de-escalation hook cannot be started, or ""."""
         plan = self._plan.hooks
         for argv in (plan.escalation, plan.de_escalation):
             text = self._starter.fault(argv) if argv else ""
@@ -104,7 +104,7 @@ class HookRunner:
         return ""
 
     def start(self, order: StartHook) -> None:
-        """Start a hook. HookExited follows, at once if it cannot be started."""
+        """Start a hook. HookExited follows, immediately if the hook cannot be started."""
         if self._guests and order.kind is HookKind.DE_ESCALATION:
             self._waiting_order = order
             for pid in self._guests:
@@ -124,10 +124,10 @@ class HookRunner:
         self._reaper.expect(pid, lambda code: self._on_exited(order.kind, code))
 
     def kill(self, ticket: int) -> None:
-        """SIGKILL all processes that hooks have started. HooksKilled follows at their end."""
+        """SIGKILL all hook processes. HooksKilled follows when they have exited."""
         self._kill_ticket, self._waiting_order = ticket, None
-        # The first process may not have joined the group yet. Its pid is valid, because it is our
-        # child and has not been waited for.
+        # The main process may not have joined the cgroup yet. Its pid is still valid, because the
+        # child has not been reaped.
         for pid in (*self._running.values(), *self._guests):
             os.kill(pid, signal.SIGKILL)
         if self._group.path or self._running or self._guests:
@@ -135,7 +135,7 @@ class HookRunner:
         self.look()
 
     def warn(self) -> None:
-        """Log at the start which hooks could not be run."""
+        """Log a warning for each hook that cannot be run."""
         plan = self._plan.hooks
         for argv in (plan.escalation, plan.de_escalation, plan.state_change):
             text = self._starter.fault(argv) if argv else ""
@@ -143,12 +143,15 @@ class HookRunner:
                 self._log.warning("hook_unusable", why=text)
 
     def clean(self) -> None:
-        """SIGKILL what the hooks of an earlier guardian have left. Called before any start."""
+        """SIGKILL the hook processes left by a previous guardian. Call before starting a hook."""
         self._group.kill()
         self._kill_notify()
 
     def look(self) -> None:
-        """Answer KillHooks if all are killed. Call it when a child or the group has changed."""
+        """Send HooksKilled if a requested kill is complete.
+
+        Call when a child or the cgroup changes.
+        """
         if self._kill_ticket is None or self._running or self._guests:
             return
         if self._group.is_empty if self._group.path else self._is_rest_killed():
@@ -156,7 +159,7 @@ class HookRunner:
             self._feed(HooksKilled(ticket))
 
     def _is_rest_killed(self) -> bool:
-        """Look at all processes, because orphans become our children; not too often."""
+        """Scan /proc, at a limited rate, and kill hook orphans. Return True if there were none."""
         now_ns = clock.now().boot_ns
         if now_ns >= self._scan_ns:
             self._scan_ns = now_ns + SCAN_GAP_NS
@@ -173,14 +176,17 @@ class HookRunner:
     def run_guest(
         self, argv: tuple[str, ...], facts: HookData, ended: Callable[[int], None]
     ) -> int:
-        """Start another program that must end with the tenure. Returns its pid. Raises OSError."""
+        """Start a program that is killed with the hooks, and return its pid. Raises OSError."""
         pid = self._starter.start(argv, facts, self._group)
         self._guests.add(pid)
         self._reaper.expect(pid, lambda code: self._on_guest_exited(pid, code, ended))
         return pid
 
     def notify(self, packet: Notify, event: str) -> None:
-        """Run the state_change hook, one run at a time. If too many wait, the oldest is skipped."""
+        """Queue a run of the state_change hook.
+
+        If the queue is full, the oldest entry is dropped.
+        """
         if not self._plan.hooks.state_change:
             return
         if len(self._notifies) == NOTIFIES_MAX:
@@ -189,16 +195,20 @@ class HookRunner:
         self._next_notify()
 
     def close(self) -> None:
-        """Kill what still runs, and remove the cgroups. Called last, when the node has ended."""
+        """Kill the remaining hooks and remove the cgroups.
+
+        Call after the node process has exited.
+        """
         self._notifies.clear()
         self._kill_notify()
         if not self._notify_group.path:
-            self._notify_pid, self._notify_due = 0, None  # a hook that still runs is killed, too
+            # So that a running state_change hook is killed too.
+            self._notify_pid, self._notify_due = 0, None
             self._kill_descendants()
         self._group.remove()
         self._notify_group.remove()
 
-    # --- inside
+    # --- internals
 
     def _is_no_hook(self, pid: int) -> bool:
         return pid == self._notify_pid or self._is_spared(pid)
@@ -213,12 +223,12 @@ class HookRunner:
         self.look()
 
     def _kill_notify(self) -> None:
-        # Without a cgroup, what it has left looks like any hook's: the next de-escalation kills it.
+        # Without a cgroup its orphans look like any hook's, and the next teardown kills them.
         if self._notify_group.path:
             self._notify_group.kill()
 
     def _kill_descendants(self) -> None:
-        """Without a cgroup: kill all our descendants, and the orphans that they leave."""
+        """Without a cgroup, kill the guardian's descendants and any orphans that this creates."""
         for _ in range(CLOSING_LOOKS_MAX):
             found = processes.descendants(self._is_no_hook)
             if not found:
@@ -257,7 +267,7 @@ class HookRunner:
             self._log.warning("hook_failed", hook="state_change", why=str(error))
             self._next_notify()
             return
-        with contextlib.suppress(OSError):  # it has ended already
+        with contextlib.suppress(OSError):  # the process has already exited
             resource.prlimit(started.pid, resource.RLIMIT_CPU, (NOTIFY_CPU_S, NOTIFY_CPU_S))
         self._notify_pid, self._notify_output = started
         self._notify_due = Due(clock.now(), bound_ns)
@@ -275,7 +285,7 @@ class HookRunner:
 
     def _on_notified(self, code: int) -> None:
         self._kill_notify()
-        if self._notify_output:  # do not wait until its pipe closes: another process may hold it
+        if self._notify_output:  # do not wait for EOF: another process may hold the pipe
             self._notify_output.finish()
         self._notify_pid, self._notify_output, self._notify_due = 0, None, None
         if code:
@@ -284,14 +294,15 @@ class HookRunner:
 
 
 def kill_session(pid: int) -> None:
-    """SIGKILL the process group that a started process leads. It must not be waited for yet."""
-    with contextlib.suppress(ProcessLookupError):  # it leads no group yet, so it is alone
+    """SIGKILL child `pid` and the process group that it leads. It must not be reaped yet."""
+    # It has not called setsid yet, so it has no children.
+    with contextlib.suppress(ProcessLookupError):
         os.killpg(pid, signal.SIGKILL)
     os.kill(pid, signal.SIGKILL)
 
 
 def explain(code: int) -> str:
-    """An exit code or signal in words."""
+    """Describe an exit code or fatal signal."""
     if code >= 0:
         return f"exit code {code}"
     try:

@@ -1,1 +1,1 @@
-"""Addresses, announcements and the gate: everything that the guardian does to the network."""
+"""The guardian's network operations: addresses, announcements and the kernel gate."""

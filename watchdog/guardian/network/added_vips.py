@@ -1,6 +1,6 @@
-"""Checks of VIPs that a reload adds: the address must be free, on this machine and on the network.
+"""Checks that VIPs added by a reload are unused, both on this host and on the network.
 
-They use sockets of their own and wait, so they do not run in the guardian's loop.
+These checks block, so they use their own sockets and run outside the event loop.
 """
 
 import contextlib
@@ -14,11 +14,17 @@ from watchdog.timing.instant import MS, SECOND
 
 PROBES: Final = 3
 PROBE_MIN_NS: Final = 50 * MS
-"""No client waits for this probe, so it gives a slow machine more time than that of an election."""
+"""Minimum wait for answers.
+
+No client waits for this probe, so it can outlast a failover's probe.
+"""
 
 
 def fault(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> str:
-    """Why `added` cannot be VIPs here; empty if they can. `fresh`: those with a new address."""
+    """Return why the `added` VIPs cannot be used here, or "".
+
+    `fresh` are those with new addresses.
+    """
     missing = missing_capabilities() if added else []
     if missing:
         return f"a VIP needs {' and '.join(missing)}: grant that, and restart the daemon"
@@ -38,7 +44,7 @@ def fault(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> str:
 
 
 def conflict(vips: tuple[VipPlan, ...], probe_ns: int) -> str:
-    """Ask the network for these VIPs. Returns why they must not be taken; empty if they may."""
+    """Probe the network for `vips`. Return a description of a conflict or an error, or ""."""
     readers: dict[int, Callable[[], None]] = {}
     claims: list[str] = []
     asker = VipSet(

@@ -1,10 +1,10 @@
-"""Addresses of interfaces by rtnetlink: add, renew, remove and list them, without a library.
+"""Adds, renews, removes and lists interface addresses over raw rtnetlink.
 
-Each request asks for an acknowledgement, and an error is an OSError with the kernel's errno. IPv6
-addresses are added without duplicate address detection, which would take a second (the VIPs are
-probed before), and as deprecated, so that no connection starts from them. Their subnet's route gets
-a metric of its own. With the usual metric, the route of the machine's own address would get the
-VIP's lifetime, and end with it. rtnetlink(7), linux/rtnetlink.h, linux/if_addr.h, linux/ip.h.
+Every request is acknowledged, and errors raise OSError with the kernel's errno. IPv6 addresses are
+added without duplicate address detection, which would take a second (VIPs are probed beforehand),
+and as deprecated, so that they are not chosen as source addresses. Their subnet route gets its own
+metric; otherwise the route of the host's own address would inherit the VIP's lifetime and expire
+with it. See rtnetlink(7), linux/rtnetlink.h, linux/if_addr.h, linux/ip.h.
 """
 
 import contextlib
@@ -44,7 +44,7 @@ from watchdog.system.netlink import (
 
 SOL_NETLINK: Final = 270
 NETLINK_GET_STRICT_CHK: Final = 12
-"""Socket option: the kernel lists only what was requested."""
+"""Socket option that makes the kernel honor the filters of a dump request."""
 IFA_CACHEINFO: Final = 6
 IFA_RT_PRIORITY: Final = 9
 IFA_F_SECONDARY: Final = 0x01
@@ -52,7 +52,7 @@ IFA_F_NODAD: Final = 0x02
 IFLA_AF_SPEC: Final = 26
 IFLA_INET_CONF: Final = 1
 PROMOTE_SECONDARIES: Final = 20
-"""Number of this setting among the IPv4 settings of an interface (linux/ip.h)."""
+"""Index of `promote_secondaries` in an interface's IPv4 configuration (linux/ip.h)."""
 FOREVER_S: Final = 0xFFFF_FFFF
 SUBNET_METRIC: Final = 100_000
 """Metric of a VIP's subnet route. It is higher than all usual ones, so other routes come first."""
@@ -61,7 +61,7 @@ DUMPS_MAX: Final = 5
 TIMEOUT_S: Final = 2
 
 _TIMES: Final = struct.Struct("=II")
-"""Beginning of IFA_CACHEINFO: preferred and valid lifetime."""
+"""The first fields of IFA_CACHEINFO: preferred and valid lifetime."""
 
 
 class Address(NamedTuple):
@@ -74,19 +74,19 @@ class Address(NamedTuple):
 
 
 class AddressRank(NamedTuple):
-    """The place of an IPv4 address among those of its interface."""
+    """An IPv4 address with its subnet, its primary or secondary status, and its lifetime."""
 
     packed: bytes
     subnet: tuple[int, int]
-    """Prefix length, and the bits of the subnet."""
+    """Prefix length and network bits."""
     is_first: bool
-    """True if it is the first address of its subnet."""
+    """True for the primary address of its subnet."""
     valid_s: int
     """The remaining lifetime."""
 
 
 class AddressDump(NamedTuple):
-    """The result of one list. `is_torn`: it may be incomplete. `fault`: why it ended early."""
+    """The result of one address dump. `is_torn` means that it may be incomplete."""
 
     addresses: list[Address]
     is_torn: bool
@@ -94,7 +94,7 @@ class AddressDump(NamedTuple):
 
 
 def address_body(address: Address, lifetime_s: int = 0) -> bytes:
-    """Body of RTM_NEWADDR or RTM_DELADDR. The kernel removes the address after `lifetime_s`."""
+    """Build the body of RTM_NEWADDR or RTM_DELADDR. The address expires after `lifetime_s`."""
     is_v6 = address.family == socket.AF_INET6
     flags = IFA_F_NODAD if is_v6 else 0
     body = ADDRESS.pack(address.family, address.prefix, flags, 0, address.interface)
@@ -108,14 +108,14 @@ def address_body(address: Address, lifetime_s: int = 0) -> bytes:
 
 
 def is_link_local(packed: bytes) -> bool:
-    """True if the address belongs to one link. Other interfaces may have the same one."""
+    """Return True for a link-local address, which may also exist on other interfaces."""
     if len(packed) == IP_SIZES[socket.AF_INET]:
         return packed[:2] == b"\xa9\xfe"
     return packed[0] == 0xFE and packed[1] >> 6 == 2
 
 
 def secondaries_body(interface: int) -> bytes:
-    """Body of the RTM_SETLINK that only sets `promote_secondaries` of one interface."""
+    """Build the body of an RTM_SETLINK that enables `promote_secondaries` on one interface."""
     setting = attribute(PROMOTE_SECONDARIES, struct.pack("=I", 1))
     family = attribute(socket.AF_INET, attribute(IFLA_INET_CONF, setting))
     head = LINK.pack(socket.AF_UNSPEC, 0, interface, 0, 0)
@@ -123,7 +123,7 @@ def secondaries_body(interface: int) -> bytes:
 
 
 def parse_address(body: bytes) -> Address | None:
-    """The address in an RTM_NEWADDR message; None if it is cut or of an unknown family."""
+    """Parse an RTM_NEWADDR message. Return None if it is truncated or of an unknown family."""
     if len(body) < ADDRESS.size:
         return None
     family, prefix, _, _, index = ADDRESS.unpack_from(body)
@@ -136,14 +136,14 @@ def parse_address(body: bytes) -> Address | None:
 
 
 def _raise_if_failed(end: NetlinkMessage) -> None:
-    # A list that fails in the middle (ENOMEM) has its error in the DONE message.
+    # A dump that fails midway (ENOMEM) reports its error in the DONE message.
     code = error_of(end.body) if end.body or end.kind == NLMSG_ERROR else 0
     if code or end.kind == NLMSG_ERROR:
         raise OSError(code, os.strerror(code))
 
 
 def _standing(body: bytes, interface: int) -> AddressRank | None:
-    """Read one RTM_NEWADDR message. There may be thousands, so each is parsed once."""
+    """Parse an RTM_NEWADDR message; None unless it is an IPv4 address of `interface`."""
     if len(body) < ADDRESS.size:
         return None
     family, prefix, flags, _, index = ADDRESS.unpack_from(body)
@@ -167,7 +167,7 @@ def _address_of(message: NetlinkMessage, wanted: Collection[bytes]) -> Address |
 
 
 class AddressSocket:
-    """One socket. Each call waits for the kernel's answer, which comes within the call."""
+    """A synchronous rtnetlink socket. The kernel replies within each send, so calls are short."""
 
     def __init__(self) -> None:
         kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC
@@ -205,14 +205,17 @@ class AddressSocket:
         self._change(RTM_DELADDR, 0, address_body(address))
 
     def promote_secondaries(self, interface: int) -> None:
-        """Let the other IPv4 addresses of a subnet stay when its first one is removed.
+        """Make the kernel keep a subnet's secondary IPv4 addresses when the primary is removed.
 
-        By netlink, because a hardened unit cannot write to /proc/sys. Raises OSError.
+        This uses netlink, because a hardened unit cannot write to /proc/sys. Raises OSError.
         """
         self._change(RTM_SETLINK, 0, secondaries_body(interface))
 
     def addresses(self, wanted: Collection[bytes] = ()) -> list[Address]:
-        """Where the `wanted` addresses are, on any interface; empty: all. Raises OSError."""
+        """List the `wanted` addresses, or all if that is empty, on all interfaces.
+
+        Raises OSError.
+        """
         for _ in range(DUMPS_MAX):
             found: list[Address] = []
             if not self._dump(found, wanted):
@@ -220,13 +223,13 @@ class AddressSocket:
         raise OSError(errno.EAGAIN, "netlink: the list of addresses changes all the time")
 
     def standings(self, interface: int) -> list[AddressRank]:
-        """All IPv4 addresses of an interface, in the kernel's order. Raises OSError."""
+        """List the IPv4 addresses of an interface in the kernel's order. Raises OSError."""
         listed = self._listed(socket.AF_INET, interface)
         found = (_standing(m.body, interface) for m in listed if m.kind == RTM_NEWADDR)
         return [standing for standing in found if standing]
 
     def look(self, wanted: Collection[bytes]) -> AddressDump:
-        """Where these are by one list, even if it is incomplete or fails. Never raises."""
+        """List the `wanted` addresses in one dump, even if it is incomplete. Never raises."""
         found: list[Address] = []
         try:
             is_torn = self._dump(found, wanted)
@@ -235,7 +238,6 @@ class AddressSocket:
         return AddressDump(found, is_torn, fault="")
 
     def close(self) -> None:
-        """Close the socket."""
         self._socket.close()
 
     def _change(self, kind: int, flags: int, body: bytes) -> None:
@@ -248,7 +250,7 @@ class AddressSocket:
                 return
 
     def _dump(self, found: list[Address], wanted: Collection[bytes] = ()) -> bool:
-        """Add the addresses of one list to `found`. True if the list may be incomplete."""
+        """Append the addresses of one dump to `found`. Return True if the dump was interrupted."""
         is_torn = False
         for message in self._listed():
             is_torn = is_torn or bool(message.flags & NLM_F_DUMP_INTR)
@@ -260,9 +262,9 @@ class AddressSocket:
     def _listed(
         self, family: int = socket.AF_UNSPEC, interface: int = 0
     ) -> Iterator[NetlinkMessage]:
-        """Every message of a list of addresses, including its end. Raises OSError.
+        """Yield every message of an address dump, including the final one. Raises OSError.
 
-        Kernels before 4.20 also list those of other interfaces.
+        Kernels before 4.20 ignore the interface filter.
         """
         self._send(RTM_GETADDR, NLM_F_DUMP, ADDRESS.pack(family, 0, 0, 0, interface))
         for message in self._answers():
@@ -278,7 +280,7 @@ class AddressSocket:
         self._socket.send(request(kind, flags, self._seq, body))
 
     def _answers(self) -> Iterator[NetlinkMessage]:
-        # Skip late answers to an earlier request that has timed out.
+        # Skip late replies to an earlier request that timed out.
         for _ in range(MESSAGES_MAX):
             for message in messages(self._socket.recv(RECEIVE_SIZE)):
                 if message.seq == self._seq:

@@ -1,6 +1,6 @@
-"""Frames that announce a VIP or ask who has it, and a filter for the answers. Pure bytes.
+"""Builds the frames that announce or probe a VIP, and a BPF filter for the answers. Pure.
 
-IPv4 uses ARP (RFC 826). It is announced by a request *and* a reply, because receivers differ in
+IPv4 uses ARP (RFC 826). An announcement is a request *and* a reply, because receivers differ in
 which they accept (RFC 5227, 3). A probe has the sender 0.0.0.0, so it claims no address. IPv6 uses
 neighbour advertisements with the override flag, and solicitations from `::` (RFC 4861, 4.3, 4.4,
 7.2.6). An advertisement without that flag comes from a proxy and claims nothing (7.2.8).
@@ -42,13 +42,13 @@ class VipClaim(NamedTuple):
 
 
 def key_of(claim: VipClaim) -> bytes:
-    """Hardware address and claimed address in 22 bytes. IPv4 is written as ::ffff:10.0.0.1."""
+    """Pack a claim's hardware and IP address into 22 bytes, with IPv4 mapped into IPv6."""
     is_v4 = len(claim.packed) == 4
     return claim.mac + (_V4_MAPPED + claim.packed if is_v4 else claim.packed)
 
 
 def announcements(mac: bytes, packed: bytes) -> list[bytes]:
-    """Frames that announce to all machines on the link that `packed` is at `mac`."""
+    """Build the broadcast frames that announce address `packed` at hardware address `mac`."""
     if len(packed) == 4:
         return [
             _arp(ARP_REQUEST, mac, packed, NOBODY, packed),
@@ -60,7 +60,7 @@ def announcements(mac: bytes, packed: bytes) -> list[bytes]:
 
 
 def probe(mac: bytes, packed: bytes) -> bytes:
-    """The frame that asks which machine has `packed`, without claiming an address."""
+    """Build a frame that asks which host has address `packed`, without claiming it."""
     if len(packed) == 4:
         return _arp(ARP_REQUEST, mac, b"\0" * 4, NOBODY, packed)
     group = bytes.fromhex("ff0200000000000000000001ff") + packed[-3:]
@@ -68,7 +68,7 @@ def probe(mac: bytes, packed: bytes) -> bytes:
 
 
 def parse_claim(frame: bytes) -> VipClaim | None:
-    """The claim in a frame that came through the filter; None if there is none."""
+    """Return the address claim in a frame that passed `claim_filter`, or None."""
     if len(frame) < _ETHERNET.size:
         return None
     kind = _ETHERNET.unpack_from(frame)[2]
@@ -99,7 +99,7 @@ def _neighbour(mac: bytes, source: bytes, target: bytes, kind: int, body: bytes)
 
 
 def checksum_of(data: bytes) -> int:
-    """The Internet checksum (RFC 1071) of an even number of bytes."""
+    """Return the Internet checksum (RFC 1071) of an even number of bytes."""
     words: tuple[int, ...] = struct.unpack(f">{len(data) // 2}H", data)
     total = sum(words)
     total = (total & 0xFFFF) + (total >> 16)
@@ -119,10 +119,10 @@ _Instruction = tuple[int, int, int, int]
 
 
 def claim_filter(addresses: list[bytes]) -> bytes:
-    """Program for SO_ATTACH_FILTER: passes only frames that claim one of `addresses`.
+    """Build a classic BPF program that passes only frames that claim one of `addresses`.
 
-    All addresses are of one family. Each test jumps to the next instruction or to the end of its
-    own block. So the number of addresses is not limited by the range of a jump.
+    All addresses must be of one family. Each test jumps at most to the end of its own block, so the
+    range of a jump does not limit the number of addresses.
     """
     program: list[_Instruction] = []
     if addresses and len(addresses[0]) == 4:

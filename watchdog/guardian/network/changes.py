@@ -1,8 +1,8 @@
-"""Reports at once when a VIP was removed, or when its interface has changed.
+"""Monitors rtnetlink for the removal of a VIP and for changes of its interface.
 
-A message of the kernel only causes a look; the present state counts. A filter in the kernel passes
-only removals and changes of interfaces. Otherwise the renewal of our own addresses would wake the
-guardian every second. rtnetlink(7), linux/if_link.h.
+A notification only triggers a check of the current state. A socket filter passes only address
+removals and link changes; otherwise each refresh of the VIPs would wake the guardian. See
+rtnetlink(7), linux/if_link.h.
 """
 
 import fcntl
@@ -22,7 +22,7 @@ SIOCGIFFLAGS: Final = 0x8913
 IFF_UP: Final = 0x1
 IFF_RUNNING: Final = 0x40
 READS_MAX: Final = 16
-"""Messages that are read at once. The others follow at the next turn of the loop."""
+"""Maximum number of messages read per loop iteration."""
 _REMOVAL, _NEWS = socket.htons(RTM_DELADDR), socket.htons(RTM_NEWLINK)
 FILTER: Final = b"".join(
     struct.pack("=HBBI", *step)
@@ -34,11 +34,11 @@ FILTER: Final = b"".join(
         (0x06, 0, 0, 0xFFFF_FFFF),
     )
 )
-"""Classic BPF, as in `arp`."""
+"""Classic BPF program that passes only RTM_DELADDR and RTM_NEWLINK."""
 
 
 class InterfaceState(NamedTuple):
-    """The state of an interface. A new interface with the same name has another number."""
+    """The state of an interface. `number` is its index, which changes if it is recreated."""
 
     number: int
     mac: bytes
@@ -46,10 +46,10 @@ class InterfaceState(NamedTuple):
 
 
 class AddressMonitor:
-    """Calls `removed()` if a VIP may have been removed, and `changed(how, was_down)`.
+    """Calls `removed()` if a VIP may be gone, and `changed(how, was_down)` for InterfaceChanged.
 
-    For the second see InterfaceChanged. Raises OSError if there is no such socket. Then only the
-    check once a second notices changes.
+    Raises OSError if the netlink socket cannot be opened. Changes are then detected only by the
+    check that runs once a second.
     """
 
     def __init__(
@@ -70,22 +70,22 @@ class AddressMonitor:
             self._socket.close()
             raise
         self._downs: set[int] = set()
-        """Interfaces that were switched off since they were last usable."""
+        """Indexes of interfaces that were administratively down since they were last usable."""
         self._states = {vip.interface: self._look(vip.interface) for vip in vips}
 
     @property
     def fd(self) -> int:
-        """Readable when there are messages."""
+        """The socket's descriptor, readable when notifications are waiting."""
         return self._socket.fileno()
 
     def follow(self, vips: tuple[VipPlan, ...]) -> None:
-        """Report about other VIPs from now on."""
+        """Replace the set of monitored VIPs."""
         self._packed = {packed_of(vip) for vip in vips}
         known, names = self._states, [vip.interface for vip in vips]
         self._states = {name: known[name] if name in known else self._look(name) for name in names}
 
     def take(self) -> None:
-        """Read the messages, and report what concerns the VIPs."""
+        """Read pending notifications, and report those that concern the VIPs."""
         is_removed = is_link = False
         for _ in range(READS_MAX):
             try:
@@ -103,10 +103,10 @@ class AddressMonitor:
         for name in self._states if is_link else ():
             self._compare(name)
         if is_removed and all(map(self._look, self._states)):
-            self._removed()  # else the interface is missing, which the next check will notice
+            self._removed()  # a missing interface is left to the periodic check
 
     def _note_down(self, link: bytes) -> None:
-        """Remember that an interface was down: it may be up again when we look."""
+        """Record that an interface went down, because it may be up again before it is queried."""
         if len(link) < LINK.size:
             return
         _, _, number, flags, _ = LINK.unpack_from(link)
@@ -116,7 +116,7 @@ class AddressMonitor:
                 self._downs |= set() if flags & IFF_UP else {number}
 
     def _compare(self, name: str) -> None:
-        """Report how an interface has changed, when it can be used."""
+        """Report how an interface has changed, once it is usable again."""
         before, now = self._states[name], self._look(name)
         if not now or not now.is_running:
             self._states[name] = before and before._replace(is_running=False)
@@ -144,5 +144,4 @@ class AddressMonitor:
         )
 
     def close(self) -> None:
-        """Close the socket."""
         self._socket.close()

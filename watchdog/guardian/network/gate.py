@@ -1,8 +1,8 @@
-"""The kernel's lock on the traffic of the VIPs. It is open only while the kernel has a lease.
+"""The kernel gate: nftables rules that pass VIP traffic only while a lease element exists.
 
-All calls to nf_tables run in a thread, because the rules of other programs may delay them. Each
-ticket and each arming gets exactly one answer, in order, through `fd`. A lease is never added
-without the ticket of its round (docs/election.md, "The kernel gate").
+All nftables calls run in a thread, because other programs' transactions may delay them. Each ticket
+and arm request gets exactly one reply, in order, signalled through `fd`. A lease element is never
+added without the ticket of its round (docs/election.md, "The kernel gate").
 """
 
 import _thread
@@ -28,7 +28,7 @@ COUNT_SIZE: Final = 8
 TRIAL_MS: Final = 1000
 _TRIAL: Final = "_trial"
 _TRIAL_VIPS: Final = {4: ("192.0.2.1", 32), 6: ("2001:db8::1", 128)}
-"""Addresses for documentation: a trial drops no real packets, even beside a node that is on."""
+"""Documentation addresses, so that the self-test drops no real traffic, even beside a live node."""
 _ABSENT: Final = (errno.EPROTONOSUPPORT, errno.EOPNOTSUPP, errno.EAFNOSUPPORT, errno.EINVAL)
 """Errors of a kernel without nf_tables."""
 REQUIRED: Final = (
@@ -41,7 +41,7 @@ MISSED: Final = "{why}; a frozen machine may answer beyond its lease"
 def attempt(
     vips: tuple[VipPlan, ...], tag: str, scheduling_class: str
 ) -> "tuple[Gate | None, str]":
-    """A new gate, closed; or None, and why this machine cannot have one."""
+    """Create a closed gate. Return (gate, ""), or (None, reason) if this host cannot have one."""
     why = trial(vips, tag)
     if why:
         return None, why
@@ -52,10 +52,10 @@ def attempt(
 
 
 def trial(vips: tuple[VipPlan, ...], tag: str) -> str:
-    """Why the gate cannot work on this machine; empty if it can. Leaves nothing behind.
+    """Self-test nftables support with temporary tables. Return an error message, or "".
 
-    It creates all chains for the loopback interface, adds a ticket and a lease, and renews the
-    lease with a ticket that was added ahead. Then it tries the used ticket again, which must fail.
+    It creates all chains on the loopback interface, adds a ticket and a lease, and renews the lease
+    with a pre-added ticket. Reusing that ticket must then fail.
     """
     kinds = sorted({vip.family for vip in vips})
     harmless = tuple(VipPlan(f"v{kind}", *_TRIAL_VIPS[kind], kind, "lo") for kind in kinds)
@@ -76,7 +76,7 @@ def trial(vips: tuple[VipPlan, ...], tag: str) -> str:
 
 
 def clear(tag: str) -> str:
-    """Delete the tables that an earlier guardian with this tag has left. Returns the error."""
+    """Delete the gate tables left by a previous guardian with this tag. Return an error or ""."""
     kernel = NftSocket()
     name = ruleset.table_name(tag)
     try:
@@ -92,9 +92,9 @@ def clear(tag: str) -> str:
 
 
 class Gate:
-    """`fd` is readable when there are answers. Only the constructor and `end` wait for the kernel.
+    """The kernel gate and its worker thread. `fd` is readable when replies are waiting.
 
-    The gate begins closed. Raises OSError if the tables cannot be created.
+    The gate starts closed. Only the constructor, which may raise OSError, and `destroy` block.
     """
 
     def __init__(self, vips: tuple[VipPlan, ...], tag: str, scheduling_class: str) -> None:
@@ -105,7 +105,7 @@ class Gate:
         self._backlog = GateJobQueue()
         self._lock = _thread.allocate_lock()
         self._answers: deque[act.Input | str] = deque()
-        """A text is the outcome of a change."""
+        """Replies from the thread. A string is the result of `change`."""
         self._changed: deque[Callable[[str], None]] = deque()
         self._running = _thread.allocate_lock()
         self._running.acquire()
@@ -117,31 +117,31 @@ class Gate:
         _thread.start_new_thread(self._serve, ())
 
     def open_ticket(self, no: int, round_no: int, timeout_ns: int) -> None:
-        """Add the ticket of a round. TicketOpened follows."""
+        """Add the gate ticket of a round. TicketOpened follows."""
         self._ask(act.OpenTicket(no, round_no, timeout_ns))
 
     def arm(
         self, no: int, round_no: int, timeout_ns: int, ahead: int = 0, ahead_ns: int = 0
     ) -> None:
-        """Use the ticket of a round for a lease. GateArmed follows."""
+        """Open the gate, consuming the ticket of a round. GateArmed follows."""
         self._ask(act.ArmGate(no, round_no, timeout_ns, ahead, ahead_ns))
 
     def close_lease(self) -> None:
-        """End the lease and delete all tickets, before all other jobs that wait."""
+        """Close the gate and delete all tickets, ahead of all queued jobs."""
         self._ask(act.CloseGate())
 
     def check(self) -> None:
-        """Check that the tables are still there. GateChecked follows only if they were not."""
+        """Verify the gate's tables. GateChecked follows only if they were missing or changed."""
         self._ask(act.CheckMachine())
 
     def change(self, vips: tuple[VipPlan, ...], done: Callable[[str], None]) -> None:
-        """Cover these VIPs; the lease stays. `take_answers` calls `done` with the error text."""
+        """Replace the gate's VIPs without closing it. `done` later receives an error or ""."""
         assert not self._changed, "two changes at once"
         self._changed.append(done)
         self._ask(UpdateTables(vips))
 
     def take_answers(self, feed: Callable[[act.Input], None]) -> None:
-        """Feed the answers that have come."""
+        """Pass the worker thread's replies to `feed`."""
         if not self._is_ended:
             with contextlib.suppress(BlockingIOError):
                 os.read(self.fd, COUNT_SIZE)
@@ -153,7 +153,7 @@ class Gate:
                 feed(answer)
 
     def end(self) -> None:
-        """Delete the tables. If the kernel takes too long they stay, and are closed soon."""
+        """Delete the gate's tables. On timeout they remain, and close when their lease expires."""
         if self._is_ended:
             return
         self._ask(DeleteTables())
@@ -184,7 +184,7 @@ class Gate:
             self._running.release()
 
     def _turn(self) -> bool:
-        """Do one job, or wait for one. False at the end."""
+        """Run one job, or wait for one. Return False after the tables were deleted."""
         with self._lock:
             job = self._backlog.take()
             refused = list(self._backlog.refused)
@@ -193,7 +193,7 @@ class Gate:
             self._reply(dropped, why)
         match job:
             case None:
-                os.read(self._wake, COUNT_SIZE)  # unlike eventfd_read, it continues after a SIGSTOP
+                os.read(self._wake, COUNT_SIZE)  # unlike eventfd_read, this survives a SIGSTOP
             case act.OpenTicket() | act.ArmGate():
                 self._spend(job)
             case act.CloseGate():
@@ -223,7 +223,7 @@ class Gate:
         self._reply(job, outcome.why)
 
     def _reply(self, job: act.OpenTicket | act.ArmGate, why: str) -> None:
-        """Answer a job. `why` it was refused; empty if it was done."""
+        """Reply to a ticket or arm request. `why` is the error; empty on success."""
         answer = act.TicketOpened if isinstance(job, act.OpenTicket) else act.GateArmed
         self._answer(answer(job.no, job.round, not why, why))
 

@@ -1,7 +1,7 @@
-"""Why an interface has no IPv6, in the words of `ip` and `sysctl`.
+"""Diagnoses why an interface has no IPv6, in the terms of `ip` and `sysctl`.
 
-This is checked before an address is added, because the kernel's error is misleading: "permission
-denied" if IPv6 is switched off, "invalid argument" if the MTU is too small. netdevice(7).
+This is checked before an address is added, because the kernel's errors mislead: "permission denied"
+if IPv6 is disabled, "invalid argument" if the MTU is too small. See netdevice(7).
 """
 
 import fcntl
@@ -11,11 +11,11 @@ from typing import Final
 
 SIOCGIFMTU: Final = 0x8921
 MTU_MIN: Final = 1280
-"""Bytes. The kernel removes IPv6 from an interface with a smaller MTU (RFC 8200, 5)."""
+"""The kernel disables IPv6 on an interface with a smaller MTU (RFC 8200, 5)."""
 
 
 def why_off(interface: str) -> str:
-    """Why an existing interface has no IPv6; empty if it has."""
+    """Return why an existing interface has no IPv6, or "" if it has."""
     try:
         with open(f"/proc/sys/net/ipv6/conf/{interface}/disable_ipv6") as file:
             is_off = file.read().strip() != "0"
@@ -28,7 +28,7 @@ def why_off(interface: str) -> str:
 
 
 def _mtu(interface: str) -> int:
-    """In bytes; 0 if the interface has just been deleted."""
+    """Return the MTU of an interface, or 0 if it was just deleted."""
     request = struct.pack("@16s24x", interface.encode())
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as any_socket:
         try:

@@ -1,10 +1,10 @@
-"""Announces and probes the VIPs on one interface, and reads claims of other machines.
+"""Announces and probes the VIPs on one interface, and receives other hosts' claims to them.
 
-There is one AF_PACKET socket per interface and family. It stays open, because closing one waits for
-the kernel (RCU). The hardware address is read before each frame, because that of a bond or a bridge
-may change. A kernel filter passes only claims of our VIPs. Frames that this machine has sent itself
-are ignored, on whichever interface they come back, and so are frames that are not for it (of a VLAN
-that it does not have, for example).
+There is one AF_PACKET socket per interface and family. It stays open, because closing it waits for
+an RCU grace period. The hardware address is reread before each frame, because that of a bond or
+bridge may change. A socket filter passes only claims to our VIPs. Frames are ignored if this host
+sent them, on whichever interface they return, or if they are not addressed to it (a foreign VLAN,
+for example).
 """
 
 import contextlib
@@ -23,19 +23,19 @@ PACKET_OTHERHOST: Final = 3
 PACKET_OUTGOING: Final = 4
 FRAME_MAX: Final = 2048
 BURST: Final = 3
-"""Copies of an announcement: a frame may be lost, and switches learn from any copy."""
+"""Copies of each announcement, because a frame may be lost."""
 MACS_MAX: Final = 8
-"""Earlier hardware addresses of the interface: a frame sent with one may still come back."""
+"""Number of previous hardware addresses remembered, since frames sent with them may return."""
 
 
 class PacketSocket:
-    """VIPs of one family on one interface. Raises OSError if the interface cannot be used."""
+    """An AF_PACKET socket for the VIPs of one family on one interface. Raises OSError."""
 
     def __init__(self, interface: str, addresses: list[bytes]) -> None:
         self.interface = interface
         self._addresses = addresses
         kind = arp.ETH_ARP if len(addresses[0]) == 4 else arp.ETH_IPV6
-        # Protocol 0 receives nothing. So the filter is in place before the first frame comes.
+        # Protocol 0 receives nothing, so the filter is attached before the first frame arrives.
         packet = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_CLOEXEC, 0)
         try:
             packet.setblocking(False)
@@ -49,17 +49,17 @@ class PacketSocket:
 
     @property
     def fd(self) -> int:
-        """Readable when another machine claims one of the addresses."""
+        """The socket's descriptor, readable when another host claims one of the VIPs."""
         return self._socket.fileno()
 
     @property
     def mac(self) -> bytes:
-        """The present hardware address of the interface; empty if there is none."""
+        """The interface's current hardware address; empty if it has none."""
         mac: bytes = self._socket.getsockname()[4]
         return mac
 
     def follow(self, addresses: list[bytes]) -> None:
-        """Serve other addresses of the same family from now on. Raises OSError."""
+        """Replace the VIPs with others of the same family. Raises OSError."""
         if addresses != self._addresses:
             attach_filter(self._socket, arp.claim_filter(addresses))
             self._addresses = addresses
@@ -72,7 +72,7 @@ class PacketSocket:
                 self._socket.send(frame)
 
     def probe(self) -> None:
-        """Ask which machine has the addresses. Raises OSError."""
+        """Ask which host has the addresses. Raises OSError."""
         mac = self._current_mac()
         for packed in self._addresses:
             self._socket.send(arp.probe(mac, packed))
@@ -84,7 +84,7 @@ class PacketSocket:
         return mac
 
     def claims(self) -> list[arp.VipClaim]:
-        """Claims of other machines since the last call; at most 16, the rest at the next call."""
+        """Return other hosts' claims to the VIPs, reading at most 16 frames per call."""
         found = []
         for _ in range(16):
             try:
@@ -99,27 +99,26 @@ class PacketSocket:
         return [claim for claim in found if claim.mac not in own]
 
     def close(self) -> None:
-        """Close the socket."""
         self._socket.close()
 
 
 def _macs_of_machine(any_socket: socket.socket) -> set[bytes]:
-    """Hardware addresses of all interfaces here. Two may be on the same network."""
+    """Return the hardware addresses of all local interfaces; two may share a network."""
     found = set()
     for _, name in socket.if_nameindex():
-        with contextlib.suppress(OSError):  # it has just gone
+        with contextlib.suppress(OSError):  # the interface was just deleted
             found.add(hardware_address(any_socket, name))
     return found
 
 
 def hardware_address(any_socket: socket.socket, interface: str) -> bytes:
-    """The present hardware address of an interface, 6 bytes. Raises OSError."""
+    """Return the current 6-byte hardware address of an interface. Raises OSError."""
     request = struct.pack("@16s24x", interface.encode())
     return fcntl.ioctl(any_socket, SIOCGIFHWADDR, request)[18:24]
 
 
 def attach_filter(packet: socket.socket, program: bytes) -> None:
-    """Have the kernel drop what a classic BPF program does not pass. Raises OSError."""
+    """Attach a classic BPF program to a socket. Raises OSError."""
     steps = ctypes.create_string_buffer(program)
     packet.setsockopt(
         socket.SOL_SOCKET,

@@ -1,7 +1,8 @@
-"""The privileged steps of resetting TCP connections after a move; see `shell/connection_reset`.
+"""The privileged steps of resetting TCP connections after a VIP has moved.
 
-The records come from an unprivileged process, so those that do not belong to a VIP are ignored.
-Errors are ignored too: a client that is not reached is no worse off than before.
+See `shell/connection_reset`. The records come from an unprivileged process, so those that do not
+belong to a VIP are ignored. Errors are ignored too: a client that is not reached is no worse off
+than before.
 """
 
 import contextlib
@@ -23,11 +24,11 @@ _WINDOW: Final = 1024
 
 
 def tickle(vips: tuple[VipPlan, ...], records: bytes) -> None:
-    """Send each client an ACK outside of its window. Only for the holder of the VIPs.
+    """Send each client an out-of-window ACK. Call only while holding the VIPs.
 
     The client answers with its true sequence numbers (RFC 9293, 3.10.7.4). If this kernel does not
     know the connection, it replies with a reset that the client accepts. If it does, the answer is
-    a harmless duplicate ACK. These packets pass the gate like all others of a VIP.
+    a harmless duplicate ACK. These packets pass the gate like all other VIP traffic.
     """
     for vip, connections in _by_vip(vips, records):
         family, kind = connections[0].family, socket.SOCK_RAW | socket.SOCK_NONBLOCK
@@ -46,7 +47,7 @@ def tickle(vips: tuple[VipPlan, ...], records: bytes) -> None:
 
 
 def abort(vips: tuple[VipPlan, ...], records: bytes) -> None:
-    """Abort the local sockets of these connections. Only for a node without the VIPs."""
+    """Abort the local sockets of the listed connections. Call only without the VIPs."""
     for vip, connections in _by_vip(vips, records):
         with contextlib.suppress(OSError):
             interface = socket.if_nametoindex(vip.interface)

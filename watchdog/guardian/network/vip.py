@@ -1,9 +1,9 @@
-"""Adds, renews and removes all VIPs of this node together, and checks that they are gone.
+"""Adds, renews and removes all VIPs of this node together, and verifies their removal.
 
-Removal begins with the configured interfaces, without a list, because listing may fail. Then it
-checks all interfaces of the machine. Only link-local VIPs are removed from their own interface
-alone, because each link has such addresses of its own. A failed announcement does not end an
-escalation: clients find the VIP later, but they do. Other addresses are never removed with a VIP.
+Removal starts with the configured interfaces, without listing addresses, because listing may fail.
+Then all interfaces are checked. Link-local VIPs are removed only from their own interface, since
+other links may use the same address. A failed announcement does not abort an escalation: clients
+still find the VIP, only later. Other addresses are never removed along with a VIP.
 """
 
 import contextlib
@@ -25,16 +25,19 @@ _NEEDED: Final = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
 
 
 class VipDiff(NamedTuple):
-    """Between two lists of VIPs. One with another prefix or interface is removed and added."""
+    """The difference between two VIP lists.
+
+    A changed prefix or interface is a removal and an add.
+    """
 
     added: tuple[VipPlan, ...]
     removed: tuple[VipPlan, ...]
     fresh: tuple[VipPlan, ...]
-    """Those of `added` whose address was no VIP before."""
+    """The VIPs in `added` whose address was not a VIP before."""
 
 
 def difference(old: tuple[VipPlan, ...], new: tuple[VipPlan, ...]) -> VipDiff:
-    """What changes on the interfaces from `old` to `new`. The name of a VIP does not count."""
+    """Return the address changes from `old` to `new`, ignoring the names of VIPs."""
     added, known = _without(new, old), set(map(identity_of, old))
     fresh = tuple(vip for vip in added if identity_of(vip) not in known)
     return VipDiff(added, _without(old, new), fresh)
@@ -46,7 +49,11 @@ def _without(vips: tuple[VipPlan, ...], others: tuple[VipPlan, ...]) -> tuple[Vi
 
 
 class VipSet:
-    """`watch` and `forget` are the loop's. `claimed`: called when another machine has a VIP."""
+    """The VIPs of this node, and the sockets that manage and announce them.
+
+    `watch` and `forget` register descriptors with the event loop. `claimed` is called when another
+    host announces a VIP.
+    """
 
     def __init__(
         self,
@@ -62,22 +69,22 @@ class VipSet:
         self._links: dict[tuple[str, int], PacketSocket] = {}
         self._netlink = AddressSocket() if vips else None
         self._put_link_locals: set[Address] = set()
-        """Link-local VIPs that were added. Their interface may have been renamed since."""
+        """Link-local VIPs that were added, by interface index, since the name may change."""
         self._retired: list[PacketSocket] = []
 
     @staticmethod
     def unwatched(vips: tuple[VipPlan, ...]) -> "VipSet":
-        """For a user that only looks at the addresses, or removes them."""
+        """Return a set without an event loop, for callers that only list or remove addresses."""
         return VipSet(vips, lambda *_: None, lambda _: None, lambda *_: None)
 
     def follow(self, vips: tuple[VipPlan, ...]) -> None:
-        """These are the VIPs from now on. No address is added or removed."""
+        """Replace the list of VIPs, without adding or removing any address."""
         self._vips = vips
         if vips and not self._netlink:
             self._netlink = AddressSocket()
         for key, link in list(self._links.items()):
             addresses = self._addresses_of(key)
-            with contextlib.suppress(OSError):  # then the next use opens another socket
+            with contextlib.suppress(OSError):  # on failure, the next use opens a new socket
                 if addresses:
                     link.follow(addresses)
                     continue
@@ -85,9 +92,9 @@ class VipSet:
             self._retired.append(self._links.pop(key))
 
     def switch(self, vips: tuple[VipPlan, ...], lifetime_s: int) -> VipsSwitched:
-        """Perform SwitchVips. The VIPs that stay are not touched.
+        """Execute SwitchVips, leaving unchanged VIPs untouched.
 
-        After a failure an old VIP may be missing. The next refresh puts it back.
+        After a failure an old VIP may be missing; the next refresh restores it.
         """
         added, removed, fresh = difference(self._vips, vips)
         if added and not self._netlink:
@@ -113,7 +120,8 @@ class VipSet:
     def _remove_only(self, vips: tuple[VipPlan, ...]) -> str:
         with self._only(_without(self._vips, vips)):
             staying = self._put_link_locals.intersection(self._configured())
-        self._put_link_locals -= staying  # one may have the same address, on another interface
+        # One may share its address with a removed VIP on another interface.
+        self._put_link_locals -= staying
         with self._only(vips):
             left, gone = self.remove(), self._ours
         put = self._put_link_locals
@@ -122,7 +130,7 @@ class VipSet:
 
     @contextlib.contextmanager
     def _only(self, vips: tuple[VipPlan, ...]) -> Iterator[None]:
-        """Let the other methods act on these VIPs alone."""
+        """Temporarily restrict the other methods to `vips`."""
         whole, self._vips = self._vips, vips
         try:
             yield
@@ -130,20 +138,23 @@ class VipSet:
             self._vips = whole
 
     def close_retired(self) -> str:
-        """Close the sockets that `follow` has given up. This waits, so it is an errand."""
+        """Close the sockets that `set_vips` has retired.
+
+        This blocks, so run it as a background job.
+        """
         while self._retired:
             self._retired.pop().close()
         return ""
 
     def close(self) -> None:
-        """Close all sockets. The addresses stay."""
+        """Close all sockets, without removing the addresses."""
         self.follow(())
         self.close_retired()
         if self._netlink:
             self._netlink.close()
 
     def fault(self) -> str:
-        """Why a VIP could not be added now, as far as that can be seen; empty if it could."""
+        """Return a foreseeable reason why a VIP cannot be added now, or ""."""
         for vip in self._vips:
             try:
                 _resolve(vip)
@@ -153,7 +164,7 @@ class VipSet:
 
     @property
     def usable(self) -> tuple[VipPlan, ...]:
-        """The VIPs that the kernel accepts: no IPv6 ones where IPv6 is off.
+        """The VIPs that the kernel accepts, which excludes IPv6 ones where IPv6 is disabled.
 
         A VIP that cannot work on any node must not block the others. But if all are unusable, all
         are returned, so that adding them fails.
@@ -161,7 +172,7 @@ class VipSet:
         return tuple(vip for vip in self._vips if not _ipv6_fault(vip)) or self._vips
 
     def add(self, lifetime_s: int) -> VipsAdded:
-        """Add all usable VIPs. If one fails, remove those already added, and return the reason."""
+        """Add all usable VIPs. If one fails, roll back the others and report the error."""
         done: list[Address] = []
         usable = self.usable
         for vip in usable:
@@ -178,11 +189,11 @@ class VipSet:
         return VipsAdded(ok=True, why="", left_out=_obstacle(self._vips))
 
     def refresh(self, lifetime_s: int) -> VipsAdded:
-        """Renew the lifetime of all usable VIPs. A missing one is added again."""
+        """Renew the lifetime of all usable VIPs, and restore missing ones."""
         put_back, is_moved = [], False
         standings: dict[
             int, list[AddressRank]
-        ] = {}  # one list per interface, because it may be long
+        ] = {}  # one dump per interface, because it may be long
         usable = self.usable
         for vip in usable:
             try:
@@ -200,13 +211,13 @@ class VipSet:
     def _move_behind_own(
         self, address: Address, lifetime_s: int, seen: dict[int, list[AddressRank]]
     ) -> bool:
-        """Add a VIP again if it comes before the machine's own addresses. True if that was done.
+        """Re-add a VIP that precedes the host's own addresses. Return True if it was moved.
 
-        This happens when an own address was renewed after the VIP, for example. The kernel uses the
-        first address of a subnet as the source of connections, and the first of the interface if
-        the gateway is in no subnet. Programs that ask for "the address" take the first one, too. An
-        address with a lifetime as short as ours is the VIP of another daemon. It does not count, or
-        the two would change places for ever.
+        This happens when a host address is re-added after the VIP, for example. The kernel uses a
+        subnet's first address as the source of connections, and the interface's first address if
+        the gateway is in no subnet. Programs that ask for "the address" also get the first one. An
+        address with a lifetime as short as ours is another daemon's VIP and is ignored; otherwise
+        the two would swap places forever.
         """
         try:
             if address.interface not in seen:
@@ -224,8 +235,8 @@ class VipSet:
             if other.packed not in ours and other.valid_s > 2 * lifetime_s
         ]
         is_in_subnet = any(other.subnet == here.subnet for _, other in own)
-        # Only before *all* own addresses: one that is added later, such as a container's, does not
-        # move the VIP.
+        # Move the VIP only if it precedes *all* host addresses. One that was added later, such as a
+        # container's, does not count.
         firsts = [place for place, other in own if other.is_first]
         is_before_all = bool(firsts) and standings.index(here) < min(firsts)
         if not (is_in_subnet or is_before_all):
@@ -236,10 +247,10 @@ class VipSet:
         return True
 
     def remove(self) -> str:
-        """Remove all VIPs from every interface, and check that. Returns what is still there.
+        """Remove all VIPs from every interface and verify it. Return what remains, or "".
 
-        Only a complete list without VIPs proves that they are gone. But any list shows where to
-        remove.
+        Only a complete dump without VIPs proves their absence, but even a partial one shows where
+        to remove them.
         """
         if not self._netlink or not self._vips:
             return ""
@@ -256,11 +267,11 @@ class VipSet:
             why = seen.fault or "they change all the time"
             unsure = f"cannot list addresses: {why}" if seen.is_torn else ""
             if seen.fault:
-                break  # no further try: this one may have waited for two seconds
+                break  # do not retry: this attempt may have blocked for two seconds
         return "; ".join([*faults, *filter(None, [unsure])]) or "still there"
 
     def present(self) -> int:
-        """How many of the VIPs are on an interface here; -1 if that cannot be found out."""
+        """Return how many VIPs are on local interfaces, or -1 if addresses cannot be listed."""
         if not self._netlink or not self._vips:
             return 0
         try:
@@ -270,7 +281,7 @@ class VipSet:
         return len({(_link_of(address), address.packed) for address in here})
 
     def open_links(self) -> str:
-        """Open the sockets for announcements and claims. Returns which interface is missing."""
+        """Open the packet sockets for announcements and probes. Return the errors, or ""."""
         faults = []
         for vip in self._vips:
             try:
@@ -280,11 +291,14 @@ class VipSet:
         return "; ".join(faults)
 
     def announce(self) -> str:
-        """Announce the VIPs. Returns the error text."""
+        """Announce the VIPs. Return an error message, or ""."""
         return self._each_link(lambda link: link.announce())
 
     def probe(self) -> str:
-        """Ask which machines have the VIPs. Answers go to `claimed`. Returns the error text."""
+        """Ask which hosts have the VIPs; answers go to `claimed`.
+
+        Return an error message, or "".
+        """
         return self._each_link(lambda link: link.probe())
 
     @property
@@ -297,12 +311,12 @@ class VipSet:
         return {packed_of(vip) for vip in self._vips}
 
     def _without_foreign_link_locals(self, found: list[Address]) -> list[Address]:
-        """Drop link-local addresses of interfaces on which they are not VIPs."""
+        """Filter out link-local addresses on interfaces where they are not VIPs."""
         ours = {_place(address) for address in (*self._configured(), *self._put_link_locals)}
         return [address for address in found if not _link_of(address) or _place(address) in ours]
 
     def _configured(self) -> list[Address]:
-        """Where each VIP should be. One without its interface is left out."""
+        """Return each VIP as an address on its interface, skipping missing interfaces."""
         found: list[Address] = []
         for vip in self._vips:
             with contextlib.suppress(OSError):
@@ -322,12 +336,12 @@ class VipSet:
         return ""
 
     def _keep_others(self, address: Address) -> None:
-        """Have the kernel keep the other addresses of the subnet when this one is removed.
+        """Make the kernel keep the other addresses of the subnet when `address` is removed.
 
-        By default it deletes all IPv4 addresses of a subnet together with the first one, also when
-        the lifetime of the first one ends. The setting `promote_secondaries` of the interface
-        prevents that. So it is set while a VIP is there, and before any is removed. It is never set
-        back, because the VIP of another daemon, or a lifetime that ends later, may need it.
+        By default it deletes all IPv4 addresses of a subnet along with the primary one, also when
+        that expires. The interface's `promote_secondaries` prevents this, so it is set while a VIP
+        is present and before any is removed. It is never reset, because another daemon's VIP or a
+        later expiry may need it.
         """
         if address.family == socket.AF_INET and not _keeps_secondaries(address.interface):
             with contextlib.suppress(OSError):  # the VIP must be removed in any case
@@ -344,7 +358,10 @@ class VipSet:
         return "; ".join(faults)
 
     def _use_socket(self, vip: VipPlan, act: Callable[[PacketSocket], None]) -> None:
-        """Try again with a new socket: the interface may have been deleted and created again."""
+        """Call `act` on the VIP's socket.
+
+        On error retry with a new one, for a recreated interface.
+        """
         try:
             act(self._link(vip))
         except OSError:
@@ -380,7 +397,7 @@ class VipSet:
 
 
 def missing_capabilities() -> list[str]:
-    """Capabilities that VIPs need and this process does not have."""
+    """Return the capabilities that VIPs need and this process lacks."""
     with open("/proc/self/status") as file:
         line = next(line for line in file if line.startswith("CapEff:"))
     held = int(line.split()[1], 16)
@@ -388,7 +405,7 @@ def missing_capabilities() -> list[str]:
 
 
 def _keeps_secondaries(interface: int) -> bool:
-    """True if the interface keeps the other addresses of a subnet. False if unknown."""
+    """Return True if `promote_secondaries` is known to be enabled on the interface."""
     try:
         name = socket.if_indextoname(interface)
         with open(f"/proc/sys/net/ipv4/conf/{name}/promote_secondaries") as file:
@@ -398,13 +415,13 @@ def _keeps_secondaries(interface: int) -> bool:
 
 
 def _ipv6_fault(vip: VipPlan) -> str:
-    """Why the kernel would refuse an IPv6 VIP on its interface; empty if it would not."""
+    """Return why the kernel would reject an IPv6 VIP on its interface, or ""."""
     name = _name_of(vip) if vip.family == 6 else ""
-    return ipv6.why_off(name) if name else ""  # a missing interface is another fault
+    return ipv6.why_off(name) if name else ""  # a missing interface is reported separately
 
 
 def _owner_of_port(vip: VipPlan) -> str:
-    """The bridge or bond that takes all frames of the VIP's interface; usually none."""
+    """Return the bridge or bond that has enslaved the VIP's interface, or ""."""
     links = "/sys/class/net"
     try:
         uppers = [n[6:] for n in os.listdir(f"{links}/{_name_of(vip)}") if n.startswith("upper_")]
@@ -416,7 +433,7 @@ def _owner_of_port(vip: VipPlan) -> str:
 
 
 def _name_of(vip: VipPlan) -> str:
-    """The interface's own name, if an alternative one is configured; empty if it does not exist."""
+    """Return the primary name of the VIP's interface, resolving an altname; "" if it is missing."""
     try:
         return socket.if_indextoname(socket.if_nametoindex(vip.interface))
     except OSError:
@@ -424,7 +441,7 @@ def _name_of(vip: VipPlan) -> str:
 
 
 def _obstacle(vips: Iterable[VipPlan]) -> str:
-    """Why the first unusable one of these VIPs cannot be reached here; empty if all can be."""
+    """Return why the first unusable VIP cannot be reached on this host, or ""."""
     for vip in vips:
         if fault := _ipv6_fault(vip):
             return f"{_title(vip)}: {fault}"
@@ -435,12 +452,12 @@ def _obstacle(vips: Iterable[VipPlan]) -> str:
 
 
 def identity_of(vip: VipPlan) -> str:
-    """The address; with its interface if it is link-local, because each link may have that one."""
+    """Return a unique key for a VIP: its address, plus its interface if it is link-local."""
     return f"{vip.address}%{vip.interface}" if is_link_local(packed_of(vip)) else vip.address
 
 
 def packed_of(vip: VipPlan) -> bytes:
-    """The address in 4 or 16 bytes."""
+    """Return the VIP's address in binary form, 4 or 16 bytes."""
     return socket.inet_pton(_family(vip), vip.address)
 
 
@@ -453,7 +470,7 @@ def _place(address: Address) -> tuple[int, bytes]:
 
 
 def _link_of(address: Address) -> int:
-    """The interface of a link-local address; 0 for an address of the whole machine."""
+    """Return the interface index of a link-local address, or 0 for any other address."""
     return address.interface if is_link_local(address.packed) else 0
 
 

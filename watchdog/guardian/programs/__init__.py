@@ -1,1 +1,1 @@
-"""The processes of the guardian: how they are started, found again and ended."""
+"""Starts, identifies and kills the guardian's child processes."""

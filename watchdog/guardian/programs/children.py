@@ -1,9 +1,9 @@
-"""Starts the node process, with its descriptors, its user and its scheduling class.
+"""Starts the node process with its descriptors, user and scheduling class.
 
-The child gets only these descriptors (socketpair, plan, key, node.lock, feed, two sockets for the
-history) and two environment variables. The guardian watches it through a pidfd. The kernel kills it
-when the guardian dies: the child sets PR_SET_PDEATHSIG itself, because a change of the user clears
-it, and then checks that its parent is still alive.
+The child gets only two environment variables and these descriptors: socketpair, plan, key,
+node.lock, plan feed and two history sockets. The guardian monitors it through a pidfd. The kernel
+kills it when the guardian dies: the child sets PR_SET_PDEATHSIG itself, because changing the user
+clears it, and then verifies that its parent is still alive.
 """
 
 import fcntl
@@ -29,7 +29,7 @@ HISTORY_FD: Final = 8
 FEED_FD: Final = 9
 FEED_OPTION: Final = "--reload-fd"
 ABOVE_ALL: Final = 20
-"""The descriptors are first copied to numbers from here on, so that no copy overwrites another."""
+"""Descriptors are first duplicated above this number, so that no dup2 overwrites a source."""
 ENVIRONMENT: Final = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8"}
 NODE_OOM_SCORE: Final = -900
 SEND_FLAGS: Final = int(socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL)
@@ -42,11 +42,11 @@ class InheritedDescriptors(NamedTuple):
     key: int
     lock: int
     questions: int
-    """Where the node process asks the history process."""
+    """Socket for queries to the history process."""
     history: int
-    """Where every process of this node writes them."""
+    """Socket for history entries."""
     feed: int | None = None
-    """Where it gets the plans of reloads; a new one for each process."""
+    """Socket for reloaded plans; each process gets a new one."""
 
 
 class NodeProcess:
@@ -77,7 +77,7 @@ class NodeProcess:
         processes.set_oom_score(self.pid, NODE_OOM_SCORE)
 
     def give_class(self) -> str:
-        """Give it the scheduling class, if it does not have it yet. Returns the error text."""
+        """Apply the deferred scheduling class, once. Return an error message, or ""."""
         due, self._class_due = self._class_due, ""
         return scheduling.apply_to_node(self.pid, due) if due else ""
 
@@ -87,7 +87,7 @@ class NodeProcess:
         return self._socket.fileno()
 
     def read(self) -> bytes | None:
-        """One packet; None if there is none yet, empty if the other end is closed."""
+        """Return one packet, None if none is waiting, or b"" if the peer has closed the socket."""
         try:
             return self._socket.recv(PACKET_SIZE_MAX + 1)
         except BlockingIOError:
@@ -96,25 +96,25 @@ class NodeProcess:
             return b""
 
     def write(self, data: bytes) -> bool:
-        """Write one packet. False if the node process does not read them."""
+        """Send one packet. Return False if the socket buffer is full."""
         try:
             self._socket.send(data, SEND_FLAGS)
         except BlockingIOError:
             return False
         except OSError:
-            return True  # it has ended; the pidfd reports that
+            return True  # the process has exited, which the pidfd reports
         return True
 
     def signal(self, number: signal.Signals) -> None:
-        """Send it a signal. It may have ended already."""
-        self.give_class()  # so that it ends at once on a busy machine, also during its start
+        """Send a signal to the node process, unless it has already exited."""
+        self.give_class()  # so that it exits promptly on a busy host, even during start-up
         try:
             signal.pidfd_send_signal(self.pidfd, number)
         except ProcessLookupError:
             return
 
     def close(self) -> None:
-        """Close its descriptors. It has ended and has been waited for."""
+        """Close the descriptors after the process has been reaped."""
         self._socket.close()
         os.close(self.pidfd)
 
@@ -146,7 +146,7 @@ def _spawn(
         HISTORY_FD: handles.history,
     }
     for fd in (handles.plan.public, handles.key):
-        os.lseek(fd, 0, os.SEEK_SET)  # the earlier node process has moved the shared offset
+        os.lseek(fd, 0, os.SEEK_SET)  # the previous node process has moved the shared offset
     return spawn(argv, given, ENVIRONMENT, is_leader=is_leader, feed=handles.feed)
 
 
@@ -158,10 +158,10 @@ def spawn(
     is_leader: bool = True,
     feed: int | None = None,
 ) -> int:
-    """Start a process with exactly the `given` descriptors (target -> ours) above stderr.
+    """Spawn a process and return its pid. Raises OSError.
 
-    Returns its pid. It leads a session of its own, unless not `is_leader` (`spawning.spawn`).
-    `feed` is passed too, and named in its arguments. Raises OSError.
+    Above stderr it gets exactly the descriptors in `inherited` (its number -> ours), plus `feed`,
+    which is also named in its arguments. For `is_leader`, see `spawning.spawn`.
     """
     if feed is not None:
         argv, given = [*argv, FEED_OPTION, str(FEED_FD)], {**given, FEED_FD: feed}
@@ -175,7 +175,7 @@ def spawn(
 
 
 def account_for(user: str) -> tuple[users.Account | None, str]:
-    """The user for the node process. None: it keeps ours, with the reason if it should not."""
+    """Return the account for the node process and a warning. None keeps the guardian's user."""
     if os.geteuid() != 0 or not user:
         return None, ""
     account = users.find(user)
@@ -192,9 +192,9 @@ def account_for(user: str) -> tuple[users.Account | None, str]:
 
 
 def keeper_account(data: str, run_dir: str) -> users.Account | None:
-    """The owner of a database server's data, for the keeper. None: it keeps our user.
+    """Return the keeper's account, the owner of the PostgreSQL data; None keeps the guardian's.
 
-    In the group of the run directory it can open the control socket.
+    The run directory's group is added, so that the keeper can open the control socket.
     """
     if os.geteuid() != 0 or not users.setpriv():
         return None
@@ -203,6 +203,6 @@ def keeper_account(data: str, run_dir: str) -> users.Account | None:
 
 
 def _unreadable(account: users.Account) -> str:
-    """The first place of the interpreter or our code that the user cannot read; or empty."""
+    """Return the first interpreter or package path that `account` cannot read, or ""."""
     package = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
     return users.unreadable(account, [sys.executable, os.path.dirname(os.__file__), package])

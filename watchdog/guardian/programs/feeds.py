@@ -1,7 +1,7 @@
-"""The guardian's ends of the sockets on which its children get new plans.
+"""The guardian's ends of the sockets over which children receive reloaded plans.
 
-Each process gets a new one (`watchdog.plan.feed`). A child that sends what it may not loses its
-feed, and so counts as one that has not taken the next plan.
+Each child process gets its own socket (`watchdog.plan.feed`). If a child sends an invalid packet,
+its socket is closed, and it counts as not having applied the next plan.
 """
 
 import contextlib
@@ -13,24 +13,24 @@ from watchdog.guardian.loop import EventLoop
 from watchdog.plan.feed import DRY_RUN, PACKET, RELOAD, TAKEN
 
 NODE: Final = "node"
-"""The name of the node process, beside those of the helpers."""
+"""The feed name of the node process; helpers use their own names."""
 
 
 class PlanFeeds:
-    """The feed of each child, by its name."""
+    """The plan socket of each child process, by name."""
 
     def __init__(self, loop: EventLoop, *, is_used: bool) -> None:
         self._loop = loop
         self._is_used = is_used
         self.ends: dict[str, socket.socket] = {}
         self.taken: dict[str, int] = {}
-        """The number of the plan that each child has confirmed."""
+        """The latest plan number that each child has acknowledged."""
         self.on_taken: Callable[[], None] = lambda: None
         self.on_request: Callable[[int, int], None] = lambda _kind, _uid: None
 
     @contextlib.contextmanager
     def opened(self, name: str) -> Iterator[int | None]:
-        """The descriptor for a child that is started in this block. Raises OSError."""
+        """Create a plan socket and yield the child's end for spawning it. Raises OSError."""
         if not self._is_used:
             yield None
             return
@@ -43,7 +43,7 @@ class PlanFeeds:
             yield theirs.fileno()
 
     def close(self, name: str) -> None:
-        """Close the feed of a child, if it has one."""
+        """Close the plan socket of a child, if it has one."""
         self.taken.pop(name, None)
         if end := self.ends.pop(name, None):
             self._loop.forget(end.fileno())

@@ -1,9 +1,9 @@
-"""The helper processes, lifecheck, web and keeper: started, stopped, and started again.
+"""Starts, restarts and stops the helper processes: lifecheck, web, keeper and service runner.
 
-No deadline depends on them. They have no privileges and the normal scheduling class. What they
-start is in their group and is killed with them. Lifecheck and the keeper can send packets: one asks
-for restart actions, the other for what `keeper_desk` offers. A helper that breaks the protocol is
-killed, and started again after a delay.
+No lease deadline depends on a helper. Helpers use the normal scheduling class, and all except the
+service runner are unprivileged. Their descendants are killed with them. Lifecheck may request
+restart actions; keeper and runner may send the requests of `keeper_handler`. A helper that violates
+the protocol is killed and restarted after a delay.
 """
 
 import contextlib
@@ -66,18 +66,18 @@ GUARD_FD: Final = 4
 HISTORY_FD: Final = 5
 MEMORY_FD: Final = 6
 MEMORY: Final = "guardian.keeper"
-"""File in the data directory, in which the keeper remembers which node wrote last."""
+"""File in the data directory where the keeper records which node was primary last."""
 RUNNER_MEMORY: Final = "guardian.services"
 START_FAILED: Final = 127
 PACKETS_MAX: Final = 100
-"""Packets of a helper in a second. Lifecheck sends one for each restart that it wants."""
+"""Rate limit per helper, in packets per second."""
 CLOSE_NS: Final = STOP_NS + SECOND // 2
 CLOSE_LOOKS_MAX: Final = 1000
 CLOSE_PAUSE_S: Final = 0.005
 
 
 def helpers_of(plan: Plan) -> tuple[str, ...]:
-    """The names of the helpers that this node runs."""
+    """Return the names of the helper processes that this node runs."""
     wanted = {
         LIFECHECK: plan.node.lifecheck.is_expected,
         WEB: plan.node.http is not None,
@@ -88,22 +88,22 @@ def helpers_of(plan: Plan) -> tuple[str, ...]:
 
 
 class HelperSetup(NamedTuple):
-    """What is needed to start helpers."""
+    """The commands, accounts and descriptors needed to start helper processes."""
 
     commands: Mapping[str, Sequence[str]]
     plan: SealedPlan
     account: users.Account | None
     scheduling: str
     history: int
-    """Where lifecheck and the keeper write their entries for the history."""
+    """Socket to which helpers write history entries."""
     keeper: users.Account | None
-    """The owner of the database server's data."""
+    """The account that owns the PostgreSQL data directory."""
     data_dir: str
     feeds: PlanFeeds
 
 
 class Helper:
-    """One helper: at most one process of it, and the group of all that it has started."""
+    """One supervised helper process, together with the cgroup of its descendants."""
 
     def __init__(
         self,
@@ -137,11 +137,11 @@ class Helper:
         self.changed: Callable[[], None] = lambda: None
 
     def owns(self, pid: int) -> bool:
-        """True if our child `pid` is this helper, or an orphan that it had started."""
+        """Return True if child `pid` is this helper or one of its orphans."""
         return pid == self.pid or processes.oom_score_of(pid) == self._oom_score
 
     def look(self, given: HelperSetup) -> None:
-        """Do what is due."""
+        """Start or signal the helper process, as its supervisor decides."""
         for order in self.life.look(clock.now()):
             match order:
                 case HelperAction.START:
@@ -156,7 +156,7 @@ class Helper:
                     assert_never(order)
 
     def clean(self) -> None:
-        """SIGKILL all processes that it has started."""
+        """SIGKILL all descendants of the helper."""
         if self.has_cgroup:
             self._group.kill()
             return
@@ -165,12 +165,12 @@ class Helper:
             processes.kill(pid, start)
 
     def close(self) -> None:
-        """Kill it, and remove its cgroup."""
+        """Kill the helper and remove its cgroup."""
         self._signal(signal.SIGKILL)
         self.clean()
         self._group.remove()
 
-    # --- inside
+    # --- internals
 
     def _start(self, given: HelperSetup) -> None:
         now = clock.now()
@@ -219,7 +219,10 @@ class Helper:
         return children.spawn(argv, handles, children.ENVIRONMENT, feed=feed)
 
     def _spawn_keeper(self, given: HelperSetup, link: int, feed: int | None) -> int:
-        """The keeper runs as the owner of the server's data, who may not open our files."""
+        """Spawn the keeper or the service runner, passing its state file as a descriptor.
+
+        The keeper runs as the owner of the PostgreSQL data, who cannot open the guardian's files.
+        """
         if self.name == RUNNER:
             command = OUTSIDE if is_under_systemd() else given.commands[RUNNER]
             words, file = [*_prefix(None), *command, "--tag", self._tag], RUNNER_MEMORY
@@ -242,8 +245,8 @@ class Helper:
     def _begin(self, pid: int, given: HelperSetup) -> int:
         scheduling.apply_to_hook(pid, given.scheduling)
         for limit in (resource.RLIMIT_RTPRIO, resource.RLIMIT_NICE):
-            # The unit permits the guardian's class. A helper with it could take all processor time.
-            with contextlib.suppress(OSError):  # it has ended already
+            # The unit allows real-time priority, with which a helper could monopolize the CPU.
+            with contextlib.suppress(OSError):  # the process has already exited
                 resource.prlimit(pid, limit, (0, 0))
         return pid
 
@@ -252,11 +255,11 @@ class Helper:
         self._log.warning("helper_killed", helper=self.name, why=self._fault)
 
     def _on_exited(self, code: int) -> None:
-        if self._is_fault_unlogged:  # it saw its socket closed, and exited before the signal
+        if self._is_fault_unlogged:  # it exited on EOF before the signal was sent
             self._log_fault()
         self.pid = 0
         self._close_link()
-        self.clean()  # its probes may have started processes
+        self.clean()  # its probes may have left processes behind
         again_ns = self.life.on_exited(clock.now(), code)
         again = "no" if again_ns is None else f"in {again_ns // MS} ms"
         self._log.info("helper_exited", helper=self.name, code=code, again=again)
@@ -267,10 +270,10 @@ class Helper:
         self.changed()
 
     def _signal(self, number: signal.Signals) -> None:
-        if self.pid:  # its pid is valid, because it is our child and has not been waited for
+        if self.pid:  # the pid cannot be reused, because the child has not been reaped
             os.kill(self.pid, number)
 
-    # --- packets of lifecheck and of the keeper
+    # --- packets from helpers
 
     def _read(self) -> None:
         if not self._link:
@@ -282,7 +285,7 @@ class Helper:
         except OSError:
             data = b""
         if not data:
-            # Most likely it is ending; SIGCHLD reports that a little later.
+            # The helper is probably exiting; SIGCHLD follows shortly.
             self.kill_for("it closed its end of the socketpair and went on", STOP_NS)
             return
         if self._is_flood():
@@ -317,10 +320,10 @@ class Helper:
         except BlockingIOError:
             self.kill_for("it does not read its packets")
         except OSError:
-            return  # it has ended; SIGCHLD reports that
+            return  # the helper has exited; SIGCHLD follows
 
     def kill_for(self, why: str, grace_ns: int = 0) -> None:
-        """Kill it in `grace_ns`. It is started again after the usual delay."""
+        """Kill the helper after `grace_ns`. It is restarted after the usual backoff."""
         self._fault, self._is_fault_unlogged = why, bool(self.pid) and not grace_ns
         self._close_link()
         self.life.condemn(clock.now(), grace_ns)
@@ -338,7 +341,7 @@ class Helper:
 
 
 class Helpers:
-    """All helpers of this node."""
+    """All helper processes of this node."""
 
     def __init__(
         self,
@@ -360,24 +363,24 @@ class Helpers:
 
     @property
     def needs_subreaper(self) -> bool:
-        """True if orphans of a helper must become our children: there are no cgroups."""
+        """True if the guardian must adopt a helper's orphans, because cgroups are missing."""
         return any(not helper.has_cgroup for helper in self._helpers)
 
     def owns(self, pid: int) -> bool:
-        """True if our child `pid` is a helper, or was started by one."""
+        """Return True if child `pid` is a helper or was started by one."""
         return any(helper.owns(pid) for helper in self._helpers)
 
     def clean(self) -> None:
-        """SIGKILL what an earlier guardian has left, or, after a bug, what this one has started."""
+        """SIGKILL the processes in all helper cgroups, at start-up or after a guardian bug."""
         for helper in self._helpers:
             helper.clean()
 
     def begin(self, given: HelperSetup) -> None:
-        """Everything is prepared: helpers can be started."""
+        """Store the setup that is needed to start helpers."""
         self._given = given
 
     def take_plan(self, names: tuple[str, ...], plan: SealedPlan) -> None:
-        """Run the helpers `names` from now on. Those that start later get `plan`."""
+        """Run exactly the helpers in `names`. Helpers that start from now on receive `plan`."""
         assert self._given, "a reload before the start"
         self._given = self._given._replace(plan=plan)
         if self._is_stopping:
@@ -389,21 +392,22 @@ class Helpers:
         self._wakes.arm()
 
     def replace(self, name: str, why: str) -> None:
-        """Kill a helper, so that it starts anew."""
+        """Kill the named helper process so that it is restarted."""
         for helper in self._helpers:
             if helper.name == name:
                 helper.kill_for(why)
 
     def allow(self) -> None:
-        """The node process is up: start the helpers."""
+        """Start the helpers, now that the node process is up."""
         for helper in self._helpers:
             helper.life.allow(clock.now())
         self._wakes.arm()
 
     def stop(self, *, spares_keeper: bool = False) -> None:
-        """Stop them, without waiting for their end.
+        """Ask the helpers to exit, without waiting.
 
-        `spares_keeper`: the node process needs it to shut the database server down first.
+        `spares_keeper` leaves keeper and service runner running, because the node process needs
+        them to stop PostgreSQL and the services first.
         """
         self._is_stopping = True
         for helper in self._helpers:
@@ -413,7 +417,7 @@ class Helpers:
         self._wakes.arm()
 
     def close(self) -> None:
-        """Wait for their end, for CLOSE_NS at most. The node process has ended already."""
+        """Stop all helpers and wait up to CLOSE_NS. The node process has already exited."""
         self.stop()
         until = Due(clock.now(), CLOSE_NS)
         for _ in range(CLOSE_LOOKS_MAX):
@@ -425,7 +429,7 @@ class Helpers:
         for helper in self._helpers:
             helper.close()
 
-    # --- inside
+    # --- internals
 
     def _add(self, names: tuple[str, ...]) -> None:
         for name in names:
@@ -444,8 +448,8 @@ class Helpers:
 
 
 def _prefix(account: users.Account | None, *, has_extra_groups: bool = False) -> list[str]:
-    # The kernel kills a helper when the guardian dies. setpriv asks for that last, because a change
-    # of the user clears it.
+    # PDEATHSIG kills a helper when the guardian dies. setpriv sets it last, because changing the
+    # user clears it.
     if account:
         return users.prefix(
             account, keeps_nothing=True, dies_with_us=True, has_extra_groups=has_extra_groups

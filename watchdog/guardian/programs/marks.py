@@ -1,9 +1,8 @@
-"""A mark that all processes started by this guardian inherit, so that the next one can find them.
+"""Tags all descendants of this guardian with a mark, so that the next guardian can find them.
 
-Without a cgroup, only the chain of parents shows what a hook has started, and the guardian's death
-breaks it. So the mark is a random number in the limit of file locks (RLIMIT_LOCKS). That limit has
-had no effect since Linux 2.6. Children inherit it through every exec and new session, and only
-CAP_SYS_RESOURCE can raise it.
+Without a cgroup, only the parent chain shows what a hook has started, and the guardian's death
+breaks that chain. So the mark is a random number stored in RLIMIT_LOCKS, which has had no effect
+since Linux 2.6. It is inherited across exec and setsid, and only CAP_SYS_RESOURCE can raise it.
 """
 
 import os
@@ -21,7 +20,7 @@ _SIZE_MAX: Final = 4096
 
 
 def put_on() -> int:
-    """Mark this process, and so all that it starts from now on. 0 if that is not possible."""
+    """Give this process and its future children a new random mark. Return it, or 0 on failure."""
     _, hard = resource.getrlimit(RLIMIT_LOCKS)
     ceiling = CEILING if hard == resource.RLIM_INFINITY else min(hard, CEILING)
     if ceiling <= FLOOR:
@@ -35,12 +34,12 @@ def put_on() -> int:
 
 
 def own() -> int:
-    """The mark of this process: its own, or inherited from a parent."""
+    """Return the mark of this process, whether set here or inherited."""
     return max(0, resource.getrlimit(RLIMIT_LOCKS)[1])
 
 
 def mark_in(limits: bytes) -> int:
-    """The mark in the text of /proc/PID/limits; 0 if there is none."""
+    """Return the mark in the text of /proc/PID/limits, or 0."""
     for line in limits.splitlines():
         if line.startswith(_LINE):
             hard = line[len(_LINE) :].split()[1:2]
@@ -49,14 +48,13 @@ def mark_in(limits: bytes) -> int:
 
 
 def marked(mark: int) -> Iterator[int]:
-    """The pid of every process with that mark, including this one."""
+    """Yield the pid of every process that has `mark`, including this one."""
     for name in os.listdir("/proc"):
         if name.isdigit() and is_marked(int(name), mark):
             yield int(name)
 
 
 def is_marked(pid: int, mark: int) -> bool:
-    """True if that process has the mark."""
     return mark != 0 and mark_in(_limits_of(pid)) == mark
 
 

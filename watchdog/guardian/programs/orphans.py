@@ -1,8 +1,8 @@
-"""Finds and kills processes of a guardian's hooks from another process.
+"""Finds and kills a guardian's hook processes from outside its process tree.
 
-The sentinel and the next guardian use it; they are no ancestors of these processes. The hooks'
-cgroup is emptied, if there is one. Processes outside of it (just started, or there is no cgroup)
-are found by the mark that they have inherited. They count as gone only when the kernel says so.
+Used by the sentinel and the next guardian. The hooks' cgroup is killed if it exists. Processes
+outside it (just spawned, or no cgroup is available) are found by their inherited mark (`marks`). A
+process counts as gone only when the kernel reports its exit.
 """
 
 import os
@@ -20,12 +20,12 @@ from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
 RESCAN_NS: Final = SECOND
-"""Processes that were gone are searched by their mark again at most this often."""
+"""Minimum interval between /proc scans once all marked processes were found dead."""
 HELPERS_MAX: Final = 8
 
 
 class OrphanKiller:
-    """`mark` and `guardian` (a pid) are those of the guardian that has started the hooks."""
+    """Kills the hook processes of the guardian with pid `guardian` and process mark `mark`."""
 
     def __init__(self, plan: Plan, tag: str, mark: int, guardian: int) -> None:
         self._has_hooks = policy_of(plan).has_hooks
@@ -37,13 +37,13 @@ class OrphanKiller:
         self._rescan: Due | None = None
 
     def expect_hooks(self) -> None:
-        """A reload has brought hooks."""
+        """Enable killing, because a reload has added hooks."""
         if not self._has_hooks:
             self._has_hooks = True
             self._group.use()
 
     def kill(self, node: int, *, is_again: bool) -> str:
-        """SIGKILL all processes of hooks, but not the `node` process. Returns what is left."""
+        """SIGKILL all hook processes, sparing pid `node`. Return what remains, or ""."""
         if not self._has_hooks:
             return ""
         left = self._is_group_left()
@@ -73,7 +73,7 @@ class OrphanKiller:
         ]
 
     def _is_elsewhere(self, pid: int) -> bool:
-        """True if it belongs to a helper or to a restart action that outlives the tenure."""
+        """Return True if `pid` belongs to a helper or to a lease-independent restart action."""
         helpers = range(processes.HELPER_OOM_SCORE, processes.HELPER_OOM_SCORE + HELPERS_MAX)
         score = processes.oom_score_of(pid)
         if score == processes.KEPT_OOM_SCORE or score in helpers:
@@ -83,11 +83,11 @@ class OrphanKiller:
 
 
 def end_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
-    """SIGKILL what a dead guardian and its sentinel have left, and return the pids.
+    """SIGKILL the orphans of a dead guardian and its sentinel, and return their pids.
 
-    Restart actions that outlive a tenure are spared, and so are services, which end by their
-    cgroups. Nothing is killed if this process was itself started by one of these processes: then
-    `inherited` is the same mark.
+    Restart actions that outlive the lease are spared, as are services, which are killed through
+    their cgroups. Nothing is killed if the caller itself descends from that guardian, in which case
+    `inherited` equals `mark`.
     """
     if mark in {0, inherited, marks.own()}:
         return []
@@ -99,7 +99,7 @@ def end_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
 
 
 def _kill_marked(pid: int, mark: int) -> bool:
-    """SIGKILL it. False if it has ended, even if it is still a zombie."""
+    """SIGKILL `pid` if it has `mark`. Return False if it has not, or has already exited."""
     try:
         fd = os.pidfd_open(pid)
     except OSError:

@@ -1,9 +1,8 @@
-"""Opens sockets and events that need privileges, and then becomes lifecheck: `... -- ARGV`.
+"""Opens privileged sockets and perf events, then execs lifecheck: `... -- ARGV`.
 
-It is a process of its own, because these calls (tracing, netlink) may take long, and the guardian
-cannot wait. It has the guardian's rights, reads only the plan, and ends in one exec. If something
-cannot be opened, it is logged, and lifecheck works without: it notices an exit later, or has no
-ping.
+This is a separate process because tracing and netlink calls may block, which the guardian cannot
+afford. It has the guardian's privileges and reads only the plan. If something cannot be opened,
+that is logged and lifecheck runs without it: it detects exits later, or cannot ping.
 """
 
 import contextlib
@@ -25,7 +24,7 @@ KEY_OPTION: Final = "--key-fd"
 
 NETLINK_CONNECTOR: Final = 11
 CN_IDX_PROC: Final = 1
-"""Number of the process connector, and of its multicast group."""
+"""Index of the process connector, which is also its multicast group."""
 PROC_CN_MCAST_LISTEN: Final = 1
 PROC_EVENTS: Final = 0x2 | 0x200 | 0x40000000
 """Events: exec, comm, coredump."""
@@ -50,7 +49,7 @@ CPUS_MAX: Final = 1024
 
 
 def main(argv: list[str]) -> int:
-    """Open everything, and become `argv`. Returns only on an error."""
+    """Open the descriptors and exec `argv`. Returns only on error."""
     node = parse_plan(os.pread(PLAN_FD, PLAN_SIZE_MAX, 0)).node
     log = GuardianLog(sys.stderr.fileno(), is_json=node.log_json, node=node.name)
     words = [*_without_key(argv), *_arguments(node.lifecheck, log)]
@@ -62,7 +61,7 @@ def main(argv: list[str]) -> int:
 
 
 def _without_key(argv: list[str]) -> list[str]:
-    """Drop the authkey, which a guardian from before an upgrade hands over."""
+    """Close and remove the authkey argument that a guardian of an older release passes."""
     if KEY_OPTION not in argv:
         return argv
     place = argv.index(KEY_OPTION)
@@ -71,7 +70,10 @@ def _without_key(argv: list[str]) -> list[str]:
 
 
 def open_all(lifecheck: LifecheckPlan, log: GuardianLog) -> list[tuple[str, list[int]]]:
-    """Open what the plan needs. Returns the descriptors for each option of lifecheck."""
+    """Open what the checks need.
+
+    Return the descriptors for each command-line option of lifecheck.
+    """
     kinds = {probe.kind for check in lifecheck.checks for probe in check.probes}
     wanted = set(lifecheck.accelerators) if "process" in kinds else set[str]()
     opened: list[tuple[str, list[int]]] = []
@@ -89,7 +91,7 @@ def open_all(lifecheck: LifecheckPlan, log: GuardianLog) -> list[tuple[str, list
 
 
 def _arguments(lifecheck: LifecheckPlan, log: GuardianLog) -> list[str]:
-    """Arguments that name the opened descriptors."""
+    """Open the descriptors, and return the arguments that pass them to lifecheck."""
     opened = open_all(lifecheck, log)
     for fd in (fd for _, fds in opened for fd in fds):
         os.set_inheritable(fd, True)
@@ -106,7 +108,7 @@ def _try(what: str, opening: Callable[[], list[int]], log: GuardianLog) -> list[
 
 
 def open_icmp(family: socket.AddressFamily) -> int:
-    """Raw socket for echo requests and replies. Raises OSError."""
+    """Open a raw socket for ICMP echo. Raises OSError."""
     is_6 = family == socket.AF_INET6
     protocol = socket.IPPROTO_ICMPV6 if is_6 else socket.IPPROTO_ICMP
     flags = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
@@ -114,14 +116,14 @@ def open_icmp(family: socket.AddressFamily) -> int:
 
 
 def open_process_connector() -> int:
-    """Netlink socket that reports each exec. Works only in the first namespace. Raises OSError."""
+    """Open a netlink socket that reports each exec (initial namespace only). Raises OSError."""
     flags = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
     connector = socket.socket(socket.AF_NETLINK, flags, NETLINK_CONNECTOR)
     try:
         connector.bind((0, CN_IDX_PROC))
         with contextlib.suppress(PermissionError):
             connector.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, QUEUE_SIZE)
-        # The message with a mask of events needs Linux 6.6; older kernels accept the one without.
+        # The variant with an event mask needs Linux 6.6; older kernels accept the one without.
         for words in ((PROC_CN_MCAST_LISTEN,), (PROC_CN_MCAST_LISTEN, PROC_EVENTS)):
             body = struct.pack(f"={len(words)}I", *words)
             message = struct.pack("=IIIIHH", CN_IDX_PROC, 1, 0, 0, len(body), 0) + body
@@ -133,7 +135,7 @@ def open_process_connector() -> int:
 
 
 def open_exit_tracepoint() -> list[int]:
-    """Perf events of exiting processes, one for each processor. Raises OSError."""
+    """Open one perf event per CPU that reports process exits. Raises OSError."""
     call = SYS_PERF_EVENT_OPEN.get(os.uname().machine)
     if call is None:
         raise OSError(errno.ENOSYS, "not known for this kind of processor")
@@ -152,7 +154,7 @@ def open_exit_tracepoint() -> list[int]:
 
 
 def _exit_attributes() -> bytes:
-    """The perf_event_attr: every exit, with its pid, each with a wake-up."""
+    """Return a perf_event_attr that samples the pid and wakes the reader at every exit."""
     folder = _exit_event_folder()
     try:
         number, fields = int(_read(folder, "id")), _read(folder, "format")
@@ -168,7 +170,7 @@ def _exit_event_folder() -> int:
     for root in TRACEFS:
         with contextlib.suppress(OSError):
             return os.open(f"{root}/{EXIT_EVENT}", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    # Not mounted: create a mount without a place in the file system. It ends with this descriptor.
+    # tracefs is not mounted. Create a detached mount, which disappears with its descriptor.
     files = libc.syscall(SYS_FSOPEN, b"tracefs", FLAG_CLOEXEC)
     try:
         libc.syscall(SYS_FSCONFIG, files, FSCONFIG_CMD_CREATE, None, None, 0)

@@ -1,7 +1,7 @@
-"""Other processes, by /proc and pidfd: their parents and start times, and how to kill them.
+"""Inspects and kills other processes through /proc and pidfds.
 
-A pid alone does not identify a process, because the kernel uses it again. Here a process is (pid,
-start time). The pidfd is opened first, then the start time is compared, then the signal is sent.
+Pids are reused, so a process is identified by (pid, start time). The pidfd is opened first, then
+the start time is compared, and only then is the signal sent.
 """
 
 import contextlib
@@ -16,16 +16,18 @@ from watchdog.guardian.programs import marks
 from watchdog.system import procfs
 
 IGNORED: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
-"""People and scripts send these to daemons. By default each would end the process, and move the
-VIP. Only the guardian itself takes SIGHUP, for a reload."""
+"""Signals commonly sent to daemons, whose default action would kill the process and move the VIP.
+
+Only the guardian itself handles SIGHUP, as a reload request.
+"""
 OUR_SIGNALS: Final = (signal.SIGPIPE, signal.SIGTERM, signal.SIGINT, *IGNORED)
-"""Signals that the guardian handles or ignores. Its children get the defaults back."""
+"""Signals that the guardian handles or ignores. They are reset to the default in its children."""
 
 
 KEPT_OOM_SCORE: Final = 11
-"""Marks what a restart action starts to last. Children inherit it, whatever they execute."""
+"""OOM score that tags the long-lived processes of restart actions. It is inherited across exec."""
 HELPER_OOM_SCORE: Final = 21
-"""Marks the first helper and what it starts. The next helper has the next number."""
+"""OOM score that tags the first helper and its descendants. Each further helper adds 1."""
 
 
 def stat_of(pid: int) -> procfs.ProcStat | None:
@@ -41,7 +43,7 @@ def kill_cgroup(path: str, dir_fd: int | None = None) -> None:
 
 
 def kill(pid: int, start: int) -> bool:
-    """SIGKILL this process. True if it existed; `end` says if it has ended."""
+    """SIGKILL the process with this pid and start time. Return True if it existed."""
     try:
         fd = os.pidfd_open(pid)
     except OSError:
@@ -59,7 +61,7 @@ def kill(pid: int, start: int) -> bool:
 
 
 def end(pid: int, start: int) -> bool:
-    """SIGKILL this process. True if it has ended, even if it is still a zombie."""
+    """SIGKILL the process with this pid and start time. Return True once it is dead or a zombie."""
     try:
         fd = os.pidfd_open(pid)
     except ProcessLookupError:
@@ -78,7 +80,7 @@ def end(pid: int, start: int) -> bool:
 
 
 def lives(pid: int, start: int) -> bool:
-    """True if this process is running. A zombie is not."""
+    """Return True if the process with this pid and start time is running and not a zombie."""
     try:
         fd = os.pidfd_open(pid)
     except (OSError, ValueError):
@@ -91,18 +93,18 @@ def lives(pid: int, start: int) -> bool:
 
 
 def has_ended(pidfd: int) -> bool:
-    """True if it has ended, even if it is still a zombie."""
+    """Return True if the process behind `pidfd` has exited, even if it is still a zombie."""
     poll = select.poll()
     poll.register(pidfd, select.POLLIN)
     return bool(poll.poll(0))
 
 
 def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
-    """Our descendants (pid -> start time), except spared children and their descendants.
+    """Return {pid: start time} of our descendants, except the subtrees of spared children.
 
-    Only processes that we have started may be killed. A child without our mark was started before
-    this program, for example by the script of a container, or it is an orphan that the kernel gave
-    to us.
+    Only processes that the guardian started may be killed. A child without its mark was started
+    before the guardian was exec'd, for example by a container's entry script, or is a foreign
+    orphan.
     """
     ours = marks.own()
     families: dict[int, list[int]] = {}
@@ -126,7 +128,7 @@ def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
 
 
 def oom_score_of(pid: int) -> int | None:
-    """The mark that it has, or has inherited. Unlike its environment, this can be read at once."""
+    """Return the OOM score that tags `pid`. Unlike its environment, this never blocks to read."""
     try:
         with scheduling.behind_all(), open(f"/proc/{pid}/oom_score_adj") as file:
             return int(file.read())
@@ -135,7 +137,7 @@ def oom_score_of(pid: int) -> int | None:
 
 
 def set_oom_score(pid: int | str, score: int) -> None:
-    """Set how likely the kernel is to kill it. A lower value needs CAP_SYS_RESOURCE."""
+    """Set a process's oom_score_adj, best effort. Lowering it needs CAP_SYS_RESOURCE."""
     path = f"/proc/{pid}/oom_score_adj"
     with scheduling.behind_all(), contextlib.suppress(OSError), open(path, "w") as file:
         file.write(str(score))

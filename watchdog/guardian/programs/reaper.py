@@ -1,7 +1,7 @@
-"""Waits for children that have ended, and calls the function that was registered for them.
+"""Reaps exited children and runs their registered callbacks.
 
-Only this file calls waitpid for any child, so that no zombie stays. If the guardian is a subreaper,
-that includes orphans of hooks, for which no function is registered.
+This is the only module that calls waitpid(-1). If the guardian is a subreaper, it also reaps
+orphans of hooks, which have no callback.
 """
 
 import os
@@ -13,25 +13,25 @@ from watchdog.guardian import scheduling
 REAPED_MAX: Final = 10_000
 
 Ended = Callable[[int], None]
-"""Called with the exit code. A negative one is the signal that ended the child."""
+"""Exit callback. A negative exit code is the signal that killed the child."""
 
 
 class Reaper:
-    """The children for which a function is registered."""
+    """Reaps children and dispatches their exit codes to callbacks."""
 
     def __init__(self) -> None:
         self._waiting: dict[int, Ended] = {}
 
     def expect(self, pid: int, ended: Ended) -> None:
-        """Call `ended` when child `pid` has ended."""
+        """Register a callback for the exit of child `pid`."""
         self._waiting[pid] = ended
 
     def knows(self, pid: int) -> bool:
-        """True if a function is registered for this child, and the child has not ended."""
+        """Return True if child `pid` has a callback and has not been reaped."""
         return pid in self._waiting
 
     def reap(self) -> None:
-        """Wait for every child that has ended already."""
+        """Reap all children that have exited, without blocking."""
         for _ in range(REAPED_MAX):
             try:
                 with scheduling.behind_all():

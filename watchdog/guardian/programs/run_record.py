@@ -1,8 +1,8 @@
-"""The note of a guardian for the next one, by which that one recognises the processes it has left.
+"""The run record, by which the next guardian recognizes the orphans of a dead one.
 
-No process is killed because of a pid or a path alone. The name of the note contains the data
-directory, and its reader holds the lock of that directory. The note is ignored while the guardian
-that wrote it is alive. Only processes with the random mark in the note are killed (`marks`).
+No process is killed because of its pid or path alone. The record's file name is derived from the
+data directory, and its reader holds that directory's lock. The record is ignored while its writer
+is alive. Only processes with the record's random mark are killed (`marks`).
 """
 
 import contextlib
@@ -13,12 +13,15 @@ from watchdog.guardian.programs import marks, processes
 from watchdog.guardian.storage.directories import tag_of
 
 EARLIER: Final = "sentinel"
-"""The note of version 0.1.0, for any data directory: sentinel, its start time, mark."""
+"""Name of the run record in release 0.1.0.
+
+It holds the sentinel's pid and start time, and the mark.
+"""
 SIZE_MAX: Final = 4096
 
 
 class RunRecord(NamedTuple):
-    """The mark of all processes. Guardian and sentinel are given by pid and start time, or 0."""
+    """A guardian's process mark, with pid and start time of guardian and sentinel (0 if none)."""
 
     mark: int
     guardian: int
@@ -28,12 +31,12 @@ class RunRecord(NamedTuple):
 
 
 def file_of(run_dir: str, data_dir: str) -> str:
-    """The path of the note."""
+    """Return the path of the run record for a data directory."""
     return os.path.join(run_dir, f"guardian.{tag_of(data_dir)}")
 
 
 def write(run_dir: str, data_dir: str, mark: int, sentinel: int) -> None:
-    """Write our own note. `sentinel`: its pid, or 0. Raises OSError."""
+    """Write this guardian's run record. `sentinel` is a pid, or 0. Raises OSError."""
     numbers = [mark]
     for pid in (os.getpid(), sentinel):
         found = processes.stat_of(pid) if pid else None
@@ -49,7 +52,7 @@ def write(run_dir: str, data_dir: str, mark: int, sentinel: int) -> None:
 
 
 def read(run_dir: str, data_dir: str) -> RunRecord | None:
-    """The note of a dead guardian of this data directory. Only for the holder of its lock."""
+    """Return the run record of a dead guardian, or None. The caller must hold `guardian.lock`."""
     numbers = _numbers(file_of(run_dir, data_dir), len(RunRecord._fields))
     if not numbers:
         return _read_earlier(run_dir)
@@ -58,16 +61,16 @@ def read(run_dir: str, data_dir: str) -> RunRecord | None:
 
 
 def living_earlier(run_dir: str) -> int:
-    """Pid of a running guardian of version 0.1.0 with this run directory; 0: none.
+    """Return the pid of a running 0.1.0 guardian that uses this run directory, or 0.
 
-    That version takes no lock for the run directory.
+    That release does not lock the run directory.
     """
     numbers = _numbers(os.path.join(run_dir, EARLIER), 3)
     if not numbers:
         return 0
     pid, start, mark = numbers
     found = processes.stat_of(pid)
-    # It is the sentinel's parent. After its death the parent is another process, without the mark.
+    # The guardian is the sentinel's parent. If it has died, the new parent lacks the mark.
     is_there = found and found.start == start and marks.is_marked(found.parent, mark)
     return found.parent if found and is_there else 0
 
@@ -83,7 +86,7 @@ def _read_earlier(run_dir: str) -> RunRecord | None:
 
 
 def _numbers(path: str, count: int) -> list[int]:
-    """The numbers in a note; empty if the file is not one of ours."""
+    """Return the numbers in a run record, or [] if the file is invalid or untrusted."""
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
     try:
         fd = os.open(path, flags)

@@ -1,9 +1,8 @@
-"""Starts a process without delay, because the kernel stops the parent until the child has exec'd.
+"""Spawns a process without stalling the guardian, which is suspended until the child execs.
 
-A child with the normal scheduling class would first wait for a processor: seconds on a busy
-machine, and the guardian with it. So with real-time priority the child begins in that class too,
-below the guardian, and loses it as soon as its first program runs. That program is one of ours and
-forks nothing.
+A child in the normal scheduling class could wait seconds for a CPU on a busy host. So a real-time
+guardian starts the child in its own class at a lower priority, and demotes it right after the first
+exec. That first program is part of this package and does not fork.
 """
 
 import contextlib
@@ -22,10 +21,10 @@ def spawn(
     *,
     is_leader: bool = True,
 ) -> int:
-    """Start a process with our descriptors moved (ours, target). Returns its pid. Raises OSError.
+    """Spawn a process with the dup2 `moves` (ours, its number). Return its pid or raise OSError.
 
-    It leads a session of its own. If not `is_leader`, it stays in our session, with a process group
-    of its own: then `scheduling.lift_session` also counts for it.
+    The child leads a new session. Unless `is_leader`, it gets only a new process group, so that
+    `scheduling.boost_session` also applies to it.
     """
     actions = [(os.POSIX_SPAWN_DUP2, fd, target) for fd, target in moves]
     with _our_class_is_inherited() as is_inherited:
@@ -43,14 +42,14 @@ def spawn(
             **begin,
         )
         if is_inherited:
-            with contextlib.suppress(OSError):  # it has ended already
+            with contextlib.suppress(OSError):  # the process has already exited
                 os.sched_setscheduler(pid, os.SCHED_OTHER, os.sched_param(0))
     return pid
 
 
 @contextlib.contextmanager
 def _our_class_is_inherited() -> Iterator[bool]:
-    """Turn reset-on-fork off for a moment. False: another class, or not permitted."""
+    """Temporarily clear SCHED_RESET_ON_FORK. Yield False if it is not set or cannot be cleared."""
     ours = os.sched_getscheduler(0)
     if ours != os.SCHED_RR | os.SCHED_RESET_ON_FORK:
         yield False
@@ -58,7 +57,7 @@ def _our_class_is_inherited() -> Iterator[bool]:
     param = os.sched_getparam(0)
     try:
         os.sched_setscheduler(0, os.SCHED_RR, param)
-    except PermissionError:  # LimitRTPRIO permits the class, but not this
+    except PermissionError:  # LimitRTPRIO permits the class, but not clearing the flag
         yield False
         return
     try:

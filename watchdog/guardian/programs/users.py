@@ -1,8 +1,8 @@
-"""The users who run the node process and the hooks, and whether they can read and run the files.
+"""Looks up the users for the node process and the hooks, and checks their file access.
 
 Privileges are dropped only if the user exists and can read the interpreter and the code. Otherwise
-the process keeps the guardian's rights and the log says so, because a node that does not start is
-worse.
+the process keeps the guardian's privileges and a warning is logged, because a node that does not
+start is worse.
 """
 
 import grp
@@ -17,7 +17,7 @@ SETPRIV: Final = ("/usr/bin/setpriv", "/bin/setpriv")
 
 
 class Account(NamedTuple):
-    """A user of this machine."""
+    """A local user account with its groups."""
 
     name: str
     uid: int
@@ -26,7 +26,7 @@ class Account(NamedTuple):
 
 
 def owner_of(place: str, also_in: str) -> Account | None:
-    """The owner of a file or directory, who is also in the group of `also_in`; None if unknown."""
+    """Return the owner of a path, with the group of the path `also_in` added; None if unknown."""
     try:
         entry = pwd.getpwuid(os.stat(place).st_uid)
         group = os.stat(also_in).st_gid
@@ -37,7 +37,7 @@ def owner_of(place: str, also_in: str) -> Account | None:
 
 
 def find(name: str) -> Account | None:
-    """The user of that name; None if there is none."""
+    """Look up a user by name. Return None if it does not exist."""
     try:
         entry = pwd.getpwnam(name)
     except KeyError:
@@ -47,7 +47,7 @@ def find(name: str) -> Account | None:
 
 
 def unreadable(account: Account, paths: list[str]) -> str:
-    """The first of `paths` that the user cannot read; empty if it can read all."""
+    """Return the first file or directory that keeps `account` from reading `paths`, or ""."""
     for path in paths:
         real = os.path.realpath(path)
         wanted = 0o5 if stat.S_ISDIR(os.stat(real).st_mode) else 0o4
@@ -58,9 +58,9 @@ def unreadable(account: Account, paths: list[str]) -> str:
 
 
 def not_runnable(account: Account, path: str) -> str:
-    """The file, or the directory above it, that stops the user from running a program; or empty.
+    """Return the file or directory that keeps `account` from executing `path`, or "".
 
-    With access lists (ACLs) the modes are not reliable, so the result is empty.
+    A path with an ACL is not reported, because its mode bits are not conclusive.
     """
     real = os.path.realpath(path)
     place = _barrier(account, real, 0o5 if executables.is_script(real) else 0o1)
@@ -68,7 +68,7 @@ def not_runnable(account: Account, path: str) -> str:
 
 
 def has_access_list(place: str) -> bool:
-    """True if an ACL may permit more than the mode shows."""
+    """Return True if the path has an ACL, which may permit more than its mode shows."""
     try:
         return bool(os.getxattr(place, "system.posix_acl_access"))
     except OSError:
@@ -76,7 +76,7 @@ def has_access_list(place: str) -> bool:
 
 
 def _barrier(account: Account, real: str, wanted: int) -> str:
-    """The first place, from the file up, that refuses. Directories need search permission only."""
+    """Return the first path, from the file upwards, whose mode denies access; "" if none."""
     place = real
     while _has(account, os.stat(place), wanted):
         if place == "/":
@@ -98,7 +98,7 @@ def _has(account: Account, status: os.stat_result, wanted: int) -> bool:
 
 
 def setpriv() -> str:
-    """Path of the program that drops privileges; empty if it is not installed."""
+    """Return the path of the `setpriv` program, or "" if it is not installed."""
     return next((path for path in SETPRIV if os.access(path, os.X_OK)), "")
 
 
@@ -109,9 +109,9 @@ def prefix(
     dies_with_us: bool = False,
     has_extra_groups: bool = False,
 ) -> list[str]:
-    """Words to put before a command, so that it runs as that user.
+    """Return the setpriv command prefix that runs a command as `account`.
 
-    `has_extra_groups`: in the groups of `account`, not in those that the system knows.
+    With `has_extra_groups`, use the groups in `account` instead of those in the user database.
     """
     words = [setpriv(), f"--reuid={account.uid}", f"--regid={account.gid}"]
     if has_extra_groups:

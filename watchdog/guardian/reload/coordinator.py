@@ -1,10 +1,10 @@
-"""Gets the next plan from a reader, and brings it to all processes of this node.
+"""Coordinates a reload: obtains the new plan and distributes it to the node's processes.
 
-The guardian never reads the file: a reader does (`watchdog.cli.daemon.reload_reader`), and nothing
-here waits for it. Until the machine has taken the plan, any fault leaves everything as it was.
-After that each child gets the plan on its feed, and a helper that does not confirm it is started
-anew. One reload runs at a time. Requests that come meanwhile share the next one, because the file
-may have changed since it was read.
+The guardian never reads the configuration file itself; a reader process does
+(`watchdog.cli.daemon.reload_reader`), asynchronously. Until the new VIPs and hooks are applied, any
+error leaves everything unchanged. Each child then receives the plan on its feed socket, and a
+helper that does not acknowledge it is restarted. One reload runs at a time. Requests that arrive
+meanwhile share the next one, because the file may have changed since it was read.
 """
 
 import json
@@ -34,45 +34,45 @@ COURIER: Final = (sys.executable, "-I", "-m", "watchdog.guardian.reload.worker")
 PLAN_FD, NEXT_FD, REPORT_FD = 3, 4, 5
 READ_S: Final = 18
 DELIVER_S: Final = 10
-"""Together they are shorter than the time for an answer of the control socket."""
+"""READ_S + DELIVER_S is shorter than the reply timeout of the control socket."""
 REFUSED: Final = 1
 LOGGED_MAX: Final = 1000
-"""Characters of a list in the log."""
+"""Maximum length of a logged list, in characters."""
 
 
 class ReloadTarget(Protocol):
-    """The machine, as far as a reload changes it."""
+    """The part of `Machine` that a reload acts on."""
 
     @property
     def has_gate(self) -> bool:
         """True if there is a kernel gate."""
 
     def take_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
-        """Take the VIPs and hooks of `plan`. `done` gets "", or why nothing has changed."""
+        """Apply the VIPs and hooks of `plan`. `done` receives "" or the reason for a refusal."""
 
     def hand_on(self, plan: Plan, sealed: SealedPlan) -> None:
-        """Run the helpers of `plan`, and give `sealed` to each child that starts from now on."""
+        """Run the helpers that `plan` needs, and pass `sealed` to all future children."""
 
     def replace_helper(self, name: str, why: str) -> None:
-        """Kill a helper, so that it starts anew."""
+        """Kill the named helper process so that it is restarted."""
 
 
 @dataclass(slots=True)
 class _Run:
-    """One reload."""
+    """The state of one reload."""
 
     by: str
     is_dry: bool
     began_ns: int
     limit: Due | None = None
     pid: int = 0
-    """The reader or the courier, while it runs."""
+    """The pid of the reader or the reload worker while it runs."""
     is_taken: bool = False
     report: dict[str, Any] = field(default_factory=dict)
 
 
 class ReloadCoordinator:
-    """The reloads of this daemon."""
+    """Runs this daemon's reloads, one at a time."""
 
     def __init__(
         self,
@@ -90,7 +90,7 @@ class ReloadCoordinator:
         self._feeds = feeds
         self._target = target
         self._wanted: dict[bool, str] = {}
-        """Who waits for the next dry run (True) and for the next reload (False)."""
+        """The requester of the next dry run (key True) and of the next reload (key False)."""
         self._run: _Run | None = None
         self._pids: set[int] = set()
         self._last: dict[str, Any] = {}
@@ -100,26 +100,26 @@ class ReloadCoordinator:
         feeds.on_request = self._on_request
 
     def begin(self, sealed: SealedPlan) -> None:
-        """`sealed`: the plan of the start. It is closed when another one replaces it."""
+        """Store the start-up plan. It is closed when a reload replaces it."""
         self._sealed = sealed
 
     def request(self, by: str, *, is_dry: bool = False) -> None:
-        """Reload now, or after the reload that is running."""
+        """Start a reload now, or after the one in progress."""
         if self._plan.node.file:
             self._wanted.setdefault(is_dry, by)
             self._start_next()
 
     def owns(self, pid: int) -> bool:
-        """True if our child `pid` is a reader or a courier."""
+        """Return True if child `pid` is a reload reader or worker."""
         return pid in self._pids
 
     def greet(self) -> None:
-        """Tell a new node process how the last reload has ended."""
+        """Send the result of the last reload to a newly started node process."""
         if self._last:
             self._tell(self._last)
 
     def stop(self) -> None:
-        """Take no more plans: the daemon stops."""
+        """Abort the current reload and refuse further ones, because the daemon is stopping."""
         self._is_stopping = True
         for pid in self._pids:
             os.kill(pid, signal.SIGKILL)
@@ -153,7 +153,7 @@ class ReloadCoordinator:
         document, report = _take_all(results)
         run.limit = None
         if run is not self._run:
-            return  # it was killed at its time limit
+            return  # the reader was killed at its timeout
         if self._is_stopping:
             self._refuse(run, "the daemon is being stopped")
             return
@@ -202,7 +202,7 @@ class ReloadCoordinator:
             words = [*COURIER, *["--group"] * is_regrouped]
             feed = lifecheck.fileno() if lifecheck else None
             try:
-                given = {PLAN_FD: sealed.public}  # it passes that on to lifecheck
+                given = {PLAN_FD: sealed.public}  # the worker forwards it to lifecheck
                 self._spawn(run, words, given, lambda code: self._on_delivered(run, code), feed)
             except OSError as error:
                 self._warn(run, f"a process could not be started: {error.strerror}")
@@ -210,7 +210,7 @@ class ReloadCoordinator:
         self._limit(run, DELIVER_S)
 
     def _behind(self) -> list[str]:
-        """The children that have not confirmed the present plan."""
+        """Return the children that have not acknowledged the current plan."""
         names = (NODE, *helpers_of(self._plan))
         return [name for name in names if self._feeds.taken.get(name) != self._plan.node.number]
 
@@ -316,7 +316,7 @@ class ReloadCoordinator:
 
 
 def _take_all(results: Mapping[int, int]) -> list[bytes]:
-    """Read and close memory files."""
+    """Read and close the memfds."""
     found = [os.pread(fd, PLAN_SIZE_MAX, 0) for fd in results.values()]
     for fd in results.values():
         os.close(fd)

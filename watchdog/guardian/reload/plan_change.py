@@ -1,6 +1,6 @@
-"""Performs the actions with which a running guardian takes other VIPs and hooks.
+"""Executes the actions that switch a running guardian to new VIPs and hooks.
 
-It makes no decisions: `rules.changing` has their order.
+`rules.plan_transition` decides their order.
 """
 
 from collections.abc import Callable
@@ -20,7 +20,7 @@ from watchdog.plan.model import Plan, VipPlan
 
 
 class PlanChangeContext(NamedTuple):
-    """The parts of the machine that a change uses."""
+    """The components of `Machine` that a plan change needs."""
 
     vips: VipSet
     cover: ProtectedVips
@@ -28,11 +28,11 @@ class PlanChangeContext(NamedTuple):
     log: GuardianLog
     feed: Callable[[act.Input], None]
     take: Callable[[Plan, Account | None], None]
-    """Gives the new plan, and the user of its hooks, to all other parts."""
+    """Passes the new plan and its hook user to all other components."""
 
 
 class PlanChange:
-    """One change from `old` to `new`. `done` gets why it was refused, or ""."""
+    """One change from plan `old` to `new`. `done` receives "" or the reason for a refusal."""
 
     def __init__(self, old: Plan, new: Plan, means: PlanChangeContext, done: Done) -> None:
         self.is_over = False
@@ -44,13 +44,13 @@ class PlanChange:
         self._difference = difference(old.held_vips, new.held_vips)
 
     def begin(self) -> None:
-        """Ask the deadline for the change."""
+        """Submit the change to `Deadline`."""
         added, removed = _in_words(self._difference.added), _in_words(self._difference.removed)
         new = self._new
         self._means.feed(act.PlanChangeRequested(policy_of(new), added, removed, new.takeover))
 
     def try_out(self) -> None:
-        """Only look for what this machine has against the change. The network is not asked."""
+        """Validate the change against this host without applying it or probing the network."""
 
         def on_examined(why: str) -> None:
             self.is_over = True
@@ -59,7 +59,7 @@ class PlanChange:
         self._means.errands.run(self._examine, on_examined)
 
     def perform(self, action: act.ChangeAction) -> None:
-        """Perform one action. Its outcome is fed as an input."""
+        """Execute one action. Its result is queued as an input."""
         means = self._means
         match action:
             case act.ProtectVips():
@@ -91,7 +91,7 @@ class PlanChange:
         return added_vips.fault(self._difference.added, self._difference.fresh)
 
     def _hook_fault(self) -> str:
-        """Why a changed hook cannot run. The node could not take or give up the lead with it."""
+        """Return why a changed escalation or de-escalation hook cannot be run, or ""."""
         if self._new.node.is_witness:
             return ""
         old, new = self._valid.hooks, self._new.hooks

@@ -1,7 +1,7 @@
-"""Which VIPs the reservations, the stored list, the sentinel and the kernel gate know.
+"""Keeps the backstops' VIP lists current: reservations, stored list, sentinel and kernel gate.
 
-They must know every VIP that may be on an interface. `rules.changing` says when they get more and
-when fewer. Whatever may wait runs as an errand, or in the gate's thread.
+Each must include every VIP that may be on an interface. `rules.plan_transition` decides when the
+lists grow and shrink. Blocking work runs as a background job or in the gate's thread.
 """
 
 import socket
@@ -23,7 +23,7 @@ Done = Callable[[str], None]
 
 
 class ProtectedVips:
-    """Call `begin` with what the start has made for the VIPs of `plan`."""
+    """The set of VIPs that the backstops cover. Call `begin` before any other method."""
 
     def __init__(
         self,
@@ -44,32 +44,32 @@ class ProtectedVips:
         )
         self._is_gate_tried = bool(plan.held_vips) or plan.node.gate == "none"
         self._is_complete = True
-        """False if a backstop may have other VIPs than `_duties`."""
+        """False if a failed update may have left a backstop with different VIPs."""
         self._sentinel: Sentinel | None = None
         self._reserved: dict[str, socket.socket] = {}
 
     def begin(
         self, sentinel: Sentinel | None, made: gate.Gate | None, reserved: tuple[socket.socket, ...]
     ) -> None:
-        """Take over the backstops. `reserved`: one for each VIP, in their order."""
+        """Adopt the backstops created at start-up. `reserved` has one socket per VIP, in order."""
         self._sentinel = sentinel
         self._reserved = dict(zip(map(locks.name_of, self._duties.vips), reserved, strict=True))
         if made:
             self._take_gate(made)
 
     def check(self) -> None:
-        """Call this about once a second."""
+        """Drain the reservation sockets and verify the gate. Call about once a second."""
         locks.drop_askers(self._reserved.values())
         if self.gate:
             self.gate.check()
 
     def follow(self, plan: Plan) -> None:
-        """Tell the sentinel about the hooks and the log format of a new plan."""
+        """Pass the hooks and the log format of a new plan to the sentinel."""
         has_hooks = self._duties.has_hooks or policy_of(plan).has_hooks
         self._tell_sentinel(self._duties._replace(has_hooks=has_hooks, log_json=plan.node.log_json))
 
     def change(self, vips: tuple[VipPlan, ...], done: Done) -> None:
-        """Cover exactly these VIPs; all others must be gone. `done` gets the error text."""
+        """Cover exactly `vips`; all others must be gone. `done` receives an error message or ""."""
         if vips == self._duties.vips and self._is_complete:
             done("")
             return
@@ -80,7 +80,7 @@ class ProtectedVips:
         self._tell_sentinel(self._duties._replace(vips=vips, had_vips=True))
 
         def on_stored(fault: str) -> None:
-            # Also after a fault: the gate must release an address that is no VIP any more.
+            # Even after an error, the gate must stop blocking an address that is no longer a VIP.
             self._change_gate(vips, lambda gate_fault: on_gated(fault or gate_fault))
 
         def on_gated(fault: str) -> None:
@@ -90,7 +90,7 @@ class ProtectedVips:
         self._errands.run(lambda: stored_vips.write(self._node.data_dir, vips), on_stored)
 
     def end(self) -> None:
-        """Everything is confirmed off, and the guardian ends."""
+        """Delete the gate, the stored list and the reservations. Call at exit, after teardown."""
         if self.gate:
             self._loop.forget(self.gate.fd)
             self.gate.end()

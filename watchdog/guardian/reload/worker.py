@@ -1,7 +1,8 @@
-"""The courier of a reload: does what needs the guardian's rights and may take long.
+"""The reload worker: a short-lived process for privileged steps that may block.
 
-It gives the control socket to the group of the new plan (descriptor 3). With `--reload-fd`, which
-is the feed of lifecheck, it opens what the new checks need and sends that there with the plan.
+It changes the control socket's group to that of the new plan (descriptor 3). With `--reload-fd`,
+which is lifecheck's feed socket, it opens the descriptors that the new checks need and sends them
+to lifecheck with the plan.
 """
 
 import contextlib
@@ -18,7 +19,6 @@ from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
 
 
 def main(arguments: list[str]) -> int:
-    """Returns the exit code."""
     node = parse_plan(os.pread(privileged.PLAN_FD, PLAN_SIZE_MAX, 0)).node
     log = GuardianLog(sys.stderr.fileno(), is_json=node.log_json, node=node.name)
     if children.FEED_OPTION in arguments:
@@ -36,7 +36,7 @@ def _deliver(node: NodePlan, log: GuardianLog) -> None:
     names: list[str] = []
     fds = [privileged.PLAN_FD]
     for option, opened in privileged.open_all(node.lifecheck, log):
-        if len(fds) + len(opened) <= plan_feed.DESCRIPTORS_MAX:  # else: hundreds of processors
+        if len(fds) + len(opened) <= plan_feed.DESCRIPTORS_MAX:  # false only with hundreds of CPUs
             names += [option.removeprefix("--")] * len(opened)
             fds += opened
     with socket.socket(fileno=children.FEED_FD) as feed:
@@ -50,7 +50,7 @@ def _change_group(node: NodePlan) -> None:
         gid = grp.getgrnam(node.ipc.group).gr_gid
     os.chown(node.run_dir, -1, gid)
     directories.share(node.run_dir)
-    with contextlib.suppress(FileNotFoundError):  # the next one gets the group of the directory
+    with contextlib.suppress(FileNotFoundError):  # a new socket inherits the directory's group
         os.chown(node.ipc.path, -1, gid, follow_symlinks=False)
 
 

@@ -1,8 +1,9 @@
-"""Starts the program that works on the database server, for the keeper.
+"""Launches the privileged PostgreSQL admin program on behalf of the keeper.
 
-The keeper chooses one of four orders and a node.  All other words come from the plan or the node
-process.  Under systemd the program runs in a unit of its own, because the guardian's unit may not
-write there.  One runs at a time.  It enforces its own deadlines, and is never killed here.
+The keeper chooses only one of four commands and a node name. All other arguments come from the plan
+or the node process. Under systemd the program runs in its own unit, because the guardian's unit
+cannot write to the server's files. Only one instance runs at a time. It enforces its own timeouts
+and is never killed here.
 """
 
 import os
@@ -24,17 +25,17 @@ from watchdog.timing.instant import SECOND
 
 ORDERS: Final = ("adopt", "start", "resume", "rejoin")
 RELEASE: Final = "release"
-"""Gives back what was changed on the machine. Only the guardian orders it."""
+"""Admin command that reverts all changes to the host. The keeper cannot request it."""
 COMMAND: Final = (sys.executable, "-I", "-m", "watchdog.resources.postgresql.admin")
 STATE: Final = "guardian.server"
-"""File in the data directory, with what was changed on this machine for the server."""
+"""File in the data directory that lists the changes made to this host for PostgreSQL."""
 REPORT: Final = "server.report"
-"""File in the run directory, with the progress and the reason for a failure."""
+"""File in the run directory with the admin program's progress and last error."""
 SYSTEMD: Final = "/run/systemd/system"
 SYSTEMD_RUN: Final = ("/usr/bin/systemd-run", "--quiet", "--collect", "--service-type=oneshot")
-"""Without D-Bus it only waits for the start. A oneshot unit has started when it has ended."""
+"""Without D-Bus, systemd-run waits only for the start, which for a oneshot unit is its exit."""
 DURING_SHUTDOWN: Final = ("--property=DefaultDependencies=no", "--property=Before=shutdown.target")
-"""The last `adopt` writes `standby.signal`, when systemd already refuses ordinary units."""
+"""Lets the final `adopt` write `standby.signal` while systemd already refuses ordinary units."""
 CLOSE_NS: Final = SECOND
 CLOSE_LOOKS_MAX: Final = 1000
 CLOSE_PAUSE_S: Final = 0.005
@@ -43,7 +44,7 @@ Answer = Callable[[RequestEnded], None]
 
 
 class AdminLauncher:
-    """Used with `failover = "auto"`."""
+    """Runs one PostgreSQL admin command at a time. Used with `failover = "auto"`."""
 
     def __init__(self, plan: Plan, reaper: Reaper, log: GuardianLog, tag: str) -> None:
         self._plan = plan
@@ -52,11 +53,11 @@ class AdminLauncher:
         self._tag = tag
         self._running = ""
         self.peers: tuple[tuple[str, int], ...] = ()
-        """Address and port of the present peers, from the node process."""
+        """Address and port of each current peer, as reported by the node process."""
         self._answer: Answer | None = None
         server = plan.node.postgresql
         self._is_used = server is not None and server.takes_over and server.data != ""
-        # The name is that of restart actions, whose processes outlive a guardian, too.
+        # Use the cgroup prefix of restart actions, whose processes also outlive the guardian.
         self._group = HookGroup(
             f"quorumdog-restart-server-{tag}",
             lambda _: True,
@@ -64,13 +65,13 @@ class AdminLauncher:
         )
 
     def begin(self) -> None:
-        """Give the server back if the configuration no longer has it."""
+        """Revert the changes to this host if PostgreSQL is no longer configured for failover."""
         state = os.path.join(self._plan.node.data_dir, STATE)
         if not self._is_used and os.path.exists(state):
             self._start(RELEASE, "")
 
     def run(self, wanted: ServerWanted, answer: Answer) -> None:
-        """Carry out an order. `answer` is called once, maybe at once."""
+        """Run an admin command. `answer` is called once, possibly before this method returns."""
         why = self._fault(wanted) or self._start(wanted.work, wanted.node)
         if why:
             answer(RequestEnded(wanted.ticket, ok=False, detail=why))
@@ -78,13 +79,13 @@ class AdminLauncher:
         self._answer = lambda ended: answer(ended._replace(ticket=wanted.ticket))
 
     def forget_asker(self) -> None:
-        """The keeper has ended: the work goes on, and is not answered."""
+        """Drop the pending reply, because the keeper has exited. The command keeps running."""
         self._answer = None
 
     def close(self) -> None:
-        """Let a server that a planned stop has shut down start only as a standby.
+        """Run `adopt`, so that a cleanly stopped server can restart only as a standby.
 
-        The keeper has ended. Waits until the order has been handed over, for CLOSE_NS at most.
+        The keeper has already exited. Waits up to CLOSE_NS for the command.
         """
         if not self._is_used or self._is_busy():
             return
@@ -96,7 +97,7 @@ class AdminLauncher:
                 return
             clock.pause(CLOSE_PAUSE_S)
 
-    # --- inside
+    # --- internals
 
     def _is_busy(self) -> bool:
         return self._running != ""
@@ -109,7 +110,7 @@ class AdminLauncher:
         return f"the order {self._running} is still being carried out" if self._running else ""
 
     def _addresses(self) -> dict[str, str]:
-        """The keeper names a machine that has joined since the start by its address."""
+        """Map valid node names to addresses. A node that joined later is named by its address."""
         planned = {peer.name: peer.address for peer in self._plan.node.peers if not peer.is_witness}
         return planned | {address: address for address, _ in self.peers}
 
@@ -149,5 +150,5 @@ class AdminLauncher:
 
 
 def is_under_systemd() -> bool:
-    """True if systemd has started this daemon, and not only runs on the machine."""
+    """Return True if systemd started this daemon, as opposed to merely running on the host."""
     return "NOTIFY_SOCKET" in os.environ and os.path.isdir(SYSTEMD)

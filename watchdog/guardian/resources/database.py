@@ -1,13 +1,13 @@
-"""Ends a PostgreSQL server at once: its first process, all others, and the programs they started.
+"""Kills a PostgreSQL server immediately: postmaster, backends and the programs they started.
 
-The server is identified beforehand, so that nothing here waits for a disk, and the pid of another
-process is never used. If the server has a cgroup of its own, the kernel kills all of that in one
-step. Otherwise they are found as children of the postmaster, which is stopped first, and by their
-working directory.
+The server is identified in advance, so killing needs no disk access and never hits a reused pid. If
+the server has its own cgroup, the kernel kills everything in one step. Otherwise the postmaster is
+stopped first, and the other processes are found as its children and by their working directory.
 
-Every process of a server is attached to a segment of shared memory that its postmaster has made.
-While one is, no other server starts in this data directory. So the segment shows whether a process
-is left, also after the postmaster has died, and a server that was started later is never killed.
+Every server process is attached to a shared memory segment created by its postmaster, and no other
+server can start in the data directory while one is attached. The segment therefore shows whether a
+process survives, even after the postmaster has died, and a server that was started later is never
+killed.
 """
 
 import contextlib
@@ -26,33 +26,33 @@ from watchdog.timing.instant import MS, SECOND
 TICKS: Final = os.sysconf("SC_CLK_TCK")
 TEXT_SIZE_MAX: Final = 1024
 GROUP_LOOKS_MAX: Final = 1000
-"""Processes of a cgroup whose owner is checked. The first ones come first."""
+"""Maximum number of cgroup members whose owner is checked."""
 SEARCH_GAP_NS: Final = 50 * MS
-"""All processes of the machine are looked at no more often than this."""
+"""Minimum interval between scans of all processes."""
 SEPARATOR: Final = "\t"
 
 
 class ServerIdentity(NamedTuple):
-    """A running server."""
+    """Identifies one running PostgreSQL server, safely against pid reuse and reboots."""
 
     boot: str
-    """Which start of this machine it belongs to."""
+    """The kernel's boot ID."""
     pid: int
-    """Its first process, the postmaster."""
+    """The postmaster's pid."""
     start: int
-    """When that was started, in clock ticks after boot."""
+    """The postmaster's start time, in clock ticks since boot."""
     uid: int
     gid: int
     group_id: int
-    """Inode of its cgroup. The kernel does not use it again."""
+    """Inode number of the server's cgroup; the kernel never reuses it."""
     group: str
-    """Path of its own cgroup; empty: it has none."""
+    """Path of the server's dedicated cgroup; empty if it has none."""
     folder: str
-    """Its working directory, which is the data directory; empty: not known."""
+    """The postmaster's working directory, which is the data directory; empty if unknown."""
 
     @property
     def text(self) -> str:
-        """This server as text, which `read` accepts; empty if a path cannot be written so."""
+        """The identity serialized for `read`; empty if a path is too long or not printable."""
         text = SEPARATOR.join(map(str, self))
         is_clean = text.replace(SEPARATOR, " ").isprintable()
         is_whole = text.count(SEPARATOR) == len(self) - 1
@@ -60,7 +60,7 @@ class ServerIdentity(NamedTuple):
 
 
 def read(text: str) -> ServerIdentity | None:
-    """The server in a text; None if it is none, or not of this start of the machine."""
+    """Parse a serialized identity. Return None if it is invalid or from a previous boot."""
     words = text.split(SEPARATOR)
     if len(words) != len(ServerIdentity._fields) or words[0] != _boot():
         return None
@@ -72,9 +72,10 @@ def read(text: str) -> ServerIdentity | None:
 
 
 def identify(pid: int, owner: int, *, is_alone: bool) -> ServerIdentity:
-    """Everything that is needed to end the server with this postmaster. Raises OSError.
+    """Return the identity of the server whose postmaster is `pid`. Raises OSError.
 
-    `owner`: the user to whom it must belong; 0: any. `is_alone`: its cgroup may be killed.
+    The process must belong to uid `owner`, unless that is 0. `is_alone` means that its cgroup holds
+    nothing else and may be killed.
     """
     found = processes.stat_of(pid)
     if found is None:
@@ -84,7 +85,7 @@ def identify(pid: int, owner: int, *, is_alone: bool) -> ServerIdentity:
         raise PermissionError(0, f"process {pid} belongs to uid {status.st_uid}, not to {owner}")
     group, group_id = _own_group(pid, status.st_uid) if is_alone else ("", 0)
     folder = _link(pid)
-    if not folder and not group:  # without CAP_SYS_PTRACE only its own user sees that
+    if not folder and not group:  # without CAP_SYS_PTRACE, only the owner can read the link
         with libc.as_user(status.st_uid, status.st_gid):
             folder = _link(pid)
     again = processes.stat_of(pid)
@@ -95,18 +96,18 @@ def identify(pid: int, owner: int, *, is_alone: bool) -> ServerIdentity:
 
 
 class ProcessKiller:
-    """Ends one server. Create it while the server runs: it holds a descriptor of the postmaster."""
+    """Kills one PostgreSQL server. Create it while the server runs, to open a pidfd."""
 
     def __init__(self, server: ServerIdentity) -> None:
         self._server = server
         self._pidfd = _open(server.pid, server.start)
         self._killed_at = 0
-        """Clock ticks after boot at the last kill; 0: there was none."""
+        """Time of the last kill in clock ticks since boot; 0 if there was none."""
         self._searched_ns = 0
 
     @classmethod
     def of(cls, text: str) -> Self | None:
-        """For the server in a text; None if there is none."""
+        """Return a killer for a serialized identity, or None if it is not valid on this boot."""
         server = read(text)
         return None if server is None else cls(server)
 
@@ -116,35 +117,34 @@ class ProcessKiller:
         return self._killed_at > 0
 
     def close(self) -> None:
-        """Close the descriptor."""
         if self._pidfd >= 0:
             os.close(self._pidfd)
             self._pidfd = -1
 
     def end(self) -> str:
-        """SIGKILL what is left of it. Returns what that was; empty: no process is left."""
+        """SIGKILL the server's remaining processes. Describe them, or return "" if none is left."""
         is_alive = self._pidfd >= 0 and not processes.has_ended(self._pidfd)
         if is_alive or self._is_attached:
             self._killed_at = _ticks()
             self._kill(is_alive=is_alive)
             return f"processes of the database server with pid {self._server.pid}"
         if not self._killed_at:
-            return ""  # it was ended in order, or died as a whole
+            return ""  # it shut down cleanly, or crashed entirely
         left = list(self._programs())
         for pid, start in left:
             processes.kill(pid, start)
         return "programs that the database server has started" if left else ""
 
-    # --- inside
+    # --- internals
 
     @property
     def _is_attached(self) -> bool:
-        """True if one of its processes uses the shared memory that the postmaster has made."""
+        """True if a process is still attached to the postmaster's shared memory segment."""
         server = self._server
         if not any(one.creator == server.pid and one.attached for one in _segments()):
             return False
         found = processes.stat_of(server.pid)
-        return found is None or found.start == server.start  # otherwise the pid is used again
+        return found is None or found.start == server.start  # otherwise the pid was reused
 
     def _kill(self, *, is_alive: bool) -> None:
         folder = self._open_group()
@@ -152,7 +152,7 @@ class ProcessKiller:
             self._kill_tree(is_alive=is_alive)
             return
         try:
-            # The postmaster first: this needs no lock of the kernel for which others may wait.
+            # Kill the postmaster first: unlike cgroup.kill, that needs no contended kernel lock.
             if is_alive:
                 signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
             processes.kill_cgroup(".", folder)
@@ -162,7 +162,7 @@ class ProcessKiller:
             os.close(folder)
 
     def _open_group(self) -> int:
-        """Descriptor of its cgroup; -1 if it has none, or another one has this path now."""
+        """Open the server's cgroup. Return -1 if it has none, or if the path was reused."""
         if not self._server.group:
             return -1
         try:
@@ -175,11 +175,14 @@ class ProcessKiller:
         return -1
 
     def _kill_tree(self, *, is_alive: bool) -> None:
-        """Without a cgroup: children lead process groups, which have the programs they started."""
+        """Kill the server without a cgroup.
+
+        Each backend leads a process group with its programs.
+        """
         if is_alive:
-            with contextlib.suppress(ProcessLookupError):  # it may end by itself at any moment
+            with contextlib.suppress(ProcessLookupError):  # it may exit at any moment
                 signal.pidfd_send_signal(self._pidfd, signal.SIGSTOP)
-                # A stopped parent waits for no child, so these numbers stay valid.
+                # A stopped parent cannot reap its children, so their pids cannot be reused.
                 for child in _children_of(self._server.pid):
                     for kill in (os.killpg, os.kill):
                         with contextlib.suppress(ProcessLookupError):
@@ -190,7 +193,7 @@ class ProcessKiller:
             processes.kill(pid, start)
 
     def _programs(self) -> Iterator[tuple[int, int]]:
-        """What the server had started before it was killed, as (pid, start time)."""
+        """Yield (pid, start time) of programs that the server started before it was killed."""
         folder = self._open_group()
         if folder < 0:
             yield from self._search()
@@ -204,7 +207,7 @@ class ProcessKiller:
                 yield pid, known.start
 
     def _search(self) -> Iterator[tuple[int, int]]:
-        """Processes in its directory that are older than the last kill, without a terminal."""
+        """Yield processes in the data directory that predate the kill and have no terminal."""
         now_ns = clock.now().boot_ns
         server = self._server
         if not server.folder or now_ns - self._searched_ns < SEARCH_GAP_NS:
@@ -229,7 +232,7 @@ class _Segment(NamedTuple):
 
 
 def _segments() -> Iterator[_Segment]:
-    """All System V shared memory. /proc shows it to every user."""
+    """Yield all System V shared memory segments; /proc lists them for every user."""
     try:
         with open("/proc/sysvipc/shm") as file:
             lines = file.read().splitlines()[1:]
@@ -244,7 +247,7 @@ def _segments() -> Iterator[_Segment]:
 
 
 def _own_group(pid: int, uid: int) -> tuple[str, int]:
-    """Path and inode of its cgroup; ("", 0) if not all processes there belong to this user."""
+    """Return path and inode of the cgroup of `pid`, or ("", 0) unless `uid` owns all members."""
     mount = find_mount(_read("/proc/self/mountinfo"))
     path, ours = own_path(_read(f"/proc/{pid}/cgroup")), own_path(_read("/proc/self/cgroup"))
     if not mount or not path or ".." in path.split("/") or f"{ours}/".startswith(f"{path}/"):
@@ -253,7 +256,7 @@ def _own_group(pid: int, uid: int) -> tuple[str, int]:
     try:
         with os.scandir(place) as entries:
             if any(entry.is_dir(follow_symlinks=False) for entry in entries):
-                return "", 0  # the kernel would kill those below it, too
+                return "", 0  # cgroup.kill would also kill the child cgroups
         fd = os.open(place, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError:
         return "", 0
@@ -279,7 +282,7 @@ def _members(folder: int) -> list[int]:
 
 
 def _open(pid: int, start: int) -> int:
-    """Descriptor of this process; -1 if it has ended."""
+    """Return a pidfd of the process with this pid and start time, or -1 if it has exited."""
     try:
         fd = os.pidfd_open(pid)
     except OSError:
@@ -295,7 +298,7 @@ def _children_of(pid: int) -> list[int]:
     text = _read(f"/proc/{pid}/task/{pid}/children")
     if text:
         return [int(word) for word in text.split()]
-    # A kernel without this file.
+    # The kernel lacks CONFIG_PROC_CHILDREN.
     return [
         one for one in procfs.pids() if (found := processes.stat_of(one)) and found.parent == pid
     ]
@@ -313,7 +316,7 @@ def _owner_of(pid: int) -> int | None:
 
 
 def _link(pid: int) -> str:
-    """Its working directory; the kernel knows the path without asking the disk."""
+    """Return the working directory of `pid`. Reading the link needs no disk access."""
     try:
         return os.readlink(f"/proc/{pid}/cwd")
     except OSError:
@@ -321,7 +324,7 @@ def _link(pid: int) -> str:
 
 
 def _has_terminal(pid: int) -> bool:
-    """True for the shell of an operator in that directory, and what runs in it."""
+    """Return True if `pid` has a controlling terminal, as an operator's shell does."""
     found = processes.stat_of(pid)
     return found is not None and found.terminal != 0
 

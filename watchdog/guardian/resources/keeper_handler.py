@@ -1,6 +1,6 @@
-"""Handles the requests of the keeper and of the service runner.
+"""Handles requests that the keeper and the service runner send to the guardian.
 
-Each request has a ticket, and is answered once. Nothing here may wait.
+Each request has a `ticket` number and gets one reply. No handler may block.
 """
 
 from collections.abc import Callable
@@ -21,7 +21,7 @@ Answer = Callable[[RequestEnded], None]
 
 
 class KeeperHandler:
-    """`name_server` stores which server must end with the tenure, and returns an error text."""
+    """Dispatches keeper and runner requests. `register_server` returns an error message or ""."""
 
     def __init__(self, name_server: Callable[[ServerFound], str], work: AdminLauncher) -> None:
         self._name_server = name_server
@@ -58,5 +58,5 @@ class KeeperHandler:
         answer(RequestEnded(request.ticket, ok=True, detail=""))
 
     def forget_asker(self) -> None:
-        """The keeper has ended. The next one begins with the same tickets."""
+        """Drop pending replies when the keeper exits; its successor reuses request numbers."""
         self._work.forget_asker()

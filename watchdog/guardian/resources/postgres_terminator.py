@@ -1,6 +1,6 @@
-"""Knows which database server must end with the tenure, and ends it.
+"""Tracks the PostgreSQL primary and kills it when the lease expires.
 
-The keeper names the server while it runs. It may be dead or hang when the tenure ends.
+The keeper registers the server in advance, because it may be dead or hung by then.
 """
 
 from collections.abc import Callable
@@ -15,17 +15,17 @@ from watchdog.guardian.rules.actions import Input, ServerKilled, ServerRegistere
 from watchdog.timing.instant import MS
 
 LOOK_NS: Final = 2 * MS
-"""Pause between two looks at what was killed. The kernel reports no end of all."""
+"""Poll interval after a kill. The kernel has no event for the exit of all server processes."""
 
 
 class PostgresTerminator:
-    """`feed` takes the inputs for the deadline."""
+    """Kills the registered PostgreSQL server. `feed` queues an input for `Deadline`."""
 
     def __init__(self, loop: EventLoop, log: GuardianLog, feed: Callable[[Input], None]) -> None:
         self.owner = 0
-        """The user whose servers the keeper may name; 0: any."""
+        """The uid whose servers the keeper may register; 0 for any."""
         self.store: Callable[[str], None] = lambda _: None
-        """Informs the sentinel."""
+        """Passes the server's identity to the sentinel."""
         self._loop = loop
         self._log = log
         self._feed = feed
@@ -35,11 +35,11 @@ class PostgresTerminator:
 
     @property
     def is_ending(self) -> bool:
-        """True while a server was killed, and a process of it is left."""
+        """True while a process of a killed server is still alive."""
         return bool(self._ending)
 
     def name(self, found: ServerFound) -> str:
-        """Take what the keeper has found. Returns why a primary cannot be ended; empty: it can."""
+        """Register the server that the keeper found. Return why it cannot be killed, or ""."""
         text = ""
         if found.is_primary:
             try:
@@ -57,7 +57,7 @@ class PostgresTerminator:
         return ""
 
     def end(self, text: str) -> None:
-        """Kill the server, also one that an earlier guardian has stored. ServerEnded follows."""
+        """Kill a server, which may be one stored by a previous guardian. ServerKilled follows."""
         if text != self._ending:
             self._ending = text
             self._enders.setdefault(text, ProcessKiller.of(text))

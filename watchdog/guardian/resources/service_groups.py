@@ -1,13 +1,15 @@
-"""The cgroups of the services, and how all that is held is killed (docs/services-internals.md).
+"""The cgroup tree of the services, and the killing of exclusive ones.
 
-Guardian, sentinel, the next guardian and the service runner share only this tree, in memory:
-    permit-EPOCH     services may start; the guardian creates it, and it is removed first
-    held-EPOCH/NAME  the processes of a service; when it is removed, no late start can enter it
-    kept/NAME        the processes of a service that runs on every node
-    stopping/NAME    a stop without a lease; the service has not stopped while a process is here
-    readers/NAME     processes that drop the output of the service; they end with it
-    also/NAME/PATH   the cgroup PATH is killed, too: a unit, or a promoted service
-    owed/NAME        a kill is not enough: this node is off only after the agent's stop
+Guardian, sentinel, the next guardian and the service runner share only this in-memory tree
+(docs/services-internals.md):
+
+permit-EPOCH     services may start; created by the guardian and removed first
+held-EPOCH/NAME  the processes of an exclusive service; once removed, no late start can enter it
+kept/NAME        the processes of a service that runs on every node
+stopping/NAME    a stop without a lease; the service has not stopped while a process is here
+readers/NAME     processes that discard the service's output; they exit with it
+also/NAME/PATH   the cgroup PATH is killed as well: a systemd unit, or a promoted service
+owed/NAME        killing is not enough: teardown also waits for the agent's stop
 """
 
 import contextlib
@@ -29,22 +31,24 @@ NEEDED: Final = (
 PERMIT: Final = "permit-"
 HELD: Final = "held-"
 SLASH: Final = "|"
-"""Stands for `/` in PATH. The name of a unit cannot contain it."""
+"""Replaces `/` in the PATH of `also/NAME/PATH`. Unit names cannot contain it."""
 UNIT_QUIET_NS: Final = 50 * MS
-"""systemd removes the cgroup of a unit that has ended. One that is only empty may be between two
-commands, so it counts only after this time."""
+"""How long a unit's cgroup must stay empty to count as stopped.
+
+systemd removes the cgroup of a stopped unit; an empty one may be between two commands.
+"""
 
 
 def mount() -> str:
-    """Where cgroup2 is; "" if nowhere."""
+    """Return the cgroup2 mount point, or ""."""
     found = find_mount(_read("/proc/self/mountinfo"))
     return found if found and os.path.exists(f"{found}/cgroup.procs") else ""
 
 
 def provide() -> str:
-    """Mount cgroup2 if its place is empty, as it is after `ip netns exec`. Returns `fault`."""
+    """Mount cgroup2 if /sys/fs/cgroup is empty, as after `ip netns exec`. Return an error or ""."""
     if _is_mountable():
-        # Its options apply to the whole machine, so those that are in use must be repeated.
+        # Mount options apply host-wide, so repeat those already in use.
         lines = _read("/proc/1/mountinfo").splitlines()
         options = next((line.split()[-1] for line in lines if " - cgroup2 " in line), "")
         try:
@@ -55,7 +59,7 @@ def provide() -> str:
 
 
 def fault() -> str:
-    """Why services cannot run on this machine; "" if they can."""
+    """Return why this host's cgroups cannot support services, or ""."""
     place = mount()
     if (place and os.access(place, os.W_OK)) or _is_mountable():
         return ""
@@ -68,9 +72,9 @@ def _is_mountable() -> bool:
 
 
 class ServiceGroups:
-    """The tree of one node. `name`: PREFIX and the tag of the node.
+    """The service cgroups of one node. `name` is PREFIX followed by the node's tag.
 
-    Nothing here waits for a disk or for another process.
+    No method waits for a disk or for another process.
     """
 
     def __init__(self, name: str) -> None:
@@ -83,19 +87,20 @@ class ServiceGroups:
     # --- for the guardian
 
     def permit(self, epoch: int) -> None:
-        """Let services start in this epoch. Raises OSError."""
+        """Allow services to start in `epoch`. Raises OSError."""
         self.has_killed = False
         for kind in (HELD, PERMIT):
             make(f"{self.root}/{kind}{epoch}")
 
     def end(self) -> str:
-        """End the permit, and SIGKILL all that is held. Returns what is left; "": no process."""
+        """Revoke the permit and SIGKILL all exclusive services. Return what remains, or ""."""
         for permit in _below(self.root, PERMIT):
             remove(permit)
         for held in _below(self.root, HELD):
             self.has_killed |= kill(held)
             remove(held)
-        # The runner names a cgroup before it enters `held`. So without `held` the list is complete.
+        # The runner links a cgroup before it enters `held`, so the links are complete once `held`
+        # is gone.
         is_left = is_open = bool(_below(self.root, HELD))
         for service in _below(f"{self.root}/also"):
             for link in _below(service):
@@ -109,11 +114,11 @@ class ServiceGroups:
         return ""
 
     def owed(self) -> list[str]:
-        """The services that the agent must stop before this node is off."""
+        """Return the services that their agent must stop before teardown is complete."""
         return [os.path.basename(path)[1:] for path in _below(f"{self.root}/owed")]
 
     def tidy(self) -> None:
-        """At the end of the daemon: remove the cgroups without processes."""
+        """Remove the empty cgroups when the daemon exits."""
         if not self.end() and not self.owed():
             remove(self.root)
 
@@ -137,68 +142,74 @@ class ServiceGroups:
         return os.path.isdir(f"{self.root}/{PERMIT}{epoch}")
 
     def held(self, name: str, epoch: int) -> str:
-        """The cgroup of a service that ends with the lease."""
+        """Return the cgroup path of an exclusive service, which is killed at teardown."""
         return f"{self.root}/{HELD}{epoch}/{_entry(name)}"
 
     def hold(self, name: str, epoch: int) -> str:
-        """Create that cgroup, and return it. Raises OSError if the lease has ended."""
+        """Create and return an exclusive service's cgroup.
+
+        Raises OSError if the lease has expired.
+        """
         path = self.held(name, epoch)
         with contextlib.suppress(FileExistsError):
             os.mkdir(path, 0o755)
         return path
 
     def start_pattern(self, name: str) -> str:
-        """A glob that matches while the unit of this service may start: it is held, or tested."""
+        """Return a glob that matches while the service's unit may start: active or under test."""
         return f"{self.root}/{HELD}*/[_+]{name}"
 
     def trial_marks(self, name: str) -> list[str]:
-        """The directories that let `service test` start its unit; none without a lease."""
+        """Return the directories that let `service test` start the unit; none without a lease."""
         return [f"{held}/+{name}" for held in _below(self.root, HELD)]
 
     def kept(self, name: str) -> str:
-        """The cgroup of a service that runs on every node."""
+        """Return the cgroup path of a service that runs on every node."""
         return f"{self.root}/kept/{_entry(name)}"
 
     def readers(self, name: str) -> str:
-        """The cgroup of the processes that drop the output of its daemons."""
+        """Return the cgroup path of the processes that discard a service's output."""
         return f"{self.root}/readers/{_entry(name)}"
 
     def stopping(self, name: str) -> str:
-        """The cgroup of a stop that needs no lease. The guardian does not kill it."""
+        """Return the cgroup path for stopping a service without a lease. It is never killed."""
         return f"{self.root}/stopping/{_entry(name)}"
 
     def epoch_of(self, name: str) -> int:
-        """The epoch in which this service is held; 0: none."""
+        """Return the epoch in which the service is active on this node, or 0."""
         epochs = (int(path.rpartition("-")[2]) for path in _below(self.root, HELD))
         return next((epoch for epoch in epochs if os.path.isdir(self.held(name, epoch))), 0)
 
     def link(self, name: str, path: str) -> None:
-        """Let the cgroup `path` be killed with the lease. Raises OSError."""
+        """Register the cgroup `path` to be killed when the lease expires. Raises OSError."""
         link = os.path.relpath(path, self.mount).replace("/", SLASH)
         make(f"{self.root}/also/{_entry(name)}/{link}")
 
     def all_of(self, name: str) -> list[str]:
-        """Every cgroup in which this service may have processes."""
+        """Return every cgroup in which the service may have processes."""
         others = map(self._target, _below(f"{self.root}/also/{_entry(name)}"))
         return [self.held(name, self.epoch_of(name)), self.kept(name), self.stopping(name), *others]
 
     def owe(self, name: str) -> None:
-        """This node is not off until `release`. Raises OSError."""
+        """Make teardown wait for the agent to stop the service, until `release`. Raises OSError."""
         make(f"{self.root}/owed/{_entry(name)}")
 
     def waive(self, name: str) -> None:
-        """A kill is enough to end this service."""
+        """Record that killing the service is enough, so teardown need not wait for its agent."""
         remove(f"{self.root}/owed/{_entry(name)}")
 
     def release(self, name: str) -> None:
-        """The service is not held any more."""
+        """Remove the cgroups and markers of a service that is no longer active on this node."""
         remove(self.held(name, self.epoch_of(name)))
         for kind in ("stopping", "also", "owed"):
             remove(f"{self.root}/{kind}/{_entry(name)}")
 
 
 def make(path: str) -> None:
-    """Create a cgroup and those above it. Services read their limits there. Raises OSError."""
+    """Create a cgroup and its parents, readable so that services see their limits.
+
+    Raises OSError.
+    """
     if not os.path.isdir(path):
         make(os.path.dirname(path))
         with contextlib.suppress(FileExistsError):
@@ -207,7 +218,7 @@ def make(path: str) -> None:
 
 
 def remove(path: str) -> None:
-    """Remove a cgroup and those below it, as far as they have no process."""
+    """Remove a cgroup and its descendants, skipping those that have processes."""
     for child in _below(path):
         remove(child)
     with contextlib.suppress(OSError):
@@ -215,12 +226,12 @@ def remove(path: str) -> None:
 
 
 def is_populated(path: str) -> bool:
-    """True if a process is in this cgroup, or below it."""
+    """Return True if the cgroup or one of its descendants has a process."""
     return "populated 1" in _read(f"{path}/cgroup.events")
 
 
 def kill(path: str) -> bool:
-    """SIGKILL all in a cgroup and below it. False if there was no process."""
+    """SIGKILL all processes in a cgroup and its descendants. Return False if there were none."""
     if not is_populated(path):
         return False
     try:
@@ -235,7 +246,7 @@ def kill(path: str) -> bool:
 
 
 def _entry(name: str) -> str:
-    """A name that no file of the kernel has, not even for a service called `cpu.stat`."""
+    """Prefix a service name so that it cannot collide with a kernel file such as `cpu.stat`."""
     return f"_{name}"
 
 

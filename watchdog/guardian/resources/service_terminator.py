@@ -1,4 +1,4 @@
-"""Permits services for one tenure, and kills them when it ends.
+"""Permits services to run under a lease, and kills them when it expires.
 
 This needs no help from the service runner, except for services that only their agent can stop
 (`owed` in `service_groups`).
@@ -16,14 +16,14 @@ from watchdog.plan.model import Plan
 
 
 class ServiceTerminator:
-    """`feed` takes the inputs for the deadline."""
+    """Creates and revokes the services' permit. `feed` queues an input for `Deadline`."""
 
     def __init__(
         self, plan: Plan, loop: EventLoop, log: GuardianLog, feed: Callable[[Input], None], tag: str
     ) -> None:
         self._tree = PREFIX + tag
         self.is_ending = False
-        """True while a killed process is left."""
+        """True while a killed service process is still alive."""
         self._names = {service.name for service in plan.node.services}
         self._groups = ServiceGroups(self._tree) if policy_of(plan).has_services else None
         self._loop = loop
@@ -33,11 +33,11 @@ class ServiceTerminator:
 
     @property
     def is_stop_owed(self) -> bool:
-        """True while a configured service needs the stop of its agent."""
+        """True while a configured service still has to be stopped by its agent."""
         return self._groups is not None and not self._names.isdisjoint(self._groups.owed())
 
     def permit(self, epoch: int) -> None:
-        """Let services start. If that fails, the node goes off again."""
+        """Allow services to start in `epoch`. A failure makes the node de-escalate."""
         assert self._groups, "a permit without services"
         try:
             self._groups.permit(epoch)
@@ -45,7 +45,7 @@ class ServiceTerminator:
             self._feed(VipsAdded(ok=False, why=f"no cgroup for the services: {error}"))
 
     def end(self) -> None:
-        """Kill them, also those of an earlier guardian. The deadline repeats this until the end."""
+        """Kill all exclusive services, also a previous guardian's. Retried until ServicesKilled."""
         groups = self._groups = self._groups or ServiceGroups(self._tree)
         had_killed = groups.has_killed
         self.is_ending = bool(groups.end())
@@ -58,7 +58,7 @@ class ServiceTerminator:
             self._feed(ServicesKilled())
 
     def close(self) -> None:
-        """Remove the cgroups that are not needed any more."""
+        """Remove the empty service cgroups."""
         if self._groups:
             self._groups.tidy()
 

@@ -1,1 +1,1 @@
-"""What must be on or off by when. Pure: no clock, no file, no system call."""
+"""The guardian's decisions about escalation and teardown. Pure: no clock, file or system call."""

@@ -1,10 +1,9 @@
-"""Inputs and actions of the guardian's `Deadline`, as plain data.
+"""The inputs and actions of the guardian's `Deadline` state machine, as plain data.
 
-An input is a fact, named in the past tense. An action is an order, named in the imperative.
-`guardian.machine` performs the actions in their order; in tests a simulated machine does. Both must
-follow three rules. The answer to an action is a step of its own, with the clock read *after* the
-action. Answers come in the order of the actions. A HookExited comes before the HooksKilled that
-covers it.
+An input is a fact, named in the past tense. An action is a command, named in the imperative.
+`guardian.machine`, or a simulated machine in tests, executes the actions in order and must follow
+three rules. The reply to an action is a separate step, with the clock read *after* the action.
+Replies arrive in the order of the actions. A HookExited precedes the HooksKilled that covers it.
 """
 
 from enum import Enum
@@ -16,14 +15,14 @@ from watchdog.timing.instant import Instant
 
 
 class HookKind(Enum):
-    """The hooks that the deadline starts and kills. The state_change hook is not one of them."""
+    """The hooks that `Deadline` starts and kills. The state_change hook is not among them."""
 
     ESCALATION = "escalation"
     DE_ESCALATION = "de_escalation"
 
 
 class LedgerRecord(NamedTuple):
-    """The guardian's own durable record. `dirty`: a de-escalation hook still has to run."""
+    """The guardian's durable state. `dirty` means that the de-escalation hook still has to run."""
 
     last_epoch: int
     dirty: bool
@@ -37,7 +36,7 @@ class LedgerRecord(NamedTuple):
 
 
 class GuardianStarted(NamedTuple):
-    """The first input. The locks are held, and no node process of this data directory is alive."""
+    """The first input: the locks are held, and no node process uses this data directory."""
 
 
 class TimerFired(NamedTuple):
@@ -45,20 +44,20 @@ class TimerFired(NamedTuple):
 
 
 class TimerLate(NamedTuple):
-    """As Ticked, but this process woke up `late_ms` late; the hypervisor took `stolen_ms`."""
+    """Like TimerFired, after a scheduling delay of `late_ms`, with `stolen_ms` of CPU steal."""
 
     late_ms: int
     stolen_ms: int
 
 
 class FromNode(NamedTuple):
-    """A packet of the node process."""
+    """A packet received from the node process."""
 
     packet: ToGuardian
 
 
 class NodeStarted(NamedTuple):
-    """Answer to StartNode: the process exists. If it cannot be started, only NodeExited comes."""
+    """Reply to StartNode: the process exists. If spawning fails, only NodeExited is sent."""
 
 
 class NodeClosed(NamedTuple):
@@ -68,43 +67,43 @@ class NodeClosed(NamedTuple):
 
 
 class NodeExited(NamedTuple):
-    """The node process has ended. A negative `code` is the signal that ended it."""
+    """The node process has exited. A negative `code` is the signal that killed it."""
 
     code: int
 
 
 class LedgerSaved(NamedTuple):
-    """Answer to SaveLedger. `why`: the error, if it failed."""
+    """Reply to SaveLedger. `why` is the error message if the write failed."""
 
     ok: bool
     why: str
 
 
 class VipsAdded(NamedTuple):
-    """Answer to AddVips and RefreshVips. `why`: the error, if it failed.
+    """Reply to AddVips and RefreshVips. `why` is the error message on failure.
 
-    If AddVips fails, the VIPs that it had added already are removed again.
+    A failed AddVips has removed the VIPs that it had already added.
     """
 
     ok: bool
     why: str
     put_back: str = ""
-    """VIPs that a refresh did not find, and has added again."""
+    """The VIPs that a refresh found missing and restored."""
     left_out: str = ""
-    """A VIP that cannot work on this machine, and why. The others are held."""
+    """A VIP that cannot work on this host, with the reason. The other VIPs are held."""
     is_moved: bool = False
-    """A VIP was removed and added again, so that the machine's own address comes first."""
+    """True if a VIP was re-added so that the host's own address is the primary one."""
 
 
 class VipsRemoved(NamedTuple):
-    """Answer to RemoveVips: `ok` when they were read back absent from every interface."""
+    """Reply to RemoveVips. `ok` means that the VIPs were verified absent from all interfaces."""
 
     ok: bool
     why: str
 
 
 class HookExited(NamedTuple):
-    """The first process of a hook has ended, or could not be started."""
+    """The main process of a hook has exited, or could not be started."""
 
     kind: HookKind
     ok: bool
@@ -112,29 +111,29 @@ class HookExited(NamedTuple):
 
 
 class HookRepeated(NamedTuple):
-    """The repeated escalation hook has ended, or could not be started. The VIPs stay."""
+    """A rerun of the escalation hook has exited or failed to start. The VIPs are kept."""
 
     ok: bool
     detail: str
 
 
 class HooksKilled(NamedTuple):
-    """Answer to KillHooks `ticket`: no process of the hooks is alive any more."""
+    """Reply to the KillHooks with the same `ticket`: no hook process is alive."""
 
     ticket: int
 
 
 class ServerRegistered(NamedTuple):
-    """The keeper has named the primary on this machine, which must end when this node goes off.
+    """The keeper has registered the local primary, which must be killed at teardown.
 
-    Empty: the server that runs now is a standby, which may go on.
+    An empty `server` means that the running server is a standby, which is spared.
     """
 
     server: str
 
 
 class PromotionAnnounced(NamedTuple):
-    """The keeper will promote the named server in this epoch. The VIPs wait for VipsAllowed."""
+    """The keeper will promote the registered server in `epoch`. The VIPs wait for VipsAllowed."""
 
     epoch: int
 
@@ -156,13 +155,13 @@ class ServicesKilled(NamedTuple):
 
 
 class ServerKilled(NamedTuple):
-    """Answer to EndServer: no process of this server is alive any more."""
+    """Reply to KillServer: no process of the server is alive."""
 
     server: str
 
 
 class HooksChecked(NamedTuple):
-    """Answer to CheckHooks."""
+    """Reply to CheckHooks: whether the hooks can be run and the VIPs added."""
 
     rid: int
     ok: bool
@@ -170,7 +169,7 @@ class HooksChecked(NamedTuple):
 
 
 class VipsProbed(NamedTuple):
-    """Answer to ProbeVips. `claims`: each machine that answered, with the VIP that it has."""
+    """Reply to ProbeVips. `claims` has the hardware address and VIP of each host that answered."""
 
     rid: int
     answered: bool
@@ -179,7 +178,7 @@ class VipsProbed(NamedTuple):
 
 
 class TicketOpened(NamedTuple):
-    """Answer to OpenTicket, in the order of the requests. If `ok`, the kernel has the ticket."""
+    """Reply to OpenTicket, in request order. `ok` means that the kernel has the gate ticket."""
 
     no: int
     round: int
@@ -188,7 +187,7 @@ class TicketOpened(NamedTuple):
 
 
 class GateArmed(NamedTuple):
-    """Answer to ArmGate. If not `ok`, the ticket had expired, and a running lease goes on."""
+    """Reply to ArmGate. If not `ok`, the ticket had expired; an open gate keeps its old timeout."""
 
     no: int
     round: int
@@ -197,28 +196,27 @@ class GateArmed(NamedTuple):
 
 
 class GateChecked(NamedTuple):
-    """The gate was missing. If `ok`, it was created again, closed. Otherwise it cannot be."""
+    """The gate's tables were missing. `ok` means that they were recreated, closed."""
 
     ok: bool
     why: str
 
 
 class MachineChecked(NamedTuple):
-    """Answer to CheckMachine: how many VIPs are on interfaces here, and how many are missing."""
+    """Reply to CheckMachine: how many VIPs are present on this host, and how many are missing."""
 
     present: int
     absent: int
 
 
 class AddressRemoved(NamedTuple):
-    """The kernel reports that a VIP may have been removed. It does not say by which program."""
+    """The kernel reports that some program may have removed a VIP."""
 
 
 class InterfaceChanged(NamedTuple):
-    """The interface of a VIP is usable, but has changed. `how`: in words, for the log.
+    """A VIP's interface has changed and is usable. `how` describes the change for the log.
 
-    `was_down`: it was switched off (not only without carrier), so the kernel has deleted its
-    routes.
+    `was_down` means that it was administratively down, so the kernel has deleted its routes.
     """
 
     how: str
@@ -226,7 +224,7 @@ class InterfaceChanged(NamedTuple):
 
 
 class SentinelLost(NamedTuple):
-    """The sentinel process has ended."""
+    """The sentinel process has exited."""
 
     why: str
 
@@ -238,48 +236,54 @@ class WatchdogFailed(NamedTuple):
 
 
 class VipClaimed(NamedTuple):
-    """Another machine announced a VIP as its own."""
+    """Another host has announced one of the VIPs as its own."""
 
     detail: str
 
 
 class StopRequested(NamedTuple):
-    """SIGTERM: stop in order. A second one kills the node process."""
+    """SIGTERM was received: shut down cleanly. A second one kills the node process."""
 
 
 class PlanChangeRequested(NamedTuple):
-    """A new plan shall be taken; no other change is in progress. The VIPs are given in words."""
+    """A reload wants to apply a new plan. `added` and `removed` describe the changed VIPs.
+
+    No other plan change may be in progress.
+    """
 
     policy: Policy
     added: str = ""
     removed: str = ""
     takeover: bool = False
-    """Add a VIP even if another machine answers for it."""
+    """Add a VIP even if another host answers for it."""
 
 
 class VipsProtected(NamedTuple):
-    """Answer to Cover. `why`: the error, if it failed. The first VIP may have brought a gate."""
+    """Reply to ProtectVips.
+
+    `why` is the error, if any. Adding the first VIP may create the gate.
+    """
 
     why: str
     has_gate: bool
 
 
 class AddedVipsProbed(NamedTuple):
-    """Answer to ProbeAddedVips. `why` they must not be taken; empty if no machine has answered."""
+    """Reply to ProbeAddedVips. `why` describes an address conflict; empty if no host answered."""
 
     why: str
 
 
 class VipsSwitched(NamedTuple):
-    """Answer to SwitchVips. `why`: the error, if it failed; then the old VIPs still count."""
+    """Reply to SwitchVips. If `why` has an error, the old VIPs remain in effect."""
 
     why: str
     is_stuck: bool = False
-    """It failed, and an added VIP could not be removed again. RemoveVips includes that one."""
+    """True if the rollback could not remove an added VIP. RemoveVips then includes that VIP."""
 
 
 class VipsUnprotected(NamedTuple):
-    """Answer to Uncover."""
+    """Reply to UnprotectVips: the backstops cover only the VIPs of the current plan."""
 
 
 ChangeAnswer = VipsProtected | AddedVipsProbed | VipsSwitched | VipsUnprotected
@@ -325,19 +329,19 @@ Input = (
 
 
 class SendToNode(NamedTuple):
-    """Write a packet to the node process, before its next packet is read."""
+    """Send a packet to the node process before reading its next packet."""
 
     packet: ToNode
 
 
 class SaveLedger(NamedTuple):
-    """Write the record to disk, without blocking the loop. At most one save is in progress."""
+    """Write the ledger to disk without blocking the loop. At most one write is in progress."""
 
     ledger: LedgerRecord
 
 
 class OpenTicket(NamedTuple):
-    """Put the ticket of this round into the kernel, for `timeout_ns`. It can arm the gate once."""
+    """Add a round's ticket to the kernel. Within `timeout_ns` it can open the gate once."""
 
     no: int
     round: int
@@ -345,9 +349,10 @@ class OpenTicket(NamedTuple):
 
 
 class ArmGate(NamedTuple):
-    """Let VIP traffic pass for `timeout_ns` from now. This uses up the ticket of the round.
+    """Open the gate to VIP traffic for `timeout_ns`, consuming the round's ticket.
 
-    `ahead`: a later round, whose ticket the same transaction adds, for `ahead_ns`; 0: none.
+    If `ahead` is not 0, the same transaction adds the ticket of that later round, valid for
+    `ahead_ns`.
     """
 
     no: int
@@ -358,43 +363,46 @@ class ArmGate(NamedTuple):
 
 
 class CloseGate(NamedTuple):
-    """Let no VIP traffic pass, and delete all tickets. If this fails, the lease ends by itself."""
+    """Block VIP traffic and delete all gate tickets.
+
+    If this fails, the gate times out by itself.
+    """
 
 
 class CheckMachine(NamedTuple):
-    """Count the VIPs that really are on this machine."""
+    """Count the VIPs that are present on this host's interfaces."""
 
 
 class WatchClaim(NamedTuple):
-    """Have the sentinel take everything off at `s` + hard - slack, unless `s` moves on."""
+    """Have the sentinel tear the node down at `s` + hard - slack, unless the lease is renewed."""
 
     s: Instant
     hard_ns: int
 
 
 class UnwatchClaim(NamedTuple):
-    """Inform the sentinel that everything is confirmed off."""
+    """Cancel the sentinel's deadline, because teardown is confirmed."""
 
 
 class PetWatchdog(NamedTuple):
-    """Restart the timeout of the hardware watchdog. The first time arms it."""
+    """Restart the hardware watchdog's timeout. The first such action arms the device."""
 
 
 class CloseWatchdog(NamedTuple):
-    """Disarm the hardware watchdog: everything is confirmed off."""
+    """Disarm the hardware watchdog, because teardown is confirmed."""
 
 
 class Fence(NamedTuple):
-    """Reset this machine, because it could not go off.
+    """Reset this machine, because teardown has failed.
 
-    `how`: `watchdog` (stop petting it) or `sysrq` (at once).
+    `how` is `watchdog` (let the hardware watchdog expire) or `sysrq` (reset immediately).
     """
 
     how: str
 
 
 class AddVips(NamedTuple):
-    """Add all VIPs. The kernel removes them after `lifetime_s`, if nothing else does."""
+    """Add all VIPs. The kernel removes them after `lifetime_s` unless they are refreshed."""
 
     lifetime_s: int
 
@@ -406,7 +414,7 @@ class RefreshVips(NamedTuple):
 
 
 class RemoveVips(NamedTuple):
-    """Remove all VIPs from every interface, and check that they are gone."""
+    """Remove all VIPs from every interface, and verify that they are gone."""
 
 
 class Announce(NamedTuple):
@@ -414,7 +422,7 @@ class Announce(NamedTuple):
 
 
 class StartHook(NamedTuple):
-    """Start a hook. `bound_ns` is for its environment; the deadline itself enforces it."""
+    """Start a hook. The timeout `bound_ns` is passed to the hook, but enforced by `Deadline`."""
 
     kind: HookKind
     epoch: int
@@ -423,7 +431,7 @@ class StartHook(NamedTuple):
 
 
 class RepeatHook(NamedTuple):
-    """Run the escalation hook again. What its first run left running stays."""
+    """Run the escalation hook again, sparing the processes left by its first run."""
 
     epoch: int
     bound_ns: int
@@ -431,7 +439,7 @@ class RepeatHook(NamedTuple):
 
 
 class KillHooks(NamedTuple):
-    """SIGKILL every process that hooks run or have left running. It may be repeated."""
+    """SIGKILL all hook processes, including daemons that they started. Idempotent."""
 
     ticket: int
 
@@ -447,36 +455,36 @@ class KillServices(NamedTuple):
 
 
 class KillServer(NamedTuple):
-    """SIGKILL every process of this database server. It may be repeated.
+    """SIGKILL all processes of a PostgreSQL server. Idempotent.
 
-    A server that was ended in order has none, and the one that was started after it is spared.
+    If that server has already exited, one that was started after it is spared.
     """
 
     server: str
 
 
 class CheckHooks(NamedTuple):
-    """Check that the hook files could be run."""
+    """Verify that the hook files are executable and safe to run."""
 
     rid: int
 
 
 class ProbeVips(NamedTuple):
-    """Ask the network for `duration_ms` which other machine has a VIP."""
+    """Probe the network for `duration_ms` to find other hosts that hold a VIP."""
 
     rid: int
     duration_ms: int
 
 
 class RunNotify(NamedTuple):
-    """Run the state_change hook, if there is one. Nothing waits for it."""
+    """Run the state_change hook in the background, if one is configured."""
 
     packet: Notify
     event: str = "state_change"
 
 
 class SendExitRelease(NamedTuple):
-    """Send one copy of the sealed will to every peer."""
+    """Send every peer one copy of the RELEASE that a dead node process prepared in advance."""
 
     will: ArmExitRelease
 
@@ -492,57 +500,57 @@ class KillNode(NamedTuple):
 
 
 class TerminateNode(NamedTuple):
-    """SIGTERM the node process: it resigns, sends its RELEASE and exits."""
+    """SIGTERM the node process, which then steps down, sends RELEASE and exits."""
 
 
 class WriteLog(NamedTuple):
-    """Write a log line. `name`: its event."""
+    """Write a log line with the event `name`."""
 
     name: str
     text: str
 
 
 class RaiseAlarm(NamedTuple):
-    """Raise an alarm: an operator must look at it."""
+    """Raise an alarm that needs an operator's attention."""
 
     name: str
     text: str
 
 
 class ExitGuardian(NamedTuple):
-    """End the guardian. This is always the last action."""
+    """Exit the guardian process. This is always the last action."""
 
     code: int
     why: str
 
 
 class ProtectVips(NamedTuple):
-    """Have all backstops cover the VIPs of the new plan, beside those of the old one."""
+    """Extend all backstops (sentinel, gate, stored list) to the VIPs of the new plan."""
 
 
 class ProbeAddedVips(NamedTuple):
-    """Ask the network whether another machine has a VIP that the new plan adds."""
+    """Probe the network for other hosts that hold a VIP added by the new plan."""
 
 
 class SwitchVips(NamedTuple):
-    """Add the VIPs that are new, and remove those that the new plan lacks: all of this, or none.
+    """Add the new plan's VIPs and remove the obsolete ones, all or nothing.
 
-    `lifetime_s`: as in AddVips; 0: this node is off, so nothing is added.
+    `lifetime_s` is as in AddVips. It is 0 if this node holds no VIPs, and then none is added.
     """
 
     lifetime_s: int
 
 
 class ApplyPlan(NamedTuple):
-    """Use the new plan from now on, also for hooks."""
+    """Switch to the new plan, including its hooks."""
 
 
 class UnprotectVips(NamedTuple):
-    """Have the backstops cover only the VIPs of the valid plan. The others are confirmed gone."""
+    """Restrict the backstops to the current plan's VIPs; all others are confirmed gone."""
 
 
 class ReplyToPlanChange(NamedTuple):
-    """Answer ChangeAsked. `why` it was refused; empty if the new plan is valid."""
+    """Reply to PlanChangeRequested. `why` is the reason for a refusal; empty on success."""
 
     why: str
 

@@ -1,9 +1,9 @@
-"""Which tenure has the VIPs, until when, and how they are taken and given up.
+"""The state machine for escalating, renewing the lease, and de-escalating.
 
-There is one claim at a time. It is checked when it comes. While it waits for the disk, the gate or
-the addresses, `expire` ends it with its lease, before any answer is processed. Afterwards only
-rounds that were opened before they were sent can extend it (docs/election.md, 6: G1, G2, G5, G9).
-Pure; part of `deadline`.
+A claim is a tenure's request to hold the VIPs. There is at most one, and it is validated on
+arrival. While it waits for the disk, the gate or the addresses, `expire` cancels it at the end of
+its lease, before any reply is processed. Only rounds that were opened here before they were sent
+can renew it (docs/election.md, 6: G1, G2, G5, G9). Pure.
 """
 
 from dataclasses import replace
@@ -32,27 +32,28 @@ from watchdog.timing.instant import Instant, elapsed_lo, has_jumped
 from watchdog.timing.lag import LagAccumulator
 
 BY_TIME: Final = ("lease_ended", "gate_shut")
-"""Only these reasons can be caused by the guardian waking up late."""
+"""The teardown reasons that a scheduling delay of the guardian can cause."""
 
 
 class ClaimPhase(Enum):
-    """How far the guardian is between off and on.
+    """The guardian's progress in escalating or de-escalating.
 
-    OFF -> SAVING -> ARMING -> ADDING -> ON -> GOING_OFF -> OFF. If a claim is refused in SAVING or
-    ARMING, OFF follows at once: nothing was on yet. From ADDING on, a VIP may be on.
+    OFF -> SAVING -> ARMING -> ADDING -> ON -> GOING_OFF -> OFF. A claim that is refused in SAVING
+    or ARMING returns directly to OFF, because nothing is active yet. From ADDING onwards, a VIP may
+    be present.
     """
 
     OFF = "off"
     SAVING = "saving"
-    """A claim waits until its epoch is on disk."""
+    """The claim waits for its epoch to be durable."""
     ARMING = "arming"
-    """The claim waits for the kernel gate."""
+    """The claim waits for the kernel gate to open."""
     ADDING = "adding"
-    """The VIPs are being added."""
+    """The VIPs are being added, or wait for a `VipHold`."""
     ON = "on"
     GOING_OFF = "going off"
     OFF_FAILED = "off failed"
-    """Not off in time. It is tried again and again."""
+    """Teardown has missed its deadline and is retried indefinitely."""
 
 
 class VipHold(Enum):
@@ -68,16 +69,16 @@ GOING: Final = (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
 
 
 class ClaimState:
-    """The claim, and all that is on because of it. Each input is a method; actions go to `out`."""
+    """The current claim and everything active under it. Methods append their actions to `out`."""
 
     def __init__(self, policy: Policy, ledger: act.LedgerRecord, now: Instant) -> None:
         self.phase = ClaimPhase.OFF
         self.gating = GateState(policy)
         self.backstops = Backstops(policy)
         self.out: list[act.Action] = []
-        """Actions of the current step."""
+        """The actions of the current step."""
         self.n = 0
-        """Number of the last command of the node process."""
+        """Sequence number of the last command from the node process."""
         self.epochs = Epochs(ledger)
         self.lateness = LagAccumulator()
         self.policy = policy
@@ -86,46 +87,43 @@ class ClaimState:
         self._going: Teardown | None = None
         self._kill_ticket = 0
         self._is_hook_killed = False
-        """The escalation hook was killed at its timeout, and its processes may not be gone yet."""
+        """True if the escalation hook was killed at its timeout and may still have processes."""
         self._hook_by: Due | None = None
         self._is_hook_ok = False
         self._is_hook_stale = False
-        """The routes that the hook made may have been deleted since it began."""
+        """True if routes created by the escalation hook may have been deleted since it started."""
         self._no_will_before: Due | None = None
         self._presence = VipReconciler(policy, now)
         self._holds: set[VipHold] = set()
         """The VIPs are added when the last of these is released (G14, G15). Empty unless ADDING."""
         self._promotion_epoch = 0
         self._server = ""
-        """The primary that the keeper has named last; empty: a standby, or nothing yet."""
+        """The primary that the keeper registered last; empty for a standby or if none is known."""
 
     @property
     def is_will_allowed(self) -> bool:
-        """True if voters may be informed that the tenure is over.
-
-        After a failed de-escalation hook not before `hard`.
-        """
+        """True if an exit release may be sent. A failed de-escalation delays that to `hard`."""
         return not self._no_will_before or self._no_will_before.is_past(self._now)
 
     @property
     def is_settled(self) -> bool:
-        """True if this node is on and its escalation hook, if there is one, has succeeded."""
+        """True if this node holds the VIPs and its escalation hook, if any, has succeeded."""
         return self.phase is ClaimPhase.ON and self._is_hook_ok
 
     @property
     def _is_lease_extended(self) -> bool:
-        """True once Escalated was sent. With services that precedes the VIPs, maybe by minutes."""
+        """True once Escalated was sent. With services, that can be minutes before the VIPs."""
         is_early = self.phase is ClaimPhase.ADDING and self.policy.has_services
         return is_early or self.phase is ClaimPhase.ON
 
     @property
     def hard(self) -> Due | None:
-        """When the next node process may start although something may still be on."""
+        """The time after which the node process is restarted even if teardown is unconfirmed."""
         return self._going.hard if self._going else None
 
     @property
     def dues(self) -> list[Due]:
-        """When `look` or `expire` has something to do."""
+        """The times at which `poll` or `expire` has work to do."""
         dues = [self._claim.soft] if self._claim else []
         if self._going:
             dues += [*self._going.dues, self._going.hard]
@@ -136,9 +134,9 @@ class ClaimState:
     # --- time
 
     def expire(self, now: Instant) -> None:
-        """Before a new input is processed: end a lease, or a gate, whose time has passed.
+        """De-escalate if the lease or the gate has expired, or if the machine was suspended.
 
-        A suspend of the machine ends the claim, too.
+        Called before each input is processed.
         """
         jumped = has_jumped(now, self._now)
         self._now = now
@@ -150,7 +148,7 @@ class ClaimState:
             self.give_up("gate_shut")
 
     def look(self) -> None:
-        """Do what is due."""
+        """Handle expired timers."""
         if self._hook_by and self._hook_by.is_past(self._now):
             self._hook_by = None
             self._kill_ticket += 1
@@ -164,7 +162,7 @@ class ClaimState:
         )
 
     def check(self) -> None:
-        """The invariants; called after every step."""
+        """Assert the invariants. Called after every step."""
         assert (self._claim is not None) == (self.phase in CLAIMED), self.phase
         assert (self._going is not None) == (self.phase in GOING), self.phase
         assert not self._holds or self.phase is ClaimPhase.ADDING, self.phase
@@ -173,7 +171,7 @@ class ClaimState:
             assert not self._claim.soft.is_past(self._now), "on past soft"
             assert self._claim.epoch == self.epochs.last, "a claim below the last epoch"
         durable = self.epochs.durable
-        # The claim was durable before. A later save is only about the database server.
+        # The epoch was already durable; a later failed write concerned only the PostgreSQL server.
         is_old = self._is_lease_extended and durable is None
         if self.phase in (ClaimPhase.ADDING, ClaimPhase.ON) and not is_old:
             assert durable is not None
@@ -186,10 +184,7 @@ class ClaimState:
     # --- commands
 
     def extend(self, packet: Extend) -> bool:
-        """Move the end to `packet.s` + soft, if the round is a later one of the same tenure.
-
-        False if it is refused.
-        """
+        """Renew the lease until `packet.s` + soft. Return False if the request is refused."""
         claim = self._claim
         if not claim or (packet.no, packet.epoch) != (claim.no, claim.epoch):
             return False
@@ -207,9 +202,9 @@ class ClaimState:
         return True
 
     def escalate(self, packet: Escalate) -> None:
-        """Begin to take the VIPs, if nothing speaks against it; otherwise Off is the answer."""
+        """Validate a claim and begin to escalate. Reply with Off if it is refused."""
         if self.phase in GOING:
-            return  # Off follows when everything is off. It has the number of this command
+            return  # Off is sent after the teardown, with this command's number
         if self.phase in (ClaimPhase.ARMING, ClaimPhase.ADDING, ClaimPhase.ON):
             self.give_up("escalate_while_on")
             return
@@ -229,7 +224,7 @@ class ClaimState:
             self._go_on()
 
     def deescalate(self, why: str) -> None:
-        """Go off now. If this node is off already, answer again with the new number."""
+        """De-escalate now. If that is already done or has failed, repeat the reply."""
         match self.phase:
             case ClaimPhase.OFF:
                 self.out.append(act.SendToNode(Off(self.n)))
@@ -240,7 +235,7 @@ class ClaimState:
                 self.give_up(why, is_asked=True)
 
     def _fault(self, claim: Claim) -> str:
-        """Why the claim is refused at this moment (G1); empty if it is not."""
+        """Return why the claim must be refused now (G1), or ""."""
         return (
             claim.fault(self._now, self.policy)
             or self.gating.rounds.fault(claim.no, claim.round, claim.s)
@@ -262,18 +257,24 @@ class ClaimState:
 
     @property
     def lifetime_s(self) -> int:
-        """Lifetime for an address that is added now; 0 without a claim."""
+        """Kernel lifetime for a VIP that is added now; 0 without a claim."""
         return self._claim.lifetime_s if self._claim else 0
 
     def follow(self, policy: Policy) -> None:
-        """Use a policy with the same times of the lease. A going off keeps the one that it has."""
+        """Switch to a policy with the same lease times.
+
+        A teardown in progress keeps the old one.
+        """
         self.policy = policy
         self.gating.follow(policy)
         self._presence.follow(policy, self._now)
         self._is_hook_stale &= policy.has_escalation
 
     def on_vips_changed(self, how: str, *, is_any_added: bool) -> None:
-        """While on, inform the hooks. An added VIP needs the same as one that was put back."""
+        """Run the hooks after a reload changed the held VIPs.
+
+        An added VIP is like a restored one.
+        """
         if self.phase is not ClaimPhase.ON:
             return
         if is_any_added:
@@ -285,7 +286,7 @@ class ClaimState:
     # --- the database server
 
     def on_server_named(self, server: str) -> None:
-        """The keeper has found the server, or another one after a restart."""
+        """Record the server that the keeper registered, possibly a new one after a restart."""
         self._server = server
         if self._is_lease_extended:
             self._store_server()
@@ -294,14 +295,14 @@ class ClaimState:
             self.out += self._going.on_server_named(server)
 
     def on_promotion_announced(self, epoch: int) -> None:
-        """The claim of this epoch must cover a promotion before it adds the VIPs (G15)."""
+        """Hold the VIPs of `epoch` back until the keeper has finished promoting (G15)."""
         self._promotion_epoch = epoch
         # With services, the promotion is announced while the VIPs already wait for the runner.
         if self._holds and epoch == self.epochs.last:
             self._holds.add(VipHold.PROMOTION)
 
     def is_server_bound(self, epoch: int) -> bool:
-        """True if this process, the backstops and the next guardian would all kill the server."""
+        """Return True if guardian, backstops and the next guardian would all kill the server."""
         durable = self.epochs.durable
         is_stored = durable is not None and durable.server == self._server != ""
         return (
@@ -311,7 +312,7 @@ class ClaimState:
         )
 
     def on_server_ended(self, server: str) -> None:
-        """No process of this server is alive."""
+        """Record that no process of `server` is alive."""
         if self._server == server:
             self._server = ""
         if self._going:
@@ -323,18 +324,18 @@ class ClaimState:
             self._going.are_services_left = False
 
     def _store_server(self) -> None:
-        """While on: if this process is killed, the next one must know which server to end."""
+        """Save the current server to the ledger, so that the next guardian can kill it."""
         self.epochs.server = self._server
         self.out += self.epochs.save()
 
     # --- the gate
 
     def on_ticket_opened(self, answer: act.TicketOpened) -> None:
-        """A round may be sent now, or a lease that the kernel has lost can be added again."""
+        """Handle a new gate ticket: allow its round to be sent, or reopen the gate with it."""
         self.out += self.gating.on_ticket_opened(answer, self._now, self._claim)
 
     def on_gate_made_anew(self) -> None:
-        """The gate was created again, closed: clients wait until the lease is back."""
+        """Reopen the gate after its tables were recreated; until then it blocks VIP traffic."""
         self.gating.made_anew()
         if (
             self._claim
@@ -344,12 +345,12 @@ class ClaimState:
             self.out += self.gating.arm_again(self._claim)
 
     def on_gate_armed(self, no: int, number: int, *, ok: bool, why: str) -> None:
-        """Traffic passes for `soft`. If the ticket had expired, another one is tried."""
+        """Handle the reply to ArmGate. If the ticket had expired, retry with a new one."""
         self.gating.on_answered(self._now, ok=ok)
         claim = self._claim
         if not claim or self.phase is ClaimPhase.SAVING or no != claim.no:
             return
-        # If not current: a newer round has replaced it.
+        # A newer round may have superseded this one.
         is_current = number == claim.round
         if ok:
             self.gating.armed(no, number, self._now, claim.soft_ns)
@@ -365,7 +366,7 @@ class ClaimState:
                 self.out.append(act.WriteLog("gate_refused", f"round {number}: {why}"))
 
     def on_machine_checked(self, present: int, absent: int) -> None:
-        """Correct what differs: a VIP that is missing while on, or there while off."""
+        """Restore VIPs that are missing while escalated, and remove stray ones while not."""
         self._presence.checked()
         if self.phase is ClaimPhase.ON and absent and self._claim:
             self.out.append(act.RefreshVips(self._claim.lifetime_s))
@@ -373,27 +374,27 @@ class ClaimState:
             self.out += self._presence.take_away(present)
 
     def on_address_removed(self) -> None:
-        """While on, check at once if it was a VIP: clients are waiting for it."""
+        """While escalated, check immediately whether a VIP was removed."""
         if self.phase is ClaimPhase.ON:
             self._presence.hurry(self._now)
 
     def on_interface_changed(self, how: str, *, was_down: bool) -> None:
-        """While on, announce the VIPs from the changed interface."""
+        """While escalated, announce the VIPs again after an interface has changed."""
         if self.phase is ClaimPhase.ON:
             self.out += [act.WriteLog("interface_changed", how), *self._presence.correct(self._now)]
-            self._presence.hurry(self._now)  # a new one has no VIP yet
+            self._presence.hurry(self._now)  # a recreated interface has no VIP yet
             if was_down:
                 self._lose_routes()
 
     def reannounce(self) -> None:
-        """Announce the VIPs again: a part of the network can be reached again."""
+        """Announce the VIPs again, because part of the network has become reachable."""
         if self.phase is ClaimPhase.ON:
             self.out += self._presence.reannounce(self._now)
 
-    # --- the way up
+    # --- escalation
 
     def on_ledger_saved(self, *, ok: bool, why: str) -> None:
-        """Go on with the claim that waited for this."""
+        """Continue the claim that waited for the ledger, or refuse it if the write failed."""
         self.out += self.epochs.saved(ok=ok)
         if not ok:
             self.out.append(act.RaiseAlarm("ledger_failed", why))
@@ -421,7 +422,8 @@ class ClaimState:
         self.phase = ClaimPhase.ADDING
         if self._claim.epoch == self._promotion_epoch:
             self._holds.add(VipHold.PROMOTION)
-        if self.policy.has_services:  # that may take long, so the lease must be extended
+        # Starting them may take long, so Escalated lets the lease be renewed.
+        if self.policy.has_services:
             self._holds.add(VipHold.SERVICES)
             self._store_server()  # it may have been replaced while the gate was being armed
             self.out += [
@@ -455,7 +457,7 @@ class ClaimState:
             self._is_on()
 
     def on_vips_added(self, added: act.VipsAdded) -> None:
-        """Announce them and run the hook, or go off again. Also the answer to a refresh."""
+        """Handle the reply to AddVips or RefreshVips: finish escalating, or tear down on error."""
         if self.phase not in (ClaimPhase.ADDING, ClaimPhase.ON):
             return
         if not added.ok:
@@ -463,7 +465,7 @@ class ClaimState:
             self.give_up("vip_failed")
             return
         if self._holds:
-            return  # a late answer from the tenure before
+            return  # a late reply from the previous tenure
         if self.phase is ClaimPhase.ADDING:
             self._is_on()
         elif added.put_back:
@@ -490,12 +492,12 @@ class ClaimState:
         self.out.append(act.StartHook(act.HookKind.ESCALATION, epoch, bound_ns, "elected"))
 
     def on_vip_claimed(self, detail: str) -> None:
-        """Another machine claims a VIP."""
+        """Defend a VIP that another host has announced."""
         if self.phase is ClaimPhase.ON:
             self.out += self._presence.on_claimed(self._now, detail, self.epochs.last)
 
     def on_hook_exited(self, kind: act.HookKind, *, ok: bool, detail: str) -> None:
-        """The first process of a hook has ended by itself."""
+        """Handle the exit of a hook's main process."""
         match kind:
             case act.HookKind.ESCALATION:
                 if self._hook_by:
@@ -512,30 +514,30 @@ class ClaimState:
         self._repeat_hook()
 
     def _lose_routes(self) -> None:
-        """The routes that the escalation hook made are gone, so it must run again."""
+        """Rerun the escalation hook, because the routes that it created are gone."""
         self._is_hook_stale = self.policy.has_escalation
         self._repeat_hook()
 
     def _repeat_hook(self) -> None:
-        """Run the escalation hook again if needed, but only after its first run has succeeded."""
+        """Rerun the escalation hook if needed, but only after its first run has succeeded."""
         if self._is_hook_stale and self._is_hook_ok:
             self._is_hook_stale = False
             bound_ns = self.policy.escalation_timeout_ns
             self.out.append(act.RepeatHook(self.epochs.last, bound_ns, "vip_put_back"))
 
     def on_hook_repeated(self, *, ok: bool, detail: str) -> None:
-        """A failure is only an alarm: the VIPs stay here."""
+        """Raise or clear the alarm for a rerun of the escalation hook. The VIPs are kept."""
         if self.phase is not ClaimPhase.ON:
             return
         over = act.SendToNode(Warned("hook_not_repeated", ""))
         self.out.append(over if ok else act.RaiseAlarm("hook_not_repeated", detail))
 
-    # --- the way down
+    # --- teardown
 
     def give_up(self, why: str, *, is_asked: bool = False) -> None:
-        """Go off now if anything is on. A claim that still waits is only refused.
+        """Begin teardown, or refuse a claim that has not activated anything yet.
 
-        `is_asked`: the node process has asked for this, so it gets no reason.
+        `is_asked` means that the node process requested it, so the reply carries no reason.
         """
         if self.phase in WAITING:
             self._refuse(why)
@@ -555,7 +557,7 @@ class ClaimState:
                 )
 
     def clean_leftovers(self) -> None:
-        """At the start: remove what a previous guardian has left, and run the hook that it owes."""
+        """Tear down what a previous guardian left, and run its pending de-escalation hook."""
         self.epochs.has_services |= self.policy.has_services
         policy = self.policy
         self._begin_going(
@@ -594,12 +596,12 @@ class ClaimState:
         self.out += self._going.begin(self.epochs.server, has_services=self.epochs.has_services)
 
     def on_vips_removed(self, *, ok: bool, why: str) -> None:
-        """The VIPs were checked to be gone, or not."""
+        """Handle the reply to RemoveVips."""
         if self._going:
             self._going.on_vips_removed(ok=ok, why=why)
 
     def on_hooks_killed(self, ticket: int) -> None:
-        """No process of the hooks is alive."""
+        """Record that no hook process is alive."""
         self._is_hook_killed = False
         if self._going:
             self.out += self._going.on_hooks_killed(ticket, self._now)
@@ -618,8 +620,9 @@ class ClaimState:
     def _confirm_off(self, going: Teardown) -> None:
         self.phase, self._going, self._kill_ticket = ClaimPhase.OFF, None, going.ticket
         if going.hook_fault:
-            # This machine is off. But what the hook should have ended may run elsewhere. So no
-            # RELEASE may follow, and no will until the promises have expired by themselves.
+            # Local teardown is complete, but the hook may have failed to stop something on another
+            # host. So send neither RELEASE nor an exit release until the voters' promises have
+            # expired.
             self._no_will_before = going.hard
             self._fence(going)
             self.out.append(act.RaiseAlarm("de_escalation_failed", going.hook_fault))
@@ -636,5 +639,5 @@ class ClaimState:
         self.out += self.epochs.save()
 
     def _fence(self, going: Teardown) -> None:
-        if not going.is_leftover:  # otherwise a machine that cannot clean up would reset for ever
+        if not going.is_leftover:  # otherwise a machine that cannot clean up would reboot forever
             self.out += self.backstops.fence()

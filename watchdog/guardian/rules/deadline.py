@@ -1,10 +1,9 @@
-"""The guardian's decisions: what must be on or off by when, whatever the node process does.
+"""The guardian's top-level state machine, which enforces the lease on the node process.
 
-`Deadline.step(now, input)` returns the actions to perform, in order. `machine` performs them, and
-feeds the outcomes back as inputs; the simulator does the same. The guardian has no rules anywhere
-else. Main rule: off at `s` + soft, unless a newer round of the same tenure has moved `s`. The peers
-learn that the node process has died only after everything is confirmed off (docs/election.md, 6:
-G1-G7, G9).
+`Deadline.step(now, input)` returns the actions to execute, in order. `machine`, or the simulator,
+executes them and feeds the results back as inputs. Main rule: teardown begins at `s` + soft, where
+`s` is the send time of the tenure's latest granted round. Peers are told that the node process has
+died only after teardown is confirmed (docs/election.md, 6: G1-G7, G9).
 """
 
 from typing import Final, assert_never
@@ -43,13 +42,13 @@ from watchdog.timing.instant import Instant
 
 ASKED_MAX: Final = 16
 EXIT_AGAIN: Final = 1
-"""Exit code after which the service manager starts the daemon again."""
+"""Exit code that makes the service manager restart the daemon."""
 
 
 class Deadline:
-    """The state machine of one guardian process. `ledger`: the record from its file.
+    """The state machine of one guardian process, starting from the stored `ledger`.
 
-    The first input is Started. `next_deadline` says when to step(Ticked()) at the latest.
+    The first input is GuardianStarted. The caller must send TimerFired by `next_deadline`.
     """
 
     def __init__(self, policy: Policy, ledger: act.LedgerRecord, now: Instant) -> None:
@@ -60,7 +59,7 @@ class Deadline:
         self._out = self._holding.out
         self._asked: set[tuple[str, int]] = set()
         self.next_deadline: int | None = None
-        """BOOTTIME in ns; None if no timer is needed."""
+        """The next wake-up time in CLOCK_BOOTTIME nanoseconds; None if no timer is needed."""
 
     @property
     def _policy(self) -> Policy:
@@ -68,41 +67,40 @@ class Deadline:
 
     @property
     def phase(self) -> ClaimPhase:
-        """Where the guardian is between off and on."""
         return self._holding.phase
 
     @property
     def last_epoch(self) -> int:
-        """The last epoch that a tenure has claimed here."""
+        """The highest epoch that has been claimed on this node."""
         return self._holding.epochs.last
 
     @property
     def in_words(self) -> str:
-        """The phase, as text for the service manager's status."""
+        """The phase as a status line for the service manager."""
         return self.phase.value + (f": epoch {self.last_epoch}" if self.is_on else "")
 
     @property
     def is_on(self) -> bool:
-        """True if a VIP, a hook or a service started by a hook may exist."""
+        """True if a VIP, a hook or a service may be active on this node."""
         return self.phase not in (ClaimPhase.OFF, *WAITING)
 
     @property
     def is_settled(self) -> bool:
-        """True if this node is on and its escalation hook has succeeded.
+        """True if this node holds the VIPs and its escalation hook has succeeded.
 
-        Restart actions of `escalated` checks may start then. Nothing here depends on it.
+        Restart actions of `escalated` checks may start only then.
         """
         return self._holding.is_settled
 
     def is_server_bound(self, epoch: int) -> bool:
-        """True if the named database server would be killed when the lease of `epoch` ends."""
+        """Return True if the registered server is killed when the lease of `epoch` expires."""
         return self._holding.is_server_bound(epoch)
 
     def step(self, now: Instant, event: act.Input) -> tuple[act.Action, ...]:
-        """Process one input: end what has expired, take the input, then do what is due."""
+        """Expire an overdue lease, handle `event`, run due timers, and return the actions."""
         self._now = now
         self._out.clear()
-        if isinstance(event, act.TimerLate):  # before expire(), whose log line says how late it was
+        if isinstance(event, act.TimerLate):  # first, because expire() logs the delay
             self._holding.lateness.note(event.late_ms, event.stolen_ms, now)
         self._holding.expire(now)
         self._take(event)
@@ -246,7 +244,7 @@ class Deadline:
         self._holding.gating.forget()
 
     def _on_gate_checked(self, *, ok: bool, why: str) -> None:
-        """Another program had deleted the gate. A gate that was created again is closed."""
+        """Handle the deletion of the gate by another program. `ok` means that it was recreated."""
         if ok:
             self._out.append(act.RaiseAlarm("gate_was_gone", why))
             self._holding.on_gate_made_anew()
@@ -255,9 +253,9 @@ class Deadline:
             self._on_backstop_lost("the gate is gone")
 
     def _on_backstop_lost(self, why: str) -> None:
-        # If this node only refused to escalate, it could win election after election and keep a
-        # healthy node from leading. A lost backstop can only be set up at the start, before there
-        # are threads. So the guardian ends, and the service manager starts it again.
+        # A node that merely refused to escalate could keep winning elections and block a healthy
+        # node. A backstop can be set up only at start-up, before threads exist. So exit, and let
+        # the service manager restart the guardian.
         self._holding.backstops.lose(why)
         self._holding.give_up("backstop_lost")
         self._life.stop(self._now, act.ExitGuardian(EXIT_AGAIN, why))
@@ -276,7 +274,7 @@ class Deadline:
         if not self._life.is_stopping:
             self._condemn(why)
             return
-        # It was asked to end, and may still be sending its RELEASE. The stop timeout limits this.
+        # The process was asked to stop and may still be sending RELEASE. The stop timeout applies.
         self._life.close()
         self._holding.give_up("node_closed")
 
@@ -284,7 +282,7 @@ class Deadline:
         self._out += self._life.condemn(why)
         self._holding.give_up("node_closed")
 
-    # --- packets of the node process
+    # --- packets from the node process
 
     def _take_packet(self, packet: ToGuardian) -> None:
         if not self._life.is_alive or self._life.is_deaf:
@@ -312,7 +310,7 @@ class Deadline:
             case Extend() | Escalate() | Deescalate():
                 self._take_command(packet)
             case TickleConnections() | AbortConnections():
-                pass  # they change nothing that this node holds; `machine` performs them
+                pass  # these do not affect the lease; `machine` executes them
             case _:
                 assert_never(packet)
 
@@ -355,7 +353,7 @@ class Deadline:
         return True
 
     def _answer(self, what: str, rid: int, packet: ReadyChecked | ProbeFinished) -> None:
-        # The answer to a question of an earlier node process is dropped.
+        # Drop replies to requests from a previous node process.
         if (what, rid) in self._asked:
             self._asked.discard((what, rid))
             self._tell(packet)

@@ -1,9 +1,8 @@
-"""A point in time at which something must happen, as the holder of a lease counts.
+"""Deadlines as a lease holder measures them, by the faster of two clocks.
 
-The larger elapsed time of the two clocks counts. But a timer can only follow CLOCK_BOOTTIME, and
-CLOCK_MONOTONIC_RAW may run up to a tenth faster while a time daemon slews. So the timer is set to
-0.9 of the remaining time, and then both clocks are read again (docs/election.md, "The guardian").
-Pure.
+A timer can follow only CLOCK_BOOTTIME, but CLOCK_MONOTONIC_RAW may run up to 10% faster while a
+time daemon slews. So the timer is set to 0.9 of the remaining time, and both clocks are then read
+again (docs/election.md, "The guardian"). Pure.
 """
 
 from typing import NamedTuple
@@ -12,29 +11,28 @@ from watchdog.timing.instant import MS, Instant, elapsed_hi
 
 
 class Due(NamedTuple):
-    """`after_ns` nanoseconds after `since`."""
+    """A deadline that lies `after_ns` nanoseconds after the instant `since`."""
 
     since: Instant
     after_ns: int
 
     def left_ns(self, now: Instant) -> int:
-        """Remaining nanoseconds; zero or less when it is due."""
+        """Return the remaining nanoseconds; zero or negative once the deadline has passed."""
         return self.after_ns - elapsed_hi(now, self.since)
 
     def is_past(self, now: Instant) -> bool:
-        """True when it is due."""
         return elapsed_hi(now, self.since) >= self.after_ns
 
 
 def wake_ns(now: Instant, dues: list[Due]) -> int | None:
-    """BOOTTIME in ns at which to look again for the earliest of `dues`; None if there are none."""
+    """Return the CLOCK_BOOTTIME wake-up time for the earliest deadline, or None without any."""
     if not dues:
         return None
     return _wake_ns(now, max(0, min([due.left_ns(now) for due in dues])))
 
 
 def wake_for_next_ns(now: Instant, dues: list[Due]) -> int | None:
-    """As `wake_ns`, but ignores those that have passed: they wait for an event, not for a timer."""
+    """Like `wake_ns`, but skip past deadlines, which now wait for an event and not a timer."""
     lefts = [left for due in dues if (left := due.left_ns(now)) > 0]
     return _wake_ns(now, min(lefts)) if lefts else None
 

@@ -1,32 +1,31 @@
-"""Which epoch a tenure may claim, and what the guardian's ledger on disk says.
+"""Tracks the last claimed epoch and keeps the on-disk ledger in step with it.
 
-Nothing goes on before its epoch is durable. So a later guardian on this machine refuses older
-tenures. At most one save is in progress. After a failed save nothing counts as durable. Pure; part
-of `holding`.
+Nothing is activated before its epoch is durable, so a later guardian on this host refuses older
+tenures. At most one write is in progress. After a failed write, nothing counts as durable. Pure.
 """
 
 from watchdog.guardian.rules import actions as act
 
 
 class Epochs:
-    """The last claimed epoch, and the ledger that has to say so."""
+    """The desired and the durable content of the guardian's ledger."""
 
     def __init__(self, ledger: act.LedgerRecord) -> None:
         self.last = ledger.last_epoch
         self.last_no: int | None = None
-        """Number of the tenure that has claimed it; None: a tenure of an earlier node process."""
+        """Number of the tenure that claimed `last`; None if a previous node process did."""
         self.is_dirty = ledger.dirty
-        """A de-escalation hook still has to run."""
+        """True if the de-escalation hook still has to run."""
         self.server = ledger.server
-        """The database server that must be ended before this machine is off; empty: none."""
+        """The PostgreSQL server that teardown still has to kill; empty if none."""
         self.has_services = ledger.has_services
-        """True if services must be killed before this machine is off."""
+        """True if teardown has to kill services."""
         self.durable: act.LedgerRecord | None = ledger
-        """What the disk has; None after a failed save."""
+        """The record that is on disk; None after a failed write."""
         self.saving: act.LedgerRecord | None = None
 
     def fault(self, epoch: int, no: int) -> str:
-        """Why the tenure numbered `no` may not claim `epoch`; empty if it may."""
+        """Return why tenure number `no` may not claim `epoch`, or ""."""
         if epoch < self.last:
             return f"epoch {epoch} is below the last one, {self.last}"
         if epoch == self.last and no != self.last_no:
@@ -34,7 +33,7 @@ class Epochs:
         return ""
 
     def claim(self, epoch: int, no: int, *, owes_hook: bool) -> None:
-        """The tenure numbered `no` claims `epoch`."""
+        """Record that tenure number `no` has claimed `epoch`."""
         self.last, self.last_no = epoch, no
         self.is_dirty = self.is_dirty or owes_hook
 
@@ -44,18 +43,18 @@ class Epochs:
 
     @property
     def is_durable(self) -> bool:
-        """True if the disk has the current state, and no save is in progress."""
+        """True if the current state is on disk and no write is in progress."""
         return self.saving is None and self.durable == self._wanted
 
     def save(self) -> list[act.Action]:
-        """Save the ledger, unless it is durable or a save is in progress."""
+        """Return a SaveLedger action, unless the state is durable or a write is in progress."""
         if self.saving is not None or self.durable == self._wanted:
             return []
         self.saving = self._wanted
         return [act.SaveLedger(self._wanted)]
 
     def saved(self, *, ok: bool) -> list[act.Action]:
-        """The save has ended. If the state has changed since, the next save follows."""
+        """Record the result of a write, and start another if the state has changed since."""
         assert self.saving, "a save that was not requested"
         self.durable, self.saving = (self.saving if ok else None), None
         return self.save() if ok else []

@@ -1,11 +1,10 @@
-"""Which rounds can extend a claim, and until when the kernel gate is open.
+"""Tracks which rounds can renew the lease, and until when the kernel gate is open.
 
-A round is opened when the kernel has acknowledged a ticket for it, and is sent after that. The
-ticket can arm the gate until `ticket` after the opening. So the gate closes at `s` + `ticket` +
-`soft` at the latest, however long this process is stopped (docs/election.md, I6). The transaction
-that arms the gate also adds the ticket of the next round (*ahead*). That one lasts longer, by
-`lead`. To keep the limit, it opens its round only when it is at least that old. Pure; part of
-`holding`.
+A round is opened when the kernel has acknowledged a ticket for it, and is sent only after that. The
+ticket can arm the gate for the duration `ticket` after the opening. So the gate closes by `s` +
+`ticket` + `soft`, however long this process stalls (docs/election.md, I6). The transaction that
+arms the gate also pre-adds the next round's ticket (`ahead`), which lives longer by `lead`. To keep
+the bound, its round may use it only once it is at least `lead` old. Pure.
 """
 
 from collections import deque
@@ -22,10 +21,10 @@ ROUNDS_MAX: Final = 64
 
 
 class Rounds:
-    """The latest ROUNDS_MAX rounds, and when each was opened.
+    """The opening times of the latest ROUNDS_MAX lease renewal rounds.
 
-    Grants extend a claim only if their round was opened here *before* it was sent, by the clock of
-    this process. The kernel has the ticket of the round since then. So that ticket expires by `s` +
+    Grants renew a claim only if their round was opened here *before* it was sent, by the guardian's
+    clock. The kernel has had the round's ticket since then, so the ticket expires by `s` +
     `ticket`.
     """
 
@@ -33,14 +32,14 @@ class Rounds:
         self._opened: dict[tuple[int, int], Instant] = {}
 
     def open(self, no: int, number: int, now: Instant) -> None:
-        """Store that round `number` of tenure `no` opens now; the oldest one may be dropped."""
+        """Record that round `number` of tenure `no` opens now, evicting the oldest if full."""
         self._opened.pop((no, number), None)
         self._opened[no, number] = now
         if len(self._opened) > ROUNDS_MAX:
             del self._opened[next(iter(self._opened))]
 
     def fault(self, no: int, number: int, s: Instant) -> str:
-        """Why a lease cannot count from `s` as the sending of that round; empty if it can."""
+        """Return why a lease cannot start at `s`, the claimed send time of a round, or ""."""
         opened = self._opened.get((no, number))
         if opened is None:
             return "round was not opened"
@@ -49,7 +48,7 @@ class Rounds:
         return ""
 
     def forget(self) -> None:
-        """Forget all rounds: no lease may count from a round that was sent until now."""
+        """Forget all rounds, so that none that was already sent can renew a lease."""
         self._opened.clear()
 
     def __len__(self) -> int:
@@ -57,54 +56,57 @@ class Rounds:
 
 
 class PreopenedTicket(NamedTuple):
-    """A ticket that was added before the node process has opened its round."""
+    """A gate ticket that was added before the node process opened its round."""
 
     no: int
     round: int
     arm: int
-    """Number of the arming that adds it."""
+    """Sequence number of the ArmGate action that adds the ticket."""
     since: Instant | None = None
-    """When the kernel had acknowledged it; None: not yet."""
+    """When the kernel acknowledged the ticket; None until then."""
 
 
 class LeaseRetry(NamedTuple):
-    """A second request for a lease, with a ticket that was added after the grants."""
+    """A second attempt to open the gate, with a ticket that was added after the grants."""
 
     no: int
     round: int
     until: Due
-    """When the claim, and so the lease, must end."""
+    """When the claim expires, and therefore the gate must close."""
 
 
 class GateState:
-    """Without a gate every round is opened at once, and nothing closes."""
+    """The guardian's view of the kernel gate. Without a gate, rounds open immediately."""
 
     def __init__(self, policy: Policy) -> None:
         self.rounds = Rounds()
         self._policy = policy
         self._asked: deque[bool] = deque()
-        """For each ticket without an answer: whether its round can still count."""
+        """For each unacknowledged ticket, whether its round may still renew the lease."""
         self._last = (0, 0)
-        """(tenure, round) that the node process has opened last."""
+        """The (tenure, round) that the node process opened last."""
         self._arms = self._answers = 0
-        """Requested and answered armings. The answers come in the same order."""
+        """Counts of ArmGate actions and of their replies, which arrive in the same order."""
         self._ahead: PreopenedTicket | None = None
         self._again: LeaseRetry | None = None
         self._open_until: Due | None = None
 
     @property
     def dues(self) -> list[Due]:
-        """When the gate closes."""
+        """The time at which the open gate closes, if any."""
         return [self._open_until] if self._open_until else []
 
     def follow(self, policy: Policy) -> None:
-        """Use another policy. With a new gate, `arm_again` gets a ticket for an older round."""
+        """Switch to a new policy.
+
+        If it adds a gate, `arm_again` gets a ticket for the current round.
+        """
         self._policy = policy
 
     # --- rounds
 
     def open_round(self, no: int, number: int, now: Instant) -> list[act.Action]:
-        """Open a round: at once if there is a ticket for it, otherwise when the kernel has one."""
+        """Open a round now if it has a usable ticket, otherwise once the kernel has one."""
         ahead, self._ahead = self._ahead, None
         self._last = no, number
         if self._policy.has_gate and not (ahead and self._opens(ahead, now)):
@@ -113,7 +115,7 @@ class GateState:
         return [act.SendToNode(RoundOpened(no, number))]
 
     def _opens(self, ahead: PreopenedTicket, now: Instant) -> bool:
-        """True if the ticket is for the last round, old enough, and valid until the grants come."""
+        """Return True if a pre-added ticket fits the round, and is neither too new nor too old."""
         if ahead[:2] != self._last or ahead.since is None:
             return False
         lead_ns, ticket_ns = self._policy.lead_ns, self._policy.ticket_ns
@@ -123,14 +125,14 @@ class GateState:
 
     def _ask_for_ticket(self, no: int, number: int) -> list[act.Action]:
         if len(self._asked) >= TICKETS_MAX:
-            return []  # the kernel has not answered any of these, so another one is useless
+            return []  # the kernel is not responding, so another request is useless
         self._asked.append(True)
         return [act.OpenTicket(no, number, self._policy.ticket_ns)]
 
     def on_ticket_opened(
         self, answer: act.TicketOpened, now: Instant, claim: Claim | None
     ) -> list[act.Action]:
-        """Open the round. Without a ticket it may be sent too, but cannot arm the gate."""
+        """Open the round. If the kernel refused its ticket, it is sent but cannot arm the gate."""
         assert self._asked, "a ticket that was not requested"
         counts = self._asked.popleft() and answer.ok
         if self._again and self._again[:2] == (answer.no, answer.round):
@@ -144,7 +146,7 @@ class GateState:
         return [opened]
 
     def forget(self) -> None:
-        """No lease may count from an earlier request or round."""
+        """Invalidate all earlier rounds and ticket requests."""
         self.rounds.forget()
         self._asked = deque([False] * len(self._asked))
         self._ahead = self._again = None
@@ -152,7 +154,7 @@ class GateState:
     # --- the lease
 
     def arm(self, claim: Claim) -> list[act.Action]:
-        """Arm the gate: the claim begins, or was extended by this round."""
+        """Arm the gate for a new or renewed claim."""
         return [self._arm(claim, claim.soft_ns)] if self._policy.has_gate else []
 
     def _arm(self, claim: Claim, timeout_ns: int) -> act.ArmGate:
@@ -164,9 +166,9 @@ class GateState:
         return act.ArmGate(claim.no, claim.round, timeout_ns, claim.round + 1, ahead_ns)
 
     def arm_again(self, claim: Claim) -> list[act.Action]:
-        """The kernel has no lease: add a new ticket, once, and then a lease for the rest.
+        """Request a new ticket, once per round, to reopen the gate for the rest of the lease.
 
-        This lease also ends `ticket` after the claim at the latest, as any other does.
+        The usual bound holds: the gate closes at most `ticket` after the claim expires.
         """
         if self._again and self._again[:2] == (claim.no, claim.round):
             return []
@@ -174,28 +176,28 @@ class GateState:
         return self._ask_for_ticket(claim.no, claim.round)
 
     def on_answered(self, now: Instant, *, ok: bool) -> None:
-        """The answer to an arming. If it succeeded, the ticket of the next round exists, too."""
+        """Count a reply to ArmGate. On success, the next round's ticket also exists."""
         self._answers += 1
         if self._ahead and self._ahead.arm == self._answers:
             self._ahead = self._ahead._replace(since=now) if ok else None
 
     def armed(self, no: int, number: int, now: Instant, soft_ns: int) -> None:
-        """The gate is open for `soft`, from a moment before `now`."""
+        """Record that the gate was opened for `soft_ns`, shortly before `now`."""
         is_again = self._again and self._again[:2] == (no, number)
         self._open_until = self._again.until if self._again and is_again else Due(now, soft_ns)
 
     def close(self) -> None:
-        """The gate is closed, or will be, and all tickets are deleted."""
+        """Record that the gate is being closed and all its tickets deleted."""
         self._open_until = self._ahead = None
 
     def made_anew(self) -> None:
-        """The tables were missing, and so were the tickets."""
+        """Record that the gate's tables were recreated, without their tickets."""
         self._ahead = None
 
     def is_low(self, now: Instant, soft_ns: int) -> bool:
-        """True if less than half of the lease is left. A single expired ticket does not matter."""
+        """Return True if less than half of the gate's timeout is left."""
         return self._open_until is not None and self._open_until.left_ns(now) < soft_ns // 2
 
     def has_shut(self, now: Instant) -> bool:
-        """True if the gate has closed by itself."""
+        """Return True if the gate's timeout has expired."""
         return self._open_until is not None and self._open_until.is_past(now)

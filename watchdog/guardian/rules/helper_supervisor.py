@@ -1,9 +1,8 @@
-"""When a helper process (lifecheck, web) is started, started again, and stopped.
+"""Decides when a helper process is started, restarted and stopped.
 
-No deadline depends on a helper. It is started when the node process is up, and goes on while the
-node process restarts. If it dies it is started again, each time after a longer delay, and only
-after REFUSED_NS if it refuses its configuration. Nothing here waits for its end: if it does not end
-in time, SIGKILL follows. Pure.
+No lease deadline depends on a helper. It is started once the node process is up, and survives
+restarts of that process. After a crash it is restarted with exponential backoff, or after
+REFUSED_NS if it rejected its configuration. If it ignores SIGTERM, SIGKILL follows. Pure.
 """
 
 from enum import Enum
@@ -16,13 +15,13 @@ RESTART_MIN_NS: Final = 50 * MS
 RESTART_MAX_NS: Final = 5 * SECOND
 STEADY_NS: Final = 10 * SECOND
 REFUSED_NS: Final = 60 * SECOND
-"""Delay before a helper that refuses its configuration is started again."""
+"""Delay before restarting a helper that rejected its configuration."""
 STOP_NS: Final = SECOND
 EXIT_REFUSED: Final = 2
 
 
 class HelperAction(Enum):
-    """What to do with the helper now."""
+    """An action to execute on a helper process."""
 
     START = "start"
     TERMINATE = "SIGTERM"
@@ -30,7 +29,7 @@ class HelperAction(Enum):
 
 
 class HelperSupervisor:
-    """The state of one helper. At most one process of it is alive."""
+    """The restart and stop state of one helper, which has at most one live process."""
 
     def __init__(self) -> None:
         self.is_alive = False
@@ -44,36 +43,32 @@ class HelperSupervisor:
 
     @property
     def is_over(self) -> bool:
-        """True if it was asked to stop and no process of it is alive."""
+        """True if the helper was asked to stop and has exited."""
         return self._is_stopping and not self.is_alive
 
     @property
     def dues(self) -> list[Due]:
-        """When `look` has something to do."""
+        """The times at which `poll` has work to do."""
         return [due for due in (self._start_at, self._kill_at) if due]
 
     def allow(self, now: Instant) -> None:
-        """The node process is up: start the helper. Later calls do nothing."""
+        """Schedule the first start, once the node process is up. Later calls do nothing."""
         if self._changed_at is None and self._start_at is None and not self._is_stopping:
             self._start_at = Due(now, 0)
 
     def renew(self, now: Instant) -> None:
-        """A new plan needs this helper: start it without delay, also if it was stopped before."""
+        """Start the helper without backoff, even if it was stopped, because a new plan needs it."""
         self._is_stopping, self._failures = False, 0
         if not self.is_alive:
             self._start_at = Due(now, 0)
 
     def on_started(self, now: Instant) -> None:
-        """The process exists."""
         assert not self.is_alive, "two processes of one helper"
         self.is_alive, self._changed_at = True, now
         self._has_got_sigterm = self._has_got_sigkill = False
 
     def on_exited(self, now: Instant, code: int) -> int | None:
-        """It has ended, or could not be started. Returns the delay of the next start in ns.
-
-        None: no other one is started.
-        """
+        """Record an exit or a failed spawn. Return the restart delay in ns, or None if stopping."""
         lived = self._changed_at if self.is_alive else None
         was_steady = lived is not None and Due(lived, STEADY_NS).is_past(now)
         self.is_alive, self._kill_at = False, None
@@ -87,12 +82,12 @@ class HelperSupervisor:
         return None if self._is_stopping else delay
 
     def condemn(self, now: Instant, grace_ns: int = 0) -> None:
-        """It broke a rule: kill it in `grace_ns`, if it has not ended. The usual delay follows."""
+        """Kill a misbehaving helper after `grace_ns`. It is restarted after the usual backoff."""
         if self.is_alive:
             self._kill_at = Due(now, grace_ns)
 
     def stop(self, now: Instant) -> None:
-        """Start no more processes of it, and end the one that is alive."""
+        """Stop the running helper process and do not restart it."""
         if self._is_stopping:
             return
         self._is_stopping = True
@@ -101,7 +96,7 @@ class HelperSupervisor:
             self._kill_at = self._kill_at or Due(now, STOP_NS)
 
     def look(self, now: Instant) -> list[HelperAction]:
-        """What is due."""
+        """Return the actions that are due."""
         orders: list[HelperAction] = []
         if self._start_at and self._start_at.is_past(now):
             self._start_at = None

@@ -1,8 +1,8 @@
-"""Start, end and restart of the node process, its will, and the stop of the daemon.
+"""Decides when the node process is started, killed and restarted, and when the daemon exits.
 
-The will is a RELEASE of a whole incarnation. It is sent only when that process has certainly ended
-and everything is confirmed off (docs/election.md, G7). The next process starts at that moment, or
-at `hard` if off cannot be confirmed; until it is confirmed, that process stays in LOADING. Pure.
+The exit release is a RELEASE for all tenures of one node process. It is sent only after that
+process has exited and teardown is confirmed (docs/election.md, G7). The next process starts at that
+moment, or at `hard` if teardown cannot be confirmed; it then stays in LOADING until it is. Pure.
 """
 
 from collections import deque
@@ -29,18 +29,18 @@ RESTART_MAX_NS: Final = 5 * SECOND
 STEADY_NS: Final = 10 * SECOND
 STOPPED: Final = ExitGuardian(0, "stopped as asked")
 EXIT_REFUSED: Final = 2
-"""Exit code of a node process that refuses its configuration. It is not started again."""
+"""Exit code of a node process that rejects its configuration. It is not restarted."""
 
 
 class NodeSupervisor:
-    """The state of the node process. At most one is alive; wills of earlier ones may wait."""
+    """The state of the single node process, and the unsent exit releases of earlier ones."""
 
     def __init__(self, policy: Policy, now: Instant) -> None:
         self.is_alive = False
         self.is_up = False
-        """Its first packet, NodeUp, has come."""
+        """True once the process has sent its first packet, NodeUp."""
         self.is_deaf = False
-        """Its packets are ignored."""
+        """True if the process's packets are ignored."""
         self._is_killed = False
         self._policy = policy
         self._is_starting = False
@@ -56,12 +56,12 @@ class NodeSupervisor:
 
     @property
     def is_stopping(self) -> bool:
-        """True if no other node process will be started."""
+        """True if the daemon is stopping, so the node process will not be restarted."""
         return self._exit is not None
 
     @property
     def dues(self) -> list[Due]:
-        """When `look` has something to do."""
+        """The times at which `poll` has work to do."""
         dues = [due for due, _ in self._wills_due] if self._wills_due else []
         if self._start_at:
             dues.append(self._start_at)
@@ -72,18 +72,18 @@ class NodeSupervisor:
         return dues
 
     def begin(self, now: Instant) -> None:
-        """Start the first process as soon as everything is off."""
+        """Schedule the first node process, to start after the initial clean-up."""
         self._start_at = Due(now, 0)
 
     def on_started(self, now: Instant) -> None:
-        """The process exists, and has not sent a packet yet."""
+        """Record that the node process was spawned."""
         assert self._is_starting, "a node process that was not started"
         self._is_starting, self.is_alive, self.is_up = False, True, False
         self.is_deaf = self._is_killed = False
         self._started_at = now
 
     def arm(self, will: ArmExitRelease) -> None:
-        """Store the will of the living incarnation."""
+        """Store the exit release of the running node process."""
         self._will = will
 
     def condemn(self, why: str) -> list[Action]:
@@ -95,11 +95,11 @@ class NodeSupervisor:
         return [KillNode(why)]
 
     def close(self) -> None:
-        """Ignore its packets, and send it none."""
+        """Stop exchanging packets with the node process."""
         self.is_deaf, self.is_up = True, False
 
     def on_exited(self, now: Instant, code: int) -> None:
-        """The process has ended. Its will waits for off, the next process for a delay."""
+        """Queue the exit release until teardown is confirmed, and schedule a restart."""
         was_steady = self.is_alive and Due(self._started_at, STEADY_NS).is_past(now)
         self.is_alive = self.is_up = self._is_starting = False
         if self._will:
@@ -115,9 +115,9 @@ class NodeSupervisor:
         self._start_at = None if self._exit else Due(now, delay)
 
     def stop(self, now: Instant, end: ExitGuardian = STOPPED) -> None:
-        """Begin to stop the daemon, within a time limit. `end`: its exit code and reason.
+        """Begin a time-limited shutdown, with the exit code and reason in `end`.
 
-        A stop that has begun already keeps its own.
+        Does nothing if a shutdown has already begun.
         """
         if self._exit:
             return
@@ -127,9 +127,9 @@ class NodeSupervisor:
         self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
 
     def on_off(self, now: Instant, *, is_will_allowed: bool) -> list[Action]:
-        """Everything is confirmed off: the wills of dead processes may leave.
+        """Schedule the exit releases of dead node processes, now that teardown is confirmed.
 
-        Not after a failed de-escalation (`is_will_allowed`).
+        They are dropped instead if the de-escalation hook has failed.
         """
         if self._wills_to_send and not is_will_allowed:
             self._wills_to_send.clear()
@@ -144,7 +144,10 @@ class NodeSupervisor:
     def look(
         self, now: Instant, *, is_off: bool, hard: Due | None, is_saving: bool
     ) -> list[Action]:
-        """What is due. `hard`: when the next process may start although something is still on."""
+        """Return the due actions.
+
+        After `hard`, restart the node process even without a teardown.
+        """
         actions: list[Action] = []
         while self._wills_due and self._wills_due[0][0].is_past(now):
             actions.append(SendExitRelease(self._wills_due.popleft()[1]))

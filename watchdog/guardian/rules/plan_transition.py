@@ -1,9 +1,9 @@
-"""The order in which a running guardian takes a plan with other VIPs or hooks.
+"""The sequence by which a running guardian switches to a plan with other VIPs or hooks.
 
-First all backstops cover the old and the new VIPs. Then the addresses are switched in one action,
-while this node is on or off, never on its way between the two. Only after that the backstops
-release what is gone. A refusal takes the last step too, so it leaves nothing behind. The lease
-never waits for any of this (docs/election.md, G13). Pure; part of `deadline`.
+First the backstops are extended to both old and new VIPs. Then the addresses are switched in one
+action, never during an escalation or a teardown. Only then do the backstops release the removed
+VIPs. A refused change also runs that last step, so it leaves nothing behind. Lease handling never
+waits for any of this (docs/election.md, G13). Pure.
 """
 
 from dataclasses import replace
@@ -16,11 +16,11 @@ from watchdog.guardian.rules.due import Due
 from watchdog.timing.instant import SECOND, Instant
 
 LIMIT_NS: Final = 10 * SECOND
-"""After this time a change is answered, even if a disk or the kernel still hangs."""
+"""Timeout after which a plan change is answered, even if the disk or the kernel still hangs."""
 
 
 class PlanTransitionStep(Enum):
-    """What a change waits for, in words for the operator."""
+    """The steps of a plan change. Each value tells the operator what that step waits for."""
 
     COVERING = "the data directory, the user database or nf_tables"
     WAITING = "this node to finish taking or giving up the VIPs"
@@ -32,7 +32,7 @@ class PlanTransitionStep(Enum):
 
 
 class PlanTransition:
-    """One change. Its actions go to the `out` of `holding`."""
+    """The state of one plan change. Its actions are appended to `ClaimState.out`."""
 
     def __init__(self, asked: act.PlanChangeRequested, holding: ClaimState, now: Instant) -> None:
         self._asked = asked
@@ -43,22 +43,22 @@ class PlanTransition:
         self._refusal = ""
         self._has_gate = False
         self._is_armed = False
-        """The gate has got a lease since it was changed. A new table has none before that."""
+        """True if the gate was armed since its tables changed. A new table is closed until then."""
         self._must_probe = bool(asked.added) and not asked.takeover
         self._out.append(act.ProtectVips())
 
     @property
     def is_done(self) -> bool:
-        """True when the next change may begin."""
+        """True when this change is finished and the next one may begin."""
         return self._step is PlanTransitionStep.DONE
 
     @property
     def dues(self) -> list[Due]:
-        """When `look` has something to do."""
+        """The times at which `poll` has work to do."""
         return [self._answer_by] if self._answer_by else []
 
     def take(self, event: act.ChangeAnswer) -> None:
-        """Process the answer to the last action."""
+        """Handle the reply to the previous action."""
         match event:
             case act.VipsProtected(why, has_gate):
                 self._has_gate, self._is_armed = has_gate, False
@@ -74,11 +74,11 @@ class PlanTransition:
                 assert_never(event)
 
     def on_gate_armed(self) -> None:
-        """All tables of the gate have a lease."""
+        """Record that all tables of the gate are open."""
         self._is_armed = True
 
     def look(self, now: Instant, *, is_stopping: bool) -> None:
-        """Take the next step, if it is possible now."""
+        """Enforce the timeout, and take the next step if possible."""
         if (
             self._answer_by
             and self._answer_by.is_past(now)
@@ -101,8 +101,8 @@ class PlanTransition:
 
     def _go_on(self) -> None:
         holding, new = self._holding, self._asked.policy
-        # Before the switch: the very next step may have to go off. It is never taken back, because
-        # the gate stays, and so may processes of a hook that was removed.
+        # Widen the policy before the switch, because teardown may begin in the very next step. This
+        # is never undone: the gate remains, and so may the processes of a removed hook.
         wider = replace(
             holding.policy,
             has_vips=holding.policy.has_vips or new.has_vips,
@@ -121,7 +121,7 @@ class PlanTransition:
 
     def _on_switched(self, switched: act.VipsSwitched) -> None:
         self._refusal = switched.why
-        if switched.is_stuck:  # the guardian ends; until then the backstops cover all VIPs
+        if switched.is_stuck:  # the guardian exits; until then the backstops cover all VIPs
             self._step = PlanTransitionStep.UNCOVERING
             self._answer()
             return

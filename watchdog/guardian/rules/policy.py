@@ -1,7 +1,7 @@
-"""What the deadline must know of the configuration. Claim: a tenure that wants to be on.
+"""The guardian's settings (`Policy`), and a tenure's request to hold the VIPs (`Claim`).
 
-`soft` and `hard` come from the guardian's own plan, not from the node process, which may be wrong
-about them. Pure data.
+The lease times `soft` and `hard` come from the guardian's own plan, because the node process is not
+trusted with them. Pure data.
 """
 
 from dataclasses import dataclass
@@ -12,58 +12,58 @@ from watchdog.plan.model import Plan
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
 
 STOP_NS: Final = 10 * SECOND
-"""How long the node process may take to stop, beside a planned handover of a database server."""
+"""Time allowed for the node process to stop, on top of a planned handover of resources."""
 
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """The guardian's settings. Numbers are nanoseconds."""
+    """The guardian's settings. Durations are in nanoseconds."""
 
     soft_ns: int
-    """From the sending of a round to the start of going off."""
+    """Time from sending a lease renewal round until teardown begins."""
     hard_ns: int
-    """From the sending of a round to the latest moment at which anything may still be on."""
+    """Time from sending a lease renewal round until teardown must be complete."""
     drop_ns: int
-    """Reserved at the end for removing the VIPs."""
+    """Time reserved at the end of teardown for removing the VIPs."""
     slack_ns: int
-    """Reserved for a guardian that runs late."""
+    """Time reserved for scheduling delays of the guardian."""
     deesc_ns: int
-    """Timeout of the de-escalation hook; 0: there is none."""
+    """Timeout of the de-escalation hook; 0 if there is none."""
     escalation_timeout_ns: int
     has_vips: bool
     has_escalation: bool
     has_de_escalation: bool
     is_hook_first: bool = False
     has_escalated_restarts: bool = False
-    """True if restart actions of lifecheck exist that must end with the tenure."""
+    """True if lifecheck has restart actions that must be killed at teardown."""
     has_server: bool = False
-    """True if a primary database server must end with the tenure."""
+    """True if a PostgreSQL primary must be killed at teardown."""
     has_services: bool = False
     """True if the service runner gets a permit for each tenure, and the VIPs wait for it."""
     has_gate: bool = False
     ticket_ns: int = 0
-    """How long the ticket of a round can arm the gate."""
+    """How long a round's ticket remains valid for opening the kernel gate."""
     lead_ns: int = 0
-    """A ticket that was added ahead opens its round only when it is this old; 0: none is added."""
+    """Minimum age of a pre-added gate ticket before its round may use it; 0 disables pre-adding."""
     has_sentinel: bool = False
     watchdog_ns: int = 0
-    """Timeout after which the hardware watchdog resets the machine; 0: there is none."""
+    """Timeout of the hardware watchdog; 0 if there is none."""
     self_fence: str = "off"
-    """How the machine is reset if it cannot go off: `watchdog` or `sysrq`; `off`: not at all."""
+    """How the machine is reset if teardown fails: `watchdog`, `sysrq` or `off`."""
     stop_timeout_ns: int = STOP_NS
     """How long the node process may take to stop before it is killed."""
     had_hooks: bool = False
-    """True if another plan of this guardian had hooks, whose processes may still run."""
+    """True if an earlier plan had hooks, whose processes may still be running."""
 
     @property
     def has_hooks(self) -> bool:
-        """True if processes of hooks must have ended before OFF is confirmed."""
+        """True if teardown must kill hook processes before it is confirmed."""
         has_hook = self.has_escalation or self.has_de_escalation
         return has_hook or self.has_escalated_restarts or self.had_hooks
 
 
 def policy_of(plan: Plan) -> Policy:
-    """The policy from the plan. `main` adds whether there are a gate and a sentinel."""
+    """Derive the policy from a plan. `main` fills in `has_gate` and `has_sentinel`."""
     node, timing, hooks = plan.node, plan.timing, plan.hooks
     return Policy(
         soft_ns=timing.soft_ns,
@@ -91,9 +91,9 @@ def policy_of(plan: Plan) -> Policy:
 
 
 def needs_restart(old: Plan, new: Plan) -> str:
-    """Why a guardian that runs with `old` cannot take `new`; empty if it can.
+    """Return why a reload cannot change the plan from `old` to `new`, or "".
 
-    The other nodes have given their promises for the `hard` of the running plan.
+    The lease times are fixed, because the voters' promises are based on the current `hard`.
     """
     was, now = policy_of(old), policy_of(new)
     if was.has_services != now.has_services:  # the sentinel was forked with the old value
@@ -115,7 +115,7 @@ def _lease_times(of: Policy) -> tuple[int, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The tenure that is on, or asks to be. Only `s` and `round` change after its Escalate."""
+    """A tenure's request to hold the VIPs. Only `s` and `round` change, at each renewal."""
 
     n: int
     no: int
@@ -127,11 +127,11 @@ class Claim:
 
     @property
     def soft(self) -> Due:
-        """When to start going off."""
+        """The time at which teardown must begin."""
         return Due(self.s, self.soft_ns)
 
     def fault(self, now: Instant, policy: Policy) -> str:
-        """Why the claim is too early or too late now; empty if it is in time."""
+        """Return why the claim's timing is unacceptable now, or ""."""
         if elapsed_lo(now, self.s) < 0:
             return "the round was sent in the future"
         if elapsed_hi(now, self.s) >= self.soft_ns:
@@ -143,5 +143,5 @@ class Claim:
 
     @property
     def lifetime_s(self) -> int:
-        """Lifetime of its addresses in the kernel, in seconds: always longer than `hard`."""
+        """Kernel lifetime of the VIPs in seconds; always longer than `hard`."""
         return -(-self.hard_ns // SECOND) + 1

@@ -1,10 +1,10 @@
-"""Removes everything when a tenure ends: in which order, with a time limit for each part.
+"""The order and the time limits of teardown at the end of a tenure.
 
-First the VIPs (or first the hook, if configured so), then the de-escalation hook within its
-timeout, then SIGKILL for all that is left. A primary database server is killed at once, because the
-kernel needs time to free its memory. What fails is tried again every RETRY_NS. It is done only when
-the VIPs were checked to be gone and no process of a hook or of the server is alive
-(docs/election.md, G3-G6). Pure.
+The VIPs are removed (after the hook, with `hook-first`), the de-escalation hook runs within its
+timeout, and all remaining hook processes are killed. The PostgreSQL primary and the services are
+killed at the very start, because the kernel needs time to free their memory. Failed steps are
+retried every RETRY_NS. Teardown is complete only when the VIPs are verified gone and no hook,
+server or service process is alive (docs/election.md, G3-G6). Pure.
 """
 
 from enum import Enum
@@ -26,11 +26,11 @@ from watchdog.timing.instant import MS, Instant
 
 RETRY_NS: Final = 50 * MS
 AT_START: Final = "start"
-"""The `why` of the clean-up at the start, which removes what a previous guardian has left."""
+"""The teardown reason at start-up, when the leftovers of a previous guardian are removed."""
 
 
 class TeardownStep(Enum):
-    """What is being done about the hooks."""
+    """The stage that teardown has reached in running and killing hooks."""
 
     KILL_ESCALATION = "kill the escalation hook"
     DE_ESCALATION = "de-escalation hook"
@@ -39,7 +39,7 @@ class TeardownStep(Enum):
 
 
 class Teardown:
-    """One going off, of the tenure whose lease began at `s`. `epoch` and `why` are for the hook."""
+    """One teardown, for a lease last renewed at `s`. `epoch` and `why` are passed to the hook."""
 
     def __init__(
         self,
@@ -56,14 +56,14 @@ class Teardown:
     ) -> None:
         self.why = why
         self.why_for_node = ""
-        """Reason for the node process; empty if the node process has asked for this."""
+        """The reason reported to the node process; empty if it requested the teardown itself."""
         self.hook_fault = ""
         self.epoch = epoch
         self.is_hook_owed = is_hook_owed
         self.ticket = ticket
         self.vip_fault = "not removed yet"
         self.server = ""
-        """The database server that must be ended; empty when it is."""
+        """The PostgreSQL server that teardown still has to kill; empty if none."""
         self.are_services_left = False
         self.off_by = Due(s, hard_ns - policy.slack_ns)
         self.hard = Due(s, hard_ns)
@@ -85,26 +85,26 @@ class Teardown:
 
     @property
     def is_leftover(self) -> bool:
-        """True for the clean-up at the start."""
+        """True for the clean-up at guardian start-up."""
         return self.why == AT_START
 
     def has_failed(self, now: Instant) -> bool:
-        """True when the failure must be reported: at `hard` - slack, but not in the first 100 ms.
+        """Return True if failure must be reported now: at `hard` - slack, after 100 ms at least.
 
-        A guardian that was stopped until then begins to go off when it is already late.
+        The 100 ms are for a stalled guardian, which is already late when it begins the teardown.
         """
         is_late = self.off_by.is_past(now) and self._report_from.is_past(now)
         return is_late and not self.has_told_failure
 
     @property
     def is_done(self) -> bool:
-        """True when everything is confirmed off."""
+        """True once the VIPs, hooks, server and services are all confirmed gone."""
         is_any_left = self.vip_fault or self.server or self.are_services_left
         return self._step is TeardownStep.DONE and not is_any_left
 
     @property
     def resisting(self) -> str:
-        """What is not off yet, for the log."""
+        """A description of what teardown is still waiting for."""
         parts = [self.vip_fault and f"vip: {self.vip_fault}"]
         if self.are_services_left:
             parts.append("services: not all have stopped")
@@ -115,7 +115,7 @@ class Teardown:
 
     @property
     def dues(self) -> list[Due]:
-        """When `look` has something to do."""
+        """The times at which `poll` has work to do."""
         dues = [self._retry]
         if not self.has_told_failure:
             dues += [self.off_by, self._report_from]
@@ -124,7 +124,7 @@ class Teardown:
         return dues
 
     def begin(self, server: str, *, has_services: bool) -> list[Action]:
-        """The first actions. `server`: the database server that must be ended; empty: none."""
+        """Return the first teardown actions. `server` is the primary to kill; empty for none."""
         self.server, self.are_services_left = server, has_services
         if not self._policy.has_vips:
             self.vip_fault = ""
@@ -138,21 +138,21 @@ class Teardown:
         return actions + self._start_hook(self._now)
 
     def on_vips_removed(self, *, ok: bool, why: str) -> None:
-        """The outcome of RemoveVips."""
+        """Handle the reply to RemoveVips."""
         self.vip_fault = "" if ok else why or "still there"
 
     def on_server_named(self, server: str) -> list[Action]:
-        """A primary was started meanwhile, for example by the service manager: end it, too."""
+        """Also kill a primary that was started during teardown, for example by systemd."""
         self.server = server
         return [KillServer(server)]
 
     def on_server_ended(self, server: str) -> None:
-        """No process of this server is alive."""
+        """Record that no process of `server` is alive."""
         if server == self.server:
             self.server = ""
 
     def on_hooks_killed(self, ticket: int, now: Instant) -> list[Action]:
-        """No process of the hooks is alive. Ignored unless `ticket` is the latest one."""
+        """Continue after all hook processes have died. Replies to older requests are ignored."""
         if ticket != self.ticket:
             return []
         if self._step is TeardownStep.KILL_ESCALATION:
@@ -162,7 +162,7 @@ class Teardown:
         return []
 
     def on_hook_exited(self, *, ok: bool, detail: str) -> list[Action]:
-        """The de-escalation hook has ended by itself."""
+        """Continue after the de-escalation hook has exited."""
         if not self._is_hook_running:
             return []
         if not ok:
@@ -170,7 +170,7 @@ class Teardown:
         return self._kill_rest()
 
     def look(self, now: Instant) -> list[Action]:
-        """What is due: the end of the hook's time, and the next try of what has failed."""
+        """Enforce the hook's timeout, and retry the steps that have not succeeded."""
         self._now = now
         actions: list[Action] = []
         is_early = self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.DE_ESCALATION)

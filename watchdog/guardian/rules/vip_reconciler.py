@@ -1,10 +1,9 @@
-"""Keeps the VIPs announced while on, and checks that they are there, or gone while off.
+"""Announces the VIPs, and reconciles the interfaces with the state of the lease.
 
-Announcements are repeated, because frames get lost (docs/election.md, G9), and also when another
-machine claims a VIP. Once a second the interfaces are checked, because any program of root may have
-changed the addresses: a missing VIP is added again, a VIP that is left is removed, and each is an
-alarm. A change that the kernel reports causes a check at once, at most five times a second. Pure;
-part of `holding`.
+Announcements are repeated, because frames get lost (docs/election.md, G9), and whenever another
+host claims a VIP. The interfaces are checked once a second, because any root process may change
+addresses: a missing VIP is restored and a stray one removed, each with an alarm. A netlink
+notification triggers an extra check, at most five times a second. Pure.
 """
 
 from typing import Final
@@ -16,19 +15,21 @@ from watchdog.guardian.rules.policy import Policy
 from watchdog.timing.instant import SECOND, Instant
 
 ANNOUNCE_GAPS_NS: Final = (SECOND, 4 * SECOND, 30 * SECOND)
-"""Time between repeated announcements. The last one is used again and again."""
+"""Intervals between announcements. The last interval repeats indefinitely."""
 CLAIMED_GAP_NS: Final = SECOND // 5
 HURRY_GAP_NS: Final = SECOND // 5
 CONFLICT_GAP_NS: Final = 30 * SECOND
 REFRESH_GAP_NS: Final = SECOND
 CHECK_GAP_NS: Final = SECOND
 CHECK_BY_NS: Final = CHECK_GAP_NS * 10 // 9
-"""A timer fires at 0.9 of the time that is left (due.py). With this value that is when the check is
-due, so one wake-up is enough."""
+"""Timers fire at 0.9 of the remaining time (due.py).
+
+This value makes that coincide with the check, so one wake-up suffices.
+"""
 
 
 class VipReconciler:
-    """State of the VIPs on this machine. Its methods return the actions to perform."""
+    """Schedules VIP announcements and checks. Its methods return the actions to execute."""
 
     def __init__(self, policy: Policy, now: Instant) -> None:
         self._policy = policy
@@ -41,11 +42,11 @@ class VipReconciler:
         self._is_checking = False
         self._left_out = ""
         self._extra_check: Due | None = None
-        """When to do a check that something has asked for."""
+        """The time of the next check outside the regular schedule."""
         self._next_extra_check: Due | None = None
-        """The next such check is not done before this."""
+        """The earliest time for another unscheduled check."""
         self._next_correction: Due | None = None
-        """The next announcement because of a changed interface is not sent before this."""
+        """The earliest time for another announcement caused by an interface change."""
 
     @property
     def is_announcing(self) -> bool:
@@ -54,48 +55,45 @@ class VipReconciler:
 
     @property
     def dues(self) -> list[Due]:
-        """When `look` has something to do."""
+        """The times at which `poll` has work to do."""
         check = Due(self._check.since, CHECK_BY_NS) if self._check else None
         return [due for due in (self._announce, check, self._extra_check) if due]
 
     def follow(self, policy: Policy, now: Instant) -> None:
-        """Use another policy. The checks begin with the first VIP."""
+        """Switch to a new policy, and start the periodic checks if it has the first VIP."""
         self._policy = policy
         if policy.has_vips and not self._check:
             self._check = Due(now, CHECK_GAP_NS)
 
     def begin(self, now: Instant) -> list[act.Action]:
-        """The VIPs are up: announce them."""
+        """Start announcing the VIPs, which have just been added."""
         self._refresh = Due(now, REFRESH_GAP_NS)
         return self.reannounce(now)
 
     def reannounce(self, now: Instant) -> list[act.Action]:
-        """Announce them again, with the short gaps of the beginning."""
+        """Announce the VIPs now, and restart the schedule of repetitions."""
         self._announced = 0
         return self._announce_now(now)
 
     def correct(self, now: Instant) -> list[act.Action]:
-        """The interface has changed: announce the VIPs again, now or up to 0.2 s later."""
+        """Announce the VIPs after an interface change, now or within 0.2 s."""
         if self._next_correction and not self._next_correction.is_past(now):
             self._announced, self._announce = 0, self._next_correction
             return []
         return self.reannounce(now)
 
     def hurry(self, now: Instant) -> None:
-        """Check the machine now, or up to 0.2 s later. `look` follows in the same step."""
+        """Schedule a check of the interfaces, now or within 0.2 s."""
         is_early = self._next_extra_check and not self._next_extra_check.is_past(now)
         self._extra_check = self._next_extra_check if is_early else Due(now, 0)
 
     def end(self) -> list[act.Action]:
-        """The VIPs are being removed: announce them no more."""
+        """Stop announcing the VIPs, which are being removed."""
         self._announce = self._refresh = None
         return self.leave_out("")
 
     def leave_out(self, which: str) -> list[act.Action]:
-        """While on, VIP `which` cannot work on this machine; empty: all can.
-
-        The alarm is raised when this begins or changes, and ends with it.
-        """
+        """Raise the alarm for a VIP that is unusable here, or clear it if `which` is empty."""
         if which == self._left_out:
             return []
         self._left_out = which
@@ -103,7 +101,7 @@ class VipReconciler:
         return [act.RaiseAlarm("vip_left_out", which) if which else over]
 
     def look(self, now: Instant, *, is_steady: bool) -> list[act.Action]:
-        """What is due. The machine is checked only in the phases OFF and ON (`is_steady`)."""
+        """Return the due actions. Interfaces are checked only in phase OFF or ON (`is_steady`)."""
         actions: list[act.Action] = []
         if self._announce and self._announce.is_past(now):
             actions += self._announce_now(now)
@@ -127,14 +125,14 @@ class VipReconciler:
         return [act.Announce()]
 
     def refresh(self, now: Instant, lifetime_s: int) -> list[act.Action]:
-        """The lease was extended: renew the lifetime of the addresses, at most once a second."""
+        """Renew the VIPs' kernel lifetime after a lease renewal, at most once a second."""
         if not self._policy.has_vips or not self._refresh or not self._refresh.is_past(now):
             return []
         self._refresh = Due(now, REFRESH_GAP_NS)
         return [act.RefreshVips(lifetime_s)]
 
     def on_claimed(self, now: Instant, detail: str, epoch: int) -> list[act.Action]:
-        """Another machine claims a VIP: announce ours against it, at most five times a second."""
+        """Defend a VIP that another host claims by announcing it, at most five times a second."""
         if self._next_answer and not self._next_answer.is_past(now):
             return []
         self._next_answer = Due(now, CLAIMED_GAP_NS)
@@ -150,13 +148,13 @@ class VipReconciler:
         ]
 
     def checked(self) -> None:
-        """The answer to CheckMachine has come."""
+        """Record that the reply to CheckMachine has arrived."""
         self._is_checking = False
 
     def put_back(self, now: Instant, which: str, epoch: int) -> list[act.Action]:
-        """While on, these VIPs were missing and were added again: announce them, raise an alarm."""
+        """Announce VIPs that were found missing and restored, and raise an alarm."""
         if self._left_out:
-            return self.reannounce(now)  # it was not removed: it could not be here until now
+            return self.reannounce(now)  # no alarm: the VIP was unusable until now, not removed
         text = f"{which} was gone: removed by another program, or its interface was down; put back"
         packet = Notify("", "", "", "", epoch, text)
         alarm, notify = act.RaiseAlarm("vip_was_gone", text), act.RunNotify(packet, "vip_put_back")
@@ -164,6 +162,6 @@ class VipReconciler:
 
     @staticmethod
     def take_away(present: int) -> list[act.Action]:
-        """While off, `present` of the VIPs are here: remove them, and raise an alarm."""
+        """Remove VIPs that were found on a node without the lease, and raise an alarm."""
         text = f"{present} of the VIPs were here although this node is off; removed"
         return [act.RaiseAlarm("vip_was_left", text), act.RemoveVips()]

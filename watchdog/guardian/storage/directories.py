@@ -1,9 +1,8 @@
-"""The data and run directories: created here, because the node process has no right to.
+"""Creates the data and run directories, for which the node process lacks the privileges.
 
-The data directory is for the service alone (0700). The run directory can be searched by the IPC
-group (0750). Both belong to the user of the node process. With the set-group-ID bit the control
-socket gets the group of its directory; the node process is not in that group, so it could not
-change the socket's group itself.
+The data directory is private (0700), and the run directory is searchable by the IPC group (0750).
+Both belong to the node process's user. The set-group-ID bit gives the control socket the
+directory's group; the node process is not in that group, so it could not chgrp the socket itself.
 """
 
 import grp
@@ -20,25 +19,25 @@ DATA_MODE: Final = 0o700
 RUN_MODE: Final = 0o750
 SHARED_MODE: Final = 0o2750
 STATE: Final = "state"
-"""The node process cannot start without this file."""
+"""The node process's state file, without which it cannot start."""
 KEYS: Final = "keys"
-"""Without this file the node process would go back to an old authkey."""
+"""The key ring file. Without access to it, the node process would revert to an old authkey."""
 
 
 class DirectoryError(Exception):
-    """A directory cannot be used. The text says which, why, and what to do."""
+    """A directory cannot be used. The message gives its path, the cause and the remedy."""
 
 
 def tag_of(data_dir: str) -> str:
-    """Names this guardian's nf_tables tables: unique in this network namespace."""
+    """Return the tag for this guardian's nftables tables, unique in the network namespace."""
     return _digest(os.path.realpath(data_dir))
 
 
 def group_tag_of(data_dir: str) -> str:
-    """Names this guardian's cgroups: unique on this machine. The directory must exist.
+    """Return the tag that names this guardian's cgroups, unique on the host.
 
-    Containers may share a cgroup and have different data directories with the same path. So the tag
-    is made from the directory itself (device and inode), not from its path.
+    Containers may share a cgroup and have different data directories at the same path. So the tag
+    is derived from the device and inode of the directory, which must exist.
     """
     status = os.stat(data_dir)
     return _digest(f"{status.st_dev}:{status.st_ino}")
@@ -49,7 +48,7 @@ def _digest(text: str) -> str:
 
 
 def make(path: str, mode: int) -> None:
-    """Create the directory if it does not exist, for its lock. Raises FolderError."""
+    """Create a directory if it is missing, so that it can be locked. Raises DirectoryError."""
     try:
         os.makedirs(path, mode, exist_ok=True)
     except OSError as error:
@@ -57,7 +56,7 @@ def make(path: str, mode: int) -> None:
 
 
 def prepare(path: str, mode: int, uid: int, gid: int) -> None:
-    """Create the directory, or take over an existing one. Raises FolderError."""
+    """Create a directory if needed, and set its owner and mode. Raises DirectoryError."""
     make(path, mode)
     try:
         status = os.stat(path)
@@ -78,9 +77,9 @@ def _unusable(path: str, error: OSError, uid: int) -> DirectoryError:
 
 
 def prepare_run(path: str, uid: int, gid: int, group: str) -> None:
-    """Prepare the run directory, open to the named group if there is one. Raises FolderError."""
+    """Prepare the run directory, shared with `group` if one is given. Raises DirectoryError."""
     if not group:
-        # A reload may name a group later, and the unit does not permit to set the bit again.
+        # Keep the setgid bit: a reload may add a group, and the unit forbids setting the bit again.
         make(path, RUN_MODE)
         return prepare(path, RUN_MODE | os.stat(path).st_mode & stat.S_ISGID, uid, gid)
     try:
@@ -94,14 +93,17 @@ def prepare_run(path: str, uid: int, gid: int, group: str) -> None:
 
 
 def take_over(node: NodePlan, account: Account | None) -> None:
-    """Prepare both directories for the user of the node process. Raises FolderError."""
+    """Prepare the data and run directories for the node process's user. Raises DirectoryError."""
     uid, gid = (account.uid, account.gid) if account else (os.geteuid(), os.getegid())
     prepare(node.data_dir, DATA_MODE, uid, gid)
     prepare_run(node.run_dir, uid, gid, node.ipc.group or "")
 
 
 def take_back(node: NodePlan, account: Account | None) -> None:
-    """The same for a running node, with its control socket. Raises FolderError, OSError."""
+    """Like `take_over`, plus the running node's control socket.
+
+    Raises DirectoryError or OSError.
+    """
     take_over(node, account)
     folder, found = os.stat(node.run_dir), os.lstat(node.ipc.path)
     if stat.S_ISSOCK(found.st_mode) and found.st_nlink == 1:
@@ -109,27 +111,27 @@ def take_back(node: NodePlan, account: Account | None) -> None:
 
 
 def share(run_dir: str) -> None:
-    """Let new files in the run directory get its group. Raises OSError."""
+    """Set the setgid bit, so that new files inherit the run directory's group. Raises OSError."""
     if stat.S_IMODE(os.stat(run_dir).st_mode) != SHARED_MODE:
         os.chmod(run_dir, SHARED_MODE)
 
 
 def _hand_over(path: str, uid: int, gid: int) -> None:
-    """Give the directory and the node's files in it to another user. The guardian keeps its own."""
+    """Change the owner of a directory and its files, except the guardian's own files."""
     os.chown(path, uid, gid)
     with os.scandir(path) as entries:
         for entry in entries:
             status = entry.stat(follow_symlinks=False)
             is_ours = entry.name.startswith("guardian.")
-            # A hard link could lead to any file of another user.
+            # A hard link could point to any other user's file.
             if stat.S_ISREG(status.st_mode) and status.st_nlink == 1 and not is_ours:
                 os.chown(entry.path, uid, gid, follow_symlinks=False)
 
 
 def _hand_over_state(path: str, uid: int, gid: int) -> None:
-    """Give the state file to the node's user, even if the directory is right.
+    """Give a state file to the node's user, even if its directory already has the right owner.
 
-    An earlier run may have kept root's privileges and written the file as root.
+    An earlier run may have kept root privileges and written the file as root.
     """
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)

@@ -1,4 +1,4 @@
-"""The guardian's own file: the last epoch, and whether a de-escalation hook still has to run.
+"""The guardian's ledger file: the last epoch, and whether the de-escalation hook is pending.
 
 A second file lists what must be killed, one line each: the identity of the PostgreSQL server, and
 the name of the services' cgroup tree. It is valid only until the next boot, so it is not synced.
@@ -30,22 +30,22 @@ _REQUEST: Final = struct.Struct(">Q??")
 
 
 class LedgerError(Exception):
-    """The file cannot be used. The text says why and what to do."""
+    """The ledger file cannot be used. The message gives the cause and the remedy."""
 
 
 class LedgerFile:
-    """Call `load` first, then `save` from one thread at a time."""
+    """Reads and writes the ledger. Call `load` first, then `save` from one thread at a time."""
 
     def __init__(self, data_dir: str, cluster_id: bytes, node: str) -> None:
         self.path = os.path.join(data_dir, FILE)
         self._server_path = os.path.join(data_dir, SERVER)
         self._server: str | None = None
-        """What that file has; None: not known."""
+        """The content of the file of kill targets; None if unknown."""
         self._node = node
         self._file = SlotFile(lambda: open_own(self.path), cluster_id, node)
 
     def load(self) -> tuple[LedgerRecord, str]:
-        """The record, and a note for the operator if the file was damaged. Raises LedgerError."""
+        """Return the record, and a warning if the file was damaged. Raises LedgerError."""
         ledger, note = self._load()
         self._server = read_server(self._server_path)
         server, services = split_targets(self._server)
@@ -57,7 +57,7 @@ class LedgerFile:
         except OSError as error:
             self._file.close()
             raise LedgerError(f"cannot use {self.path}: {_explain(error)}") from None
-        with contextlib.suppress(OSError):  # so that a later save does not find the disk full
+        with contextlib.suppress(OSError):  # so that later writes succeed on a full disk
             os.posix_fallocate(self._file.descriptor(), 0, slot_format.FILE_SIZE)
         if loaded.fault is slot_format.SlotDamage.FOREIGN:
             raise LedgerError(
@@ -71,8 +71,8 @@ class LedgerFile:
                 "its VIPs are off and no hook is owed"
             )
         if loaded.fault is slot_format.SlotDamage.DAMAGED:
-            # The newest record may be the lost one. So the epoch found is only a lower limit, and
-            # a de-escalation hook may still have to run.
+            # The newest record may be the damaged one. So the epoch is only a lower bound, and the
+            # de-escalation hook may still have to run.
             epoch = _unpack(loaded.payload).last_epoch if loaded.payload else 0
             note = f"{self.path} is damaged ({loaded.detail}); it is written anew"
             return LedgerRecord(epoch, dirty=True), note
@@ -90,11 +90,10 @@ class LedgerFile:
 
 
 class LedgerWriter:
-    """Saves the ledger in a thread, because a disk may take seconds and the loop cannot wait.
+    """Writes the ledger in a thread, because the event loop must not wait for the disk.
 
-    `fd` is readable when there is an answer. One record is in progress at a time. The thread has
-    the guardian's scheduling class. Without it, the thread could hold the interpreter's lock while
-    another process has the processor.
+    `fd` becomes readable when a write has finished. One write is in progress at a time. The thread
+    uses the guardian's scheduling class; otherwise it could be preempted while holding the GIL.
     """
 
     def __init__(self, file: LedgerFile, scheduling_class: str) -> None:
@@ -106,19 +105,20 @@ class LedgerWriter:
         _thread.start_new_thread(self._serve, ())
 
     def save(self, ledger: LedgerRecord) -> None:
-        """Begin to save. The answer comes through `fd`."""
+        """Start writing the record. `fd` becomes readable when the write has finished."""
         record = _REQUEST.pack(ledger.last_epoch, ledger.dirty, ledger.has_services)
         os.write(self._ask, record + ledger.server.encode())
 
     def take_answer(self, feed: Callable[[LedgerSaved], None]) -> None:
-        """Read the answer that made `fd` readable."""
+        """Read the result of a write from `fd` and pass it to `feed`."""
         why = os.read(self.fd, ANSWER_SIZE).decode(errors="replace").rstrip("\0")
         feed(LedgerSaved(not why, why))
 
     def _serve(self) -> None:
         scheduling.apply_to_self(self._class)
         while True:
-            data = os.read(self._work, _REQUEST.size + SERVER_SIZE)  # one save is in progress
+            # At most one request is in the pipe.
+            data = os.read(self._work, _REQUEST.size + SERVER_SIZE)
             last_epoch, dirty, has_services = _REQUEST.unpack_from(data)
             why = ""
             try:
@@ -143,7 +143,7 @@ def split_targets(stored: str) -> tuple[str, str]:
 
 
 def read_own(path: str, size_max: int) -> str:
-    """The text of a file that only the guardian may write; empty if there is no such file."""
+    """Return a file's content, or "" if it is missing or others could have written it."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK)
     except OSError:
@@ -157,7 +157,7 @@ def read_own(path: str, size_max: int) -> str:
 
 
 def write_server(path: str, server: str) -> None:
-    """Store it. Raises OSError."""
+    """Overwrite the list of kill targets. Raises OSError."""
     fd = open_own(path)
     try:
         os.pwrite(fd, server.encode().ljust(SERVER_SIZE, b"\0"), 0)
@@ -177,7 +177,7 @@ def open_own(path: str) -> int:
 
 
 def _fault_of(status: os.stat_result) -> str:
-    """Why the file cannot be trusted: the directory belongs to the node's user."""
+    """Return why a file is untrusted, or "". Its directory belongs to the unprivileged user."""
     if not stat.S_ISREG(status.st_mode):
         return "it is no regular file; move it away"
     if status.st_uid != os.geteuid():

@@ -1,10 +1,10 @@
-"""Locks: one guardian per data directory and per run directory, and one node process.
+"""Locks that allow one guardian per data directory and run directory, and one node process.
 
-An flock lasts as long as the open file. So `guardian.lock` is held while the guardian lives, and
-`node.lock` while the node process or the sentinel lives, because both inherit it. If `node.lock` is
-held and `guardian.lock` is free, the processes of a dead guardian are left. They are recognised by
-the mark that it wrote down, never by pid or path alone, and are killed. Its sentinel is still
-cleaning up and then exits; it is killed only if it takes too long.
+An flock lasts as long as its open file. So `guardian.lock` is held while the guardian lives, and
+`node.lock` while the node process or the sentinel lives, since both inherit it. If only `node.lock`
+is held, a dead guardian has left processes behind. They are identified by its recorded mark, never
+by pid or path alone, and killed. Its sentinel is still cleaning up, and is killed only if it takes
+too long.
 """
 
 import contextlib
@@ -27,20 +27,20 @@ RUN_LOCK: Final = "guardian.run.lock"
 WAIT_S: Final = 0.01
 WAITS_MAX: Final = 500
 SENTINEL_WAITS: Final = 100
-"""How many waits the old sentinel gets. By then this guardian has removed the VIPs itself."""
+"""Waits before the old sentinel is killed. This guardian has already removed the VIPs itself."""
 OWNER_SIZE_MAX: Final = 4096
 ASKERS_MAX: Final = 16
-"""Connections that are dropped at once. The queue has room for 128."""
+"""Maximum number of connections dropped per call. The listen backlog holds 128."""
 _CREDENTIALS: Final = struct.Struct("3i")
 """pid, uid, gid (SO_PEERCRED, unix(7))."""
 
 
 class LockedError(Exception):
-    """The directory is locked. The text says by which process, and what to do."""
+    """A lock is held by another process. The message names it and gives the remedy."""
 
 
 def take_guardian_lock(data_dir: str) -> int:
-    """Descriptor of the held lock; children do not inherit it. Raises LockedError."""
+    """Lock the data directory, and return the close-on-exec descriptor. Raises LockedError."""
     path = os.path.join(data_dir, GUARDIAN_LOCK)
     fd = _open(path, "data_dir")
     if not _try_lock(fd):
@@ -59,7 +59,7 @@ def _write_owner(fd: int, owner: str) -> None:
     """Write the owner's pid into the lock file, for the error message of a second guardian."""
     name = f"{owner}\n".encode()
     try:
-        # In this order the old blocks are used again, so it works on a full disk.
+        # Writing before truncating reuses the old blocks, so it works on a full disk.
         os.pwrite(fd, name, 0)
         os.ftruncate(fd, len(name))
     except OSError:
@@ -68,7 +68,7 @@ def _write_owner(fd: int, owner: str) -> None:
 
 
 def is_running(data_dir: str) -> bool:
-    """True if a guardian runs with this data directory. False if that cannot be checked."""
+    """Return True if a guardian holds the lock of this data directory; False if unknown."""
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
     try:
         fd = os.open(os.path.join(data_dir, GUARDIAN_LOCK), flags)
@@ -81,10 +81,9 @@ def is_running(data_dir: str) -> bool:
 
 
 def take_run_lock(run_dir: str, data_dir: str, *, is_shared: bool) -> int:
-    """Descriptor of the held lock; children do not inherit it. Raises LockedError.
+    """Lock the run directory, and return the close-on-exec descriptor. Raises LockedError.
 
-    `is_shared`: a guardian without VIPs and hooks, such as that of a witness, can share the
-    directory with others like it.
+    `is_shared` lets guardians without VIPs and hooks, such as witnesses, share the directory.
     """
     path = os.path.join(run_dir, RUN_LOCK)
     fd = _open(path, "run_dir")
@@ -109,14 +108,14 @@ def _run_dir_taken(run_dir: str, owner: str) -> LockedError:
 
 
 def reserve_vips(vips: Iterable[VipPlan]) -> list[socket.socket]:
-    """Reserve each VIP for this guardian. Raises LockedError if another one has it.
+    """Reserve each VIP for this guardian. Raises LockedError if another guardian has one.
 
-    Without this, a guardian with directories of its own would take the VIP of another one for a
-    leftover of a dead guardian, and remove it.
+    Otherwise a guardian with other directories would mistake a live VIP for a leftover and remove
+    it.
 
-    An abstract socket name belongs to a network namespace, as an address does, and is free again
-    when the process ends. Every user may take such a name, so it counts only if a process with our
-    own rights listens there.
+    The reservation is an abstract socket name, which is scoped to the network namespace like an
+    address and is freed at process exit. Any user can bind such a name, so it counts only if the
+    listener has the guardian's uid.
     """
     reserved = []
     for vip in vips:
@@ -135,7 +134,7 @@ def reserve_vips(vips: Iterable[VipPlan]) -> list[socket.socket]:
 
 
 def vip_taken(vip: VipPlan) -> LockedError:
-    """The error for a VIP that another guardian has reserved."""
+    """Return the error for a VIP that another guardian has reserved."""
     return LockedError(
         f"another quorumdog on this machine has the VIP {vip.address} "
         f"([vip.{vip.name}]): stop it first, or give this cluster a VIP of its own"
@@ -143,20 +142,20 @@ def vip_taken(vip: VipPlan) -> LockedError:
 
 
 def name_of(vip: VipPlan) -> str:
-    """The name of the socket that reserves a VIP."""
+    """Return the abstract socket name that reserves a VIP."""
     return f"\0quorumdog-vip-{identity_of(vip)}"
 
 
 def is_reserved(vip: VipPlan) -> bool:
-    """True if a running guardian, also this one, has reserved the VIP."""
+    """Return True if a running guardian, including this one, has reserved the VIP."""
     return _owner_of(name_of(vip)) == os.geteuid()
 
 
 def drop_askers(reserved: Iterable[socket.socket]) -> None:
-    """Drop the connections of refused guardians. Call it about once a second; it never waits.
+    """Accept and close pending connections on the reservation sockets. Call once a second.
 
-    A service manager starts a refused guardian again every second. Each start leaves a connection
-    in the queue, and behind a full queue the next one could not see that the VIP is reserved.
+    A service manager restarts a refused guardian every second, and each attempt queues a
+    connection. With a full backlog, the next attempt could not see that the VIP is reserved.
     """
     for one in reserved:
         for _ in range(ASKERS_MAX):
@@ -167,7 +166,7 @@ def drop_askers(reserved: Iterable[socket.socket]) -> None:
 
 
 def _owner_of(name: str) -> int | None:
-    """The user of the process that listens there; None if there is none."""
+    """Return the uid of the process that listens on socket `name`, or None."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as asker:
         asker.setblocking(False)
         try:
@@ -179,10 +178,10 @@ def _owner_of(name: str) -> int | None:
 
 
 def take_node_lock(data_dir: str, run_dir: str, inherited: int = 0) -> tuple[int, list[int]]:
-    """Descriptor of the held lock, and the pids of orphans that were killed for it.
+    """Take `node.lock`. Return its descriptor and the pids of the orphans that were killed.
 
-    `inherited`: the mark that this process was started with. Raises LockedError if another process
-    holds the lock for longer than WAIT_S * WAITS_MAX.
+    `inherited` is the mark that this process started with. Raises LockedError if the lock is still
+    held after WAIT_S * WAITS_MAX.
     """
     path = os.path.join(data_dir, NODE_LOCK)
     fd = _open(path, "data_dir")
@@ -193,7 +192,7 @@ def take_node_lock(data_dir: str, run_dir: str, inherited: int = 0) -> tuple[int
             killed = orphans.end_marked(note.mark, inherited, spared=note.sentinel)
         killed += _wait_for(fd, path, note)
     if note:
-        # The old guardian and its sentinel are gone: kill the processes that they have left.
+        # The old guardian and its sentinel are gone; kill their remaining processes.
         killed += orphans.end_marked(note.mark, inherited)
     return fd, killed
 

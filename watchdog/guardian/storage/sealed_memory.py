@@ -1,7 +1,6 @@
-"""Read-only memory for less privileged processes, such as the plan and the key.
+"""Read-only memfds that pass the plan and the key to less privileged processes.
 
-The memfd is sealed first. Otherwise any process that can open it could change it, and the next
-process would read the change.
+Without the seals, one process could modify the data that the next one reads.
 """
 
 import fcntl
@@ -12,7 +11,7 @@ SEALS: Final = fcntl.F_SEAL_WRITE | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SHRINK | fc
 
 
 def sealed(name: str, data: bytes) -> int:
-    """Descriptor of a memfd with exactly these bytes. Children do not inherit it."""
+    """Return a sealed, close-on-exec memfd that contains `data`."""
     memory = os.memfd_create(name, os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
     rest = memoryview(data)
     while rest:

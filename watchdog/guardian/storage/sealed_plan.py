@@ -1,6 +1,6 @@
-"""The plan in sealed memory, with and without the passwords of services and of the fence agent.
+"""The plan in sealed memfds, with and without the passwords of services and the fence agent.
 
-Only the service runner and the reader of a reload, which run as root, get the whole plan.
+Only the service runner and the reload reader, which run as root, get the complete plan.
 """
 
 import json
@@ -11,13 +11,12 @@ from watchdog.guardian.storage import sealed_memory
 
 
 class SealedPlan(NamedTuple):
-    """Two descriptors; the same one twice if the plan has neither services nor a fence."""
+    """Memfds of the complete and the redacted plan; identical if there is nothing to redact."""
 
     whole: int
     public: int
 
     def close(self) -> None:
-        """Close both."""
         for descriptor in set(self):
             os.close(descriptor)
 
@@ -32,7 +31,7 @@ def seal(document: bytes) -> SealedPlan:
         service.update(params={}, secrets=[])
     if plan["fence"]:
         plan["fence"].update(argv=[], params={})
-    source = plan.get("source", {})  # it repeats the options of the file and of --set
+    source = plan.get("source", {})  # `source` repeats the options from the file and from --set
     plan["source"] = {key: source[key] for key in ("file", "number") if key in source}
     try:
         return SealedPlan(whole, sealed_memory.sealed("plan", json.dumps(plan).encode()))

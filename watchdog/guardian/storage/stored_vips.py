@@ -1,8 +1,8 @@
-"""The stored list of the VIPs that this guardian may have added, for the clean-up after its death.
+"""The on-disk list of VIPs that this guardian may have added, for clean-up after a crash.
 
-The configuration file cannot say that, because it may have been edited since. A VIP is in the list
-before it is added, and until it is confirmed gone. Addresses do not survive a start of the machine,
-so the list of an earlier boot is ignored, and it need not survive a power cut.
+The configuration file is not reliable for that, because it may have been edited since. A VIP is
+listed from before it is added until it is confirmed gone. Addresses do not survive a reboot, so a
+list from an earlier boot is ignored, and the file is not synced.
 """
 
 import contextlib
@@ -20,7 +20,7 @@ BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 
 
 def write(data_dir: str, vips: tuple[VipPlan, ...]) -> str:
-    """Replace the list as a whole. Returns the error text."""
+    """Replace the stored VIP list atomically. Return an error message, or ""."""
     path = os.path.join(data_dir, FILE)
     try:
         with open(ledger.open_own(path + ".new"), "w", encoding="ascii") as file:
@@ -33,7 +33,7 @@ def write(data_dir: str, vips: tuple[VipPlan, ...]) -> str:
 
 
 def read(data_dir: str) -> tuple[VipPlan, ...] | None:
-    """The list; None if there is none of this boot that only the guardian could have written."""
+    """Return the stored VIPs, or None if the file is missing, untrusted or from an earlier boot."""
     try:
         stored = json.loads(ledger.read_own(os.path.join(data_dir, FILE), SIZE_MAX))
         vips = tuple(VipPlan(*row) for row in stored["vips"])
@@ -43,15 +43,15 @@ def read(data_dir: str) -> tuple[VipPlan, ...] | None:
 
 
 def forget(data_dir: str) -> None:
-    """All VIPs are confirmed gone: their addresses are free for other uses."""
+    """Delete the stored VIP list, once all its VIPs are confirmed gone."""
     with contextlib.suppress(OSError):
         os.unlink(os.path.join(data_dir, FILE))
 
 
 def remove(vips: tuple[VipPlan, ...], own: set[str]) -> str:
-    """Remove these VIPs of a dead guardian. Returns what is still there.
+    """Remove the VIPs of a dead guardian. Return a description of what remains, or "".
 
-    An address stays if it is the `own` one of a node now, or if a running guardian has reserved it.
+    An address is kept if it is now a node address (`own`), or reserved by a running guardian.
     """
     left = VipSet.unwatched(
         tuple(vip for vip in vips if vip.address not in own and not locks.is_reserved(vip))

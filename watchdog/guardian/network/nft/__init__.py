@@ -1,1 +1,1 @@
-"""nf_tables by raw nfnetlink: bytes of requests and of answers, and the gate's ruleset."""
+"""A minimal nf_tables client over raw nfnetlink, and the gate's ruleset."""

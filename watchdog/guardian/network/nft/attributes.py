@@ -1,6 +1,6 @@
-"""Attributes of nfnetlink messages: numbers in network order, names that end with NUL, nests.
+"""Encodes and parses nfnetlink attributes: big-endian integers, C strings and nests.
 
-Answers of the kernel are read strictly: a wrong length is a ValueError, never a shorter list.
+Replies are parsed strictly: a wrong length raises ValueError and never yields a shorter list. See
 linux/netlink.h, linux/netfilter/nfnetlink.h.
 """
 
@@ -17,37 +17,34 @@ _HEADER: Final = struct.Struct("=HH")
 
 
 def raw(kind: int, value: bytes) -> bytes:
-    """One attribute, padded to four bytes."""
+    """Encode a netlink attribute, padded to four bytes."""
     return netlink.attribute(kind, value)
 
 
 def u32(kind: int, value: int) -> bytes:
-    """A number of 32 bits."""
     return raw(kind, struct.pack(">I", value))
 
 
 def s32(kind: int, value: int) -> bytes:
-    """A number of 32 bits that may be negative."""
     return raw(kind, struct.pack(">i", value))
 
 
 def u64(kind: int, value: int) -> bytes:
-    """A number of 64 bits."""
     return raw(kind, struct.pack(">Q", value))
 
 
 def text(kind: int, value: str) -> bytes:
-    """A name."""
+    """Encode a NUL-terminated string attribute."""
     return raw(kind, value.encode("ascii") + b"\0")
 
 
 def nest(kind: int, *inner: bytes) -> bytes:
-    """Attributes inside an attribute."""
+    """Encode a nested attribute."""
     return raw(kind | NLA_F_NESTED, b"".join(inner))
 
 
 def parse(data: bytes) -> list[tuple[int, bytes]]:
-    """Kind and value of each attribute. Raises ValueError."""
+    """Return the type and value of each attribute. Raises ValueError."""
     found = []
     at = 0
     while at < len(data):
@@ -62,7 +59,7 @@ def parse(data: bytes) -> list[tuple[int, bytes]]:
 
 
 def only(found: Iterable[tuple[int, bytes]], kind: int) -> bytes:
-    """The value of the one attribute of this kind. Raises ValueError."""
+    """Return the value of the attribute of type `kind`. Raises ValueError unless there is one."""
     values = [value for at, value in found if at == kind]
     if len(values) != 1:
         raise ValueError(f"{len(values)} attributes of kind {kind}, not one")
@@ -70,14 +67,14 @@ def only(found: Iterable[tuple[int, bytes]], kind: int) -> bytes:
 
 
 def number(value: bytes) -> int:
-    """A number of 32 or 64 bits. Raises ValueError."""
+    """Decode a 32-bit or 64-bit big-endian integer. Raises ValueError."""
     if len(value) not in {4, 8}:
         raise ValueError(f"a number of {len(value)} bytes")
     return int.from_bytes(value, "big")
 
 
 def name(value: bytes) -> str:
-    """A name that ends with NUL. Raises ValueError."""
+    """Decode a NUL-terminated string. Raises ValueError."""
     if value[-1:] != b"\0":
         raise ValueError("a text without an end")
     return value[:-1].decode("ascii")

@@ -1,8 +1,8 @@
-"""The jobs that wait for the gate's thread, the urgent ones first.
+"""The bounded priority queue of jobs for the gate's thread.
 
-The order is: end, close, arm, tickets, change, check. A newer arming replaces a waiting one.
-Closing refuses all armings and tickets that wait, so none of them can open the gate again
-afterwards. The number of jobs is limited. Pure; the caller holds the lock.
+The order is: delete, close, arm, tickets, update, check. A newer arm request replaces a queued one.
+Closing refuses all queued arm and ticket requests, so that none can reopen the gate afterwards.
+Pure; the caller holds the lock.
 """
 
 from collections import deque
@@ -16,11 +16,11 @@ REFUSED_MAX: Final = 1024
 
 
 class DeleteTables(NamedTuple):
-    """Delete the tables, and end the thread."""
+    """Delete the gate's tables and stop its thread."""
 
 
 class UpdateTables(NamedTuple):
-    """Give the tables the rules for these VIPs."""
+    """Replace the gate's rules with those for `vips`."""
 
     vips: tuple[VipPlan, ...]
 
@@ -30,7 +30,7 @@ Refused = tuple[act.OpenTicket | act.ArmGate, str]
 
 
 class GateJobQueue:
-    """`refused`: jobs that will not be done, with the reason, oldest first."""
+    """The job queue of the gate's thread. `refused` collects dropped jobs with their reasons."""
 
     def __init__(self) -> None:
         self.refused: deque[Refused] = deque(maxlen=REFUSED_MAX)
@@ -42,7 +42,6 @@ class GateJobQueue:
         self._ends = False
 
     def put(self, job: Job) -> None:
-        """Add a job."""
         match job:
             case act.OpenTicket():
                 if len(self._tickets) >= TICKETS_MAX:
@@ -64,7 +63,7 @@ class GateJobQueue:
                 self._drop("the guardian ends")
 
     def take(self) -> Job | None:
-        """The next job; None if there is none."""
+        """Remove and return the most urgent job, or None."""
         if self._ends:
             return DeleteTables()
         if self._closes:

@@ -1,8 +1,8 @@
-"""Messages of nf_tables, and batches: a transaction is done as a whole or not at all.
+"""Encodes and parses nf_tables messages and batches, which are atomic transactions.
 
-The messages of a batch are numbered by their place. Only the last one asks for an acknowledgement,
-but the kernel reports each one that failed. So a single acknowledgement without an error means that
-all were done. linux/netfilter/nfnetlink.h, linux/netfilter/nf_tables.h.
+The messages of a batch are numbered by position. Only the last one requests an acknowledgement, but
+the kernel reports every failure, so a single error-free acknowledgement means that all succeeded.
+See linux/netfilter/nfnetlink.h, linux/netfilter/nf_tables.h.
 """
 
 import struct
@@ -45,7 +45,7 @@ _MESSAGES_MAX: Final = 4096
 
 
 class NftRequest(NamedTuple):
-    """One message: its kind (`NEWTABLE`...), flags, family of the table, and attributes."""
+    """An nf_tables request: message type (`NEWTABLE`...), flags, table family and attributes."""
 
     kind: int
     flags: int
@@ -53,14 +53,13 @@ class NftRequest(NamedTuple):
     attributes: bytes
 
     def pack(self, seq: int, more_flags: int = 0) -> bytes:
-        """Bytes of the message."""
         kind = SUBSYSTEM << 8 | self.kind
         body = _GENERIC.pack(self.family, 0, 0) + self.attributes
         return netlink.request(kind, self.flags | more_flags, seq, body)
 
 
 class NftReply(NamedTuple):
-    """One message from the kernel: kind, family and attributes."""
+    """An nf_tables message from the kernel: type, table family and attributes."""
 
     kind: int
     family: int
@@ -68,7 +67,7 @@ class NftReply(NamedTuple):
 
 
 def batch(requests: Sequence[NftRequest]) -> bytes:
-    """Bytes of one transaction. Its messages are numbered from 1."""
+    """Encode `requests` as one transaction, with sequence numbers from 1."""
     assert 0 < len(requests) < _MESSAGES_MAX, "an empty or endless transaction"
     last = len(requests)
     edge = _GENERIC.pack(0, 0, SUBSYSTEM)
@@ -81,7 +80,7 @@ def batch(requests: Sequence[NftRequest]) -> bytes:
 
 
 def offsets(data: bytes) -> list[int]:
-    """Where each message of a batch begins, including the messages that begin and end the batch."""
+    """Return the offset of each message in a batch, including its begin and end messages."""
     found = []
     at = 0
     while at < len(data):
@@ -92,9 +91,9 @@ def offsets(data: bytes) -> list[int]:
 
 
 def outcome(data: bytes) -> list[tuple[int, int]]:
-    """Read one answer to a batch: (number of the message, errno); errno 0: all was done.
+    """Parse the kernel's reply to a batch into (sequence number, errno) pairs; 0 is success.
 
-    Raises ValueError if it is no such answer.
+    Raises ValueError for any other kind of message.
     """
     found = []
     for message in _split(data):
@@ -105,9 +104,9 @@ def outcome(data: bytes) -> list[tuple[int, int]]:
 
 
 def answers(data: bytes, seq: int) -> tuple[list[NftReply], bool]:
-    """Read the answers to question `seq`. True: no more will come.
+    """Parse the replies to query `seq`. Also return True if they are complete.
 
-    Raises OSError with the kernel's errno, and ValueError if it is no such answer.
+    Raises OSError with the kernel's errno, or ValueError for an unexpected message.
     """
     found: list[NftReply] = []
     for message in _split(data):
@@ -125,7 +124,7 @@ def answers(data: bytes, seq: int) -> tuple[list[NftReply], bool]:
 
 
 def was_torn(data: bytes) -> bool:
-    """True if another program changed the rules while they were listed."""
+    """Return True if another program changed the ruleset during the dump."""
     return any(message.flags & netlink.NLM_F_DUMP_INTR for message in _split(data))
 
 

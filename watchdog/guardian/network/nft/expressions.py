@@ -1,6 +1,6 @@
-"""Expressions of rules: load a part of a packet, compare it, look it up in a set, drop the packet.
+"""Encodes the nftables expressions that the gate's rules need: load, compare, lookup and drop.
 
-Pure bytes, and only the kinds that the gate's rules need. linux/netfilter/nf_tables.h.
+Pure. See linux/netfilter/nf_tables.h.
 """
 
 import struct
@@ -31,32 +31,31 @@ _INVERTED: Final = 1
 
 
 def value(data: bytes) -> bytes:
-    """Data as a value (NFTA_DATA_VALUE)."""
+    """Encode `data` as NFTA_DATA_VALUE."""
     return raw(1, data)
 
 
 def meta(key: int, expected: bytes) -> bytes:
-    """Continue only if this property of the packet (its protocol, for example) has this value."""
+    """Match packets whose metadata `key`, such as the protocol, equals `expected`."""
     return _expression("meta", u32(2, key), u32(1, REGISTER)) + _equal(expected)
 
 
 def payload(base: int, offset: int, expected: bytes) -> bytes:
-    """Continue only if the packet has these bytes there."""
+    """Match packets that have the bytes `expected` at `offset` of the header `base`."""
     load = (u32(1, REGISTER), u32(2, base), u32(3, offset), u32(4, len(expected)))
     return _expression("payload", *load) + _equal(expected)
 
 
 def is_to_this_machine() -> bytes:
-    """Continue only if the destination is an address of this machine, on any interface."""
+    """Match packets whose destination is a local address, on any interface."""
     load = (u32(3, _FIB_DESTINATION), u32(2, _FIB_TYPE), u32(1, REGISTER))
     return _expression("fib", *load) + _equal(struct.pack("=I", LOCAL))
 
 
 def unless_in(name: str) -> bytes:
-    """Continue only if the set does not contain ZERO now.
+    """Match all packets while the set `name` does not contain ZERO.
 
-    The key is the packet's mark with all bits cleared. This is a constant that `nft` can list, and
-    load again.
+    The key is the packet mark with all bits cleared: a constant that `nft` can list and reload.
     """
     mark = _expression("meta", u32(2, _META_MARK), u32(1, REGISTER))
     no_bit = (u32(1, REGISTER), u32(2, REGISTER), u32(6, 0), u32(3, len(ZERO)))

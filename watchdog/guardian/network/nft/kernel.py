@@ -1,8 +1,7 @@
-"""A socket to nf_tables, for transactions and questions.
+"""A netlink socket for nf_tables transactions and queries.
 
-The kernel does everything within `send`, and has answered when `send` returns. So a call waits only
-for the kernel's own lock. After an answer that cannot be read, the socket is closed, so that later
-answers cannot be mixed up.
+The kernel processes a request within `send`, so a call blocks only on the kernel's own lock. After
+an unparsable reply the socket is closed, so that later replies cannot be mismatched.
 """
 
 import errno
@@ -24,7 +23,7 @@ DUMPS_MAX: Final = 8
 
 
 class NftRefusedError(OSError):
-    """The kernel has refused a transaction. `faults`: (number of the message, errno)."""
+    """The kernel has rejected a transaction. `errors` lists (sequence number, errno) pairs."""
 
     def __init__(self, faults: list[tuple[int, int]]) -> None:
         code = faults[0][1]
@@ -33,14 +32,14 @@ class NftRefusedError(OSError):
 
 
 class NftSocket:
-    """The socket is opened at the first use."""
+    """An nf_tables netlink socket, opened on first use."""
 
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
         self._seq = 0
 
     def transact(self, data: bytes | bytearray, size: int) -> None:
-        """Send a batch of `size` messages. Raises RefusedError, or another OSError."""
+        """Send an encoded batch of `size` messages. Raises NftRefusedError or another OSError."""
         try:
             outcomes = self._exchange(data)
         except ValueError as error:
@@ -54,11 +53,11 @@ class NftSocket:
             raise OSError(errno.EBADMSG, f"nf_tables: {len(outcomes)} acknowledgements, not one")
 
     def do(self, requests: list[NftRequest]) -> None:
-        """Send a transaction. Raises as `transact`."""
+        """Send `requests` as one transaction. Raises like `transact`."""
         self.transact(batch.batch(requests), len(requests))
 
     def ask(self, request: NftRequest) -> list[NftReply]:
-        """The answer to a question, or the list that it asks for. Raises OSError."""
+        """Send a query and return its replies, retrying an interrupted dump. Raises OSError."""
         for _ in range(DUMPS_MAX):
             try:
                 found = self._ask(request)

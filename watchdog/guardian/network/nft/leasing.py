@@ -1,8 +1,8 @@
-"""The transactions for tickets and leases. Their bytes are built once; later only numbers change.
+"""Prebuilt nftables transactions that add gate tickets and leases; only numbers are patched in.
 
-The ticket is deleted last. So if only that message fails, the ticket had expired. A lease is added,
-deleted and added again, because adding an existing element may keep its old timeout. When the
-kernel reads its clock for them: docs/election.md.
+The ticket is deleted last, so if only that message fails, the ticket had expired. A lease is added,
+deleted and added again, because adding an existing element may keep its old timeout.
+docs/election.md explains when the kernel reads its clock.
 """
 
 import struct
@@ -23,16 +23,16 @@ from watchdog.guardian.network.nft.expressions import ELEMENT, ZERO, value
 from watchdog.guardian.network.nft.ruleset import LEASE, TICKET, TICKETS
 
 TIMEOUT_MIN_MS: Final = 10
-"""A smaller timeout may become 0 in the kernel's ticks, which means for ever."""
+"""A smaller timeout may round to 0 jiffies, which means no timeout."""
 TIMEOUT_MAX_MS: Final = 600_000
 NO_MAX: Final = 1 << 64
 
 _MARK: Final = bytes.fromhex("a5c3d2e1f0968778")
-"""Placeholder for a ticket while a template is built. Its place is found by these bytes."""
+"""Placeholder for a ticket key in a template, located by searching for these bytes."""
 _MARK_TIME: Final = int.from_bytes(bytes.fromhex("5ac33c2d1e0f6987"), "big")
 _AHEAD: Final = bytes.fromhex("b7d4e3f201a97889")
 _AHEAD_TIME: Final = int.from_bytes(bytes.fromhex("6bd44d3e2f107a98"), "big")
-"""Placeholders for the ticket that is added ahead."""
+"""Placeholders for the pre-added ticket of the next round."""
 _WORDS: Final = 0xFFFFFFFF
 
 
@@ -44,7 +44,7 @@ class BatchOffsets(NamedTuple):
 
 
 class BatchTemplate:
-    """A batch with places for the key of a ticket and for timeouts."""
+    """An encoded batch with placeholders for ticket keys and timeouts."""
 
     def __init__(self, requests: Sequence[NftRequest]) -> None:
         self.size = len(requests)
@@ -55,7 +55,7 @@ class BatchTemplate:
     def fill(
         self, no: int, round_no: int, timeout_ms: int, ahead: int = 0, ahead_ms: int = 0
     ) -> bytearray:
-        """The batch for this round, and for the ticket ahead. Valid until the next call."""
+        """Patch in a round and the pre-added ticket. The result is valid until the next call."""
         self._put(self._own, ticket_key(no, round_no), timeout_ms)
         if ahead:
             self._put(self._ahead, ticket_key(no, ahead), ahead_ms)
@@ -70,12 +70,12 @@ class BatchTemplate:
 
 
 def ticket_key(no: int, round_no: int) -> bytes:
-    """Key of a round's ticket: the low 32 bits of both numbers, which only rise."""
+    """Return the set key of a round's ticket: the low 32 bits of tenure and round number."""
     return TICKET.pack(no & _WORDS, round_no & _WORDS)
 
 
 def opening(table: str) -> list[NftRequest]:
-    """Add the ticket of a round. An existing one is replaced."""
+    """Return the requests that add a round's ticket, replacing an existing one."""
     ticket = elements(table, TICKETS, element(_MARK, _MARK_TIME))
     put = NftRequest(NEWSETELEM, NLM_F_CREATE, INET, ticket)
     old = NftRequest(DELSETELEM, 0, INET, elements(table, TICKETS, element(_MARK)))
@@ -83,9 +83,9 @@ def opening(table: str) -> list[NftRequest]:
 
 
 def arming(table: str, families: Sequence[int], *, is_ahead: bool = False) -> list[NftRequest]:
-    """Add the lease to all tables, and delete the ticket of its round in the last message.
+    """Return the requests that add the lease to all tables and finally delete the ticket.
 
-    `is_ahead`: the ticket of a later round is added as well; an existing one stays.
+    With `is_ahead`, they also add a later round's ticket, unless it exists.
     """
     requests = []
     if is_ahead:
@@ -100,23 +100,23 @@ def arming(table: str, families: Sequence[int], *, is_ahead: bool = False) -> li
 
 
 def closing(table: str, families: Sequence[int]) -> list[NftRequest]:
-    """Delete the lease and all tickets, if there are any."""
+    """Return the requests that delete the lease and all tickets, if there are any."""
     requests = [NftRequest(DELSETELEM, 0, family, elements(table, LEASE)) for family in families]
     return [*requests, NftRequest(DELSETELEM, 0, INET, elements(table, TICKETS))]
 
 
 def question(table: str, family: int) -> NftRequest:
-    """Ask for the lease in the kernel."""
+    """Return the query for the lease element."""
     return NftRequest(GETSETELEM, 0, family, elements(table, LEASE, element(ZERO)))
 
 
 def elements(table: str, name: str, *found: bytes) -> bytes:
-    """Attributes for these elements of a set; without elements: for all."""
+    """Encode the attributes that select elements of a set; all of them if none is given."""
     return text(1, table) + text(2, name) + (nest(3, *found) if found else b"")
 
 
 def element(key: bytes, timeout_ms: int = 0) -> bytes:
-    """One element of a set."""
+    """Encode a set element with an optional timeout."""
     timeout = u64(4, timeout_ms) if timeout_ms else b""
     return nest(ELEMENT, timeout, nest(1, value(key)))
 

@@ -1,7 +1,7 @@
-"""Lists our tables in the kernel, to see if another program has changed them.
+"""Lists the gate's tables, to detect changes made by other programs.
 
-The kernel gives each object that is created or replaced a new handle, and never uses one again. So
-the same handles in the same order, at the same hooks, are the same rules.
+The kernel gives every created or replaced object a new handle and never reuses one. So the same
+handles in the same order, on the same netfilter hooks, mean the same rules.
 """
 
 from collections.abc import Sequence
@@ -36,7 +36,7 @@ class _Shape(NamedTuple):
     name: int
     handle: int
     other: tuple[int, ...]
-    """More that must not have changed: flags and number of chains and sets; hook and policy."""
+    """Further attributes to compare: a table's flags and use count, a chain's hook and policy."""
 
 
 _SHAPES: Final = {
@@ -49,14 +49,14 @@ _TABLE: Final = 1
 
 
 class NftObject(NamedTuple):
-    """One table, chain, set or rule: a text for messages, and the values that identify it."""
+    """A table, chain, set or rule: its description and the values that identify it."""
 
     text: str
     known_by: tuple[bytes, ...]
 
 
 def questions(table: str, families: Sequence[int], interfaces: Sequence[str]) -> list[NftRequest]:
-    """The questions that list all objects of our tables."""
+    """Return the queries that list all objects in the gate's tables."""
     found = []
     of_table = attribute.text(_TABLE, table)
     for family in families:
@@ -65,17 +65,17 @@ def questions(table: str, families: Sequence[int], interfaces: Sequence[str]) ->
         found += [NftRequest(GETCHAIN, 0, family, of_table + attribute.text(3, n)) for n in names]
         found += [NftRequest(GETSET, 0, family, of_table + attribute.text(2, n)) for n in sets]
         found.append(NftRequest(GETRULE, netlink.NLM_F_DUMP, family, of_table))
-        found.append(table_question(table, family))  # last, to see additions
+        found.append(table_question(table, family))  # last, so that its use count reveals additions
     return found
 
 
 def table_question(table: str, family: int) -> NftRequest:
-    """Ask for one table."""
+    """Return the query for one table."""
     return NftRequest(GETTABLE, 0, family, attribute.text(_TABLE, table))
 
 
 def things(answers: Sequence[NftReply], table: str) -> list[NftObject]:
-    """The objects of our table in these answers. Raises ValueError."""
+    """Return the objects in `answers` that belong to `table`. Raises ValueError."""
     found = []
     for answer in answers:
         if answer.kind not in _SHAPES:
@@ -91,7 +91,7 @@ def things(answers: Sequence[NftReply], table: str) -> list[NftObject]:
 
 
 def generation(answers: Sequence[NftReply]) -> int:
-    """Number of the present generation of the rules. Raises ValueError."""
+    """Return the ruleset's generation number from a GETGEN reply. Raises ValueError."""
     for answer in answers:
         if answer.kind == NEWGEN:
             return attribute.number(attribute.only(attribute.parse(answer.attributes), 1))
@@ -99,7 +99,7 @@ def generation(answers: Sequence[NftReply]) -> int:
 
 
 def difference(made: Sequence[NftObject], found: Sequence[NftObject]) -> str:
-    """How the tables differ from what was created, as text."""
+    """Describe how the listed objects differ from those that were created."""
     if not found:
         return "all its tables are gone"
     for thing in made:
@@ -109,7 +109,7 @@ def difference(made: Sequence[NftObject], found: Sequence[NftObject]) -> str:
 
 
 def describe(request: NftRequest) -> str:
-    """What a request was about, for an error message."""
+    """Describe the object of a request, for an error message."""
     if request.kind not in _SHAPES:
         return f"{FAMILIES[request.family]}, request {request.kind}"
     return _text(request.kind, request.family, attribute.parse(request.attributes))

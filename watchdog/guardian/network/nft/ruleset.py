@@ -1,9 +1,9 @@
-"""The gate's tables: the chains and rules that drop packets of a VIP while there is no lease.
+"""The gate's ruleset, which drops VIP traffic while there is no lease element.
 
-They drop what would reach a VIP on *this* machine, and what would leave with a VIP as its source.
-Packets to and from a VIP on another machine pass, so a standby can be a client
-(docs/operations.md). Tables are always created closed, and in one transaction with the deletion of
-the old ones. For other VIPs only the rules are replaced, so lease and tickets stay as they are.
+It drops packets that would be delivered to a VIP on *this* host, or that leave with a VIP as their
+source. Traffic to and from a VIP on another host passes, so a standby can be a client
+(docs/operations.md). Tables are always created closed, in the same transaction that deletes the old
+ones. When the VIPs change, only the rules are replaced, so lease and tickets survive.
 """
 
 import socket
@@ -35,7 +35,7 @@ LEASE: Final = "lease"
 TICKETS: Final = "tickets"
 TICKET: Final = struct.Struct("=II")
 PRIORITY: Final = -300
-"""Before connection tracking, so before any translation of addresses."""
+"""Chain priority `raw`: before connection tracking, and so before NAT."""
 
 _COMMENT: Final = "quorumdog: a VIP has traffic only while there is a lease; see docs/operations.md"
 _TYPE_MARK: Final = 19
@@ -66,7 +66,7 @@ _CHAINS: Final = {
 
 
 class GateSetup(NamedTuple):
-    """What the tables are made for. Interfaces that do not exist yet get no chain."""
+    """The name, VIPs and interfaces of the gate's tables. Missing interfaces get no chain."""
 
     table: str
     vips: tuple[VipPlan, ...]
@@ -74,28 +74,28 @@ class GateSetup(NamedTuple):
 
     @property
     def families(self) -> tuple[int, ...]:
-        """The families that need a table. The first one has the tickets."""
+        """The nftables families that need a table. The first one holds the tickets."""
         has_v4 = any(vip.family == 4 for vip in self.vips)
         return (INET, ARP, NETDEV) if has_v4 else (INET, NETDEV)
 
 
 def chains(family: int) -> tuple[str, ...]:
-    """Names of the chains in the table of a family."""
+    """Return the chain names in the gate's table for `family`."""
     return tuple(_CHAINS[family])
 
 
 def table_name(tag: str) -> str:
-    """Name of the tables of one data directory."""
+    """Return the name of the gate's tables for a data directory's tag."""
     return f"quorumdog_{tag}"
 
 
 def removal(table: str, families: Iterable[int]) -> list[NftRequest]:
-    """Delete tables that exist."""
+    """Return the requests that delete existing tables."""
     return [NftRequest(DELTABLE, 0, family, text(1, table)) for family in families]
 
 
 def creation(setup: GateSetup) -> list[NftRequest]:
-    """Create all tables, closed. Old ones of that name are deleted in the same transaction."""
+    """Return the requests that create all tables, closed, replacing any of the same name."""
     requests = []
     for family in setup.families:
         table = _table(setup.table, family)
@@ -105,14 +105,14 @@ def creation(setup: GateSetup) -> list[NftRequest]:
 
 
 def replacement(old: GateSetup, new: GateSetup) -> list[NftRequest]:
-    """Give the tables of `old` the rules of `new`. A table that is added has no lease."""
+    """Return the requests that replace the rules of `old` by `new`. An added table is closed."""
     table = text(1, new.table)
     kept = [family for family in old.families if family in new.families]
     requests = removal(old.table, [family for family in old.families if family not in kept])
     requests += [NftRequest(DELRULE, 0, family, table) for family in kept]
     kept_chains = set(kept)
     if set(old.interfaces) != set(new.interfaces):
-        kept_chains.remove(NETDEV)  # on older kernels the interfaces of a chain cannot change
+        kept_chains.remove(NETDEV)  # older kernels cannot change the devices of a chain
         names = chains(NETDEV) if old.interfaces else ()
         requests += [NftRequest(DELCHAIN, 0, NETDEV, table + text(3, name)) for name in names]
     return requests + [

@@ -1,7 +1,7 @@
-"""The gate's tables in the kernel. Creates, opens, closes, checks and deletes them.
+"""Creates, opens, closes, verifies and deletes the gate's tables in the kernel.
 
-Only one thread uses them, and calls wait only for the kernel. New tables are closed. Tables that
-another program has changed are not repaired but created again. An empty `why` means success.
+Only one thread may use them. New tables are closed. Tables that another program has changed are
+recreated, not repaired. An empty `why` means success.
 """
 
 import contextlib
@@ -16,14 +16,14 @@ from watchdog.guardian.network.nft.kernel import NftRefusedError, NftSocket
 from watchdog.plan.model import VipPlan
 
 BLIND_MAX: Final = 5
-"""After so many checks in a row without an answer, the gate counts as lost."""
+"""Number of consecutive failed checks after which the gate counts as lost."""
 _GENERATIONS: Final = 1 << 32
 
 
 class GateResult(NamedTuple):
-    """The result of a call. `remade`: why the tables had to be created again.
+    """The result of a gate operation. `remade` is the reason if the tables were recreated.
 
-    Not every error means `is_lost`: a lease that could not be deleted ends by itself.
+    Not every error sets `is_lost`: a lease that could not be deleted expires by itself.
     """
 
     why: str
@@ -32,23 +32,23 @@ class GateResult(NamedTuple):
 
 
 class GateTables:
-    """All tables of one gate. Nothing is in the kernel before `make`."""
+    """All nftables tables of one gate. Nothing exists in the kernel before `make`."""
 
     def __init__(self, table: str, vips: tuple[VipPlan, ...], kernel: NftSocket) -> None:
         self._table = table
         self._kernel = kernel
         self._interfaces: dict[str, int] = {}
-        """Interfaces with their numbers when the tables were made. A new one has another number."""
+        """The index of each interface when the tables were created. Recreating one changes it."""
         self._prepare(vips)
         self._made: tuple[listing.NftObject, ...] = ()
         self._generation = 0
         self._commits = 0
-        """Our transactions since the generation was read. Each one adds 1 to it."""
+        """Our own transactions since the generation was read. Each increments the generation."""
         self._is_counted = False
-        """False after a transaction that may have changed nothing: then it adds no generation."""
+        """False after a possible no-op transaction, which does not increment the generation."""
         self._is_proven = False
         self._unanswered = 0
-        """Checks in a row without an answer from the kernel."""
+        """Consecutive checks that the kernel did not answer."""
 
     def _prepare(self, vips: tuple[VipPlan, ...]) -> None:
         table, self._vips = self._table, vips
@@ -59,16 +59,16 @@ class GateTables:
         self._closing = leasing.BatchTemplate(leasing.closing(table, self._families))
 
     def make(self) -> None:
-        """Create all tables, closed. Raises OSError that says what the kernel refused."""
+        """Create all tables, closed. Raises OSError, naming the object that the kernel rejected."""
         self._interfaces = _present(self._vips)
         setup = ruleset.GateSetup(self._table, self._vips, tuple(self._interfaces))
         self._do(ruleset.creation(setup))
         self._remember(setup)
 
     def change(self, vips: tuple[VipPlan, ...]) -> str:
-        """Replace the rules by those for `vips`, in one transaction. Returns the error text.
+        """Atomically replace the rules with those for `vips`. Return an error message, or "".
 
-        Call `check` first: what another program has changed would count as ours afterwards.
+        Call `check` first; otherwise another program's changes would be accepted as ours.
         """
         interfaces = _present(vips)
         old = ruleset.GateSetup(self._table, self._vips, tuple(self._interfaces))
@@ -96,10 +96,10 @@ class GateTables:
         self._made = self._list()
         expected = len(ruleset.creation(setup)) - 2 * len(self._families)
         if len(self._made) != expected:
-            self._made = ()  # changed already by another program; the next check creates it again
+            self._made = ()  # another program interfered; the next check recreates the tables
 
     def open(self, no: int, round_no: int, timeout_ms: int) -> GateResult:
-        """Add the ticket of a round. When this returns, the kernel has it."""
+        """Add the ticket of a round to the kernel, synchronously."""
         self._opening.fill(no, round_no, timeout_ms)
         try:
             self._transact(self._opening)
@@ -115,9 +115,9 @@ class GateTables:
     def arm(
         self, no: int, round_no: int, timeout_ms: int, ahead: int = 0, ahead_ms: int = 0
     ) -> GateResult:
-        """Add the lease, and delete the round's ticket. Without the ticket nothing changes.
+        """Add the lease and delete the round's ticket. Nothing changes if the ticket is missing.
 
-        `ahead`: a later round whose ticket is added as well; 0: none.
+        If `ahead` is not 0, the ticket of that later round is added as well.
         """
         how = self._renewing if ahead else self._arming
         how.fill(no, round_no, timeout_ms, ahead, ahead_ms)
@@ -139,7 +139,7 @@ class GateTables:
     def close(self) -> GateResult:
         """Delete the lease and all tickets in one transaction."""
         self._is_proven = False
-        self._is_counted = False  # a transaction that changes nothing adds no generation
+        self._is_counted = False  # a no-op transaction does not increment the generation
         try:
             self._transact(self._closing)
         except NftRefusedError as error:
@@ -151,11 +151,12 @@ class GateTables:
         return GateResult("")
 
     def check(self) -> GateResult:
-        """Check that the tables are as they were created. If not, create them again."""
+        """Verify that the tables are unchanged, and recreate them otherwise."""
         try:
             missing = self._missing()
         except OSError as error:
-            # Other rules may change all the time, or memory may be short. The gate is not lost yet.
+            # The ruleset may be changing constantly, or memory may be short. Retry at the next
+            # check.
             self._unanswered += 1
             return GateResult(_text_of(error), is_lost=self._unanswered >= BLIND_MAX)
         self._unanswered = 0
@@ -178,7 +179,7 @@ class GateTables:
         return ""
 
     def _is_only_ours(self, generation: int) -> bool:
-        """True if no other program has done a transaction since our last listing."""
+        """Return True if no other program has committed a transaction since the last listing."""
         expected = (self._generation + self._commits) % _GENERATIONS
         return bool(self._made) and self._is_counted and generation == expected
 
@@ -201,7 +202,7 @@ class GateTables:
         return GateResult("", remade)
 
     def _prove(self) -> str:
-        """Read the first lease of an escalation back, to be sure that the kernel has it."""
+        """Read back the first lease of an escalation, to verify that the kernel has it."""
         if self._is_proven:
             return ""
         for family in self._families:
@@ -228,7 +229,7 @@ class GateTables:
             try:
                 found += listing.things(self._kernel.ask(question), self._table)
             except FileNotFoundError:
-                continue  # the list is shorter then, which the caller notices
+                continue  # the caller notices the shorter list
             except ValueError as error:
                 raise OSError(errno.EBADMSG, str(error)) from None
         return tuple(found)
@@ -250,7 +251,7 @@ def remove(kernel: NftSocket, table: str) -> None:
 
 
 def _present(vips: tuple[VipPlan, ...]) -> dict[str, int]:
-    """The existing interfaces of these VIPs, with their numbers."""
+    """Return the index of each existing interface of `vips`, by name."""
     found = {}
     for interface in dict.fromkeys(vip.interface for vip in vips):
         with contextlib.suppress(OSError):
@@ -259,9 +260,9 @@ def _present(vips: tuple[VipPlan, ...]) -> dict[str, int]:
 
 
 def _interface_difference(made: Mapping[str, int], present: Mapping[str, int]) -> str:
-    """How the interfaces differ from those that the tables were made with; empty: not at all.
+    """Describe how the interfaces have changed since the tables were created, or return "".
 
-    A chain is deleted together with its interface, and the generation does not change then.
+    Deleting an interface deletes its chain without changing the ruleset's generation.
     """
     for name in {**made, **present}:
         if name not in present:
