@@ -128,7 +128,7 @@ def _for_whom(mode: int) -> str:
 def _noexec(path: str) -> str:
     """Return an explanation if `path` is on a noexec mount, which access(2) does not reveal."""
     is_noexec = os.statvfs(path).f_flag & os.ST_NOEXEC
-    return "on a file system that runs no programs (noexec)" if is_noexec else ""
+    return "on a file system that is mounted noexec" if is_noexec else ""
 
 
 def _touch(path: str) -> None:

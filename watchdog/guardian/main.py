@@ -92,7 +92,7 @@ class Guardian:
         due = self._deadline.next_deadline
         if not self._inputs and due is not None:
             now_ns = clock.now().boot_ns
-            stall = self._meter.look(now_ns, now_ns - due)
+            stall = self._meter.sample(now_ns, now_ns - due)
             if stall:
                 late_ms, stolen_ms = stall
                 self._log.warning("guardian_stalled", late_ms=late_ms, stolen_ms=stolen_ms)

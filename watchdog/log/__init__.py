@@ -1,4 +1,1 @@
-"""What the logs of all processes of a node share: the format, a writer, and a limit per event.
-
-Each process has its own `log.py`, because the processes differ in what they may wait for.
-"""
+"""Logging code shared by all processes: the line format, a writer thread and a rate limit."""

@@ -1,39 +1,37 @@
-"""A limit for the lines of each event, so that no health source can fill the disk.
+"""Rate-limits log lines per event name, so that no client can fill the disk. Pure.
 
-Each event has a stock of lines that fills up again slowly. When it is empty, lines are only
-counted, and the next line that is written contains the count. The stocks are separate, so a flood
-of one event does not hide another. Pure, standard library only: node process and lifecheck use it.
+Each event has its own token bucket, so a flood of one event does not hide another. While a bucket
+is empty its lines are only counted, and the next line that is written reports the count.
 """
 
 from typing import Final
 
-STOCK: Final = 100
-"""Lines of one event that may come at once. Normal operation has fewer."""
+BURST: Final = 100
+"""Bucket size: the largest burst of lines of one event. Normal operation stays below it."""
 PER_S: Final = 1.0
-"""Lines of one event per second, in the long run."""
+"""Refill rate: sustained lines per second for one event."""
 EVENTS_MAX: Final = 256
-"""More events than there are. Their names come from our code, not from input."""
+"""Limit on the number of buckets. Event names come from the code, which has fewer."""
 OTHER: Final = "other"
 
 
 class EventRateLimiter:
-    """The stock of every event."""
+    """A token bucket for each log event, refilled with `per_s` lines per second."""
 
     def __init__(self, per_s: float = PER_S) -> None:
-        """`per_s`: lines of one event per second, in the long run."""
         self._per_s = per_s
-        self._stock: dict[str, tuple[float, float]] = {}
-        """event -> (lines left, time of this count in s)."""
-        self._held_back: dict[str, int] = {}
+        self._buckets: dict[str, tuple[float, float]] = {}
+        """For each event: the tokens left, and when they were counted, in seconds."""
+        self._suppressed: dict[str, int] = {}
 
     def admit(self, event: str, now_s: float) -> int | None:
-        """None: hold this line back. Else write it: so many lines were held back before it."""
-        key = event if event in self._stock or len(self._stock) < EVENTS_MAX else OTHER
-        left, at_s = self._stock.get(key, (float(STOCK), now_s))
-        left = min(float(STOCK), left + max(0.0, now_s - at_s) * self._per_s)
+        """Return None to suppress a log line, or else how many lines were suppressed before it."""
+        key = event if event in self._buckets or len(self._buckets) < EVENTS_MAX else OTHER
+        left, at_s = self._buckets.get(key, (float(BURST), now_s))
+        left = min(float(BURST), left + max(0.0, now_s - at_s) * self._per_s)
         if left < 1:
-            self._stock[key] = left, now_s
-            self._held_back[key] = self._held_back.get(key, 0) + 1
+            self._buckets[key] = left, now_s
+            self._suppressed[key] = self._suppressed.get(key, 0) + 1
             return None
-        self._stock[key] = left - 1, now_s
-        return self._held_back.pop(key, 0)
+        self._buckets[key] = left - 1, now_s
+        return self._suppressed.pop(key, 0)

@@ -1,8 +1,7 @@
-"""The log of the node process and of lifecheck. A thread writes it, so no caller waits.
+"""Writes log lines from a background thread, so that logging never blocks the caller.
 
-If a terminal hangs, a disk is full or one event floods the log, lines are lost; they are counted
-and reported, and nothing else suffers. The guardian has no threads, and the health port has no
-queue: they write their lines themselves.
+If the terminal hangs, the disk is full or one event floods the log, lines are dropped, counted and
+reported later. The guardian and the HTTP process do not use this writer.
 """
 
 import os
@@ -19,11 +18,11 @@ from watchdog.timing import clock
 LINES_MAX: Final = 1000
 CLOSE_TIMEOUT_S: Final = 0.5
 STACK_SIZE: Final = 128 * 1024
-"""Bytes. The stack may be locked in memory, and the thread only writes."""
+"""Stack size of the writer thread, in bytes. It is small because it may be locked in memory."""
 
 
 class LogWriter:
-    """The queue of lines for `fd`, and the thread that empties it."""
+    """A logger with a bounded queue of lines, and a thread that writes them to `fd`."""
 
     def __init__(
         self,
@@ -36,45 +35,45 @@ class LogWriter:
         stamp: Callable[[], str] = clock.timestamp,
         also: Also | None = None,
     ) -> None:
-        """`part`: the process; `now_s`: a clock that only rises; `stamp`: the time of day.
+        """Start the writer thread for the process named `part`.
 
-        `also` gets each line that is not held back, even if nothing reads the log.
+        `now_s` is a monotonic clock, and `stamp` formats the wall-clock time. `also` receives every
+        line that passes the rate limit, even if the queue is full.
         """
         self._style = LogStyle(node, part, as_json)
         self._fd = fd
         self._now_s = now_s
         self._stamp = stamp
         self._also = also
-        self._floods = EventRateLimiter()
+        self._limiter = EventRateLimiter()
         self._lines: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
         # The inherited scheduling class does no harm: the thread sleeps or is blocked in write.
         self._thread = threading.Thread(target=self._write, name="log", daemon=True)
         self._is_open = True
         self.dropped = 0
-        """Lines that were lost and are not reported yet."""
+        """The number of dropped log lines that have not been reported yet."""
         before = threading.stack_size(STACK_SIZE)
         self._thread.start()
         threading.stack_size(before)
 
     def use_json(self, *, is_json: bool) -> None:
-        """Choose the format of the next lines."""
+        """Switch subsequent log lines between the JSON and key=value formats."""
         self._style = self._style._replace(as_json=is_json)
 
     def info(self, event: str, /, **fields: Value) -> None:
-        """Log that something happened."""
         self.put("info", event, fields)
 
     def warning(self, event: str, /, **fields: Value) -> None:
-        """Log something that an operator should look at in working hours."""
+        """Log a problem that an operator should investigate during working hours."""
         self.put("warning", event, fields)
 
     def error(self, event: str, /, **fields: Value) -> None:
-        """Log something that an operator should look at now."""
+        """Log a problem that an operator should investigate immediately."""
         self.put("error", event, fields)
 
     def put(self, level: Level, event: str, fields: Mapping[str, Value]) -> None:
-        """Queue a line, or count it if too many are waiting."""
-        if not self._is_open or (held_back := self._floods.admit(event, self._now_s())) is None:
+        """Queue a log line, or count it as dropped if the queue is full."""
+        if not self._is_open or (held_back := self._limiter.admit(event, self._now_s())) is None:
             return
         if self._also is not None:
             self._also(level, event, fields)
@@ -86,7 +85,7 @@ class LogWriter:
         self._lines.put(self._line(level, event, {**fields, **more}))
 
     def close(self) -> None:
-        """Write what is queued, within CLOSE_TIMEOUT_S, and end the thread."""
+        """Flush the queue and stop the writer thread, waiting at most CLOSE_TIMEOUT_S."""
         if self._is_open:
             self._is_open = False
             self._report_lost()

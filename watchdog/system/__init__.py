@@ -1,1 +1,1 @@
-"""Access to Linux and to files, for all processes. Standard library only."""
+"""Linux interfaces and file handling shared by all processes. Standard library only."""

@@ -1,10 +1,8 @@
-"""Stolen time: processor time that the hypervisor gave to others while this machine needed it.
+"""Measures CPU steal time: how long the hypervisor kept this virtual machine from running.
 
-A virtual machine without a processor cannot renew a lease, although nothing on it is at fault. So
-the log says how much was stolen, to explain a failover. The source is `steal` in /proc/stat
-(proc_stat(5)), in ticks of 10 ms for each processor. It is 0 without a hypervisor, and may be
-updated a little late, after the processor is back. Standard library only: guardian and node process
-use it.
+A stalled virtual machine cannot renew its lease, so the steal time is logged to explain the
+failover. The source is the `steal` column of /proc/stat (proc_stat(5)), in 10 ms ticks per CPU. It
+is 0 without a hypervisor, and may be updated shortly after the CPU resumes.
 """
 
 import os
@@ -15,15 +13,15 @@ from watchdog.timing.instant import MS, SECOND
 
 STAT: Final = "/proc/stat"
 READ_MAX: Final = 1 << 17
-"""Bytes. The rows of the processors come first, and more do not fit in any machine that we know."""
+"""Bytes to read from /proc/stat. The CPU rows come first, and fit even on the largest hosts."""
 STEAL: Final = 8
-"""Index in a row: name, user, nice, system, idle, iowait, irq, softirq, steal."""
+"""Column of the steal time: name, user, nice, system, idle, iowait, irq, softirq, steal."""
 FRESH_NS: Final = SECOND
 TICK_MS: Final = 1000 // os.sysconf("SC_CLK_TCK")
 
 
 def parse(stat: bytes) -> dict[bytes, int]:
-    """Milliseconds stolen since the boot, per processor; empty if the kernel does not report it."""
+    """Return each CPU's steal time since boot, in ms; empty if the kernel does not report it."""
     rows = (line.split() for line in stat.splitlines() if line.startswith(b"cpu"))
     return {
         row[0]: int(row[STEAL]) * TICK_MS for row in rows if row[0] != b"cpu" and len(row) > STEAL
@@ -31,7 +29,7 @@ def parse(stat: bytes) -> dict[bytes, int]:
 
 
 def read(path: str = STAT) -> dict[bytes, int]:
-    """As `of`, for the present contents of /proc/stat."""
+    """Read each CPU's steal time since boot from /proc/stat, in ms; empty if it is unreadable."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
@@ -43,27 +41,26 @@ def read(path: str = STAT) -> dict[bytes, int]:
 
 
 def most_ms(before: dict[bytes, int], after: dict[bytes, int]) -> int:
-    """The largest loss of one processor in between. Some kernels count back at times: then 0."""
+    """Return the largest steal time of any CPU between two readings, ignoring decreases."""
     return max([0, *(ms - before.get(cpu, ms) for cpu, ms in after.items())])
 
 
 class StealMeter:
-    """Measures late wake-ups, and the time stolen meanwhile or up to a second before."""
+    """Reports scheduling delays of at least `stall_ns`, each with the recent CPU steal time."""
 
     def __init__(
-        self, stall_ns: int, now_ns: int, look: Callable[[], dict[bytes, int]] = read
+        self, stall_ns: int, now_ns: int, read: Callable[[], dict[bytes, int]] = read
     ) -> None:
-        """`stall_ns`: wake-ups that are less late are not reported."""
         self._stall_ns = stall_ns
-        self._read = look
-        self._before = look()
+        self._read = read
+        self._before = read()
         self._before_ns = now_ns
 
-    def look(self, now_ns: int, late_ns: int) -> tuple[int, int] | None:
-        """(ms late, ms stolen), or None if this wake-up is not late.
+    def sample(self, now_ns: int, late_ns: int) -> tuple[int, int] | None:
+        """Return (delay, steal time) in ms for a timer that fired `late_ns` late; None if on time.
 
-        Call it at every wake-up: the stolen time is counted from the last reading, which is renewed
-        once a second.
+        Call this at every wake-up. Steal time is counted from the previous reading of /proc/stat,
+        which is refreshed once a second.
         """
         is_late = late_ns >= self._stall_ns
         if not is_late and now_ns - self._before_ns < FRESH_NS:

@@ -1,20 +1,16 @@
-"""Remedies: what an operator can do when a file or directory cannot be written.
-
-The advice depends on the errno, not on the file: a full disk needs free space, whatever was to be
-written. So all processes give the same advice.
-"""
+"""Advice for operators after a failed write, chosen by errno and shared by all processes."""
 
 import errno
 from typing import Final
 
 _REMEDIES: Final = {
-    errno.ENOSPC: "free some space there (`df -h`; when it shows some, files: `df -i`)",
-    errno.EDQUOT: "free some space there, or raise the quota",
-    errno.EROFS: "the file system is read-only: `dmesg` may say why; make it writable",
-    errno.EIO: "the disk has a fault: look at `dmesg`, or use another disk",
+    errno.ENOSPC: "free some space on that file system (check `df -h`, and `df -i` for inodes)",
+    errno.EDQUOT: "free some space on that file system, or raise the quota",
+    errno.EROFS: "the file system is read-only: check `dmesg`, then remount it read-write",
+    errno.EIO: "the disk reported an I/O error: check `dmesg`, or use another disk",
 }
 
 
 def remedy(error: OSError, otherwise: str) -> str:
-    """The advice for `error` if the file system is the cause; `otherwise` for any other cause."""
+    """Return advice for `error` if the file system is its cause, and `otherwise` if not."""
     return _REMEDIES.get(error.errno or 0, otherwise)

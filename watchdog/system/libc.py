@@ -1,7 +1,4 @@
-"""System calls that Python 3.11 does not offer: timerfd, mlockall, prctl and a few more.
-
-A failure is an OSError with its errno, as everywhere in Python.
-"""
+"""Wraps system calls that Python 3.11 lacks, such as timerfd and prctl. Failures raise OSError."""
 
 import contextlib
 import ctypes
@@ -19,7 +16,7 @@ PR_SET_CHILD_SUBREAPER: Final = 36
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 _TimerSpec: Final = ctypes.c_long * 4
-"""struct itimerspec: interval (s, ns), value (s, ns). In glibc, time_t is as long as long here."""
+"""struct itimerspec: interval (s, ns), value (s, ns). Assumes that time_t is a long."""
 
 
 def _checked(result: int, call: str) -> int:
@@ -30,7 +27,7 @@ def _checked(result: int, call: str) -> int:
 
 
 def timerfd_create() -> int:
-    """A descriptor that becomes readable by CLOCK_BOOTTIME, which goes on during a suspend."""
+    """Create a timer descriptor on CLOCK_BOOTTIME, which keeps counting during a suspend."""
     return _checked(_LIBC.timerfd_create(CLOCK_BOOTTIME, TFD_FLAGS), "timerfd_create")
 
 
@@ -42,7 +39,7 @@ def timerfd_settime(fd: int, at_ns: int) -> None:
 
 
 def mlockall() -> None:
-    """Keep every page in memory once it is used: a page fault may have to wait for a disk."""
+    """Lock this process's pages in memory on first use, so that they are never paged out."""
     _checked(_LIBC.mlockall(MCL_CURRENT | MCL_FUTURE | MCL_ONFAULT), "mlockall")
 
 
@@ -52,19 +49,19 @@ def become_subreaper() -> None:
 
 
 def syscall(number: int, *arguments: int | bytes | ctypes.Array[ctypes.c_char] | None) -> int:
-    """Make a system call by its number, because the C library may not have a function for it."""
-    words = [ctypes.c_long(word) if isinstance(word, int) else word for word in arguments]
-    return _checked(_LIBC.syscall(number, *words), f"system call {number}")
+    """Make a system call by number, for calls that the C library may not wrap."""
+    values = [ctypes.c_long(value) if isinstance(value, int) else value for value in arguments]
+    return _checked(_LIBC.syscall(number, *values), f"system call {number}")
 
 
 def ioctl(fd: int, request: int, argument: ctypes.c_char_p) -> int:
-    """ioctl with a pointer to a text. Python's own passes a copy in another kind of buffer."""
+    """Make an ioctl with a pointer to a string; `fcntl.ioctl` would pass a copy instead."""
     return _checked(_LIBC.ioctl(fd, ctypes.c_ulong(request), argument), "ioctl")
 
 
 @contextlib.contextmanager
 def as_user(uid: int, gid: int) -> Iterator[None]:
-    """Look at /proc as this user, if we are root: other processes show more to their own user."""
+    """If running as root, switch the fsuid and fsgid, in order to read a user's /proc files."""
     if os.geteuid() != 0:
         yield
         return
@@ -77,7 +74,7 @@ def as_user(uid: int, gid: int) -> Iterator[None]:
         _LIBC.setfsgid(os.getegid())
 
 
-def mount(kind: str, place: str, options: str) -> None:
-    """Mount a file system that has no device. Raises OSError."""
+def mount(kind: str, target: str, options: str) -> None:
+    """Mount a virtual file system of type `kind`. Raises OSError."""
     name = kind.encode()
-    _checked(_LIBC.mount(name, place.encode(), name, ctypes.c_ulong(0), options.encode()), "mount")
+    _checked(_LIBC.mount(name, target.encode(), name, ctypes.c_ulong(0), options.encode()), "mount")

@@ -1,6 +1,6 @@
-"""Netlink messages: how they are built and split. Pure; the sockets are elsewhere.
+"""Encodes and decodes netlink messages, without any I/O.
 
-netlink(7), rtnetlink(7), linux/netlink.h, linux/if_addr.h.
+See netlink(7), rtnetlink(7), linux/netlink.h and linux/if_addr.h.
 """
 
 import errno
@@ -25,13 +25,13 @@ NLM_F_EXCL: Final = 0x200
 NLM_F_DUMP: Final = 0x300
 NLM_F_CREATE: Final = 0x400
 NLM_F_DUMP_INTR: Final = 0x10
-"""Something changed during the dump: entries may be missing."""
+"""Set if the kernel's table changed during a dump, so that entries may be missing."""
 IFA_ADDRESS: Final = 1
 IFA_LOCAL: Final = 2
 ERRNO_MAX: Final = 4095
-"""The kernel's own bound (linux/err.h)."""
+"""The largest errno that the kernel returns (linux/err.h)."""
 RECEIVE_SIZE: Final = 65536
-"""Bytes for one `recv`: the kernel never sends more at once."""
+"""Buffer size for `recv`. The kernel never sends a larger netlink datagram."""
 IP_SIZES: Final = {socket.AF_INET: 4, socket.AF_INET6: 16}
 
 ERROR: Final = struct.Struct("=i")
@@ -39,12 +39,12 @@ HEADER: Final = struct.Struct("=IHHII")
 ADDRESS: Final = struct.Struct("=BBBBI")
 """ifaddrmsg: family, prefix length, flags, scope, interface."""
 LINK: Final = struct.Struct("=BxHiII")
-"""ifinfomsg: family, kind of hardware, interface, flags, changed flags."""
+"""ifinfomsg: family, hardware type, interface, flags, changed flags."""
 ATTRIBUTE: Final = struct.Struct("=HH")
 
 
 class NetlinkMessage(NamedTuple):
-    """One message: its type, flags, sequence number, and the bytes after the header."""
+    """A netlink message: its type, flags, sequence number, and the bytes after the header."""
 
     kind: int
     flags: int
@@ -53,18 +53,18 @@ class NetlinkMessage(NamedTuple):
 
 
 def request(kind: int, flags: int, seq: int, body: bytes) -> bytes:
-    """Bytes of one request."""
+    """Encode a netlink request."""
     return HEADER.pack(HEADER.size + len(body), kind, flags | NLM_F_REQUEST, seq, 0) + body
 
 
 def attribute(kind: int, value: bytes) -> bytes:
-    """One attribute, padded to four bytes."""
+    """Encode a netlink attribute, padded to a multiple of four bytes."""
     padding = b"\0" * (-len(value) % 4)
     return ATTRIBUTE.pack(ATTRIBUTE.size + len(value), kind) + value + padding
 
 
 def messages(data: bytes) -> Iterator[NetlinkMessage]:
-    """Split what one `recv` returned. Raises OSError for a message of an impossible size."""
+    """Split a netlink datagram into messages. Raises OSError if one has an invalid length."""
     at = 0
     while at + HEADER.size <= len(data):
         size, kind, flags, seq, _ = HEADER.unpack_from(data, at)
@@ -75,7 +75,7 @@ def messages(data: bytes) -> Iterator[NetlinkMessage]:
 
 
 def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """The attributes of a message: kind and value; ends at one of an impossible size."""
+    """Yield the type and value of each netlink attribute, stopping at an invalid length."""
     at = 0
     while at + ATTRIBUTE.size <= len(data):
         size, kind = ATTRIBUTE.unpack_from(data, at)
@@ -86,7 +86,7 @@ def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def error_of(body: bytes) -> int:
-    """Errno of an NLMSG_ERROR message; 0 is an acknowledgement. Raises OSError if it has none."""
+    """Return the errno in an NLMSG_ERROR body; 0 is an acknowledgement. Raises OSError if short."""
     if len(body) < ERROR.size:
         raise OSError(errno.EBADMSG, "netlink: an error without its number")
     code = -int(ERROR.unpack_from(body)[0])

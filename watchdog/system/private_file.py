@@ -1,4 +1,4 @@
-"""Reads and replaces a file that contains keys. After a crash it is the old file or the new one."""
+"""Reads and atomically replaces files that contain secret keys."""
 
 import contextlib
 import os
@@ -6,7 +6,7 @@ from pathlib import Path
 
 
 def read(path: Path, size_max: int) -> bytes:
-    """The first bytes. It follows no link, and does not wait on a fifo. Raises OSError."""
+    """Read up to `size_max` bytes, without following a link or blocking on a FIFO."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         return os.read(descriptor, size_max)
@@ -15,7 +15,7 @@ def read(path: Path, size_max: int) -> bytes:
 
 
 def replace(path: Path, content: bytes) -> None:
-    """Make `content` durable under this name, with mode 0600 and the same owner. Raises OSError."""
+    """Atomically and durably replace `path`, with mode 0600 and the same owner. Raises OSError."""
     draft = path.with_name(f".{path.name}.draft")
     draft.unlink(missing_ok=True)
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)

@@ -1,11 +1,10 @@
-"""Two slots in one file: a record that survives a power cut, or is known to be damaged by it.
+"""The format of a two-slot file, whose record either survives a power cut or is known damaged.
 
-Each write goes to the slot without the newest record, so an interrupted write cannot damage that
-one. A slot counts only if its SHA-256 is valid, and it belongs to this cluster and node. If the
-other slot is damaged, the record may be older than what was promised, so it is only a lower bound.
-Slots have 4096 bytes at fixed places. Except in large clusters a record fits into one 512-byte
-sector, which disks write completely or not at all. Pure, standard library only: the node process
-and the guardian each have such a file.
+Each write goes to the slot that does not hold the newest record, so an interrupted write cannot
+damage that record. A slot is valid only if its SHA-256 matches and it belongs to this cluster and
+node. If the other slot is damaged, the valid record may be older than the last one acknowledged, so
+it is only a lower bound. Slots are 4096 bytes at fixed offsets. Except in large clusters, a record
+fits in one 512-byte sector, which disks write atomically. Pure; slot_file does the I/O.
 """
 
 import hashlib
@@ -23,7 +22,7 @@ FILE_SIZE: Final = SLOTS * SLOT_SIZE
 _MAGIC: Final = b"QDSLOT"
 _VERSION: Final = 1
 _HEAD: Final = struct.Struct(">6sBBHQ32s")
-"""Magic, version, length of node, length of payload, seq, cluster id. Then node, payload, sum."""
+"""Magic, version, name length, payload length, seq, cluster ID. Name, payload and hash follow."""
 _SUM_SIZE: Final = hashlib.sha256().digest_size
 _NODE_SIZE_MAX: Final = 63
 
@@ -32,19 +31,19 @@ class SlotDamage(Enum):
     """Why the contents of a file cannot be trusted."""
 
     BLANK = "blank"
-    """Nothing was ever written."""
+    """The file has never been written."""
     DAMAGED = "damaged"
-    """Something was written but cannot be read: the newest record may be lost."""
+    """Part of the file is invalid, so the newest record may be lost."""
     FOREIGN = "foreign"
-    """Valid, but written by another node or for another cluster."""
+    """The file is valid, but was written by another node or for another cluster."""
 
 
 @dataclass(frozen=True, slots=True)
 class SlotContents:
-    """The result of reading a file of two slots.
+    """The result of reading a two-slot file.
 
-    Without a fault, `payload` is the newest record. If it is DAMAGED and has a payload, this is an
-    older record, good as a lower bound only. After any fault, write the first record to both slots,
+    If `fault` is None, `payload` is the newest record. If it is DAMAGED, any payload may be an
+    older record, and is only a lower bound. After any fault, write the next record to both slots,
     `next_slot` first; otherwise the next start finds the damage again.
     """
 
@@ -53,12 +52,12 @@ class SlotContents:
     next_slot: int
     fault: SlotDamage | None
     detail: str = ""
-    """The fault as text for an operator."""
+    """A description of `fault` for operators."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Slot:
-    """One slot as read. If `fault` is None, seq and payload are valid and belong to this node."""
+    """A decoded slot. If `fault` is None, `seq` and `payload` are valid and belong to this node."""
 
     index: int
     fault: SlotDamage | None
@@ -68,14 +67,14 @@ class _Slot:
 
 
 def offset(slot: int) -> int:
-    """Where slot 0 or 1 begins in the file, in bytes."""
+    """Return the byte offset of slot 0 or 1 in the file."""
     return slot * SLOT_SIZE
 
 
 def encode(seq: int, payload: bytes, cluster_id: bytes, node: str) -> bytes:
-    """The SLOT_SIZE bytes to write at `offset(slot)`. A record that does not fit is a bug.
+    """Encode a record as the SLOT_SIZE bytes of one slot. The record must fit.
 
-    `seq` is 1 for the first record of a file, and rises with every other one.
+    `seq` is 1 for the first record of a file, and increases with every write.
     """
     name = node.encode("ascii")
     assert len(cluster_id) == 32
@@ -88,7 +87,7 @@ def encode(seq: int, payload: bytes, cluster_id: bytes, node: str) -> bytes:
 
 
 def choose(raw: bytes, cluster_id: bytes, node: str) -> SlotContents:
-    """The newest record in `raw`, the bytes of the whole file. Never raises."""
+    """Return the newest record in `raw`, the contents of the whole file. Never raises."""
     if not any(raw):
         return SlotContents(None, 0, 0, SlotDamage.BLANK, "nothing was ever written")
     read = [_read(index, raw, cluster_id, node) for index in range(SLOTS)]
@@ -105,7 +104,7 @@ def choose(raw: bytes, cluster_id: bytes, node: str) -> SlotContents:
 
 
 def _damage(raw: bytes, read: list[_Slot]) -> Iterator[str]:
-    """Every sign that the newest record may be lost."""
+    """Yield a description of each sign that the newest record may be lost."""
     yield from (slot.detail for slot in read if slot.fault is SlotDamage.DAMAGED)
     if len(raw) != FILE_SIZE:
         yield f"the file has {len(raw)} bytes instead of {FILE_SIZE}"
@@ -114,7 +113,7 @@ def _damage(raw: bytes, read: list[_Slot]) -> Iterator[str]:
         yield "two different records have the same number"
     for slot, other in ((first, second), (second, first)):
         if slot.fault is SlotDamage.BLANK and other.seq > 1:
-            yield f"slot {slot.index} is blank, and had a record once"
+            yield f"slot {slot.index} is blank but should hold a record"
 
 
 def _read(index: int, raw: bytes, cluster_id: bytes, node: str) -> _Slot:

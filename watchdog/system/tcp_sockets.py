@@ -12,7 +12,10 @@ NETLINK_SOCK_DIAG: Final = 4
 SOCK_DIAG_BY_FAMILY: Final = 20
 SOCK_DESTROY: Final = 21
 OPEN_STATES: Final = sum(1 << state for state in (1, 3, 4, 8, 9, 11))
-"""ESTABLISHED, SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK, CLOSING: the other end may still wait."""
+"""TCP states in which the peer may still be waiting.
+
+They are ESTABLISHED, SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK and CLOSING.
+"""
 
 _LISTENING: Final = 1 << 10
 _V4_MAPPED: Final = bytes(10) + b"\xff\xff"
@@ -25,7 +28,7 @@ _REPLY: Final = struct.Struct("=BBxx48s")
 
 
 class TcpEndpoints(NamedTuple):
-    """Both ends of a connection. An address has 4 or 16 bytes."""
+    """The ports and addresses of a TCP connection. An address has 4 or 16 bytes."""
 
     local_port: int
     remote_port: int
@@ -34,17 +37,17 @@ class TcpEndpoints(NamedTuple):
 
     @property
     def family(self) -> socket.AddressFamily:
-        """AF_INET also for an IPv4 client of a dual-stack listener."""
+        """The address family; AF_INET even for an IPv4 client of a dual-stack listener."""
         return socket.AF_INET if len(self.local) == 4 else socket.AF_INET6
 
     def encode(self) -> bytes:
-        """One record of 36 bytes, with IPv4 addresses written as ::ffff:10.0.0.1."""
+        """Encode the endpoints as a 36-byte record, with IPv4 addresses as ::ffff:10.0.0.1."""
         prefix = _V4_MAPPED if len(self.local) == 4 else b""
         return _ENDPOINTS.pack(*self[:2], prefix + self.local, prefix + self.remote)
 
 
 def decode(records: bytes) -> Iterator[TcpEndpoints]:
-    """Decode concatenated records. One that is truncated or mixes address families is skipped."""
+    """Decode records from `TcpEndpoints.encode`, skipping truncated and mixed-family ones."""
     whole = records[: len(records) - len(records) % _ENDPOINTS.size]
     for local_port, remote_port, *addresses in _ENDPOINTS.iter_unpack(whole):
         local, remote = (address.removeprefix(_V4_MAPPED) for address in addresses)
@@ -77,7 +80,10 @@ def abort(connection: TcpEndpoints, interface: int) -> None:
 
 
 def abort_half_open_clients(connections: Iterable[TcpEndpoints], interface: int) -> None:
-    """Abort the remote end of each connection if only that end exists here. Raises OSError."""
+    """Abort this host's client sockets of `connections` that have no server socket here.
+
+    Raises OSError.
+    """
     with _open_netlink() as kernel:
         for server in connections:
             ends = TcpEndpoints(server.remote_port, server.local_port, server.remote, server.local)

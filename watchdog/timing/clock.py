@@ -1,7 +1,7 @@
-"""The only module that reads clocks: the two of `watchdog.timing.instant`, and the time of day.
+"""Reads the system clocks on behalf of all other modules.
 
-Decisions use CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW. The time of day is for people. The only
-decision that uses it is the term after a formation (docs/election.md, "Clocks").
+Decisions use CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW. Wall-clock time is for display; the only
+decision that uses it is the first term after a cluster bootstrap (docs/election.md, "Clocks").
 """
 
 import time
@@ -10,7 +10,7 @@ from watchdog.timing.instant import MS, SECOND, Instant
 
 
 def now() -> Instant:
-    """Both clocks, in nanoseconds."""
+    """Read CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW, in nanoseconds."""
     return Instant(
         time.clock_gettime_ns(time.CLOCK_BOOTTIME),
         time.clock_gettime_ns(time.CLOCK_MONOTONIC_RAW),
@@ -18,26 +18,26 @@ def now() -> Instant:
 
 
 def now_ms() -> int:
-    """CLOCK_BOOTTIME in whole milliseconds. It goes on during a suspend."""
+    """Return CLOCK_BOOTTIME, which keeps counting during a suspend, in whole milliseconds."""
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // MS
 
 
 def boot_s() -> float:
-    """CLOCK_BOOTTIME in seconds."""
+    """Return CLOCK_BOOTTIME in seconds."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def pause(seconds: float) -> None:
-    """Sleep. Only where no event loop runs: for locks and orphans at the start and the end."""
+    """Block the calling thread. Use only outside an event loop, as in start-up and shutdown."""
     time.sleep(seconds)
 
 
 def wall_ms() -> int:
-    """Unix time in milliseconds. Never used to measure elapsed time."""
+    """Return Unix time in milliseconds. Never use it to measure elapsed time."""
     return time.time_ns() // MS
 
 
 def timestamp(unix_ms: int | None = None) -> str:
-    """`unix_ms`, or the present time, for people and log collectors (UTC, RFC 3339)."""
+    """Format `unix_ms`, by default the current time, as an RFC 3339 timestamp in UTC."""
     seconds, ms = divmod(wall_ms() if unix_ms is None else unix_ms, SECOND // MS)
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)) + f".{ms:03d}Z"

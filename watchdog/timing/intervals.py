@@ -1,6 +1,6 @@
-"""Every duration of the election, in nanoseconds.
+"""The intervals and timeouts of the election, in nanoseconds.
 
-`watchdog.config.timing` computes them from the configuration file and checks the inequalities
+`watchdog.config.timing` derives them from the configuration file and checks the inequalities
 between them. Messages between peers carry whole milliseconds.
 """
 
@@ -11,61 +11,61 @@ from watchdog.timing.instant import MS
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The durations that one configuration gives; the same on every node of the cluster."""
+    """The election's intervals and timeouts, which are the same on every node of a cluster."""
 
     beacon_ns: int
-    """The leader starts a round this often. HELLO has the same interval."""
+    """Interval between the leader's lease renewals (BEACON rounds), and between HELLO messages."""
     repeat_ns: int
-    """A round without a quorum is followed by a new one after this time."""
+    """Delay before the leader retries a lease renewal that no quorum has acknowledged."""
     soft_ns: int
-    """A lease lasts this long after its round was sent. Then the guardian starts to go off."""
+    """Lease duration, from the sending of a renewal. On expiry the guardian de-escalates."""
     deesc_ns: int
-    """Time limit of the de-escalation hook; 0 without one."""
+    """Timeout of the de-escalation hook; 0 if there is no such hook."""
     drop_ns: int
-    """Time limit for removing the VIPs."""
+    """Time allowed for removing the VIPs."""
     slack_ns: int
-    """How late the guardian may get a processor."""
+    """The longest scheduling delay of the guardian that the timing allows for."""
     ticket_ns: int
-    """How long after its sending a round may still open the kernel gate."""
+    """How long after it was sent a lease renewal may still open the kernel gate for the VIPs."""
     hard_ns: int
-    """This long after the round was sent, the node is off."""
+    """Time from the sending of the last lease renewal by which the VIPs must be released."""
     promise_ns: int
-    """The shortest promise of a voter, and the shortest sit-out after a start."""
+    """Minimum time that a voter refuses other candidates after a renewal, or after starting."""
     slot_ns: int
-    """Delay between the starts of two candidates of successive rank."""
+    """Delay between the election timeouts of two candidates of successive rank."""
     jitter_ns: int
-    """The longest random part of this delay."""
+    """Maximum random delay added to a candidate's election timeout."""
     window_ns: int
-    """How long voters refuse a candidate because of a better one."""
+    """How long voters refuse a candidate because a better-ranked one is available."""
     reach_ns: int
-    """A peer is reachable if a message of it arrived within this time."""
+    """A peer counts as reachable if a message from it has arrived within this time."""
     vote_wait_ns: int
-    """A candidacy without a quorum ends after this time. So does a lead that has not escalated."""
+    """Timeout for a candidate to win a quorum, and for a new leader to escalate."""
     retry_min_ns: int
-    """The shortest wait before the next candidacy. The wait is random."""
+    """Lower bound of the random backoff after a failed candidacy."""
     retry_max_ns: int
-    """The longest wait before the next candidacy."""
+    """Upper bound of the random backoff after a failed candidacy."""
     min_left_ns: int
-    """An escalation starts only if this much of the lease is left."""
+    """Minimum remaining lease time needed to start an escalation."""
     rtt_max_ns: int
-    """The longest round trip for which the other durations are made."""
+    """The longest network round trip that the timing allows for."""
     probe_ns: int
-    """How long the first probe for a VIP takes."""
+    """Duration of the first probe for another host that still answers for a VIP."""
     standdown_ns: int
-    """How long a node that lost or gave up the lead ranks behind all others."""
+    """How long a node ranks behind all others after it has lost or resigned the leadership."""
     reserve_ns: int
-    """How long voters keep their votes for a named successor."""
+    """How long voters reserve their votes for the successor that a resigning leader has named."""
     failback_delay_ns: int
-    """How long a better node must be fit before it gets the lead back."""
+    """How long a preferred node must be eligible before the leadership returns to it."""
     escalation_timeout_ns: int
-    """Time limit of the escalation hook."""
+    """Timeout of the escalation hook."""
 
     @property
     def hard_ms(self) -> int:
-        """The hard bound as it travels in VOTE, BEACON and HELLO (whole ms, rounded up)."""
+        """`hard_ns` as sent in VOTE, BEACON and HELLO messages: whole ms, rounded up."""
         return -(-self.hard_ns // MS)
 
     @property
     def promise_ms(self) -> int:
-        """The promise as it travels in HELLO (whole ms, rounded down: never claim more)."""
+        """`promise_ns` as sent in HELLO messages: whole ms, rounded down so as not to overstate."""
         return self.promise_ns // MS

@@ -1,26 +1,26 @@
-"""How late this process woke up recently, to explain why a lease was lost.
+"""Tracks a process's recent scheduling delays, so that the log can explain a lost lease.
 
-It decides nothing. If the machine gave the process no processor time, neither the node nor the
-network is at fault, and the log must say so. Pure; node process and guardian have one each.
+If the process got no CPU time, neither the node nor the network has failed. No decision depends on
+these figures. Pure.
 """
 
 from typing import Final
 
 from watchdog.timing.instant import SECOND, Instant, elapsed_hi
 
-MEMORY_NS: Final = 2 * SECOND
-"""Late wake-ups within 2 s of each other are added up; older ones are forgotten."""
+WINDOW_NS: Final = 2 * SECOND
+"""Scheduling delays less than this far apart are added up; older ones are discarded."""
 
 
 class LagAccumulator:
-    """The recent late wake-ups, added up."""
+    """The sum of a process's recent scheduling delays, and of the CPU steal time during them."""
 
     def __init__(self) -> None:
         self._at: Instant | None = None
         self._late_ms = self._stolen_ms = 0
 
-    def note(self, late_ms: int, stolen_ms: int, now: Instant) -> None:
-        """Add a wake-up that was `late_ms` late. The hypervisor took `stolen_ms` meanwhile."""
+    def record(self, late_ms: int, stolen_ms: int, now: Instant) -> None:
+        """Record a scheduling delay of `late_ms`, with `stolen_ms` of CPU steal time."""
         if not self._is_fresh(now):
             self._late_ms = self._stolen_ms = 0
         self._at = now
@@ -28,11 +28,11 @@ class LagAccumulator:
         self._stolen_ms += stolen_ms
 
     def explain(self, why: str, now: Instant) -> str:
-        """`why`, followed by the recent late wake-ups, if there were any."""
+        """Return the reason `why`, with any recent scheduling delay appended."""
         if not self._is_fresh(now):
             return why
         stolen = f", {self._stolen_ms} ms taken by its hypervisor" if self._stolen_ms else ""
         return f"{why}; it woke {self._late_ms} ms late{stolen}"
 
     def _is_fresh(self, now: Instant) -> bool:
-        return self._at is not None and elapsed_hi(now, self._at) < MEMORY_NS
+        return self._at is not None and elapsed_hi(now, self._at) < WINDOW_NS

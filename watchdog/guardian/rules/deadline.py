@@ -101,7 +101,7 @@ class Deadline:
         self._now = now
         self._out.clear()
         if isinstance(event, act.TimerLate):  # first, because expire() logs the delay
-            self._holding.lateness.note(event.late_ms, event.stolen_ms, now)
+            self._holding.lateness.record(event.late_ms, event.stolen_ms, now)
         self._holding.expire(now)
         self._take(event)
         self._holding.look()

@@ -22,7 +22,7 @@ class LoopLagMonitor:
     def tick(self, due_ns: int) -> Ticked | Stalled:
         """The event for a timer that was due at `due_ns`: Ticked, or Stalled if it is late."""
         now_ns = self._boot_ns()
-        stall = self._meter.look(now_ns, now_ns - due_ns)
+        stall = self._meter.sample(now_ns, now_ns - due_ns)
         if stall is None:
             return Ticked()
         late_ms, stolen_ms = stall

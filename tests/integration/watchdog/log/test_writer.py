@@ -1,31 +1,30 @@
-"""The thread that writes the log: logging never waits for the reader of the log."""
+"""The log writer thread: logging never blocks on the reader of the log."""
 
 import fcntl
 import json
 import os
 
-from watchdog.log.rate_limit import STOCK
+from watchdog.log.rate_limit import BURST
 from watchdog.log.writer import LINES_MAX, LogWriter
 
 
 def writing(fd: int) -> LogWriter:
-    """A writer with a fixed time in its lines."""
+    """Create a writer with a fixed timestamp."""
     return LogWriter("a", "node", fd=fd, now_s=lambda: 5.0, stamp=lambda: "now")
 
 
 def line(event: str, more: str = "", level: str = "info") -> bytes:
-    """The line that it writes."""
+    """Return the expected log line."""
     return f"event={event} level={level} node=a part=node {more}at=now\n".encode()
 
 
-def test_a_stuck_reader_costs_lines_and_never_the_caller() -> None:
-    """The thread hangs in write. The caller counts the lost lines and goes on."""
+def test_a_blocked_reader_drops_lines_and_never_blocks_the_caller() -> None:
     reader, writer = os.pipe()
     size = fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)
     os.write(writer, b"\n" * size)
     log = writing(writer)
     for number in range(LINES_MAX + 10):
-        log.put("info", f"e{number // STOCK}", {})
+        log.put("info", f"e{number // BURST}", {})
     lost = log.dropped
     fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, 1 << 20)
     assert 9 <= lost <= 10, "one line may be in the hands of the writer"
@@ -40,7 +39,6 @@ def test_a_stuck_reader_costs_lines_and_never_the_caller() -> None:
 
 
 def test_lost_lines_are_reported_with_the_next_line() -> None:
-    """So the reader knows that lines are missing."""
     reader, writer = os.pipe()
     log = writing(writer)
     log.dropped = 3
@@ -52,8 +50,8 @@ def test_lost_lines_are_reported_with_the_next_line() -> None:
         assert lines.read() == told + line("next")
 
 
-def test_nothing_is_written_after_the_end() -> None:
-    """The descriptor may belong to another file then. A second `close` does nothing."""
+def test_nothing_is_written_after_close() -> None:
+    """The descriptor may have been reused by then. A second `close` has no effect."""
     reader, writer = os.pipe()
     log = writing(writer)
     log.close()
@@ -64,8 +62,7 @@ def test_nothing_is_written_after_the_end() -> None:
         assert lines.read() == b""
 
 
-def test_a_closed_log_only_loses_its_lines() -> None:
-    """A broken pipe must not end the node process."""
+def test_a_broken_pipe_only_drops_lines() -> None:
     reader, writer = os.pipe()
     os.close(reader)
     log = writing(writer)
@@ -75,21 +72,20 @@ def test_a_closed_log_only_loses_its_lines() -> None:
     assert log.dropped >= 1
 
 
-def test_a_flood_of_one_event_is_cut_and_hides_no_other() -> None:
-    """A client may cause thousands of lines in a second."""
+def test_a_flood_of_one_event_is_limited_and_hides_no_other_event() -> None:
     reader, writer = os.pipe()
     log = writing(writer)
-    for _ in range(10 * STOCK):
+    for _ in range(10 * BURST):
         log.put("info", "inform_received", {})
     log.put("info", "escalated", {})
     log.close()
     os.close(writer)
     with os.fdopen(reader, "rb") as lines:
-        assert lines.read() == STOCK * line("inform_received") + line("escalated")
+        assert lines.read() == BURST * line("inform_received") + line("escalated")
 
 
-def test_lines_reach_the_descriptor_with_writer_level_and_time() -> None:
-    """Every line begins like those of the guardian. A field cannot replace these values."""
+def test_lines_carry_the_process_name_level_and_time() -> None:
+    """A field cannot override these values."""
     reader, writer = os.pipe()
     log = LogWriter("alpha", "node", fd=writer)
     log.info("link_opened", peer="beta", node="forged")
@@ -104,7 +100,6 @@ def test_lines_reach_the_descriptor_with_writer_level_and_time() -> None:
 
 
 def test_a_json_line_is_an_object() -> None:
-    """`log_json` is for programs."""
     reader, writer = os.pipe()
     log = LogWriter("a", "lifecheck", as_json=True, fd=writer)
     log.warning("check_down", check="web")

@@ -1,4 +1,4 @@
-"""Why a program cannot run, with real files, compared with the kernel's answer."""
+"""Diagnosis of executable files, checked against what the kernel does with them."""
 
 import os
 import subprocess
@@ -28,7 +28,7 @@ FATAL = {
         "needs python2.4, which is not in",
     ),
     "an option after env": (b"#!/usr/bin/env python3 -u\nprint()\n", "several words after env"),
-    "no path": (b"#!python3\nprint()\n", "without the whole path of python3"),
+    "no path": (b"#!python3\nprint()\n", "without the full path of python3"),
     "utf-16": ("#!/bin/sh\nexit 0\n".encode("utf-16"), "UTF-16"),
 }
 ODD = {
@@ -38,16 +38,16 @@ ODD = {
 }
 
 
-def made(folder: Path, content: bytes) -> str:
-    """A program with these contents."""
-    file = folder / "it's a hook"
+def write_program(directory: Path, content: bytes) -> str:
+    """Write an executable file and return its path."""
+    file = directory / "it's a hook"
     file.write_bytes(content)
     file.chmod(0o755)
     return str(file)
 
 
-def code_of(path: str, *, through_shell: bool) -> int:
-    """Its exit code when it is started as the daemon does it; 126 if the kernel refuses."""
+def exit_code_of(path: str, *, through_shell: bool) -> int:
+    """Run a program as the daemon does, and return its exit code; 126 if exec fails."""
     argv = ["/bin/sh", "-c", 'exec "$@"', "sh", path] if through_shell else [path]
     environment = {"PATH": executables.PATH}
     try:
@@ -60,88 +60,87 @@ def code_of(path: str, *, through_shell: bool) -> int:
 @pytest.mark.parametrize("name", RUNS)
 def test_a_program_that_runs_has_no_flaw(name: str, tmp_path: Path) -> None:
     """A false alarm would keep a node from leading."""
-    path = made(tmp_path, RUNS[name])
+    path = write_program(tmp_path, RUNS[name])
     for through_shell in (True, False):
         assert executables.flaw(path, through_shell=through_shell) is None
-        assert code_of(path, through_shell=through_shell) == 0
+        assert exit_code_of(path, through_shell=through_shell) == 0
 
 
 @pytest.mark.parametrize("name", FATAL)
 def test_a_fatal_flaw_is_one_for_the_kernel_too(name: str, tmp_path: Path) -> None:
     """The daemon refuses such a file before a failover."""
     content, sentence = FATAL[name]
-    path = made(tmp_path, content)
+    path = write_program(tmp_path, content)
     for through_shell in (True, False):
         flaw = executables.flaw(path, through_shell=through_shell)
         assert flaw
         assert flaw.is_fatal
         assert sentence in flaw.what
-        assert code_of(path, through_shell=through_shell) != 0
+        assert exit_code_of(path, through_shell=through_shell) != 0
 
 
 @pytest.mark.parametrize("name", ODD)
 def test_a_flaw_that_a_shell_tolerates_is_not_fatal(name: str, tmp_path: Path) -> None:
     """Checks are started without a shell, and then it is fatal."""
     content, sentence = ODD[name]
-    path = made(tmp_path, content)
+    path = write_program(tmp_path, content)
     for through_shell in (True, False):
         flaw = executables.flaw(path, through_shell=through_shell)
         assert flaw
         assert sentence in flaw.what
         assert flaw.is_fatal != through_shell
-    assert code_of(path, through_shell=False) == 126
+    assert exit_code_of(path, through_shell=False) == 126
 
 
-def test_a_text_without_an_interpreter_is_for_the_shell(tmp_path: Path) -> None:
+def test_a_script_without_an_interpreter_line_needs_a_shell(tmp_path: Path) -> None:
     """Hooks are started through a shell."""
-    path = made(tmp_path, b"exit 0\n")
+    path = write_program(tmp_path, b"exit 0\n")
     assert executables.flaw(path, through_shell=True) is None
-    assert code_of(path, through_shell=True) == 0
+    assert exit_code_of(path, through_shell=True) == 0
     flaw = executables.flaw(path, through_shell=False)
     assert flaw
     assert "no #! line" in flaw.what
-    assert code_of(path, through_shell=False) == 126
+    assert exit_code_of(path, through_shell=False) == 126
 
 
-def test_returns_below_a_good_first_line_are_odd_for_a_shell(tmp_path: Path) -> None:
-    """The shell takes a carriage return as a part of the last word."""
+def test_carriage_returns_in_a_shell_script_cause_a_warning(tmp_path: Path) -> None:
+    """The shell treats a carriage return as part of the last word."""
     for content in (b"#!/bin/sh\nexit 0\r\n", b"exit 0\r\n", b"#!/usr/bin/env bash\nexit 0\r\n"):
-        flaw = executables.flaw(made(tmp_path, content), through_shell=True)
+        flaw = executables.flaw(write_program(tmp_path, content), through_shell=True)
         assert flaw
         assert not flaw.is_fatal
         assert "Windows line ends" in flaw.what
 
 
-def test_a_test_of_bash_is_odd_where_sh_is_another_shell(
+def test_a_bash_test_causes_a_warning_if_sh_is_dash(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """There `if [[ ... ]]` is always false, and the hook continues."""
+    """In dash `if [[ ... ]]` is always false, and the hook continues."""
     text = b"#!/bin/sh\n# [[ fine ]]\n  if ! [[ -e /x ]]; then exit 1; fi\n"
     for shell, is_odd in (("/bin/dash", True), ("/bin/bash", False), ("/bin/busybox", False)):
         monkeypatch.setattr("os.path.realpath", lambda _, shell=shell: shell)
-        flaw = executables.flaw(made(tmp_path, text), through_shell=True)
+        flaw = executables.flaw(write_program(tmp_path, text), through_shell=True)
         assert (flaw is not None) == is_odd
         assert flaw is None or ("[[ in line 3" in flaw.what and not flaw.is_fatal)
     bash = text.replace(b"/bin/sh", b"/bin/bash")
-    assert executables.flaw(made(tmp_path, bash), through_shell=True) is None
+    assert executables.flaw(write_program(tmp_path, bash), through_shell=True) is None
 
 
 @pytest.mark.parametrize("content", [FATAL["returns"][0], ODD["byte-order mark"][0]], ids=range(2))
-def test_the_command_in_the_hint_mends_the_file(content: bytes, tmp_path: Path) -> None:
-    """It can be copied into a shell."""
-    path = made(tmp_path, content)
+def test_the_command_in_the_hint_fixes_the_file(content: bytes, tmp_path: Path) -> None:
+    path = write_program(tmp_path, content)
     flaw = executables.flaw(path, through_shell=True)
     assert flaw
     subprocess.run(["/bin/sh", "-c", flaw.hint], check=True)
     assert executables.flaw(path, through_shell=False) is None
-    assert code_of(path, through_shell=False) == 0
+    assert exit_code_of(path, through_shell=False) == 0
 
 
-def test_a_file_that_cannot_be_read_is_not_judged(tmp_path: Path) -> None:
+def test_an_unreadable_file_is_not_diagnosed(tmp_path: Path) -> None:
     """A binary needs no read permission to run."""
     assert executables.flaw(str(tmp_path / "none"), through_shell=True) is None
     assert executables.is_script(str(tmp_path / "none")) is False
-    assert executables.is_script(made(tmp_path, b"exit 0"))
+    assert executables.is_script(write_program(tmp_path, b"exit 0"))
     assert not executables.is_script("/bin/true")
 
 
@@ -163,17 +162,17 @@ def test_the_script_of_an_interpreter_is_found(argv: tuple[str, ...], script: st
     assert executables.script_of(argv) == script
 
 
-def test_the_mark_is_that_of_the_contents_and_leaves_the_system_out(tmp_path: Path) -> None:
-    """`/usr/bin/systemctl` differs between releases of a distribution, and is no user's hook."""
-    first = executables.mark((made(tmp_path, b"one"), "argument"))
+def test_the_digest_covers_file_contents_and_excludes_system_files(tmp_path: Path) -> None:
+    """`/usr/bin/systemctl` differs between releases of a distribution."""
+    first = executables.mark((write_program(tmp_path, b"one"), "argument"))
     assert len(first) == executables.MARK_SIZE
-    assert executables.mark(("/bin/sh", made(tmp_path, b"one"))) == first
-    assert executables.mark((made(tmp_path, b"two"),)) != first
+    assert executables.mark(("/bin/sh", write_program(tmp_path, b"one"))) == first
+    assert executables.mark((write_program(tmp_path, b"two"),)) != first
     assert executables.mark(("/usr/bin/env", "x")) == executables.mark((f"{tmp_path}/none",)) == b""
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts")
-def test_a_file_system_that_runs_nothing_is_named(tmp_path: Path) -> None:
+def test_a_noexec_mount_is_reported(tmp_path: Path) -> None:
     """With noexec the file looks executable, but the kernel says "Permission denied"."""
     mount = ["unshare", "--mount", "sh", "-c"]
     script = 'mount -t tmpfs -o noexec none "$0" && cp /bin/true "$0/x" && exec "$@"'

@@ -1,4 +1,4 @@
-"""System calls that Python does not offer."""
+"""Wrappers for system calls that Python lacks."""
 
 import os
 
@@ -11,8 +11,7 @@ from watchdog.timing import clock
 from watchdog.timing.instant import MS
 
 
-def test_the_timer_fires_at_an_instant_and_is_cleared() -> None:
-    """The clock is CLOCK_BOOTTIME."""
+def test_the_timer_fires_at_a_boottime_deadline_and_is_cleared() -> None:
     timer = Timer()
     timer.arm(clock.now().boot_ns + 5 * MS)
     assert readable(5, timer.fd)
@@ -25,7 +24,6 @@ def test_the_timer_fires_at_an_instant_and_is_cleared() -> None:
     os.close(timer.fd)
 
 
-def test_a_failure_is_an_os_error() -> None:
-    """It contains the name of the call."""
+def test_a_failure_raises_an_os_error_that_names_the_call() -> None:
     with pytest.raises(OSError, match="timerfd_settime"):
         libc.timerfd_settime(-1, 1)

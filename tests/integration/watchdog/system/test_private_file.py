@@ -1,4 +1,4 @@
-"""Files with keys are replaced as a whole, and only their owner can read them."""
+"""Key files are replaced atomically, and only their owner can read them."""
 
 from pathlib import Path
 
@@ -7,8 +7,7 @@ import pytest
 from watchdog.system import private_file
 
 
-def test_the_draft_of_a_crashed_write_is_replaced(tmp_path: Path) -> None:
-    """Its mode and its contents do not count."""
+def test_a_temporary_file_left_by_a_crash_is_replaced(tmp_path: Path) -> None:
     (tmp_path / ".key.draft").write_bytes(b"a longer half")
     private_file.replace(tmp_path / "key", b"new")
     assert private_file.read(tmp_path / "key", 100) == b"new"
@@ -16,7 +15,6 @@ def test_the_draft_of_a_crashed_write_is_replaced(tmp_path: Path) -> None:
 
 
 def test_a_failed_write_leaves_no_copy_of_the_key(tmp_path: Path) -> None:
-    """The operator would not know of it."""
     (tmp_path / "key").mkdir()
     with pytest.raises(IsADirectoryError):
         private_file.replace(tmp_path / "key", b"new")

@@ -1,4 +1,4 @@
-"""/proc of this machine, for processes that are alive, have ended, or cannot be read."""
+"""Reading the real /proc, for running, exited and unreadable processes."""
 
 import os
 import subprocess
@@ -15,7 +15,7 @@ NOBODY = 1 << 22
 """No process has such a high pid."""
 
 
-def test_all_fields_of_a_live_process_can_be_read() -> None:
+def test_a_running_process_is_fully_readable() -> None:
     own = os.getpid()
     assert own in procfs.pids()
     assert procfs.exists(own)
@@ -31,8 +31,8 @@ def test_all_fields_of_a_live_process_can_be_read() -> None:
     assert not procfs.is_exiting(own)
 
 
-def test_an_unknown_pid_gives_an_empty_answer() -> None:
-    """A process may end between two calls."""
+def test_an_unknown_pid_yields_empty_results() -> None:
+    """A process may exit between two calls."""
     assert not procfs.exists(NOBODY)
     assert procfs.command(NOBODY) == b""
     assert procfs.exe(NOBODY) == ""
@@ -44,7 +44,7 @@ def test_an_unknown_pid_gives_an_empty_answer() -> None:
 
 
 def test_a_kernel_thread_has_no_command_line() -> None:
-    """So no rule matches it."""
+    """No process rule can therefore match a kernel thread."""
     threads = [pid for pid in procfs.pids() if procfs.command(pid) == b""]
     assert all(not procfs.exe(pid) for pid in threads)
 
@@ -56,12 +56,12 @@ def test_the_newest_pid_is_that_of_the_last_started_process() -> None:
     assert procfs.newest() < procfs.number_max()
 
 
-def test_mounts_are_found_by_their_kind() -> None:
+def test_mounts_are_found_by_file_system_type() -> None:
     assert "/proc" in [where for where, _ in procfs.mounts("proc")]
     assert list(procfs.mounts("no such file system")) == []
 
 
-def test_a_replaced_executable_is_reported_by_its_path(tmp_path: Path) -> None:
+def test_a_replaced_executable_keeps_its_path(tmp_path: Path) -> None:
     """After an upgrade the kernel shows "(deleted)" until the service restarts."""
     program = tmp_path / "prog"
     program.write_bytes(Path("/bin/sleep").read_bytes())
@@ -73,7 +73,7 @@ def test_a_replaced_executable_is_reported_by_its_path(tmp_path: Path) -> None:
 
 @pytest.mark.root
 def test_a_container_is_known_by_its_namespaces() -> None:
-    """There the process connector sends no events, and must not be used."""
+    """In a container the process connector sends no events, and must not be used."""
     code = "from watchdog.system import procfs; print(procfs.is_first_namespace())"
     words = ["unshare", "--pid", "--fork", "--mount-proc", sys.executable, "-c", code]
     done = subprocess.run(words, cwd=REPOSITORY, check=True, capture_output=True, text=True)
@@ -82,15 +82,14 @@ def test_a_container_is_known_by_its_namespaces() -> None:
 
 
 @pytest.mark.root
-def test_hidepid_is_not_reported_without_the_mount_option() -> None:
-    """The warning about hidepid is only for machines that have it."""
+def test_hidepid_is_not_reported_on_an_ordinary_mount() -> None:
     assert not procfs.hides_others()
 
 
 @pytest.mark.root
 @pytest.mark.parametrize(("hidepid", "hides"), [(0, False), (1, True), (2, True)])
-def test_every_kind_of_hidepid_is_noticed(hidepid: int, hides: bool) -> None:
-    """If a check is DOWN because it cannot see processes, it must say so."""
+def test_every_hidepid_mode_is_detected(hidepid: int, hides: bool) -> None:
+    """A check that is DOWN because it cannot see processes must report that cause."""
     code = (
         "import os; from watchdog.system import procfs; os.setgroups([]); os.setgid(65534); "
         "os.setuid(65534); print(procfs.hides_others())"

@@ -1,4 +1,4 @@
-"""A log line: no value can look like another field, whatever its source."""
+"""Log line formatting: no value can be mistaken for another field."""
 
 import json
 
@@ -40,25 +40,22 @@ def test_value_is_one_word_or_quoted(value: Value, text: str) -> None:
 
 
 def test_line_starts_with_its_event_and_keeps_the_order_of_fields() -> None:
-    """People read from left to right."""
     text = render({"event": "stepped_down", "term": 7, "reason": "quorum_lost"})
     assert text == "event=stepped_down term=7 reason=quorum_lost"
 
 
 def test_json_line_is_one_object() -> None:
-    """This option is for log collectors."""
     assert json.loads(render_json({"event": "x", "n": None})) == {"event": "x", "n": None}
 
 
-def test_long_value_is_cut_and_says_so() -> None:
-    """The output of a hook, or the text of a peer, cannot fill the disk with one line."""
+def test_a_long_value_is_truncated_with_its_length() -> None:
+    """Neither hook output nor text from a peer can fill the disk with one line."""
     text = render({"text": "x" * 100_000})
     assert len(text) < VALUE_SIZE_MAX + 100
     assert "(100000 characters)" in text
 
 
-def test_no_field_replaces_the_first_ones() -> None:
-    """The first fields of a line are always true, whatever names the others have."""
+def test_no_field_overrides_the_standard_fields() -> None:
     said = line(
         LogStyle("a", "web", as_json=False), "info", "off", {"node": "b", "part": "x"}, "now"
     )
@@ -69,8 +66,7 @@ def test_no_field_replaces_the_first_ones() -> None:
     }  # fmt: skip
 
 
-def test_a_line_for_a_pipe_is_cut_and_still_ends() -> None:
-    """Half a line must not run into the next one."""
+def test_a_line_truncated_for_a_pipe_keeps_its_newline() -> None:
     assert cut_for_pipe(b"short\n") == b"short\n"
     long = cut_for_pipe(b"x" * 10_000 + b"\n")
     assert (len(long), long[-2:]) == (PIPE_LINE_MAX, b"x\n")

@@ -1,4 +1,4 @@
-"""The bytes of netlink messages: how they are built, and how the kernel's are split."""
+"""Encoding and decoding of netlink messages."""
 
 import errno
 import struct
@@ -18,20 +18,18 @@ def test_messages_are_split_at_their_lengths() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 15, 1000])
-def test_an_impossible_length_is_an_error(size: int) -> None:
-    """Never an endless loop."""
+def test_an_invalid_length_is_an_error_instead_of_an_endless_loop(size: int) -> None:
     data = struct.pack("=IHHII", size, RTM_NEWADDR, 0, 1, 0)
     with pytest.raises(OSError, match="impossible size"):
         list(messages(data))
 
 
-def test_attributes_are_padded() -> None:
-    """The next one begins at a multiple of four."""
+def test_attributes_are_padded_to_four_bytes() -> None:
     assert attribute(1, b"abcde") == struct.pack("=HH", 9, 1) + b"abcde\0\0\0"
 
 
-def test_an_error_holds_a_number_that_the_kernel_gives() -> None:
-    """A number that is none of its own would break whoever looks for its name."""
+def test_an_error_message_yields_only_a_valid_errno() -> None:
+    """An errno outside the kernel's range would break the lookup of its description."""
     assert error_of(struct.pack("=i", -errno.EEXIST)) == errno.EEXIST
     assert error_of(struct.pack("=i", -(2**31))) == error_of(struct.pack("=i", 1)) == errno.EPROTO
     with pytest.raises(OSError, match="without its number"):

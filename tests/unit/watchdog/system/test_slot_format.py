@@ -1,4 +1,4 @@
-"""The file of two slots gives the old record, the new one, or a fault; never anything else."""
+"""A two-slot file yields the old record or the new one, or is reported as damaged."""
 
 from collections.abc import Iterator
 from random import Random
@@ -16,12 +16,12 @@ SECTORS: Final = SLOT_SIZE // SECTOR_SIZE
 
 
 def encode(seq: int, payload: bytes) -> bytes:
-    """One slot of this node."""
+    """Encode a slot of the test node."""
     return slot_format.encode(seq, payload, CLUSTER, "alpha")
 
 
 def choose(raw: bytes) -> SlotContents:
-    """What this node reads from the file."""
+    """Read the file as the test node."""
     return slot_format.choose(raw, CLUSTER, "alpha")
 
 
@@ -36,7 +36,7 @@ def put(raw: bytes, slot: int, data: bytes) -> bytes:
 
 
 def torn(before: bytes, after: bytes) -> Iterator[tuple[int, bytes]]:
-    """Every state of a slot after a power cut during its write: (sectors written, slot)."""
+    """Yield (sectors written, slot) for every state that a power cut during a write can leave."""
     for persisted in range(2**SECTORS):
         cuts = range(0, SLOT_SIZE, SECTOR_SIZE)
         yield (
@@ -48,7 +48,7 @@ def torn(before: bytes, after: bytes) -> Iterator[tuple[int, bytes]]:
         )
 
 
-def test_a_slot_has_its_fixed_size_and_place() -> None:
+def test_a_slot_has_a_fixed_size_and_offset() -> None:
     """The file is preallocated, so no write ever needs more space."""
     assert (slot_format.SLOT_SIZE % SECTOR_SIZE, slot_format.FILE_SIZE) == (0, 2 * SLOT_SIZE)
     assert (slot_format.offset(0), slot_format.offset(1)) == (0, SLOT_SIZE)
@@ -57,7 +57,7 @@ def test_a_slot_has_its_fixed_size_and_place() -> None:
 
 @pytest.mark.parametrize("payload", [b"", b"x", b"\0" * 100, b"y" * 3900])
 def test_what_was_written_is_read(payload: bytes) -> None:
-    """Also an empty payload, and one that looks blank."""
+    """This includes an empty payload, and one that looks blank."""
     for raw, next_slot in ((encode(1, payload) + OTHER, 1), (BLANK_SLOT + encode(1, payload), 0)):
         whole = raw.ljust(FILE_SIZE, b"\0")
         assert choose(whole) == SlotContents(payload, 1, next_slot, None)
@@ -80,8 +80,8 @@ def test_zeros_are_blank(size: int) -> None:
     assert loaded.detail == "nothing was ever written"
 
 
-def test_one_valid_beside_a_damaged_slot_is_only_a_floor() -> None:
-    """The damaged one may have been the newest."""
+def test_a_valid_slot_beside_a_damaged_one_is_only_a_lower_bound() -> None:
+    """The damaged slot may have held the newest record."""
     wreck = b"?" + bytes(SLOT_SIZE - 1)
     for raw, damaged in ((OLD + wreck, 1), (wreck + OLD, 0)):
         loaded = choose(raw)
@@ -90,8 +90,7 @@ def test_one_valid_beside_a_damaged_slot_is_only_a_floor() -> None:
         assert loaded.detail == f"slot {damaged}: not a slot of format 1"
 
 
-def test_two_damaged_slots_leave_nothing() -> None:
-    """The fault names both."""
+def test_two_damaged_slots_yield_no_record_and_are_both_reported() -> None:
     loaded = choose(OLD[:80].ljust(SLOT_SIZE, b"!") + b"garbage" * 1000)
     assert (loaded.payload, loaded.seq, loaded.next_slot) == (None, 0, 0)
     assert loaded.fault is SlotDamage.DAMAGED
@@ -105,7 +104,7 @@ def test_a_damaged_slot_beside_a_blank_one_is_damage() -> None:
 
 
 def test_two_records_with_one_number_are_damage() -> None:
-    """This program never writes them. After a fault it writes the same record to both slots."""
+    """quorumdog never writes such a file: after a fault it writes the same record to both slots."""
     first, second = encode(7, b"first"), encode(7, b"second")
     for raw in (first + second, second + first):
         loaded = choose(raw)
@@ -159,7 +158,7 @@ def test_every_torn_write_leaves_the_old_record_or_the_new(size: int, place: int
 
 @pytest.mark.parametrize("size", [3, 300])
 def test_a_record_of_one_sector_is_never_torn(size: int) -> None:
-    """So a node of an ordinary cluster forgets nothing in a power cut."""
+    """A node of an ordinary cluster therefore loses no state in a power cut."""
     before, new = encode(6, b"6" * size), encode(8, b"8" * size)
     for persisted, slot in torn(before, new):
         loaded = choose(OLD + slot)
@@ -219,8 +218,8 @@ def test_no_overwritten_byte_passes_for_a_record() -> None:
             assert loaded.payload == b"\x55" * 3900
 
 
-def test_only_the_first_record_stands_beside_a_slot_of_zeros() -> None:
-    """A later record had a neighbour, which is lost if the file was cut and extended again."""
+def test_only_the_first_record_is_valid_beside_a_blank_slot() -> None:
+    """A later record implies a second slot, which is lost if the file is cut and extended."""
     first = encode(1, b"first")
     for raw in (first + BLANK_SLOT, BLANK_SLOT + first):
         assert (choose(raw).fault, choose(raw).payload) == (None, b"first")
@@ -231,11 +230,11 @@ def test_only_the_first_record_stands_beside_a_slot_of_zeros() -> None:
             blank,
             SlotDamage.DAMAGED,
         )
-        assert loaded.detail == f"slot {blank} is blank, and had a record once"
+        assert loaded.detail == f"slot {blank} is blank but should hold a record"
 
 
-def test_both_slots_written_after_damage_are_clean_again() -> None:
-    """This is how DAMAGED and FOREIGN end: write `next_slot` first, then the other."""
+def test_writing_both_slots_repairs_the_file() -> None:
+    """To repair a DAMAGED or FOREIGN file, write `next_slot` first, then the other slot."""
     raw = b"garbage " * (FILE_SIZE // 8)
     loaded = choose(raw)
     raw = put(raw, loaded.next_slot, NEW)
@@ -253,9 +252,9 @@ def test_both_slots_written_after_damage_are_clean_again() -> None:
         (b"x", CLUSTER, "a" * 64),
     ],
 )
-def test_a_record_that_does_not_fit_a_slot_is_a_bug_of_ours(
+def test_an_oversized_record_fails_an_assertion(
     payload: bytes, cluster_id: bytes, node: str
 ) -> None:
-    """The number of members and the length of names have earlier limits."""
+    """The number of members and the length of names are limited before this point."""
     with pytest.raises(AssertionError):
         slot_format.encode(1, payload, cluster_id, node)

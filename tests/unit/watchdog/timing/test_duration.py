@@ -1,4 +1,4 @@
-"""Durations mean the same wherever people write them."""
+"""Parsing and formatting of durations."""
 
 import pytest
 
@@ -14,24 +14,22 @@ from watchdog.timing.duration import format_ms, in_ms
     [("500ms", 500), ("1.5s", 1500), (" 2 m ", 120_000), ("1h", 3_600_000), ("0.5ms", 0.5)],
 )
 def test_a_duration_has_a_unit(text: str, ms: float) -> None:
-    """Also with spaces, and finer than a millisecond."""
+    """Spaces and fractions of a millisecond are accepted."""
     assert in_ms(text) == ms
 
 
 @pytest.mark.parametrize("text", ["", "5", "5 days", "-1s", "1,5s", "1s2s", "s"])
-def test_anything_else_is_none(text: str) -> None:
-    """The caller knows what to say about it."""
+def test_an_invalid_duration_yields_none(text: str) -> None:
     assert in_ms(text) is None
 
 
 def test_milliseconds_are_written_with_the_largest_unit() -> None:
-    """The way people would write them."""
     assert [format_ms(ms) for ms in (0, 1500, 2000, 120_000)] == ["0ms", "1500ms", "2s", "2m"]
 
 
 @pytest.mark.parametrize("text", ["500ms", "1s", "1.5s", "2m", "1h"])
 def test_a_duration_means_the_same_wherever_it_is_written(text: str) -> None:
-    """In the file, in `check set` and in `wait --timeout`."""
+    """The configuration file, `check set` and `--timeout` agree."""
     any_probe = check_change._ANY
     (changed,) = settings.apply([any_probe], {"window": text})
     assert changed.window_ms == read_duration(text)

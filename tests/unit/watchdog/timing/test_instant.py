@@ -1,4 +1,4 @@
-"""The pair of clocks: a holder uses the faster one, a voter the slower one."""
+"""Elapsed time: a lease holder uses the faster of two clocks, and a voter the slower one."""
 
 from tests.support import at
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo, has_jumped
@@ -14,19 +14,18 @@ def test_holder_counts_the_faster_clock_and_voter_the_slower() -> None:
 
 
 def test_equal_clocks_agree() -> None:
-    """Without a difference there is no margin."""
     assert elapsed_hi(at(1200), START) == elapsed_lo(at(1200), START) == 200 * MS
     assert elapsed_hi(START, START) == elapsed_lo(START, START) == 0
 
 
-def test_an_instant_ahead_of_now_has_elapsed_negatively() -> None:
-    """The guardian refuses an `s` in the future by this sign."""
+def test_a_future_instant_has_a_negative_elapsed_time() -> None:
+    """The guardian rejects a lease renewal with a future send time by this sign."""
     assert elapsed_hi(START, at(1001)) == -MS
     assert elapsed_lo(START, at(1001)) == -MS
 
 
 def test_suspend_counts_for_the_holder_and_not_for_the_voter() -> None:
-    """BOOTTIME goes on during a suspend, RAW does not."""
+    """CLOCK_BOOTTIME keeps counting during a suspend; CLOCK_MONOTONIC_RAW does not."""
     resumed = at(61_000, 1000)
     assert elapsed_hi(resumed, START) == 60 * SECOND
     assert elapsed_lo(resumed, START) == 0
@@ -42,6 +41,6 @@ def test_suspend_is_a_jump_and_slewing_is_not() -> None:
     assert has_jumped(at(1000 + 60_000, 1000), START)
 
 
-def test_a_clock_that_falls_behind_is_no_jump() -> None:
+def test_a_clock_that_falls_behind_is_not_a_jump() -> None:
     """If BOOTTIME is slower than RAW, it was slewed."""
     assert not has_jumped(at(1900, 2000), START)

@@ -1,4 +1,4 @@
-"""Which late wake-ups are remembered, and for how long."""
+"""Which scheduling delays are added to a logged reason, and for how long."""
 
 import pytest
 
@@ -6,8 +6,7 @@ from tests.support import at
 from watchdog.timing.lag import LagAccumulator
 
 
-def test_without_a_late_wake_up_the_reason_stays_the_same() -> None:
-    """The reason stays as it is."""
+def test_the_reason_is_unchanged_without_a_scheduling_delay() -> None:
     assert LagAccumulator().explain("lease_lost", at(0)) == "lease_lost"
 
 
@@ -18,19 +17,19 @@ def test_without_a_late_wake_up_the_reason_stays_the_same() -> None:
         (280, "lease_lost; it woke 300 ms late, 280 ms taken by its hypervisor"),
     ],
 )
-def test_the_reason_names_a_late_wake_up_and_stolen_time(stolen_ms: int, said: str) -> None:
-    """Load on this machine is another cause than a hypervisor that gives no processor."""
+def test_the_reason_reports_the_delay_and_the_steal_time(stolen_ms: int, said: str) -> None:
+    """Local load and an overcommitted hypervisor need different remedies."""
     late = LagAccumulator()
-    late.note(300, stolen_ms, at(0))
+    late.record(300, stolen_ms, at(0))
     assert late.explain("lease_lost", at(1999)) == said
 
 
-def test_pauses_that_follow_each_other_are_one_and_old_ones_are_forgotten() -> None:
-    """All of them together cost the lease."""
+def test_consecutive_delays_add_up_and_old_ones_are_discarded() -> None:
+    """Several short delays together can exceed the lease."""
     late = LagAccumulator()
-    late.note(300, 0, at(0))
-    late.note(200, 0, at(1900))
+    late.record(300, 0, at(0))
+    late.record(200, 0, at(1900))
     assert late.explain("lease_lost", at(2500)) == "lease_lost; it woke 500 ms late"
     assert late.explain("lease_lost", at(3900)) == "lease_lost"
-    late.note(100, 0, at(5000))
+    late.record(100, 0, at(5000))
     assert late.explain("lease_lost", at(5000)) == "lease_lost; it woke 100 ms late"
