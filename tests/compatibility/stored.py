@@ -39,7 +39,7 @@ from watchdog.system import slot_format
 from watchdog.web import metrics
 from watchdog.web.status import parse
 from watchdog.wire import keyring
-from watchdog.wire.maintenance import unpack_work
+from watchdog.wire.maintenance import unpack_commands, unpack_work
 from watchdog.wire.record import unpack_record
 
 RELEASES = Path(__file__).parent / "releases"
@@ -169,6 +169,7 @@ READERS = {
     "history": lambda file: entry.read(file.read_bytes()),
     "keys": _key_ring,
     "plan.json": lambda file: parse_plan(file.read_bytes()),
+    "operator-commands": lambda file: unpack_commands(_payload(file), 0),
     "planned-work": lambda file: unpack_work(_payload(file), 0),
     "state": lambda file: unpack_record(_payload(file)),
 }

@@ -131,6 +131,8 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
         (
             *SHARED,
             "lifecheck.probes",
+            "watchdog.core.maintenance",  # the merge rule of operator commands
+            "watchdog.core.messages",
             "watchdog.guardian.hooks.hook_group",
             "watchdog.guardian.network.addresses",  # where the server listens
             "watchdog.guardian.programs",

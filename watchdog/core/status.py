@@ -4,7 +4,7 @@ from typing import Any, Final, NamedTuple
 
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.leadership import LeadershipPhase
-from watchdog.core.maintenance import DRAIN, FOREVER_MS
+from watchdog.core.maintenance import DRAIN, FOREVER_MS, has_entries
 from watchdog.core.members.membership import FILE_OUTDATED, votes_of
 from watchdog.core.members.roster import LostReason
 from watchdog.core.messages import MaintenanceEntry
@@ -68,6 +68,7 @@ def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterVi
     plan = parts.preparation.plan_for(manager)
     is_runner = manager == RUNNER or (settings.has_services and not settings.has_two_managers)
     peers = roster.peers if is_runner else {}
+    commands = parts.planned.services if is_runner else ()
     return ClusterView(
         epoch=epoch,
         coordinator=parts.coordinator(),
@@ -88,6 +89,12 @@ def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterVi
         released=parts.resources.released,
         fit=tuple(name for name in peers if roster.is_candidate(name, now)),
         witnesses=tuple(name for name, peer in peers.items() if peer.member.witness),
+        commands=commands,
+        stores=tuple(
+            (name, not commands or has_entries(peer.hello.commands, commands))
+            for name, peer in peers.items()
+            if peer.hello is not None and peer.hello.commands is not None
+        ),
         inherited=parts.inherited,
         paused=parts.planned.is_paused,
         coming=votes_of(roster.membership.seats) if roster.membership.before else (),

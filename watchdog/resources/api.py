@@ -75,6 +75,10 @@ class ClusterView(NamedTuple):
     """Only for the runner."""
     servers: tuple[tuple[str, str], ...] = ()
     """Names and addresses of the members that are not witnesses; empty if unknown."""
+    commands: tuple[tuple[Any, ...], ...] = ()
+    """Only for the runner: the service commands in the store, as `MaintenanceEntry` rows."""
+    stores: tuple[tuple[str, bool], ...] = ()
+    """Only for the runner: each peer that stores such commands, and whether it has all of them."""
 
     def voters(self, own: str) -> Weights:
         """Return the weights of this node, called `own`, and of its reachable peers."""

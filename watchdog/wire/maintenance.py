@@ -5,6 +5,7 @@ The wall clock covers the time in which this node was down: entries age by as mu
 and never become younger. Version 0.2.0 reads only the uncompressed form, with fewer entries.
 """
 
+import contextlib
 import zlib
 from collections.abc import Callable
 from typing import Final
@@ -71,6 +72,17 @@ def unpack_work(packed: bytes, wall_ms: int) -> Entries:
         return tuple(_older(read_work(row), passed_ms) for row in rows)
     except (ValueError, msgpack.UnpackException) as error:
         raise MaintenanceRecordError(f"operator commands: {error}") from None
+
+
+def read_service_commands(rows: object) -> Entries:
+    """Return the valid service commands among the JSON rows of the service runner."""
+    entries = []
+    for row in rows if isinstance(rows, list) else ():
+        with contextlib.suppress(ValueError, TypeError):
+            entry = read_work(tuple(row))
+            if entry.kind in SERVICE_KINDS and (entry.by + entry.reason).isprintable():
+                entries.append(entry)
+    return tuple(entries)
 
 
 def _fit(entries: Entries, wall_ms: int, compress: Callable[[bytes], bytes]) -> bytes:

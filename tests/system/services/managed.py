@@ -223,11 +223,11 @@ def _is_settled(body: dict[str, Any]) -> bool:
 
 @contextmanager
 def managed(
-    tables: str, cluster: str = "", spare: int = 0, before_start=lambda lab: None
+    tables: str, cluster: str = "", spare: int = 0, before_start=lambda lab: None, nodes=None
 ) -> Iterator[Managed]:
     """Three nodes, and spare machines. At the end no service has run twice, and none is left."""
     with (
-        run_cluster(3 + spare, start=False, tables=tables, cluster=cluster) as made,
+        run_cluster(3 + spare, start=False, tables=tables, cluster=cluster, nodes=nodes) as made,
         ExitStack() as disks,
     ):
         lab = Managed(made)

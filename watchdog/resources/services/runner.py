@@ -16,9 +16,9 @@ from watchdog.resources.api import NOT_TOLD, ClusterView, NodeChannel, ResourceR
 from watchdog.resources.process import ManagerContext
 from watchdog.resources.services.rules import commands, summary
 from watchdog.resources.services.rules import payload as note
+from watchdog.resources.services.rules.legacy_orders import orders_of
 from watchdog.resources.services.rules.payload import (
     ElectionState,
-    OperatorCommand,
     ServicesPayload,
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
@@ -220,7 +220,8 @@ class ServiceRunner:
             await self._may_save.wait()
             self._may_save.clear()
             wanted = ServicesPayload(
-                orders=dict(planner.orders.known), holders=dict(planner.fencing.holders)
+                orders=orders_of(planner.orders.known.values()),
+                holders=dict(planner.fencing.holders),
             )
             if wanted == self._stored:
                 continue
@@ -247,6 +248,7 @@ class ServiceRunner:
             "started": planner.started,
             "is_steady": is_steady,
             "alarms": summary.alarms_of(planner),
+            "commands": planner.orders.missing_from(planner.facts.commands),
         }
         node.send_status(body)
         self._report = summary.report_of(planner, own, self._view)
@@ -255,11 +257,11 @@ class ServiceRunner:
     async def _command(self, push: Mapping[str, Any]) -> None:
         planner, action, name = self._planner, push["action"], push["name"]
         self._observe()
-        order = OperatorCommand(clock.wall_ms(), "", push["by"], push["reason"])
-        is_taken, text = commands.obey(planner, action, name, order)
+        by, reason, now_ms = push["by"], push["reason"], clock.wall_ms()
+        is_taken, text = commands.execute(planner, action, name, now_ms, by=by, reason=reason)
         self._changed.set()
         if is_taken:
-            self._log.info("service_ordered", action=action, service=name, by=order.by)
+            self._log.info("service_ordered", action=action, service=name, by=by)
             text += await self._spread()
         assert self._channel is not None, "a command before the start"
         self._channel.reply(push, text, ok=is_taken)
@@ -269,8 +271,8 @@ class ServiceRunner:
         until_ms = clock.now_ms() + SPREAD_MS
         while True:
             await asyncio.sleep(SPREAD_PAUSE_S)
-            late = commands.unaware(self._planner)
-            if self._stored.orders != self._planner.orders.known:
+            late = commands.unconfirmed(self._planner)
+            if self._stored.orders != orders_of(self._planner.orders.known.values()):
                 late.append(self._node.name)
             if not late or clock.now_ms() >= until_ms:
                 return f"; not confirmed yet by {', '.join(late)}" if late else ""

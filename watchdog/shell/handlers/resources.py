@@ -5,12 +5,19 @@ from dataclasses import replace
 from typing import Final
 
 from ipc.messages import NodeHealth
-from watchdog.core.events import Event, PreparationReported, ResourceReported, ServicesReported
+from watchdog.core.events import (
+    Event,
+    PreparationReported,
+    ResourceReported,
+    ServiceCommandsReported,
+    ServicesReported,
+)
 from watchdog.plan.model import NodePlan
 from watchdog.resources.api import KEEPER, RUNNER
 from watchdog.shell.inbox import Inbox
 from watchdog.status import postgresql
 from watchdog.status.postgresql import NodeProblem
+from watchdog.wire.maintenance import read_service_commands
 
 KEEPER_RESTART_S: Final = 5.0
 """Time for the guardian to restart the keeper before its absence is a problem."""
@@ -68,6 +75,8 @@ class ResourceRegistry:
             self.server = facts if "role" in facts else {}
             self.advice = advice if isinstance(advice, list) else []
             return
+        if commands := read_service_commands(body.get("commands")):
+            self._inbox.put_local(ServiceCommandsReported(commands))
         started, alarms = body.get("started"), body.get("alarms")
         if isinstance(started, int) and isinstance(alarms, dict):
             self.services = body.get("services") if self._node.services else None

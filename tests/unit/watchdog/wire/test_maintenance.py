@@ -14,6 +14,7 @@ from watchdog.wire.maintenance import (
     MaintenanceRecordError,
     pack_commands,
     pack_work,
+    read_service_commands,
     unpack_commands,
     unpack_work,
 )
@@ -90,3 +91,10 @@ def test_a_full_store_passes_the_limits_of_the_decoder():
 def test_data_that_expands_beyond_the_limit_is_refused():
     with pytest.raises(MaintenanceRecordError):
         unpack_commands(zlib.compress(msgpack.packb("x" * 3_000_000)), NOW_MS)
+
+
+def test_only_valid_service_commands_of_the_runner_enter_the_store():
+    stop = DRAIN._replace(kind="stop", author="")
+    invalid = [DRAIN, stop._replace(stamp=-1), stop._replace(by="\ud800"), stop._replace(node="A")]
+    assert read_service_commands([*map(list, invalid), 7, list(stop)]) == (stop,)
+    assert read_service_commands(None) == ()

@@ -1,47 +1,67 @@
-"""What operators have said about the services. Every runner stores and repeats them."""
+"""The service runner's copy of the service commands in the store (`core.maintenance`)."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
-from watchdog.resources.services.rules.payload import OperatorCommand, cut
+from watchdog.core.maintenance import (
+    RESET,
+    RESTART,
+    SERVICE_KINDS,
+    STOP,
+    Subject,
+    has_ended,
+    subject_of,
+    supersedes,
+)
+from watchdog.core.messages import MaintenanceEntry
+from watchdog.resources.services.rules.payload import cut
 from watchdog.resources.services.rules.state import ServiceState
 
 BY_SIZE_MAX: Final = 32
 REASON_SIZE_MAX: Final = 100
-"""With longer texts the orders for 16 services would not fit into a slot of the file."""
+"""With longer texts, the commands for 16 services would not fit into a slot of the state file."""
 
 
 class OperatorCommands:
-    """The key of an order is its kind and the service, such as `stop app`."""
+    """The latest commands for this node's services. Each restart and reset is executed once."""
 
     def __init__(
-        self, me: str, lives: Mapping[str, ServiceState], stored: Mapping[str, OperatorCommand]
+        self, me: str, lives: Mapping[str, ServiceState], stored: Iterable[MaintenanceEntry]
     ) -> None:
         self._me = me
         self._lives = lives
-        self.known = {key: one for key, one in stored.items() if key.partition(" ")[2] in lives}
+        self.known: dict[Subject, MaintenanceEntry] = {
+            subject_of(entry): entry for entry in stored if entry.node in lives
+        }
+        self.latest: tuple[MaintenanceEntry, ...] = ()
+        """The last command that was given on this node, if any."""
 
-    def stop_of(self, name: str) -> OperatorCommand | None:
-        """The order that keeps this service stopped; None if there is none."""
-        order = self.known.get(f"stop {name}")
-        return order if order and order.value else None
+    def stop_of(self, name: str) -> MaintenanceEntry | None:
+        """Return the command that keeps a service stopped, if any."""
+        entry = self.known.get((STOP, name))
+        return None if entry is None or has_ended(entry) else entry
 
-    def give(self, kind: str, name: str, order: OperatorCommand) -> None:
-        """Take a new order. It counts even if an earlier one came from a clock that is ahead."""
-        key = f"{kind} {name}"
-        stamp = max(order.stamp, self.known.get(key, OperatorCommand()).stamp + 1)
-        by, reason = cut(order.by, BY_SIZE_MAX), cut(order.reason, REASON_SIZE_MAX)
-        self.learn({key: OperatorCommand(stamp, order.value, by, reason)})
+    def give(self, entry: MaintenanceEntry) -> None:
+        """Add a new command. It wins even if an earlier one came from a clock that is ahead."""
+        if earlier := self.known.get(subject_of(entry)):
+            entry = entry._replace(stamp=max(entry.stamp, earlier.stamp + 1))
+        by, reason = cut(entry.by, BY_SIZE_MAX), cut(entry.reason, REASON_SIZE_MAX)
+        self.latest = (entry._replace(by=by, reason=reason),)
+        self.learn(self.latest)
 
-    def learn(self, orders: Mapping[str, OperatorCommand]) -> None:
-        """Take those that are new. The value of a restart is the node on which it is wanted."""
-        for key, order in orders.items():
-            kind, _, name = key.partition(" ")
-            life = self._lives.get(name)
-            if life is None or order <= self.known.get(key, OperatorCommand()):
+    def learn(self, entries: Iterable[MaintenanceEntry]) -> None:
+        """Merge entries, and execute the restarts and resets that are new."""
+        for entry in entries:
+            life = self._lives.get(entry.node or "") if entry.kind in SERVICE_KINDS else None
+            if life is None or not supersedes(entry, self.known.get(subject_of(entry))):
                 continue
-            self.known[key] = order
-            if kind == "reset":
+            self.known[subject_of(entry)] = entry
+            if entry.kind == RESET:
                 life.reset()
-            elif kind == "restart" and order.value == self._me:
+            elif entry.kind == RESTART and entry.author == self._me:
                 life.must_restart = life.shown not in ("stopped", "unknown")
+
+    def missing_from(self, store: Iterable[MaintenanceEntry]) -> list[MaintenanceEntry]:
+        """Return the commands that the node process has yet to add to its store."""
+        stored = {subject_of(entry): entry for entry in store}
+        return [one for key, one in self.known.items() if supersedes(one, stored.get(key))]

@@ -5,6 +5,7 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any, Final, NamedTuple
 
+from watchdog.core.messages import MaintenanceEntry
 from watchdog.quorum import Weights
 from watchdog.resources.api import ClusterView
 
@@ -27,8 +28,8 @@ class ServiceRow(NamedTuple):
     """The last question after which the agent has said that it does not run here."""
 
 
-class OperatorCommand(NamedTuple):
-    """What an operator has ordered. The higher one counts."""
+class LegacyOrder(NamedTuple):
+    """An operator command in the format of version 0.2.0; see `legacy_orders`."""
 
     stamp: int = 0
     value: str = ""
@@ -48,7 +49,7 @@ class ServicesPayload(NamedTuple):
     """A later version may add keys, and items at the end of a row."""
 
     rows: Mapping[str, ServiceRow] = {}
-    orders: Mapping[str, OperatorCommand] = {}
+    orders: Mapping[str, LegacyOrder] = {}
     holders: Mapping[str, StorageHolder] = {}
     """By machine, NAME@ADDRESS: after `node replace` another machine has the same name."""
     stored: int = 0
@@ -75,6 +76,10 @@ class RunnerPeer(NamedTuple):
     """None: no runner reports there."""
     is_fit: bool = True
     is_witness: bool = False
+    has_store: bool = False
+    """Its node process and ours both keep service commands in their store."""
+    is_synced: bool = False
+    """Its store has every service command that ours has."""
 
 
 class ElectionState(NamedTuple):
@@ -97,6 +102,8 @@ class ElectionState(NamedTuple):
     """PostgreSQL is not the confirmed primary yet."""
     is_off: bool = True
     """No PostgreSQL primary can be running here."""
+    commands: tuple[MaintenanceEntry, ...] = ()
+    """The service commands in the store of the node process."""
     servers: Mapping[str, str] = {}
     """The addresses of the members, without witnesses."""
     in_file: Mapping[str, str] = {}
@@ -109,8 +116,16 @@ class ElectionState(NamedTuple):
 
 def facts_of(me: str, view: ClusterView) -> ElectionState:
     """Parse the peers' payloads, and return what the planner needs of `view`."""
+    stores = dict(view.stores)
     peers = tuple(
-        RunnerPeer(peer.node, read(peer.note), peer.node in view.fit, peer.node in view.witnesses)
+        RunnerPeer(
+            peer.node,
+            read(peer.note),
+            peer.node in view.fit,
+            peer.node in view.witnesses,
+            peer.node in stores,
+            stores.get(peer.node, False),
+        )
         for peer in view.others
     )
     return ElectionState(
@@ -125,6 +140,7 @@ def facts_of(me: str, view: ClusterView) -> ElectionState:
         released=view.released,
         is_blocked=view.blocked,
         is_off=view.off,
+        commands=tuple(MaintenanceEntry(*row) for row in view.commands),
     )
 
 
@@ -148,10 +164,10 @@ def read(text: str) -> ServicesPayload | None:
         return None
 
 
-def _command(row: list[Any]) -> OperatorCommand:
+def _command(row: list[Any]) -> LegacyOrder:
     """Limit the texts: every runner stores the command in a slot of fixed size."""
-    stamp, *texts = _like(OperatorCommand(), row)
-    return OperatorCommand(stamp, *map(cut, texts))
+    stamp, *texts = _like(LegacyOrder(), row)
+    return LegacyOrder(stamp, *map(cut, texts))
 
 
 def _like(sample: tuple[object, ...], row: list[Any]) -> list[Any]:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from watchdog.resources.services.rules.fencing import Fencing
+from watchdog.resources.services.rules.legacy_orders import entries_in
 from watchdog.resources.services.rules.operator_commands import OperatorCommands
 from watchdog.resources.services.rules.payload import ElectionState, ServiceRow, ServicesPayload
 from watchdog.resources.services.rules.state import AgentJob, ServiceState, Verb
@@ -15,6 +16,9 @@ from watchdog.status.reasons import Reason, ReasonCode
 
 SILENT_MS: Final = 10_000
 """How long a reachable node without a runner is waited for. Its guardian starts one sooner."""
+QUORUM_WAIT_MS: Final = 5_000
+"""How long a new runner waits for a quorum before it starts the services that run on every node.
+The quorum may have a `service stop` that this node has missed."""
 
 
 class ServicePlanner:
@@ -35,7 +39,7 @@ class ServicePlanner:
         self.me = me
         self.machine = f"{me}@{address}"
         self.lives = {life.plan.name: life for life in lives}
-        self.orders = OperatorCommands(me, self.lives, stored.orders)
+        self.orders = OperatorCommands(me, self.lives, entries_in(stored))
         everywhere = {life.plan.name for life in lives if not life.is_exclusive}
         self.fencing = Fencing(
             self.machine, stored.holders, everywhere, is_used=has_fence, has_database=has_database
@@ -49,6 +53,8 @@ class ServicePlanner:
         self.started = 0
         """The last epoch in which all services have come up."""
         self._silent_ms: dict[str, int] = {}
+        self._informed_ms: int | None = None
+        """From when the operator commands count as current; None before the first view."""
         self._questions = 0
         self._needed = {name for name, life in self.lives.items() if life.is_exclusive}
         for life in reversed(lives):
@@ -65,9 +71,13 @@ class ServicePlanner:
             for peer in facts.peers
             if peer.note is None and not peer.is_witness
         }
+        self.orders.learn(facts.commands)
         for peer in facts.peers:
-            if peer.note:
-                self.orders.learn(peer.note.orders)
+            self.orders.learn(entries_in(peer.note))
+        if facts.is_quorum([peer.name for peer in facts.peers]):
+            self._informed_ms = 0
+        elif self._informed_ms is None:
+            self._informed_ms = now + QUORUM_WAIT_MS
         for life in self.lives.values():
             if life.epoch and life.epoch != facts.epoch:
                 life.interrupt()
@@ -317,7 +327,8 @@ class ServicePlanner:
                 for other in self._before(life)
                 if not other.is_exclusive
             )
-            if is_ready and self.now >= life.retry_ms and not self.orders.stop_of(life.plan.name):
+            due_ms = max(life.retry_ms, self._informed_ms or 0)
+            if is_ready and self.now >= due_ms and not self.orders.stop_of(life.plan.name):
                 self._begin(life, "start")
         elif (
             life.state == "running"

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from watchdog.resources.api import ClusterView, HandoverProgress, ResourceReport
+from watchdog.resources.services.rules.legacy_orders import orders_of
 from watchdog.resources.services.rules.payload import ServiceRow, ServicesPayload, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import ServiceState
@@ -29,7 +30,7 @@ def note_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     }
     return ServicesPayload(
         rows,
-        dict(planner.orders.known),
+        orders_of(planner.orders.known.values()),
         dict(planner.fencing.holders),
         planner.fencing.stored,
         bool(planner.barred or planner.fencing.barred),

@@ -3,12 +3,13 @@
 from dataclasses import replace
 from typing import Any
 
+from tests.unit.watchdog.core.support import START
+from watchdog.core.maintenance import Maintenance
 from watchdog.plan.services import ServicePlan
 from watchdog.quorum import Weights
 from watchdog.resources.services.rules import commands, payload, summary
 from watchdog.resources.services.rules.payload import (
     ElectionState,
-    OperatorCommand,
     RunnerPeer,
     ServicesPayload,
 )
@@ -52,6 +53,8 @@ class Cluster:
         self.stuck: set[str] = set()
         self.silent: set[str] = set()
         self.witnesses: set[str] = set()
+        self.stores = {name: Maintenance(name) for name in NAMES}
+        """The stores of the node processes. One of version 0.2.0 has none."""
         self.notes: dict[str, ServicesPayload | None] = dict.fromkeys(NAMES)
         self.nodes: dict[str, ServicePlanner] = {}
         for name in NAMES:
@@ -81,9 +84,7 @@ class Cluster:
 
     def order(self, node: str, action: str, name: str) -> tuple[bool, str]:
         """An operator's command."""
-        return commands.obey(
-            self.nodes[node], action, name, OperatorCommand(self.now, "", "ann", "work")
-        )
+        return commands.execute(self.nodes[node], action, name, self.now, by="ann", reason="work")
 
     def crash(self, node: str, name: str) -> None:
         """A service dies, and its next monitor is due."""
@@ -121,13 +122,25 @@ class Cluster:
         )
         if name != facts.coordinator:
             facts = facts._replace(epoch=0, has_vips=False, is_leaving=False)
-        planner.observe(facts, self.now)
+        planner.observe(self._replicate(name, facts), self.now)
         for life in planner.lives.values():
             self._work(name, life)
         planner.decide()
         if f"{name} save" not in self.hanging:
             planner.fencing.saved(planner.fencing.holders)
         self.notes[name] = payload.read(planner.fencing.heading + summary.note_of(planner, 0).text)
+
+    def _replicate(self, name, facts):
+        """Do what the node process does: exchange the commands, and add them to the view."""
+        if (own := self.stores.get(name)) is None:
+            return facts
+        linked = {x.name: self.stores[x.name] for x in facts.peers if x.name in self.stores}
+        received = [entry for store in linked.values() for entry in store.told]
+        for entry in self.nodes[name].orders.missing_from(own.services) + received:
+            for store in (own, *linked.values()):
+                store.learn(entry, START)
+        peers = tuple(x._replace(has_store=x.name in linked, is_synced=True) for x in facts.peers)
+        return facts._replace(peers=peers, commands=own.services)
 
     def _work(self, node: str, life: ServiceState) -> None:
         job, name = life.job, life.plan.name

@@ -1,7 +1,9 @@
 """What an operator is answered."""
 
+import pytest
+
 from tests.unit.watchdog.resources.services.rules.cluster import running
-from watchdog.resources.services.rules.commands import unaware
+from watchdog.resources.services.rules.commands import unconfirmed
 from watchdog.resources.services.rules.payload import RunnerPeer
 
 
@@ -16,17 +18,20 @@ def test_a_command_that_cannot_work_is_refused_with_the_way_out() -> None:
     assert "no quorum" in cluster.order("a", "start", "data")[1]
 
 
-def test_the_answer_waits_for_the_reachable_nodes() -> None:
-    """They repeat the order in their notes."""
+@pytest.mark.parametrize("old", ["", "a", "b", "abc"])
+def test_the_answer_waits_for_the_reachable_nodes_of_either_version(old) -> None:
     cluster = running()
-    cluster.order("a", "reset", "")
-    assert unaware(cluster.nodes["a"]) == ["b", "c"]
+    for name in old:
+        del cluster.stores[name]
     cluster.settle()
-    assert unaware(cluster.nodes["a"]) == []
+    cluster.order("a", "reset", "")
+    assert unconfirmed(cluster.nodes["a"]) == ["b", "c"]
+    cluster.settle()
+    assert unconfirmed(cluster.nodes["a"]) == []
 
 
 def test_the_answer_names_a_node_that_could_lead_without_the_order() -> None:
-    """It could if the rest of its quorum is a witness."""
+    """It could if the rest of its quorum is a witness of version 0.2.0."""
     cluster = running()
     cluster.away = {"b"}
     cluster.settle()
@@ -35,3 +40,15 @@ def test_the_answer_names_a_node_that_could_lead_without_the_order() -> None:
     facts = cluster.nodes["a"].facts._replace(peers=(witness,), servers={"a": "::1", "b": "::2"})
     cluster.nodes["a"].observe(facts, cluster.now)
     assert "has not reached b, and a witness" in cluster.order("a", "stop", "app")[1]
+
+
+def test_the_answer_waits_for_a_witness_and_has_no_warning():
+    cluster = running()
+    planner = cluster.nodes["a"]
+    witness = RunnerPeer("c", None, is_witness=True, has_store=True)
+    planner.observe(planner.facts._replace(peers=(witness,)), cluster.now)
+    assert "warning" not in cluster.order("a", "stop", "app")[1]
+    planner.observe(planner.facts._replace(commands=planner.orders.latest), cluster.now)
+    assert unconfirmed(planner) == ["c"]
+    planner.observe(planner.facts._replace(peers=(witness._replace(is_synced=True),)), cluster.now)
+    assert unconfirmed(planner) == []

@@ -9,7 +9,7 @@ import pytest
 from ipc.requests import NOTE_MAX
 from watchdog.resources.services.rules.operator_commands import BY_SIZE_MAX, REASON_SIZE_MAX
 from watchdog.resources.services.rules.payload import (
-    OperatorCommand,
+    LegacyOrder,
     ServiceRow,
     ServicesPayload,
     StorageHolder,
@@ -38,11 +38,11 @@ def test_the_largest_note_fits_into_hello_and_its_orders_into_the_file() -> None
     row = ServiceRow("stop_failed", 9999, 9999, cut("\N{DOG}" * 999), number, word(32), word(32))
     orders = {}
     for name in names:
-        orders[f"stop {name}"] = OperatorCommand(
+        orders[f"stop {name}"] = LegacyOrder(
             number, "yes", word(BY_SIZE_MAX), word(REASON_SIZE_MAX)
         )
-        orders[f"reset {name}"] = OperatorCommand(rng.randrange(number))
-        orders[f"restart {name}"] = OperatorCommand(rng.randrange(number), rng.choice(nodes))
+        orders[f"reset {name}"] = LegacyOrder(rng.randrange(number))
+        orders[f"restart {name}"] = LegacyOrder(rng.randrange(number), rng.choice(nodes))
     machines = [f"{node}@fd00:1111:2222:3333:{rng.randbytes(8).hex(':', 2)}" for node in nodes]
     stored = ServicesPayload({}, orders, dict.fromkeys(machines, StorageHolder(number)))
     note = stored._replace(rows=dict.fromkeys(names, row), waiting=word(300), machine=machines[0])

@@ -1,0 +1,41 @@
+"""Service commands in the format of version 0.2.0, whose node process does not store them.
+
+There the runners exchange the commands in their payloads, and keep them in `guardian.services`.
+This runner does so too, for peers of that version, for an old node process and for a downgrade.
+"""
+
+from collections.abc import Iterable
+
+from watchdog.core.maintenance import FOREVER_MS, RESTART, STOP
+from watchdog.core.messages import MaintenanceEntry
+from watchdog.resources.services.rules.payload import ElectionState, LegacyOrder, ServicesPayload
+
+
+def entries_in(payload: ServicesPayload | None) -> list[MaintenanceEntry]:
+    """Convert the commands in a payload to entries of the store."""
+    entries = []
+    for key, (stamp, value, by, reason) in payload.orders.items() if payload else ():
+        kind, _, name = key.partition(" ")
+        node, for_ms = value if kind == RESTART else "", FOREVER_MS if kind == STOP and value else 0
+        entries.append(MaintenanceEntry(kind, name, stamp, node, for_ms, 0, by, reason))
+    return entries
+
+
+def orders_of(entries: Iterable[MaintenanceEntry]) -> dict[str, LegacyOrder]:
+    """Convert entries of the store to `ServicesPayload.orders`."""
+    return {
+        f"{x.kind} {x.node}": LegacyOrder(x.stamp, "yes" if x.for_ms else x.author, x.by, x.reason)
+        for x in entries
+    }
+
+
+def witness_warning(facts: ElectionState, me: str) -> str:
+    """Return a warning if a quorum could form without a new command because of an old witness."""
+    storing = {peer.name for peer in facts.peers if not peer.is_witness or peer.has_store}
+    absent = ", ".join(sorted(facts.servers.keys() - storing - {me}))
+    if not absent or facts.is_quorum(storing):
+        return ""
+    return (
+        f"; warning: the command has not reached {absent}, and a witness stores it only if it and "
+        f"this node run version 0.3.0 or later; keep this node running until every node is back"
+    )
