@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import zlib
 from random import Random
 from typing import Final
 
@@ -18,7 +19,7 @@ from watchdog.system import slot_format
 from watchdog.system.slot_file import SlotFile
 from watchdog.system.slot_format import SlotDamage
 from watchdog.wire import keyring
-from watchdog.wire.maintenance import MaintenanceRecordError, pack_work, unpack_work
+from watchdog.wire.maintenance import MaintenanceRecordError, pack_work, unpack_commands
 from watchdog.wire.record import RecordError, pack_record, unpack_record
 
 NAME: Final = "alpha"
@@ -104,7 +105,7 @@ def planned_work() -> Target:
 
     def judge(data: bytes) -> int:
         try:
-            found = unpack_work(data, TERM)
+            found = unpack_commands(zlib.compress(data), TERM)
         except MaintenanceRecordError:
             return REFUSED
         assert all(work.age_ms >= 0 for work in found), "an order from the future"

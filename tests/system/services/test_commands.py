@@ -84,3 +84,13 @@ def test_stop_and_start_pass_between_this_version_and_0_2_0():
             lab.wait(lambda node=node: any(len(x["nodes"]) == 3 for x in lab.view(node)["list"]))
         for node, action in zip(names * 2, ("start", "stop") * 3, strict=True):
             command(node, action)
+
+        # An old runner under a new node process.
+        releases[0].upgrade(old)
+        runner, node_pid = cluster.helper_pid(old, b"watchdog.runner"), cluster.node_pid(old)
+        cluster.kill(old)
+        lab.wait(lambda: lab.status(old) and cluster.node_pid(old) != node_pid)
+        cluster.wait_healthy(60)
+        assert cluster.helper_pid(old, b"watchdog.runner") == runner
+        command(old, "start")
+        command(new, "stop")

@@ -8,7 +8,8 @@ from tests.wire.samples import FULL
 from watchdog.core import events as ev
 from watchdog.core.election.preparation import HANDOVER_FAILED
 from watchdog.core.events import ServicesReported
-from watchdog.core.messages import Beacon, Hello, Tenure
+from watchdog.core.maintenance import FOREVER_MS
+from watchdog.core.messages import Beacon, Hello, MaintenanceEntry, Tenure
 from watchdog.core.resources import SHORT_NOTE_SIZE, payload_of, pieces
 from watchdog.resources.api import KEEPER, RUNNER
 from watchdog.timing.instant import SECOND
@@ -156,3 +157,15 @@ def test_a_peer_counts_for_a_membership_change_only_with_the_records_of_both_man
     assert has_records(peer)
     assert not has_records(replace(peer, note="1 9 ab"))
     assert not has_records(replace(peer, runner_note=()))
+
+
+def test_the_runner_sees_the_service_commands_and_which_peers_have_stored_them():
+    rig = Rig(settings(has_services=True))
+    stop = MaintenanceEntry("stop", "app", 5, "", FOREVER_MS, 0, "root", "")
+    rig.hear("b", hello("b", commands=()))
+    rig.hear("c", hello("c"))  # version 0.2.0
+    rig.step(ev.ServiceCommandsReported((stop,)))
+    view = rig.node.cluster_view()
+    assert (view.commands, view.stores) == ((stop,), (("b", False),))
+    rig.hear("b", hello("b", commands=(stop,)))
+    assert rig.node.cluster_view().stores == (("b", True),)
