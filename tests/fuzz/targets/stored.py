@@ -101,11 +101,12 @@ def planned_work() -> Target:
     mutate = Mutator([sample(whole)], [part for part in POOL if len(part) < 600])
 
     def make(rng: Random) -> bytes:
-        return damaged(whole, rng) if rng.random() < 0.2 else mutate(rng)[:3000]
+        data = zlib.compress(damaged(whole, rng) if rng.random() < 0.2 else mutate(rng)[:3000])
+        return damaged(data, rng) if rng.random() < 0.1 else data
 
     def judge(data: bytes) -> int:
         try:
-            found = unpack_commands(zlib.compress(data), TERM)
+            found = unpack_commands(data, TERM)
         except MaintenanceRecordError:
             return REFUSED
         assert all(work.age_ms >= 0 for work in found), "an order from the future"
