@@ -30,15 +30,15 @@ NLM_F_REQUEST_ACK = 0x5
 IFLA_AF_SPEC = 26
 IFLA_INET_CONF = 1
 PROMOTE_SECONDARIES = 20
-LOOKS_MAX = 3
-SERVER_LOOKS_MAX = 1000
+DUMPS_MAX = 3
+SERVER_POLLS_MAX = 1000
 SERVER_PAUSE_S = 0.01
 """The kernel needs about 80 ms per GiB of shared memory to reclaim a killed server."""
 UTF16_MARKS = (b"\xff\xfe", b"\xfe\xff")
 """Byte order marks of UTF-16, as written by Windows editors. The daemon accepts such files too."""
 
 
-def say(text: str) -> None:
+def log(text: str) -> None:
     """Write a line to the unit's journal."""
     print(f"clear_vips: {text}", file=sys.stderr)
 
@@ -62,7 +62,7 @@ def addresses(config: dict[str, object], kind: str) -> Iterator[str]:
             try:
                 yield ipaddress.ip_address(text).compressed
             except ValueError:
-                say(f"{text!r} in [{kind}] is no address; it was not looked for")
+                log(f"{text!r} in [{kind}] is no address; it was not looked for")
 
 
 def vips(config: dict[str, object]) -> Iterator[str]:
@@ -70,7 +70,7 @@ def vips(config: dict[str, object]) -> Iterator[str]:
     own = set(addresses(config, "nodes"))
     for address in dict.fromkeys(addresses(config, "vip")):
         if address in own:
-            say(f"{address} in [vip] is the own address of a node; it stays")
+            log(f"{address} in [vip] is the own address of a node; it stays")
         else:
             yield address
 
@@ -93,14 +93,14 @@ def interfaces(config: dict[str, object], address: str) -> set[int] | None:
     return found
 
 
-def ip(*words: str) -> str:
+def ip(*parts: str) -> str:
     """Run `ip` and return its output. Raises OSError if it fails, hangs, or cannot be run.
 
     Raises InterruptedError if it prints a warning, as it does when a dump was interrupted.
     """
     try:
         done = subprocess.run(
-            ["ip", *words],
+            ["ip", *parts],
             capture_output=True,
             encoding="utf-8",
             errors="surrogateescape",
@@ -118,7 +118,7 @@ def ip(*words: str) -> str:
 
 def show(address: str) -> str:
     """Return the output of `ip address show` for an address, retrying an interrupted dump."""
-    for _ in range(LOOKS_MAX - 1):
+    for _ in range(DUMPS_MAX - 1):
         with contextlib.suppress(InterruptedError):
             return ip("-o", "address", "show", "to", address)
     return ip("-o", "address", "show", "to", address)
@@ -128,11 +128,11 @@ def places(address: str, where: set[int] | None) -> list[tuple[str, str]]:
     """Return (interface, address with prefix) for each occurrence of an address. Raises OSError."""
     found = []
     for line in show(address).splitlines():
-        words = line.split()
-        if len(words) < 4:
+        parts = line.split()
+        if len(parts) < 4:
             raise OSError(f"`ip` says {line!r}")
-        if where is None or int(words[0].rstrip(":")) in where:
-            found.append((words[1], words[3]))
+        if where is None or int(parts[0].rstrip(":")) in where:
+            found.append((parts[1], parts[3]))
     return found
 
 
@@ -165,7 +165,7 @@ def remove(address: str, interface: str) -> str:
         if ":" not in address:
             keep_others(interface)
     except OSError as error:  # remove the VIP anyway: a duplicate VIP is worse
-        say(f"other addresses of {interface} may go with {address}: {error}")
+        log(f"other addresses of {interface} may go with {address}: {error}")
     try:
         ip("address", "del", address, "dev", interface)
     except OSError as error:
@@ -177,25 +177,25 @@ def clear(address: str, where: set[int] | None) -> bool:
     """Remove a VIP from the given interfaces. Return True if it is verified gone."""
     try:
         held = places(address, where)
-        faults = [remove(shown, interface) for interface, shown in held]
+        errors = [remove(shown, interface) for interface, shown in held]
         left = places(address, where) if held else []
     except OSError as error:
-        say(f"CANNOT TELL whether {address} is still there: {error}")
+        log(f"CANNOT TELL whether {address} is still there: {error}")
         return False
-    for place, fault in zip(held, faults, strict=True):
+    for place, problem in zip(held, errors, strict=True):
         interface, shown = place
         if place in left:
-            say(f"COULD NOT REMOVE {shown} from {interface}{fault}")
+            log(f"COULD NOT REMOVE {shown} from {interface}{problem}")
         else:
-            say(f"removed {shown} from {interface}")
+            log(f"removed {shown} from {interface}")
     return not left
 
 
 def data_dir(config: dict[str, object]) -> str:
     """Return the data directory; its path identifies the kernel objects of one daemon."""
     cluster = config.get("cluster", {})
-    folder = cluster.get("data_dir") if isinstance(cluster, dict) else None
-    return folder if isinstance(folder, str) else DEFAULT_DATA_DIR
+    directory = cluster.get("data_dir") if isinstance(cluster, dict) else None
+    return directory if isinstance(directory, str) else DEFAULT_DATA_DIR
 
 
 def clear_gate(config: dict[str, object]) -> str:
@@ -228,7 +228,7 @@ def clear_stored(config: dict[str, object]) -> str | None:
     return left
 
 
-def end_database(folder: str) -> str:
+def kill_resources(directory: str) -> str:
     """Kill the primary and the services that ran under the lease. Return what survives, or "".
 
     The guardian has stored the server's identity, so a server that was started later is spared.
@@ -244,7 +244,7 @@ def end_database(folder: str) -> str:
         )
     except ImportError as error:
         return str(error)
-    file = Path(folder) / SERVER
+    file = Path(directory) / SERVER
     server, services = split_targets(read_server(str(file)))
     targets = (ProcessKiller.of(server), ServiceGroups(services) if services else None)
 
@@ -253,8 +253,8 @@ def end_database(folder: str) -> str:
 
     left = kill_all()
     if left:
-        say(f"killed {left}")
-    for _ in range(SERVER_LOOKS_MAX):
+        log(f"killed {left}")
+    for _ in range(SERVER_POLLS_MAX):
         if not left:
             return ""
         time.sleep(SERVER_PAUSE_S)
@@ -267,23 +267,23 @@ def main(file: str) -> int:
     try:
         config = read(file)
     except (OSError, ValueError) as error:
-        say(f"{file}: {error}; no VIP was looked for")
+        log(f"{file}: {error}; no VIP was looked for")
         return 1
     kept = [address for address in vips(config) if not clear(address, interfaces(config, address))]
     stored = clear_stored(config)
     kept += [stored] if stored else []
     # After the VIPs, because a killed server may take seconds to exit.
     has_server = config.get("postgresql") or config.get("service")
-    left = end_database(data_dir(config)) if has_server else ""
+    left = kill_resources(data_dir(config)) if has_server else ""
     if left:
-        say(f"COULD NOT END {left}")
+        log(f"COULD NOT END {left}")
     if kept:
-        say(f"the gate is kept for {', '.join(kept)}: its lease lapses by itself, so it is closed")
+        log(f"the gate is kept for {', '.join(kept)}: its lease lapses by itself, so it is closed")
         return 1
-    fault = clear_gate(config) if config.get("vip") or stored is not None else ""
-    if fault:
-        say(f"the gate is left, closed: {fault}")
-    return 1 if fault or left else 0
+    problem = clear_gate(config) if config.get("vip") or stored is not None else ""
+    if problem:
+        log(f"the gate is left, closed: {problem}")
+    return 1 if problem or left else 0
 
 
 if __name__ == "__main__":

@@ -63,7 +63,7 @@ class Obeying:
         lock = locks.take_guardian_lock(the_plan.node.data_dir)
         self._node_lock, _ = locks.take_node_lock(the_plan.node.data_dir, the_plan.node.run_dir)
         tag = _tag(os.getpid())
-        mark = marks.put_on()
+        mark = marks.set_new()
         self._sentinel = sentinel.start(the_plan, tag, self._node_lock, lock, mark)
         run_record.write(the_plan.node.run_dir, the_plan.node.data_dir, mark, self._sentinel.pid)
         self._netlink = AddressSocket()
@@ -109,7 +109,7 @@ class Obeying:
 
     def do_will(self, text: str, port: int) -> None:
         """Store a will for a port on `lo`."""
-        self._sentinel.arm_will(ArmExitRelease(text.encode(), (("127.0.0.1", port),)))
+        self._sentinel.arm_exit_release(ArmExitRelease(text.encode(), (("127.0.0.1", port),)))
 
     def do_tear(self) -> None:
         """Stop in the middle of the next write to the page, as after a SIGKILL."""

@@ -18,7 +18,7 @@ from tests.simulation.sentinel_process import SentinelProcess
 from tests.simulation.stage import Host
 from watchdog.child import packets
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.claim import GOING, ClaimPhase
+from watchdog.guardian.rules.claim import TEARING_DOWN, ClaimPhase
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import Policy
 from watchdog.system import slot_format
@@ -122,7 +122,7 @@ class GuardianProcess:
         """
         if not self.alive:
             return
-        is_going = self.deadline.phase in GOING
+        is_going = self.deadline.phase in TEARING_DOWN
         server = self.machine.kernel.server if is_going else self.machine.running_server()
         if server != self._named:
             self._named = server
@@ -157,7 +157,7 @@ class GuardianProcess:
 
     def add_vip(self, done: Callable[[str], None]) -> None:
         """A reload adds a VIP, unless the last change is still in progress."""
-        if self._runs and self._policy.has_vips and self.deadline._changing is None:
+        if self._runs and self._policy.has_vips and self.deadline._transition is None:
             self._on_changed = done
             self.post(act.PlanChangeRequested(self._policy, added="a VIP"))
 

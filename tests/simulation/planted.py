@@ -497,7 +497,7 @@ PLANTS: Final = (
     Plant(
         "newly accepted membership obeyed at once", Bootstrap, "_accept_if_moved", _obeyed_at_once
     ),
-    Plant("EXTEND of a round that was not opened", Rounds, "fault", _unopened, "unopened rounds"),
+    Plant("EXTEND of a round that was not opened", Rounds, "problem", _unopened, "unopened rounds"),
     Plant("promise renewed by an older round", Voter, "_last_granted", _older_round),
     Plant("stale OFF read as an answer", GuardianState, "went_off", _stale_off, "stale off"),
     Plant("the guardian has no deadline", ClaimState, "expire", _no_deadline),

@@ -20,11 +20,11 @@ class ExitReleaseSender:
                 channel.setblocking(False)
                 self._sockets[family] = channel
 
-    def send(self, will: ArmExitRelease) -> None:
+    def send(self, exit_release: ArmExitRelease) -> None:
         """Send one copy of the datagram to every peer."""
-        for address, port in will.addresses:
+        for address, port in exit_release.addresses:
             family = socket.AF_INET6 if ":" in address else socket.AF_INET
             channel = self._sockets.get(family)
             if channel:
                 with contextlib.suppress(OSError):
-                    channel.sendto(will.datagram, (address, port))
+                    channel.sendto(exit_release.datagram, (address, port))

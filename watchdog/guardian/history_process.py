@@ -28,7 +28,7 @@ OOM_SCORE: Final = 0
 """Resets the guardian's protection from the OOM killer, which this process does not need."""
 AGAIN_S: Final = 1.0
 INTERRUPTED: Final = "history_interrupted"
-EXIT_FAULT: Final = 1
+EXIT_FAILURE: Final = 1
 END_WITHIN_MS: Final = 300
 """How long the guardian waits at exit for the last history entries to be written."""
 
@@ -63,7 +63,7 @@ class HistoryProcess:
         gc.freeze()  # avoids copy-on-write of pages that only the garbage collector touches
         self.pid = os.fork()
         if self.pid == 0:
-            self._live(plan, account)
+            self._run_child(plan, account)
         self._pidfd = os.pidfd_open(self.pid)
         self._written.close()
         self._asked.close()
@@ -79,13 +79,13 @@ class HistoryProcess:
 
     # --- in the forked process
 
-    def _live(self, plan: Plan, account: Account | None) -> Never:
+    def _run_child(self, plan: Plan, account: Account | None) -> Never:
         """Supervise the history writer. Never returns, so no guardian code runs in the child."""
         try:
             separate(NAME, {self._written.fileno(), self._asked.fileno()})
             log = GuardianLog(sys.stderr.fileno(), is_json=plan.node.log_json, node=plan.node.name)
             try:
-                _give_up_rights(account)
+                _drop_privileges(account)
                 while code := self._run_writer(plan):
                     log.use_json(is_json=bool(self._is_json[0]))
                     if code < 0:  # otherwise the writer has logged the reason
@@ -97,7 +97,7 @@ class HistoryProcess:
                 log.alarm(INTERRUPTED, why=f"{type(error).__name__}: {error}")
                 raise
         finally:
-            os._exit(EXIT_FAULT)
+            os._exit(EXIT_FAILURE)
 
     def _run_writer(self, plan: Plan) -> int:
         """Run the writer in a child process, and return its exit code."""
@@ -110,7 +110,7 @@ class HistoryProcess:
         os._exit(0)
 
 
-def _give_up_rights(account: Account | None) -> None:
+def _drop_privileges(account: Account | None) -> None:
     """Drop root privileges and OOM protection, and switch to the node's user."""
     processes.set_oom_score("self", OOM_SCORE)
     if account:

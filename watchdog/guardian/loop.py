@@ -107,11 +107,11 @@ class WakeupTimer:
     """
 
     def __init__(
-        self, loop: EventLoop, dues: Callable[[], list[Due]], look: Callable[[], None]
+        self, loop: EventLoop, dues: Callable[[], list[Due]], callback: Callable[[], None]
     ) -> None:
         self._loop = loop
         self._dues = dues
-        self._look = look
+        self._callback = callback
         self._armed: list[int] = []
 
     def arm(self) -> None:
@@ -129,5 +129,5 @@ class WakeupTimer:
 
     def _fire(self, at_ns: int) -> None:
         self._armed.remove(at_ns)
-        self._look()
+        self._callback()
         self.arm()

@@ -95,10 +95,10 @@ class Machine:
         self._log = log
         self._feed = feed
         self._reaper = Reaper()
-        self._wills = ExitReleaseSender()
+        self._exit_releases = ExitReleaseSender()
         self._vips = VipSet(plan.held_vips, loop.watch, loop.forget, self._on_claim)
-        self._errands = BackgroundJobs(loop, plan.node.scheduling)
-        self._cover = ProtectedVips(plan, loop, log, feed, self._errands)
+        self._jobs = BackgroundJobs(loop, plan.node.scheduling)
+        self._protected = ProtectedVips(plan, loop, log, feed, self._jobs)
         self._changes: AddressMonitor | None = None
         self._plan_change: PlanChange | None = None
         starter = self._starter = HookStarter(plan, loop, log)
@@ -106,16 +106,16 @@ class Machine:
             plan, loop, self._reaper, log, feed, starter, self._is_no_hook, tag
         )
         self._restarts = RestartRunner(plan, loop, self._reaper, log, self._hooks, starter, tag)
-        self._repetition = HookRepeater(plan.hooks.escalation, loop, self._hooks, feed)
+        self._repeater = HookRepeater(plan.hooks.escalation, loop, self._hooks, feed)
         self._server = PostgresTerminator(loop, log, feed)
-        self._server_work = AdminLauncher(plan, self._reaper, log, tag)
-        desk = self._desk = KeeperHandler(self._server.name, self._server_work)
-        desk.hold_vips = lambda epoch: feed(act.PromotionAnnounced(epoch))
-        desk.allow_vips = lambda epoch: feed(act.VipsAllowed(epoch))
-        desk.services_ready = lambda epoch: feed(act.ServicesReady(epoch))
+        self._admin = AdminLauncher(plan, self._reaper, log, tag)
+        handler = self._handler = KeeperHandler(self._server.name, self._admin)
+        handler.hold_vips = lambda epoch: feed(act.PromotionAnnounced(epoch))
+        handler.allow_vips = lambda epoch: feed(act.VipsAllowed(epoch))
+        handler.services_ready = lambda epoch: feed(act.ServicesReady(epoch))
         self._services = ServiceTerminator(plan, loop, log, feed, tag)
         self._helpers = Helpers(
-            helpers_of(plan), loop, self._reaper, log, self._restarts, desk, tag
+            helpers_of(plan), loop, self._reaper, log, self._restarts, handler, tag
         )
         self._feeds = PlanFeeds(loop, is_used=bool(plan.node.file))
         self.reloads = ReloadCoordinator(plan, loop, self._reaper, log, self._feeds, self)
@@ -125,7 +125,7 @@ class Machine:
             plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
         )
         self._node: NodeProcess | None = None
-        self._begun_with: StartupState | None = None
+        self._startup: StartupState | None = None
         self._deadline: Deadline | None = None
 
     @property
@@ -137,7 +137,7 @@ class Machine:
     @property
     def has_gate(self) -> bool:
         """True if the kernel gate exists. A reload that adds the first VIP may create it."""
-        return self._cover.gate is not None
+        return self._protected.gate is not None
 
     def clean(self, *, had_vips: bool) -> None:
         """Remove the VIPs and processes of a previous guardian (G8).
@@ -145,9 +145,9 @@ class Machine:
         `had_vips` means that it may also have left a gate. No process is started here, so
         `node.lock` is not needed yet.
         """
-        fault = self._vips.remove()
-        if fault:
-            self._log.alarm("leftover", vip=fault)
+        problem = self._vips.remove()
+        if problem:
+            self._log.alarm("leftover", vip=problem)
         elif self._plan.held_vips or had_vips:
             self._warn_if("leftover_gate", clear(tag_of(self._plan.node.data_dir)))
         self._hooks.clean()
@@ -155,7 +155,7 @@ class Machine:
 
     def begin(self, prepared: StartupState, deadline: Deadline) -> None:
         """Connect the start-up resources to the loop. Call before the first step of `deadline`."""
-        self._begun_with = prepared
+        self._startup = prepared
         self._deadline = deadline
         plan, history = prepared.handles.plan, prepared.handles.history
         node = self._plan.node
@@ -176,59 +176,59 @@ class Machine:
             )
         )
         self.reloads.begin(plan)
-        self._desk.is_server_bound = deadline.is_server_bound
+        self._handler.is_server_bound = deadline.is_server_bound
         self._restarts.is_settled = lambda: deadline.is_settled
         self._restarts.epoch = lambda: deadline.last_epoch
-        self._repetition.is_settled = lambda: deadline.is_settled
-        self._loop.watch(prepared.saver.fd, lambda: prepared.saver.take_answer(self._feed))
+        self._repeater.is_settled = lambda: deadline.is_settled
+        self._loop.watch(prepared.saver.fd, lambda: prepared.saver.read_reply(self._feed))
         sentinel = prepared.sentinel
-        self._cover.begin(sentinel, prepared.gate, prepared.reserved)
+        self._protected.begin(sentinel, prepared.gate, prepared.reserved)
         if sentinel:
-            self._server.store = sentinel.name_server
+            self._server.store = sentinel.register_server
             self._reaper.expect(sentinel.pid, self._on_sentinel_exited)
             self._loop.watch(sentinel.pidfd, self.reap)
-        fault = self._vips.open_links()
-        if fault:
-            self._log.warning("vip_interface", why=fault)
+        problem = self._vips.open_links()
+        if problem:
+            self._log.warning("vip_interface", why=problem)
         self._watch_changes()
         self._hooks.warn()
         self._restarts.warn()
-        self._server_work.begin()
+        self._admin.begin()
 
     def reap(self) -> None:
         """Reap exited children and run their callbacks."""
         self._reaper.reap()
-        self._hooks.look()
+        self._hooks.poll()
 
     def close(self) -> None:
         """Stop all children and release all resources before the guardian exits."""
         self.reloads.stop()
         self._helpers.close()
-        self._server_work.close()
+        self._admin.close()
         self._services.close()
         self._restarts.close()
         self._hooks.close()
-        if self._vips.present() != 0 or self._server.is_ending or self._services.is_ending:
+        if self._vips.present() != 0 or self._server.is_killing or self._services.is_killing:
             return  # the sentinel removes what is left, and the gate closes by itself
         if self._prepared.sentinel:
             self._loop.forget(self._prepared.sentinel.pidfd)
             self._prepared.sentinel.end()
-        self._cover.end()
+        self._protected.end()
 
     def abandon(self) -> None:
         """Remove the VIPs and kill all children, best effort, after an unhandled exception."""
-        fault = self._vips.remove()
+        problem = self._vips.remove()
         self._hooks.clean()
         self._helpers.clean()
         if self._node:
             self._node.signal(signal.SIGKILL)
-        self._log.alarm("abandoned", left=fault or "nothing")
+        self._log.alarm("abandoned", left=problem or "nothing")
 
     def perform(self, action: act.Action) -> None:
         """Execute one action. Its result is queued as an input."""
         match action:
             case act.SendToNode(packet):
-                self._tell(packet)
+                self._send(packet)
                 if isinstance(packet, Welcome):
                     self._helpers.allow()
             case act.SaveLedger(ledger):
@@ -245,7 +245,7 @@ class Machine:
             case act.StartHook():
                 self._hooks.start(action)
             case act.RepeatHook():
-                self._repetition.run(action)
+                self._repeater.run(action)
             case act.KillHooks(ticket):
                 self._hooks.kill(ticket)
             case act.KillServer(server):
@@ -263,14 +263,14 @@ class Machine:
             case act.CheckMachine():
                 self._check()
             case act.CheckHooks(rid):
-                why = self._hooks.fault() or self._vips.fault()
+                why = self._hooks.problem() or self._vips.problem()
                 self._feed(act.HooksChecked(rid, not why, why))
             case act.RunNotify(packet, event):
                 self._hooks.notify(packet, event)
             case act.ProbeVips(rid, duration_ms):
                 self._probe(rid, duration_ms)
-            case act.SendExitRelease(will):
-                self._wills.send(will)
+            case act.SendExitRelease(exit_release):
+                self._exit_releases.send(exit_release)
             case act.StartNode() | act.KillNode() | act.TerminateNode():
                 self._perform_on_node(action)
             case act.WriteLog(name, text):
@@ -293,7 +293,7 @@ class Machine:
                 assert_never(action)
 
     def _perform_on_gate(self, action: act.OpenTicket | act.ArmGate | act.CloseGate) -> None:
-        gate = self._cover.gate
+        gate = self._protected.gate
         assert gate, "a policy with a gate that was not made"
         match action:
             case act.OpenTicket(no, number, timeout_ns):
@@ -336,7 +336,7 @@ class Machine:
         known = present >= 0
         absent = len(self._vips.usable) - present if known else 0
         self._feed(act.MachineChecked(present if known else 0, absent))
-        self._cover.check()
+        self._protected.check()
 
     def _on_sentinel_exited(self, code: int) -> None:
         assert self._prepared.sentinel, "a sentinel that was not forked has ended"
@@ -363,12 +363,12 @@ class Machine:
 
     @property
     def _prepared(self) -> StartupState:
-        assert self._begun_with, "the machine was not begun"
-        return self._begun_with
+        assert self._startup, "the machine was not begun"
+        return self._startup
 
     # --- reloads
 
-    def take_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
+    def apply_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
         """Apply the VIPs and hooks of a new plan (G13), or only validate them if `is_dry`.
 
         `done` is called once, possibly before this method returns, with "" or with the reason for
@@ -380,12 +380,12 @@ class Machine:
         if why:
             done(why)
             return
-        means = PlanChangeContext(
-            self._vips, self._cover, self._errands, self._log, self._feed, self._follow
+        context = PlanChangeContext(
+            self._vips, self._protected, self._jobs, self._log, self._feed, self._follow
         )
-        self._plan_change = PlanChange(self._plan, plan, means, done)
+        self._plan_change = PlanChange(self._plan, plan, context, done)
         if is_dry:
-            self._plan_change.try_out()
+            self._plan_change.dry_run()
         else:
             self._plan_change.begin()
 
@@ -393,21 +393,21 @@ class Machine:
         self._plan = plan
         self._starter.follow(plan, hook_user)
         self._hooks.follow(plan)
-        self._repetition.follow(plan.hooks.escalation)
-        self._cover.follow(plan)
+        self._repeater.follow(plan.hooks.escalation)
+        self._protected.follow(plan)
         if self.needs_subreaper:
             libc.become_subreaper()
         self._warn_if("vip_interface", self._vips.open_links())
         self._watch_changes()
 
-    def hand_on(self, plan: Plan, sealed: SealedPlan) -> None:
+    def propagate_plan(self, plan: Plan, sealed: SealedPlan) -> None:
         """Run the helpers that `plan` needs, and pass `sealed` to all future children."""
         handles = self._prepared.handles._replace(plan=sealed)
-        self._begun_with = self._prepared._replace(handles=handles)
+        self._startup = self._prepared._replace(handles=handles)
         if self._prepared.history:
             self._prepared.history.use_json(plan.node.log_json)
-        self._restarts.take_plan(plan)
-        self._helpers.take_plan(helpers_of(plan), sealed)
+        self._restarts.apply_plan(plan)
+        self._helpers.apply_plan(helpers_of(plan), sealed)
         if self.needs_subreaper:
             libc.become_subreaper()
 
@@ -419,11 +419,11 @@ class Machine:
 
     def _is_no_hook(self, pid: int) -> bool:
         """Return True if child `pid` must survive when all hook processes are killed."""
-        begun_with = self._begun_with
-        sentinel = begun_with.sentinel if begun_with else None
+        startup = self._startup
+        sentinel = startup.sentinel if startup else None
         if pid in (self._node.pid if self._node else 0, sentinel.pid if sentinel else 0):
             return True
-        if begun_with and begun_with.history and pid == begun_with.history.pid:
+        if startup and startup.history and pid == startup.history.pid:
             return True
         return self._restarts.keeps(pid) or self._helpers.owns(pid) or self.reloads.owns(pid)
 
@@ -440,16 +440,16 @@ class Machine:
             self._feed(act.NodeExited(START_FAILED))
             return
         self._node = node
-        self.reloads.greet()
+        self.reloads.send_last_result()
         self._reaper.expect(node.pid, self._on_node_exited)
         self._loop.watch(node.fd, self._read_node)
         self._loop.watch(node.pidfd, self.reap)
-        self._warn_if("scheduling", node.scheduling_fault)
+        self._warn_if("scheduling", node.scheduling_error)
         if prepared.sentinel:
             prepared.sentinel.node_started(node.pid)
         self._log.info("node_started", pid=node.pid)
         self._feed(act.NodeStarted())
-        prepared.supervisor.tell("READY=1")
+        prepared.supervisor.send("READY=1")
 
     def _read_node(self) -> None:
         if not self._node:
@@ -467,11 +467,11 @@ class Machine:
             self._loop.forget(self._node.fd)
             self._feed(act.NodeClosed(f"bad packet: {error}"))
             return
-        self._warn_if("scheduling", self._node.give_class())  # its start-up is complete
+        self._warn_if("scheduling", self._node.apply_class())  # its start-up is complete
         if isinstance(packet, ArmExitRelease):
-            self._server_work.peers = packet.addresses
+            self._admin.peers = packet.addresses
         if isinstance(packet, ArmExitRelease) and self._prepared.sentinel:
-            self._prepared.sentinel.arm_will(packet)
+            self._prepared.sentinel.arm_exit_release(packet)
         assert self._deadline, "the machine was not begun"
         if isinstance(packet, TickleConnections) and self._deadline.is_settled:
             tcp_reset.tickle(self._plan.held_vips, packet.records)
@@ -489,7 +489,7 @@ class Machine:
             self._prepared.sentinel.node_gone()
         self._feed(act.NodeExited(code))
 
-    def _tell(self, packet: ToNode) -> None:
+    def _send(self, packet: ToNode) -> None:
         if self._node and not self._node.write(pack(packet)):
             self._loop.forget(self._node.fd)
             self._feed(act.NodeClosed("it does not read its packets"))
@@ -499,7 +499,7 @@ class Machine:
     def _watch_changes(self) -> None:
         """Monitor the VIPs and their interfaces for changes made by other programs."""
         if self._changes:
-            self._changes.follow(self._plan.held_vips)
+            self._changes.set_vips(self._plan.held_vips)
         if self._changes or not self._plan.held_vips:
             return
         try:
@@ -521,12 +521,12 @@ class Machine:
         for again in range(1, PROBES):
             self._loop.call_in(duration_ns * again // PROBES, self._probe_again)
         # Reply only after the full duration: the previous holder may still release the VIPs.
-        self._loop.call_in(duration_ns, lambda: self._end_probe(probe, rid))
+        self._loop.call_in(duration_ns, lambda: self._finish_probe(probe, rid))
 
     def _probe_again(self) -> None:
         self._vips.probe()
 
-    def _end_probe(self, probe: object, rid: int) -> None:
+    def _finish_probe(self, probe: object, rid: int) -> None:
         answers = self._probes.pop(probe)
         detail = next(iter(answers.values()), "")
         self._feed(act.VipsProbed(rid, bool(answers), detail, tuple(answers)))

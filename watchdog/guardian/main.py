@@ -37,7 +37,7 @@ from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 from watchdog.wire import authkey
 
-EXIT_FAULT: Final = 1
+EXIT_FAILURE: Final = 1
 EXIT_REFUSED: Final = 2
 STEPS_MAX: Final = 10_000
 """Maximum number of inputs per loop iteration. Reaching it indicates an infinite feedback loop."""
@@ -67,7 +67,7 @@ class Guardian:
         self._loop = EventLoop()
         self._inputs: deque[act.Input] = deque()
         self._deadline: Deadline | None = None
-        self._signals = self._take_signals()
+        self._signals = self._install_signals()
         self.tag = directories.group_tag_of(plan.node.data_dir)
         self.machine = Machine(plan, self._loop, log, self._inputs.append, self.tag)
         self._meter = cpu_steal.StealMeter(plan.timing.slack_ns // 2, clock.now().boot_ns)
@@ -77,7 +77,7 @@ class Guardian:
         """Run the event loop until `Deadline` returns ExitGuardian."""
         self._deadline = deadline
         self.machine.begin(prepared, deadline)
-        prepared.supervisor.arm(self._loop, lambda: deadline.in_words)
+        prepared.supervisor.arm(self._loop, lambda: deadline.status_text)
         self._inputs.append(act.GuardianStarted())
         self._pump()
         while not self.machine.exit:
@@ -106,7 +106,7 @@ class Guardian:
                 self.machine.perform(action)
         raise AssertionError("the guardian answers itself without end")
 
-    def _take_signals(self) -> int:
+    def _install_signals(self) -> int:
         """Route signals to the event loop through a pipe, one byte per signal."""
         readable, writable = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         signal.set_wakeup_fd(writable, warn_on_full_buffer=False)
@@ -162,7 +162,7 @@ def run(
 
 
 def _code_of(error: Exception) -> int:
-    return EXIT_FAULT if isinstance(error, locks.LockedError) else EXIT_REFUSED
+    return EXIT_FAILURE if isinstance(error, locks.LockedError) else EXIT_REFUSED
 
 
 def _run(
@@ -179,7 +179,7 @@ def _run(
     account, note = children.account_for(plan.node.user)
     if note:
         log.warning("privileges_kept", why=note)
-    lock, run_lock = _lock_folders(plan)
+    lock, run_lock = _lock_directories(plan)
     reserved = locks.reserve_vips(plan.held_vips)
     directories.take_over(plan.node, account)
     try:
@@ -191,10 +191,10 @@ def _run(
     if why:
         log.warning("memory_not_locked", why=why)
     _check_capabilities(plan)
-    _check_last_resorts(plan)
+    _check_backstops(plan)
     guardian = Guardian(plan, log)
     inherited = marks.own()
-    mark = marks.put_on()  # before any child is spawned: only marked processes may be killed
+    mark = marks.set_new()  # before any child is spawned: only marked processes may be killed
     guardian.machine.clean(had_vips=_remove_former_vips(plan))
     if guardian.machine.needs_subreaper:
         libc.become_subreaper()
@@ -206,17 +206,17 @@ def _run(
     if note:
         log.warning("ledger", why=note)
     key = _key_memory(plan.node.authkey_file)
-    the_sentinel = _fork_sentinel(plan, guardian.tag, node_lock, lock, mark, history.entries)
-    _leave_note(plan, mark, the_sentinel, log)
+    sentinel_process = _fork_sentinel(plan, guardian.tag, node_lock, lock, mark, history.entries)
+    _write_run_record(plan, mark, sentinel_process, log)
     try:
-        the_gate = _make_gate(plan, directories.tag_of(plan.node.data_dir), log)
+        kernel_gate = _make_gate(plan, directories.tag_of(plan.node.data_dir), log)
     except GuardianStartError:
-        if the_sentinel:
-            the_sentinel.end()  # otherwise it would report this refusal as a guardian crash
+        if sentinel_process:
+            sentinel_process.end()  # otherwise it would report this refusal as a guardian crash
         raise
     _store_vips(plan, log)
     policy = replace(
-        policy_of(plan), has_gate=the_gate is not None, has_sentinel=the_sentinel is not None
+        policy_of(plan), has_gate=kernel_gate is not None, has_sentinel=sentinel_process is not None
     )
     prepared = StartupState(
         command=commands.node,
@@ -231,8 +231,8 @@ def _run(
         saver=LedgerWriter(file, plan.node.scheduling),
         supervisor=systemd_notify.from_environment(),
         helpers=commands.helpers,
-        sentinel=the_sentinel,
-        gate=the_gate,
+        sentinel=sentinel_process,
+        gate=kernel_gate,
         reserved=tuple(reserved),
         history=history,
     )
@@ -254,12 +254,12 @@ def _fork_sentinel(
     return sentinel.start(plan, tag, node_lock, guardian_lock, mark, entries)
 
 
-def _leave_note(
-    plan: Plan, mark: int, the_sentinel: sentinel.Sentinel | None, log: GuardianLog
+def _write_run_record(
+    plan: Plan, mark: int, sentinel_process: sentinel.Sentinel | None, log: GuardianLog
 ) -> None:
     """Write the run record, which the next guardian needs to kill our orphaned processes."""
     try:
-        pid = the_sentinel.pid if the_sentinel else 0
+        pid = sentinel_process.pid if sentinel_process else 0
         run_record.write(plan.node.run_dir, plan.node.data_dir, mark, pid)
     except OSError as error:
         log.warning("record_failed", why=error.strerror or str(error))
@@ -269,12 +269,12 @@ def _make_gate(plan: Plan, tag: str, log: GuardianLog) -> gate.Gate | None:
     """Create the kernel gate in the closed state, if it is configured and supported."""
     if not plan.held_vips or plan.node.gate == "none":
         return None
-    made, why = gate.attempt(plan.held_vips, tag, plan.node.scheduling)
-    if not made and plan.node.gate == "nft":
+    created, why = gate.attempt(plan.held_vips, tag, plan.node.scheduling)
+    if not created and plan.node.gate == "nft":
         raise GuardianStartError(gate.REQUIRED.format(why=why))
-    if not made:
-        log.warning("gate_unavailable", why=gate.MISSED.format(why=why))
-    return made
+    if not created:
+        log.warning("gate_unavailable", why=gate.UNAVAILABLE.format(why=why))
+    return created
 
 
 def _remove_former_vips(plan: Plan) -> bool:
@@ -283,7 +283,7 @@ def _remove_former_vips(plan: Plan) -> bool:
     left = stored_vips.remove(former or (), {member.address for member in plan.node.members})
     if left:  # its gate stays closed, and the address expires within seconds
         why = f"a VIP of the previous run cannot be removed: {left}; start the daemon again"
-        raise GuardianStartError(why, EXIT_FAULT)
+        raise GuardianStartError(why, EXIT_FAILURE)
     return former is not None
 
 
@@ -295,7 +295,7 @@ def _store_vips(plan: Plan, log: GuardianLog) -> None:
         log.warning("vips_not_stored", why=why)
 
 
-def _lock_folders(plan: Plan) -> tuple[int, int]:
+def _lock_directories(plan: Plan) -> tuple[int, int]:
     """Lock the data and run directories before changing them; another daemon may use them."""
     directories.make(plan.node.data_dir, directories.DATA_MODE)
     lock = locks.take_guardian_lock(plan.node.data_dir)
@@ -304,7 +304,7 @@ def _lock_folders(plan: Plan) -> tuple[int, int]:
     return lock, locks.take_run_lock(plan.node.run_dir, plan.node.data_dir, is_shared=is_shared)
 
 
-def _check_last_resorts(plan: Plan) -> None:
+def _check_backstops(plan: Plan) -> None:
     policy = policy_of(plan)
     why = self_fence.trial(policy.self_fence)
     is_in_use = False

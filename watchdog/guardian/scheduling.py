@@ -20,9 +20,9 @@ NICE: Final = -20
 STARTING_NICE: Final = -5
 """Niceness of a starting node process: three times the CPU share of an ordinary process."""
 THREADS_MAX: Final = 64
-LIFTS_MAX: Final = 10
-LIFT_AGAIN_MS: Final = 20
-WAYS_OUT: Final = (
+BOOSTS_MAX: Final = 10
+BOOST_RETRY_MS: Final = 20
+REMEDIES: Final = (
     "run it as root, or grant CAP_SYS_NICE (systemd: AmbientCapabilities=CAP_SYS_NICE) or "
     "LimitRTPRIO=20 (for rt) or LimitNICE=-20 (for nice); or set cluster.scheduling to another "
     "class, the same on all nodes (see `quorumdog check` for what it costs)"
@@ -43,17 +43,17 @@ def apply_to_self(scheduling: str) -> None:
             os.setpriority(os.PRIO_PROCESS, 0, NICE)
     except PermissionError:
         raise NotPermittedError(
-            f"scheduling = {scheduling!r} is not permitted: {WAYS_OUT}"
+            f"scheduling = {scheduling!r} is not permitted: {REMEDIES}"
         ) from None
 
 
 def apply_at_start(scheduling: str) -> None:
     """Apply the scheduling class to this process and its session. Raises NotPermittedError."""
     apply_to_self(scheduling)
-    lift_session(scheduling)
+    boost_session(scheduling)
 
 
-def lift_session(scheduling: str) -> None:
+def boost_session(scheduling: str) -> None:
     """Give the session's autogroup the same niceness as this process. Call once at start-up.
 
     With autogroups (sched(7)), each session gets an equal CPU share, and niceness applies only
@@ -62,12 +62,12 @@ def lift_session(scheduling: str) -> None:
     """
     if scheduling != "nice" or os.getsid(0) != os.getpid():
         return
-    for _ in range(LIFTS_MAX):
+    for _ in range(BOOSTS_MAX):
         try:
             with open("/proc/self/autogroup", "w", encoding="ascii") as file:
                 file.write(str(NICE))
         except BlockingIOError:  # the kernel allows one change per 0.1 s
-            select.poll().poll(LIFT_AGAIN_MS)
+            select.poll().poll(BOOST_RETRY_MS)
         except OSError:  # no autogroup support, or not permitted
             return
         else:
@@ -105,7 +105,7 @@ def _make_real_time(pid: int) -> None:
     """Set SCHED_RR on all threads, since a slower one could hold the GIL. Raises OSError."""
     priority = os.sched_param(NODE_PRIORITY)
     os.sched_setscheduler(pid, os.SCHED_RR, priority)  # first, so that new threads inherit it
-    with behind_all():
+    with lowest_priority():
         threads = os.listdir(f"/proc/{pid}/task")
     for thread in threads[:THREADS_MAX]:
         with contextlib.suppress(ProcessLookupError):
@@ -122,7 +122,7 @@ def apply_to_hook(pid: int, scheduling: str) -> None:
 
 
 @contextlib.contextmanager
-def behind_all() -> Iterator[None]:
+def lowest_priority() -> Iterator[None]:
     """Temporarily lower the real-time priority to 1, for system calls that busy-wait.
 
     When reaping a child or reading a dying process in /proc, the kernel spins until no other task

@@ -40,7 +40,7 @@ class SystemdNotifier:
         """True if systemd kills the daemon when its pings stop (WatchdogSec=)."""
         return self._ping_ns > 0
 
-    def tell(self, state: str) -> None:
+    def send(self, state: str) -> None:
         """Send `state`, such as READY=1."""
         if not self._address:
             return
@@ -54,19 +54,19 @@ class SystemdNotifier:
 
     def stopping(self, most_ns: int) -> None:
         """Report that the daemon is stopping, and extend TimeoutStopSec= to cover `most_ns`."""
-        self.tell(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={(most_ns + SPARE_NS) // _NS_PER_US}")
+        self.send(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={(most_ns + SPARE_NS) // _NS_PER_US}")
 
     def arm(self, loop: EventLoop, status: Callable[[], str] = nothing) -> None:
         """Send watchdog pings and status changes, now and periodically from `loop`."""
         if not self._address:
             return
-        words = ["WATCHDOG=1"] if self.wants_pings else []
+        parts = ["WATCHDOG=1"] if self.wants_pings else []
         shown = " ".join(status().split())[:STATUS_MAX]
         if shown != self._shown:
             self._shown = shown
-            words.append(f"STATUS={shown}")
-        if words:
-            self.tell("\n".join(words))
+            parts.append(f"STATUS={shown}")
+        if parts:
+            self.send("\n".join(parts))
         loop.call_in(self._ping_ns or PERIOD_NS, lambda: self.arm(loop, status))
 
 

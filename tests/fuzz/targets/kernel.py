@@ -281,7 +281,7 @@ def _outcomes(data: bytes) -> None:
 def _things(data: bytes) -> None:
     answers, _ = batch.answers(data, SEQ)
     batch.was_torn(data)
-    for thing in listing.things(answers, "quorumdog"):
+    for thing in listing.objects(answers, "quorumdog"):
         assert len(thing.text) < 70_000
     _demand(answers)
 

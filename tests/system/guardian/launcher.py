@@ -59,7 +59,9 @@ def take_plans(folder: Path) -> None:
 
     def run_with_socket(self: Guardian, *given: object) -> object:
         def take() -> None:
-            self.machine.take_plan(parse_plan(plans.recv(PLAN_SIZE_MAX)), is_dry=False, done=answer)
+            self.machine.apply_plan(
+                parse_plan(plans.recv(PLAN_SIZE_MAX)), is_dry=False, done=answer
+            )
 
         (folder / "plans").unlink(missing_ok=True)
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as plans:

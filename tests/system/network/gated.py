@@ -80,7 +80,7 @@ class Hand:
             left = end - time.monotonic()
             ready = select.select([self.gate.fd], [], [], max(0, left))[0]
             assert ready, f"no {kind.__name__} within {patience_s} s; heard {self.others}"
-            self.gate.take_answers(self.others.append)
+            self.gate.read_replies(self.others.append)
 
     def open(self, ticket_ms: int = 5000) -> act.TicketOpened:
         """Open the ticket of the next round."""

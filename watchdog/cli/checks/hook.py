@@ -110,7 +110,7 @@ def event_of(plan: Mapping[str, Any], kind: str) -> dict[str, str | int]:
         new_state=new,
         new_coordinator=plan["node"] if new else "",
     )
-    return hook_start.told(_parsed(plan), facts)
+    return hook_start.stdin_payload(_parsed(plan), facts)
 
 
 def environment_of(event: Mapping[str, str | int]) -> dict[str, str]:
@@ -145,7 +145,7 @@ def _words(plan: Mapping[str, Any], argv: Sequence[str], kind: str) -> list[str]
     """Return the guardian's arguments; ends the program if the guardian would refuse the hook."""
     made = _parsed(plan)
     account = hook_start.user_of(made)
-    if refusal := hook_start.fault(made, tuple(argv), account):
+    if refusal := hook_start.problem(made, tuple(argv), account):
         what, _, advice = refusal.removeprefix(f"hook {argv[0]}: ").partition("; ")
         fail(FAILED_CODE, f"the hook {argv[0]} cannot be run: {what}", advice or "see hooks.md")
     if account and os.geteuid() not in {0, account.uid}:

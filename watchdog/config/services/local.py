@@ -101,7 +101,7 @@ def service_problems(config: Config, node: str | None) -> Iterator[OptionProblem
 
 def cgroup_problem(config: Config, node: str | None) -> OptionProblem | None:
     """Return why this process could not kill the services of `node`."""
-    error = service_groups.fault() if config.service and not _is_witness(config, node) else ""
+    error = service_groups.problem() if config.service and not _is_witness(config, node) else ""
     what, _, hint = error.partition("; ")
     return OptionProblem(("service",), what, "", hint) if error else None
 

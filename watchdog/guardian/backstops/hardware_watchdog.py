@@ -55,9 +55,9 @@ class HardwareWatchdog:
 
     def pet(self) -> str:
         """Restart the timeout. The first call arms the device."""
-        fault = "" if self.is_armed else self._arm()
-        if fault:
-            return fault
+        problem = "" if self.is_armed else self._arm()
+        if problem:
+            return problem
         try:
             os.write(self._fd, b"\0")
         except OSError as error:
@@ -69,9 +69,9 @@ class HardwareWatchdog:
         if not self.is_armed:
             return ""
         fd, self._fd = self._fd, -1
-        fault = _disarm(fd)
-        if fault:
-            return f"{self._path} cannot be disarmed: {fault}; it will reset this machine"
+        problem = _disarm(fd)
+        if problem:
+            return f"{self._path} cannot be disarmed: {problem}; it will reset this machine"
         if _attribute(self._path, "nowayout", self._classes) == "1":
             return f"{self._path} has nowayout: it goes on, and will reset this machine"
         return ""
@@ -82,10 +82,10 @@ class HardwareWatchdog:
             fd = os.open(self._path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOCTTY)
         except OSError as error:
             return f"{self._path} cannot be opened: {_why_not_opened(error)}"
-        fault = _set_up(fd, self._timeout_s)
-        if fault:
+        problem = _set_up(fd, self._timeout_s)
+        if problem:
             left = _disarm(fd)
-            return f"{self._path} {fault}" + (
+            return f"{self._path} {problem}" + (
                 f"; and it cannot be disarmed: {left}" if left else ""
             )
         self._fd = fd
@@ -98,18 +98,18 @@ def trial(path: str, timeout_s: int, classes: str = CLASSES) -> str:
     The device is opened briefly, but only if sysfs reports that it can be disarmed. Otherwise only
     the first pet shows whether it works.
     """
-    fault = _node_fault(path) or _class_fault(path, timeout_s, classes)
-    if fault:
-        return f"{path} {fault}"
+    problem = _file_problem(path) or _sysfs_problem(path, timeout_s, classes)
+    if problem:
+        return f"{path} {problem}"
     if _attribute(path, "nowayout", classes) != "0":
         return ""
     device = HardwareWatchdog(path, timeout_s, classes)
-    fault = device.pet()
+    problem = device.pet()
     left = device.close()
-    return fault or left
+    return problem or left
 
 
-def _node_fault(path: str) -> str:
+def _file_problem(path: str) -> str:
     """Check the device file without opening it. Return an error message, or ""."""
     try:
         mode = os.stat(path).st_mode
@@ -125,7 +125,7 @@ def _node_fault(path: str) -> str:
     return ""
 
 
-def _class_fault(path: str, timeout_s: int, classes: str) -> str:
+def _sysfs_problem(path: str, timeout_s: int, classes: str) -> str:
     """Check the device's sysfs attributes. Return an error message, or ""."""
     if _attribute(path, "nowayout", classes) == "1":
         return (
@@ -143,21 +143,21 @@ def _class_fault(path: str, timeout_s: int, classes: str) -> str:
 def _attribute(path: str, name: str, classes: str) -> str:
     """Return a sysfs attribute of the device, or "" if it is missing."""
     try:
-        folder = _folder(path, Path(classes))
-        return (folder / name).read_text(encoding="ascii").strip() if folder else ""
+        directory = _sysfs_directory(path, Path(classes))
+        return (directory / name).read_text(encoding="ascii").strip() if directory else ""
     except (OSError, UnicodeDecodeError):
         return ""
 
 
-def _folder(path: str, classes: Path) -> Path | None:
+def _sysfs_directory(path: str, classes: Path) -> Path | None:
     device = os.stat(path).st_rdev
     numbers = os.major(device), os.minor(device)
     if numbers == _LEGACY:
         return classes / "watchdog0"
     wanted = f"{numbers[0]}:{numbers[1]}"
-    for folder in classes.iterdir():
-        if (folder / "dev").read_text(encoding="ascii").strip() == wanted:
-            return folder
+    for directory in classes.iterdir():
+        if (directory / "dev").read_text(encoding="ascii").strip() == wanted:
+            return directory
     return None
 
 

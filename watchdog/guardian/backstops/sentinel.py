@@ -15,7 +15,7 @@ from typing import Final
 
 from watchdog.child.packets import ArmExitRelease, pack
 from watchdog.guardian import scheduling
-from watchdog.guardian.backstops.sentinel_loop import READY, SentinelContext, be_sentinel
+from watchdog.guardian.backstops.sentinel_loop import READY, SentinelContext, run_sentinel
 from watchdog.guardian.backstops.shared_page import (
     NOBODY,
     CleanupTargets,
@@ -29,7 +29,7 @@ from watchdog.plan.model import Plan
 from watchdog.timing.instant import Instant
 
 READY_WITHIN_MS: Final = 10_000
-FAULT_SIZE_MAX: Final = 4096
+ERROR_SIZE_MAX: Final = 4096
 END_WITHIN_MS: Final = 2000
 
 
@@ -44,7 +44,7 @@ def is_needed(plan: Plan) -> bool:
 
 
 def start(
-    the_plan: Plan,
+    plan: Plan,
     tag: str,
     node_lock: int,
     guardian_lock: int,
@@ -59,8 +59,8 @@ def start(
     page = SharedPage()
     wake = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
     readable, writable = os.pipe2(os.O_CLOEXEC)
-    given = SentinelContext(
-        plan=the_plan,
+    context = SentinelContext(
+        plan=plan,
         tag=tag,
         page=page,
         wake=wake,
@@ -75,14 +75,14 @@ def start(
     gc.freeze()  # keeps the child's garbage collector from dirtying copy-on-write pages
     pid = os.fork()
     if pid == 0:
-        be_sentinel(given)
+        run_sentinel(context)
     os.close(writable)
-    made = Sentinel(pid, page, wake)
-    fault = _wait_until_ready(readable)
-    if fault:
-        made.end()
-        raise SentinelError(fault)
-    return made
+    created = Sentinel(pid, page, wake)
+    problem = _wait_until_ready(readable)
+    if problem:
+        created.end()
+        raise SentinelError(problem)
+    return created
 
 
 def _wait_until_ready(readable: int) -> str:
@@ -91,12 +91,14 @@ def _wait_until_ready(readable: int) -> str:
     try:
         if not poll.poll(READY_WITHIN_MS):
             return f"the sentinel did not start within {READY_WITHIN_MS // 1000} s"
-        said = os.read(readable, FAULT_SIZE_MAX)
+        payload = os.read(readable, ERROR_SIZE_MAX)
     finally:
         os.close(readable)
-    if said == READY:
+    if payload == READY:
         return ""
-    return said.decode("utf-8", "replace") or "the sentinel died at its start; see the lines above"
+    return (
+        payload.decode("utf-8", "replace") or "the sentinel died at its start; see the lines above"
+    )
 
 
 class Sentinel:
@@ -136,20 +138,20 @@ class Sentinel:
         self._node = self._node._replace(pid=0, start=0)
         self._page.write_node(self._node)
 
-    def arm_will(self, will: ArmExitRelease) -> None:
+    def arm_exit_release(self, exit_release: ArmExitRelease) -> None:
         """Store the exit release that the sentinel sends after cleaning up for a dead guardian."""
-        self._node = self._node._replace(will=pack(will))
+        self._node = self._node._replace(exit_release=pack(exit_release))
         self._page.write_node(self._node)
 
-    def name_server(self, server: str) -> None:
+    def register_server(self, server: str) -> None:
         """Record the PostgreSQL server to kill when the lease expires; empty for none."""
         self._page.write_server(server)
         if self._watched:  # wake the sentinel so that it opens a pidfd of the postmaster
             os.eventfd_write(self._wake, 1)
 
-    def assign(self, duties: CleanupTargets) -> None:
+    def assign(self, targets: CleanupTargets) -> None:
         """Replace the clean-up targets. The sentinel rereads them before it acts."""
-        self._page.write_duties(duties)
+        self._page.write_targets(targets)
         os.eventfd_write(self._wake, 1)
 
     def end(self) -> None:
@@ -160,7 +162,7 @@ class Sentinel:
         poll.register(self.pidfd, select.POLLIN)
         poll.poll(END_WITHIN_MS)
         # The reaper may already have reaped it.
-        with contextlib.suppress(ChildProcessError), scheduling.behind_all():
+        with contextlib.suppress(ChildProcessError), scheduling.lowest_priority():
             os.waitpid(self.pid, os.WNOHANG)
         os.close(self.pidfd)
         os.close(self._wake)

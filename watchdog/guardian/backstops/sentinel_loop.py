@@ -46,19 +46,19 @@ NAME: Final = "qd-sentinel"
 READY: Final = b"ready"
 PRIORITY: Final = 11
 """Real-time priority; above the guardian's, so that a spinning guardian cannot starve it."""
-EAGER_LOOKS: Final = 50
-EAGER_NS: Final = MS
+FAST_RETRIES: Final = 50
+FAST_RETRY_NS: Final = MS
 """Interval of the first retries.
 
 Killed processes exit quickly, and the service manager may soon kill the sentinel.
 """
 RETRY_NS: Final = 50 * MS
-TELL_GAP_NS: Final = SECOND
-WILL_COPIES: Final = 3
-WILL_GAP_S: Final = 0.02
+LOG_GAP_NS: Final = SECOND
+RELEASE_COPIES: Final = 3
+RELEASE_GAP_S: Final = 0.02
 COUNT_SIZE: Final = 8
 EXIT_DONE: Final = 0
-EXIT_FAULT: Final = 1
+EXIT_FAILURE: Final = 1
 
 
 class SentinelContext(NamedTuple):
@@ -77,54 +77,54 @@ class SentinelContext(NamedTuple):
     """Socket for history entries."""
 
 
-def be_sentinel(given: SentinelContext) -> Never:
+def run_sentinel(context: SentinelContext) -> Never:
     """Run the sentinel in the forked child. Never returns, so no guardian code runs there."""
     try:
-        os.close(given.guardian_lock)
-        fault = _separate(given)
-        node = given.plan.node
-        also = HistorySink(given.entries, "guardian").put if given.entries else None
+        os.close(context.guardian_lock)
+        problem = _separate(context)
+        node = context.plan.node
+        also = HistorySink(context.entries, "guardian").put if context.entries else None
         log = GuardianLog(sys.stderr.fileno(), is_json=node.log_json, node=node.name, also=also)
         try:
-            os._exit(_live(given, log, fault))
+            os._exit(_run_child(context, log, problem))
         except BaseException as error:
             why = f"{type(error).__name__}: {error}"
             log.alarm("sentinel_failed", why=why)
-            os.write(given.ready, why.encode())
+            os.write(context.ready, why.encode())
             raise
     finally:
-        os._exit(EXIT_FAULT)
+        os._exit(EXIT_FAILURE)
 
 
-def _separate(given: SentinelContext) -> str:
+def _separate(context: SentinelContext) -> str:
     """Detach from the guardian and set the priority. Return an error message, or ""."""
-    entries = {given.entries.fileno()} if given.entries else set()
-    separate(NAME, {given.wake, given.node_lock, given.ready} | entries)
+    entries = {context.entries.fileno()} if context.entries else set()
+    separate(NAME, {context.wake, context.node_lock, context.ready} | entries)
     scheduling.lock_memory()  # the guardian has already logged a failure
-    scheduling.lift_session(given.plan.node.scheduling)
-    if given.plan.node.scheduling != "rt":
+    scheduling.boost_session(context.plan.node.scheduling)
+    if context.plan.node.scheduling != "rt":
         return ""  # niceness was inherited
     try:
         os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(PRIORITY))
     except PermissionError:
-        return f"the sentinel may not have real-time priority {PRIORITY}: {scheduling.WAYS_OUT}"
+        return f"the sentinel may not have real-time priority {PRIORITY}: {scheduling.REMEDIES}"
     return ""
 
 
-def _live(given: SentinelContext, log: GuardianLog, fault: str) -> int:
-    if fault:
-        os.write(given.ready, fault.encode())
-        return EXIT_FAULT
-    guardian = os.pidfd_open(given.guardian)
-    if os.getppid() != given.guardian:
-        return EXIT_FAULT  # the guardian died before it could escalate
-    life = SentinelLoop(given, guardian, log)
-    os.write(given.ready, READY)
-    life.run()
+def _run_child(context: SentinelContext, log: GuardianLog, problem: str) -> int:
+    if problem:
+        os.write(context.ready, problem.encode())
+        return EXIT_FAILURE
+    guardian = os.pidfd_open(context.guardian)
+    if os.getppid() != context.guardian:
+        return EXIT_FAILURE  # the guardian died before it could escalate
+    loop = SentinelLoop(context, guardian, log)
+    os.write(context.ready, READY)
+    loop.run()
     return EXIT_DONE
 
 
-def may_send_will(watched: WatchedClaim, now: Instant, *, has_de_escalation: bool) -> bool:
+def may_send_exit_release(watched: WatchedClaim, now: Instant, *, has_de_escalation: bool) -> bool:
     """Return True if voters may be released from their promises. Requires a finished teardown.
 
     The sentinel cannot run the de-escalation hook, which may have to stop something on another
@@ -138,28 +138,28 @@ def may_send_will(watched: WatchedClaim, now: Instant, *, has_de_escalation: boo
 class SentinelLoop:
     """The sentinel's event loop. `guardian` is a pidfd of the guardian."""
 
-    def __init__(self, given: SentinelContext, guardian: int, log: GuardianLog) -> None:
-        self._plan = given.plan
-        self._tag = tag_of(given.plan.node.data_dir)
-        self._page = given.page
-        self._wake = given.wake
+    def __init__(self, context: SentinelContext, guardian: int, log: GuardianLog) -> None:
+        self._plan = context.plan
+        self._tag = tag_of(context.plan.node.data_dir)
+        self._page = context.page
+        self._wake = context.wake
         self._log = log
-        self._vips = VipSet.unwatched(given.plan.held_vips)
-        self._had_vips = bool(given.plan.held_vips)
-        self._leftovers = OrphanKiller(given.plan, given.tag, given.mark, given.guardian)
+        self._vips = VipSet.unwatched(context.plan.held_vips)
+        self._had_vips = bool(context.plan.held_vips)
+        self._orphans = OrphanKiller(context.plan, context.tag, context.mark, context.guardian)
         self._timer = Timer()
         self._guardian = guardian
         self._watched = NEVER
         self._node = NOBODY
         self._server = ""
-        self._ender: ProcessKiller | None = None
-        has_services = policy_of(given.plan).has_services
-        self._services = ServiceGroups(PREFIX + given.tag) if has_services else None
+        self._killer: ProcessKiller | None = None
+        has_services = policy_of(context.plan).has_services
+        self._services = ServiceGroups(PREFIX + context.tag) if has_services else None
         self._is_off = False
         """True once everything that the shared page lists as active is confirmed gone."""
         self._next_log_line: Due | None = None
         self._poll = select.poll()
-        for fd in (guardian, given.wake, self._timer.fd):
+        for fd in (guardian, context.wake, self._timer.fd):
             self._poll.register(fd, select.POLLIN)
 
     def run(self) -> None:
@@ -201,10 +201,10 @@ class SentinelLoop:
             return
         # A stalled guardian that runs briefly may finish its current action, such as adding a VIP.
         # So repeat the teardown until the shared page changes.
-        why = self._take_off(self._node.pid, is_again=self._is_off)
+        why = self._tear_down(self._node.pid, is_again=self._is_off)
         if why:
             self._is_off = False
-            self._log_resisting(why)
+            self._log_remaining(why)
         elif not self._is_off:
             self._is_off = True
             self._log.alarm("sentinel_acted", why="the guardian did not go off in time")
@@ -213,76 +213,76 @@ class SentinelLoop:
         """Reload the shared page. On failure keep the last state, whose deadline is earlier."""
         self._watched = self._page.read_watched() or self._watched
         self._node = self._page.read_node() or self._node
-        duties = self._page.read_duties()
-        if duties:
-            self._vips.follow(duties.vips)
-            self._had_vips = duties.had_vips
-            self._log.use_json(is_json=duties.log_json)
-            if duties.has_hooks:
-                self._leftovers.expect_hooks()
+        targets = self._page.read_targets()
+        if targets:
+            self._vips.set_vips(targets.vips)
+            self._had_vips = targets.had_vips
+            self._log.use_json(is_json=targets.log_json)
+            if targets.has_hooks:
+                self._orphans.expect_hooks()
         server = self._page.read_server()
         if server is not None and server != self._server:
-            if self._ender:
-                self._ender.close()
-            self._server, self._ender = server, ProcessKiller.of(server)
+            if self._killer:
+                self._killer.close()
+            self._server, self._killer = server, ProcessKiller.of(server)
 
-    def _take_off(self, node: int, *, is_again: bool) -> str:
+    def _tear_down(self, node: int, *, is_again: bool) -> str:
         """Remove the VIPs and kill hooks, server and services. Return what remains, or ""."""
         vip = self._vips.remove()
         # A primary may run without a lease, waiting to be adopted, and is then spared.
-        server = self._ender.end() if self._ender and self._watched.is_on else ""
+        server = self._killer.end() if self._killer and self._watched.is_on else ""
         services = self._services.end() if self._services and self._watched.is_on else ""
-        rest = self._leftovers.kill(node, is_again=is_again)
-        return "; ".join(fault for fault in (vip, server, services, rest) if fault)
+        rest = self._orphans.kill(node, is_again=is_again)
+        return "; ".join(problem for problem in (vip, server, services, rest) if problem)
 
-    def _log_resisting(self, why: str) -> None:
+    def _log_remaining(self, why: str) -> None:
         now = clock.now()
         if self._next_log_line and not self._next_log_line.is_past(now):
             return
-        self._next_log_line = Due(now, TELL_GAP_NS)
+        self._next_log_line = Due(now, LOG_GAP_NS)
         self._log.alarm("sentinel_resisted", why=why)
 
     # --- when the guardian is dead
 
     def _clean_up_after_death(self) -> None:
         self._read()
-        looks = 0
-        while why := self._end_everything():
-            looks += 1
-            if looks > EAGER_LOOKS:
-                self._log_resisting(why)
-            clock.pause((EAGER_NS if looks <= EAGER_LOOKS else RETRY_NS) / SECOND)
+        attempts = 0
+        while why := self._kill_everything():
+            attempts += 1
+            if attempts > FAST_RETRIES:
+                self._log_remaining(why)
+            clock.pause((FAST_RETRY_NS if attempts <= FAST_RETRIES else RETRY_NS) / SECOND)
         self._log.alarm("sentinel_acted", why="the guardian is dead", reason_code="guardian_lost")
-        self._send_will(self._node)
+        self._send_exit_release(self._node)
         if not self._had_vips:
             return
         # Do this last, because the disk or another program's nftables rules may delay it.
-        fault = "" if self._plan.node.gate == "none" else gate.clear(self._tag)
-        if fault:
-            self._log.warning("gate_left", why=fault)
+        problem = "" if self._plan.node.gate == "none" else gate.clear(self._tag)
+        if problem:
+            self._log.warning("gate_left", why=problem)
         else:
             stored_vips.forget(self._plan.node.data_dir)
 
-    def _end_everything(self) -> str:
-        left = self._take_off(0, is_again=False)
+    def _kill_everything(self) -> str:
+        left = self._tear_down(0, is_again=False)
         node = self._node
         if node.pid and not processes.end(node.pid, node.start):
             return left or f"the node process, pid {node.pid}, does not end"
         return left
 
-    def _send_will(self, node: NodeRecord) -> None:
+    def _send_exit_release(self, node: NodeRecord) -> None:
         if self._services and self._services.owed():
             return  # shared storage is still in use, so the other nodes must fence this one
         policy = policy_of(self._plan)
-        if not node.will or not may_send_will(
+        if not node.exit_release or not may_send_exit_release(
             self._watched, clock.now(), has_de_escalation=policy.has_de_escalation
         ):
             return
         with contextlib.suppress(PacketError):  # the guardian has validated the packet
-            will = unpack_to_guardian(node.will)
-            if isinstance(will, ArmExitRelease):
+            exit_release = unpack_to_guardian(node.exit_release)
+            if isinstance(exit_release, ArmExitRelease):
                 sender = ExitReleaseSender()
-                for copy in range(WILL_COPIES):
+                for copy in range(RELEASE_COPIES):
                     if copy:
-                        clock.pause(WILL_GAP_S)
-                    sender.send(will)
+                        clock.pause(RELEASE_GAP_S)
+                    sender.send(exit_release)

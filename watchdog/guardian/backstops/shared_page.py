@@ -30,7 +30,7 @@ _NODE: Final = struct.Struct("=QQ")
 WATCHED_SIZE: Final = _WATCHED.size
 NODE_SIZE: Final = _NODE.size + PACKET_SIZE_MAX
 SERVER_SIZE: Final = 1024
-DUTIES_SIZE: Final = 16384
+TARGETS_SIZE: Final = 16384
 """Large enough for the VIPs of the old and the new plan during a reload."""
 
 
@@ -49,7 +49,7 @@ class NodeRecord(NamedTuple):
     pid: int
     """0 if no node process is running."""
     start: int
-    will: bytes
+    exit_release: bytes
     """Empty if no exit release is stored."""
 
 
@@ -119,12 +119,12 @@ class SharedPage:
         watched_size = record_size(WATCHED_SIZE)
         node_end = watched_size + record_size(NODE_SIZE)
         server_end = node_end + record_size(SERVER_SIZE)
-        memory = memoryview(mmap.mmap(-1, server_end + record_size(DUTIES_SIZE)))
+        memory = memoryview(mmap.mmap(-1, server_end + record_size(TARGETS_SIZE)))
         self._watched = SharedRecord(memory[:watched_size], WATCHED_SIZE)
         self._node = SharedRecord(memory[watched_size:node_end], NODE_SIZE)
         self._server = SharedRecord(memory[node_end:server_end], SERVER_SIZE)
-        self._duties = SharedRecord(memory[server_end:], DUTIES_SIZE)
-        self._duties.write(b"")
+        self._targets = SharedRecord(memory[server_end:], TARGETS_SIZE)
+        self._targets.write(b"")
         self.write_watched(NEVER)
         self.write_node(NOBODY)
         self.write_server("")
@@ -141,7 +141,7 @@ class SharedPage:
         return WatchedClaim(is_on, Instant(boot_ns, raw_ns), hard_ns)
 
     def write_node(self, node: NodeRecord) -> None:
-        self._node.write(_NODE.pack(node.pid, node.start) + node.will)
+        self._node.write(_NODE.pack(node.pid, node.start) + node.exit_release)
 
     def read_node(self) -> NodeRecord | None:
         """Return the node process record, or None if no consistent value could be read."""
@@ -160,12 +160,12 @@ class SharedPage:
         payload = self._server.read()
         return None if payload is None else payload.decode()
 
-    def write_duties(self, duties: CleanupTargets) -> None:
-        self._duties.write(json.dumps(duties).encode())
+    def write_targets(self, targets: CleanupTargets) -> None:
+        self._targets.write(json.dumps(targets).encode())
 
-    def read_duties(self) -> CleanupTargets | None:
+    def read_targets(self) -> CleanupTargets | None:
         """Return the clean-up targets, or None if they are unchanged or could not be read."""
-        payload = self._duties.read()
+        payload = self._targets.read()
         if not payload:
             return None
         vips, *flags = json.loads(payload)

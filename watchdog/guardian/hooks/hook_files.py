@@ -25,7 +25,7 @@ class HookRefusal(NamedTuple):
     command: str = ""
 
 
-def fault(argv: tuple[str, ...], owners: set[int], account: users.Account | None = None) -> str:
+def problem(argv: tuple[str, ...], owners: set[int], account: users.Account | None = None) -> str:
     """Return a one-line explanation of why the hook cannot run, or ""."""
     found = refusal(argv, owners, account)
     if not found:

@@ -23,9 +23,9 @@ def find_mount(mountinfo: str) -> str:
     """Return the cgroup2 mount point in the text of /proc/self/mountinfo, or ""."""
     for line in mountinfo.splitlines():
         fields, _, tail = line.partition(" - ")
-        words = fields.split(" ")
-        if tail.split(" ", 1)[0] == "cgroup2" and len(words) > 4:
-            return words[4].replace("\\040", " ")
+        parts = fields.split(" ")
+        if tail.split(" ", 1)[0] == "cgroup2" and len(parts) > 4:
+            return parts[4].replace("\\040", " ")
     return ""
 
 

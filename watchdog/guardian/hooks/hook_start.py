@@ -71,12 +71,12 @@ def user_of(plan: Plan) -> users.Account | None:
     return users.find(plan.hooks.user) if plan.hooks.user else None
 
 
-def fault(plan: Plan, argv: tuple[str, ...], account: users.Account | None) -> str:
+def problem(plan: Plan, argv: tuple[str, ...], account: users.Account | None) -> str:
     """Return why a hook cannot be started, with the remedy, or ""."""
     if plan.hooks.user and not account:
         return f"hooks.user: there is no user {plan.hooks.user}"
     owners = {0, os.geteuid()} | ({account.uid} if account else set())
-    return hook_files.fault(argv, owners, account)
+    return hook_files.problem(argv, owners, account)
 
 
 def command(
@@ -92,11 +92,11 @@ def command(
     return ["/bin/sh", "-c", JOIN, "sh", join_file, *numbers, *whose, *argv]
 
 
-def told(plan: Plan, facts: HookData) -> dict[str, str | int]:
+def stdin_payload(plan: Plan, data: HookData) -> dict[str, str | int]:
     """Return the JSON object for a hook's stdin."""
     return {
         "schema": 1,
-        **facts._asdict(),
+        **data._asdict(),
         "cluster": plan.node.cluster,
         "node": plan.node.name,
         "vips": " ".join(f"{vip.address}/{vip.prefix}" for vip in plan.held_vips),
@@ -104,9 +104,9 @@ def told(plan: Plan, facts: HookData) -> dict[str, str | int]:
     }
 
 
-def environment(said: Mapping[str, str | int]) -> dict[str, str]:
+def environment(payload: Mapping[str, str | int]) -> dict[str, str]:
     """Return the complete environment of a hook, with the same data as its stdin."""
-    values = {f"QUORUMDOG_{name.upper()}": str(value) for name, value in said.items()}
+    values = {f"QUORUMDOG_{name.upper()}": str(value) for name, value in payload.items()}
     del values["QUORUMDOG_SCHEMA"]
     return {"PATH": PATH, "LC_ALL": "C.UTF-8", **values}
 
@@ -125,9 +125,9 @@ class HookStarter:
         """Switch to a new plan. `account` is the result of `user_of(plan)`."""
         self._plan, self._account = plan, account
 
-    def fault(self, argv: tuple[str, ...]) -> str:
+    def problem(self, argv: tuple[str, ...]) -> str:
         """Return why the hook cannot be started, with the remedy, or ""."""
-        return fault(self._plan, argv, self._account)
+        return problem(self._plan, argv, self._account)
 
     @property
     def is_crowded(self) -> bool:
@@ -135,22 +135,22 @@ class HookStarter:
         return sum(output.is_open for output in self._outputs) >= OUTPUTS_MAX
 
     def start(
-        self, argv: tuple[str, ...], facts: HookData, group: HookGroup, oom_score: int = 0
+        self, argv: tuple[str, ...], data: HookData, group: HookGroup, oom_score: int = 0
     ) -> int:
         """Start a hook and return its pid. Its output is logged until EOF. Raises OSError."""
-        return self.begin(argv, facts, group, oom_score).pid
+        return self.begin(argv, data, group, oom_score).pid
 
     def begin(
-        self, argv: tuple[str, ...], facts: HookData, group: HookGroup, oom_score: int = 0
+        self, argv: tuple[str, ...], data: HookData, group: HookGroup, oom_score: int = 0
     ) -> StartedHook:
         """Like `start`, but also return the output reader, so that the caller can close it."""
-        why = self.fault(argv)
+        why = self.problem(argv)
         if why:
             raise OSError(why)
-        words = command(argv, facts.event, self._account, group.join_file, oom_score)
-        output, stdout = self._pipe(facts.event)
+        parts = command(argv, data.event, self._account, group.join_file, oom_score)
+        output, stdout = self._pipe(data.event)
         try:
-            pid = self._spawn(words, facts, stdout)
+            pid = self._spawn(parts, data, stdout)
         except OSError:
             if output is not None:
                 os.close(output)
@@ -158,7 +158,7 @@ class HookStarter:
         finally:
             os.close(stdout)
         scheduling.apply_to_hook(pid, self._plan.node.scheduling)
-        return StartedHook(pid, None if output is None else self._capture(output, facts.event))
+        return StartedHook(pid, None if output is None else self._capture(output, data.event))
 
     def _pipe(self, event: str) -> tuple[int | None, int]:
         """Return both ends of a hook's output pipe, or (None, /dev/null) at the pipe limit."""
@@ -167,13 +167,13 @@ class HookStarter:
             return None, os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
         return os.pipe2(os.O_CLOEXEC)
 
-    def _spawn(self, words: list[str], facts: HookData, stdout: int) -> int:
+    def _spawn(self, parts: list[str], data: HookData, stdout: int) -> int:
         stdin, feed = os.pipe2(os.O_CLOEXEC)
-        said = told(self._plan, facts)
+        payload = stdin_payload(self._plan, data)
         try:
-            os.write(feed, json.dumps(said).encode() + b"\n")
+            os.write(feed, json.dumps(payload).encode() + b"\n")
             moves = [(stdin, 0), (stdout, 1), (stdout, 2)]
-            return spawning.spawn(words, environment(said), moves)
+            return spawning.spawn(parts, environment(payload), moves)
         finally:
             os.close(stdin)
             os.close(feed)

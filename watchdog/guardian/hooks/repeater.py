@@ -33,8 +33,8 @@ class HookRepeater:
         self._pid = 0
         self._kill_at: Due | None = None
         self._next: RepeatHook | None = None
-        self._wakes = WakeupTimer(
-            loop, lambda: [self._kill_at] if self._kill_at else [], self._look
+        self._wakeups = WakeupTimer(
+            loop, lambda: [self._kill_at] if self._kill_at else [], self._poll_now
         )
 
     def follow(self, argv: tuple[str, ...]) -> None:
@@ -43,22 +43,22 @@ class HookRepeater:
         if not argv:
             self._next = None
 
-    def run(self, order: RepeatHook) -> None:
+    def run(self, action: RepeatHook) -> None:
         """Run the hook now, or after the current run. HookRepeated follows."""
         if self._pid:
-            self._next = order
+            self._next = action
             return
-        bound_ns = order.bound_ns
-        facts = HookData(HookKind.ESCALATION.value, order.epoch, bound_ns // MS, order.reason)
+        bound_ns = action.bound_ns
+        hook_data = HookData(HookKind.ESCALATION.value, action.epoch, bound_ns // MS, action.reason)
         try:
-            self._pid = self._hooks.run_guest(self._argv, facts, self._on_exited)
+            self._pid = self._hooks.run_guest(self._argv, hook_data, self._on_exited)
         except OSError as error:
             self._feed(HookRepeated(ok=False, detail=str(error)))
             return
         self._kill_at = Due(clock.now(), bound_ns)
-        self._wakes.arm()
+        self._wakeups.arm()
 
-    def _look(self) -> None:
+    def _poll_now(self) -> None:
         if self._pid and self._kill_at and self._kill_at.is_past(clock.now()):
             self._kill_at = None
             kill_session(self._pid)
@@ -68,6 +68,6 @@ class HookRepeater:
         self._pid, self._kill_at = 0, None
         detail = "not done within its bound; killed" if is_late else explain(code)
         self._feed(HookRepeated(ok=code == 0, detail=detail))
-        order, self._next = self._next, None
-        if order and self.is_settled():
-            self.run(order)
+        action, self._next = self._next, None
+        if action and self.is_settled():
+            self.run(action)

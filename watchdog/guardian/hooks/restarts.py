@@ -65,10 +65,10 @@ class RestartRunner:
         self._is_stopping = False
         self._group_name = f"quorumdog-restart-{tag}"
         self._group = HookGroup(self._group_name, lambda _: True, is_used=False)
-        self._wakes = WakeupTimer(loop, self._dues, self._look)
-        self.take_plan(plan)
+        self._wakeups = WakeupTimer(loop, self._dues, self._poll_now)
+        self.apply_plan(plan)
 
-    def take_plan(self, plan: Plan) -> None:
+    def apply_plan(self, plan: Plan) -> None:
         """Switch to the restart actions of `plan`.
 
         Earlier restarts still count towards the limits.
@@ -97,16 +97,16 @@ class RestartRunner:
             answer(RestartEnded(wanted.ticket, ok=False, detail="a reload has removed the action"))
             return
         check, self._answer = self._checks[wanted.check], answer
-        fault = self._fault(check)
-        if not fault:
-            fault = self._start(check, wanted.ticket)
-        if fault:
-            if fault != self._logged_refusals.get(check.name):
-                self._log.warning("restart_refused", check=check.name, why=fault)
-            self._logged_refusals[check.name] = fault
-            answer(RestartEnded(wanted.ticket, ok=False, detail=fault))
+        problem = self._problem(check)
+        if not problem:
+            problem = self._start(check, wanted.ticket)
+        if problem:
+            if problem != self._logged_refusals.get(check.name):
+                self._log.warning("restart_refused", check=check.name, why=problem)
+            self._logged_refusals[check.name] = problem
+            answer(RestartEnded(wanted.ticket, ok=False, detail=problem))
 
-    def forget_asker(self) -> None:
+    def drop_pending_replies(self) -> None:
         """Drop pending replies, because lifecheck has exited. Running actions continue."""
         self._answer = None
         self._running = {name: r._replace(ticket=0) for name, r in self._running.items()}
@@ -114,9 +114,9 @@ class RestartRunner:
     def warn(self) -> None:
         """Log a warning for each restart action that cannot be run."""
         for check in self._checks.values():
-            fault = self._starter.fault(check.on_fail.argv)
-            if fault:
-                self._log.warning("hook_unusable", check=check.name, why=fault)
+            problem = self._starter.problem(check.on_fail.argv)
+            if problem:
+                self._log.warning("hook_unusable", check=check.name, why=problem)
 
     def stop(self) -> None:
         """Refuse further restart actions, because the daemon is stopping."""
@@ -130,7 +130,7 @@ class RestartRunner:
 
     # --- internals
 
-    def _fault(self, check: CheckPlan) -> str:
+    def _problem(self, check: CheckPlan) -> str:
         if self._is_stopping:
             return "the daemon is being stopped"
         if check.when == "escalated" and not self.is_settled():
@@ -149,7 +149,7 @@ class RestartRunner:
         now = clock.now()
         is_allowed = self._limits[check.name].spend(now)
         assert is_allowed, "a restart beyond its limit"
-        facts = HookData(
+        hook_data = HookData(
             EVENT,
             epoch=self.epoch(),
             deadline_ms=check.on_fail.timeout_ms,
@@ -158,7 +158,7 @@ class RestartRunner:
             when=check.when,
         )
         try:
-            pid = self._spawn(check, facts)
+            pid = self._spawn(check, hook_data)
         except OSError as error:
             return str(error)
         self._logged_refusals.pop(check.name, None)
@@ -166,16 +166,18 @@ class RestartRunner:
         self._running[check.name] = _Running(
             check, ticket, pid, Due(now, check.on_fail.timeout_ms * MS)
         )
-        self._wakes.arm()
+        self._wakeups.arm()
         return ""
 
-    def _spawn(self, check: CheckPlan, facts: HookData) -> int:
+    def _spawn(self, check: CheckPlan, hook_data: HookData) -> int:
         def ended(code: int) -> None:
             self._on_exited(check.name, code)
 
         if check.when == "escalated":
-            return self._hooks.run_guest(check.on_fail.argv, facts, ended)
-        pid = self._starter.start(check.on_fail.argv, facts, self._group, processes.KEPT_OOM_SCORE)
+            return self._hooks.run_guest(check.on_fail.argv, hook_data, ended)
+        pid = self._starter.start(
+            check.on_fail.argv, hook_data, self._group, processes.KEPT_OOM_SCORE
+        )
         self._reaper.expect(pid, ended)
         return pid
 
@@ -190,7 +192,7 @@ class RestartRunner:
     def _dues(self) -> list[Due]:
         return [r.kill_at for name, r in self._running.items() if name not in self._timed_out]
 
-    def _look(self) -> None:
+    def _poll_now(self) -> None:
         now = clock.now()
         for check, running in self._running.items():
             if running.kill_at.is_past(now) and check not in self._timed_out:

@@ -33,7 +33,7 @@ NOTIFIES_MAX: Final = 16
 NOTIFY_CPU_S: Final = 10
 SCAN_GAP_NS: Final = 5 * MS
 """Minimum interval between scans of all processes when there is no cgroup."""
-CLOSING_LOOKS_MAX: Final = 200
+CLOSING_POLLS_MAX: Final = 200
 CLOSING_PAUSE_S: Final = 0.005
 
 
@@ -61,19 +61,19 @@ class HookRunner:
         self._running: dict[HookKind, int] = {}
         self._began_ms: dict[HookKind, int] = {}
         self._guests: set[int] = set()
-        self._waiting_order: StartHook | None = None
+        self._waiting_action: StartHook | None = None
         self._kill_ticket: int | None = None
         self._scan_ns = 0
         self._is_scan_due = False
         self._notify_pid = 0
         self._notify_output: HookOutput | None = None
         self._notify_due: Due | None = None
-        self._notify_wakes = WakeupTimer(loop, self._notify_dues, self._time_out)
+        self._notify_wakeups = WakeupTimer(loop, self._notify_dues, self._time_out)
         self._notifies: deque[tuple[str, Notify]] = deque(maxlen=NOTIFIES_MAX)
         self._group = HookGroup(
             f"quorumdog-hooks-{tag}", self._is_no_hook, is_used=policy_of(plan).has_hooks
         )
-        self._group.watch(loop.watch, self.look)
+        self._group.watch(loop.watch, self.poll)
         self._notify_group = HookGroup(
             f"quorumdog-notify-{tag}", self._is_no_hook, is_used=bool(plan.hooks.state_change)
         )
@@ -88,57 +88,57 @@ class HookRunner:
         self._plan = plan
         if policy_of(plan).has_hooks:
             self._group.use()
-            self._group.watch(self._loop.watch, self.look)
+            self._group.watch(self._loop.watch, self.poll)
         if plan.hooks.state_change:
             self._notify_group.use()
         else:
             self._notifies.clear()
 
-    def fault(self) -> str:
+    def problem(self) -> str:
         """Return why the escalation or de-escalation hook cannot be started, or ""."""
         plan = self._plan.hooks
         for argv in (plan.escalation, plan.de_escalation):
-            text = self._starter.fault(argv) if argv else ""
+            text = self._starter.problem(argv) if argv else ""
             if text:
                 return text
         return ""
 
-    def start(self, order: StartHook) -> None:
+    def start(self, action: StartHook) -> None:
         """Start a hook. HookExited follows, immediately if the hook cannot be started."""
-        if self._guests and order.kind is HookKind.DE_ESCALATION:
-            self._waiting_order = order
+        if self._guests and action.kind is HookKind.DE_ESCALATION:
+            self._waiting_action = action
             for pid in self._guests:
                 kill_session(pid)
             return
         plan = self._plan.hooks
-        is_up = order.kind is HookKind.ESCALATION
+        is_up = action.kind is HookKind.ESCALATION
         argv = plan.escalation if is_up else plan.de_escalation
-        facts = HookData(order.kind.value, order.epoch, order.bound_ns // MS, order.reason)
+        hook_data = HookData(action.kind.value, action.epoch, action.bound_ns // MS, action.reason)
         try:
-            pid = self._starter.start(argv, facts, self._group)
+            pid = self._starter.start(argv, hook_data, self._group)
         except OSError as error:
-            self._feed(HookExited(order.kind, ok=False, detail=str(error)))
+            self._feed(HookExited(action.kind, ok=False, detail=str(error)))
             return
-        self._running[order.kind] = pid
-        self._began_ms[order.kind] = clock.now_ms()
-        self._reaper.expect(pid, lambda code: self._on_exited(order.kind, code))
+        self._running[action.kind] = pid
+        self._began_ms[action.kind] = clock.now_ms()
+        self._reaper.expect(pid, lambda code: self._on_exited(action.kind, code))
 
     def kill(self, ticket: int) -> None:
         """SIGKILL all hook processes. HooksKilled follows when they have exited."""
-        self._kill_ticket, self._waiting_order = ticket, None
+        self._kill_ticket, self._waiting_action = ticket, None
         # The main process may not have joined the cgroup yet. Its pid is still valid, because the
         # child has not been reaped.
         for pid in (*self._running.values(), *self._guests):
             os.kill(pid, signal.SIGKILL)
         if self._group.path or self._running or self._guests:
             self._group.kill()
-        self.look()
+        self.poll()
 
     def warn(self) -> None:
         """Log a warning for each hook that cannot be run."""
         plan = self._plan.hooks
         for argv in (plan.escalation, plan.de_escalation, plan.state_change):
-            text = self._starter.fault(argv) if argv else ""
+            text = self._starter.problem(argv) if argv else ""
             if text:
                 self._log.warning("hook_unusable", why=text)
 
@@ -147,7 +147,7 @@ class HookRunner:
         self._group.kill()
         self._kill_notify()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Send HooksKilled if a requested kill is complete.
 
         Call when a child or the cgroup changes.
@@ -171,13 +171,13 @@ class HookRunner:
 
     def _scan_again(self) -> None:
         self._is_scan_due = False
-        self.look()
+        self.poll()
 
     def run_guest(
-        self, argv: tuple[str, ...], facts: HookData, ended: Callable[[int], None]
+        self, argv: tuple[str, ...], hook_data: HookData, ended: Callable[[int], None]
     ) -> int:
         """Start a program that is killed with the hooks, and return its pid. Raises OSError."""
-        pid = self._starter.start(argv, facts, self._group)
+        pid = self._starter.start(argv, hook_data, self._group)
         self._guests.add(pid)
         self._reaper.expect(pid, lambda code: self._on_guest_exited(pid, code, ended))
         return pid
@@ -216,11 +216,11 @@ class HookRunner:
     def _on_guest_exited(self, pid: int, code: int, ended: Callable[[int], None]) -> None:
         self._guests.discard(pid)
         ended(code)
-        order = self._waiting_order
-        if order and not self._guests:
-            self._waiting_order = None
-            self.start(order)
-        self.look()
+        action = self._waiting_action
+        if action and not self._guests:
+            self._waiting_action = None
+            self.start(action)
+        self.poll()
 
     def _kill_notify(self) -> None:
         # Without a cgroup its orphans look like any hook's, and the next teardown kills them.
@@ -229,7 +229,7 @@ class HookRunner:
 
     def _kill_descendants(self) -> None:
         """Without a cgroup, kill the guardian's descendants and any orphans that this creates."""
-        for _ in range(CLOSING_LOOKS_MAX):
+        for _ in range(CLOSING_POLLS_MAX):
             found = processes.descendants(self._is_no_hook)
             if not found:
                 return
@@ -243,7 +243,7 @@ class HookRunner:
         lasted_ms = clock.now_ms() - self._began_ms.pop(kind)
         self._log.info("hook_exited", hook=kind.value, why=explain(code), ms=lasted_ms)
         self._feed(HookExited(kind, ok=code == 0, detail=explain(code)))
-        self.look()
+        self.poll()
 
     def _next_notify(self) -> None:
         if self._notify_pid or not self._notifies:
@@ -251,7 +251,7 @@ class HookRunner:
         event, packet = self._notifies.popleft()
         old, new, old_coordinator, new_coordinator, epoch, reason = packet
         bound_ns = self._plan.timing.escalation_timeout_ns
-        facts = HookData(
+        hook_data = HookData(
             event,
             epoch,
             bound_ns // MS,
@@ -262,7 +262,9 @@ class HookRunner:
             new_coordinator,
         )
         try:
-            started = self._starter.begin(self._plan.hooks.state_change, facts, self._notify_group)
+            started = self._starter.begin(
+                self._plan.hooks.state_change, hook_data, self._notify_group
+            )
         except OSError as error:
             self._log.warning("hook_failed", hook="state_change", why=str(error))
             self._next_notify()
@@ -272,7 +274,7 @@ class HookRunner:
         self._notify_pid, self._notify_output = started
         self._notify_due = Due(clock.now(), bound_ns)
         self._reaper.expect(started.pid, self._on_notified)
-        self._notify_wakes.arm()
+        self._notify_wakeups.arm()
 
     def _notify_dues(self) -> list[Due]:
         return [self._notify_due] if self._notify_due else []

@@ -20,7 +20,7 @@ No client waits for this probe, so it can outlast a failover's probe.
 """
 
 
-def fault(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> str:
+def problem(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> str:
     """Return why the `added` VIPs cannot be used here, or "".
 
     `fresh` are those with new addresses.
@@ -30,7 +30,7 @@ def fault(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> str:
         return f"a VIP needs {' and '.join(missing)}: grant that, and restart the daemon"
     for vip in added:
         with contextlib.closing(VipSet.unwatched((vip,))) as one:
-            why, present = one.fault(), one.present() if vip in fresh else 0
+            why, present = one.problem(), one.present() if vip in fresh else 0
         if why:
             return why
         if present < 0:
@@ -47,12 +47,12 @@ def conflict(vips: tuple[VipPlan, ...], probe_ns: int) -> str:
     """Probe the network for `vips`. Return a description of a conflict or an error, or ""."""
     readers: dict[int, Callable[[], None]] = {}
     claims: list[str] = []
-    asker = VipSet(
+    client = VipSet(
         vips, readers.__setitem__, readers.__delitem__, lambda how, _: claims.append(how)
     )
-    with contextlib.closing(asker):
+    with contextlib.closing(client):
         for _ in range(PROBES):
-            why = asker.probe()
+            why = client.probe()
             if why:
                 return f"cannot ask whether another machine has an added VIP: {why}"
             clock.pause(max(probe_ns, PROBE_MIN_NS) / SECOND)

@@ -90,7 +90,7 @@ class AddressDump(NamedTuple):
 
     addresses: list[Address]
     is_torn: bool
-    fault: str
+    problem: str
 
 
 def address_body(address: Address, lifetime_s: int = 0) -> bytes:
@@ -142,7 +142,7 @@ def _raise_if_failed(end: NetlinkMessage) -> None:
         raise OSError(code, os.strerror(code))
 
 
-def _standing(body: bytes, interface: int) -> AddressRank | None:
+def _parse_rank(body: bytes, interface: int) -> AddressRank | None:
     """Parse an RTM_NEWADDR message; None unless it is an IPv4 address of `interface`."""
     if len(body) < ADDRESS.size:
         return None
@@ -222,20 +222,20 @@ class AddressSocket:
                 return found
         raise OSError(errno.EAGAIN, "netlink: the list of addresses changes all the time")
 
-    def standings(self, interface: int) -> list[AddressRank]:
+    def ranks(self, interface: int) -> list[AddressRank]:
         """List the IPv4 addresses of an interface in the kernel's order. Raises OSError."""
         listed = self._listed(socket.AF_INET, interface)
-        found = (_standing(m.body, interface) for m in listed if m.kind == RTM_NEWADDR)
-        return [standing for standing in found if standing]
+        found = (_parse_rank(m.body, interface) for m in listed if m.kind == RTM_NEWADDR)
+        return [rank for rank in found if rank]
 
-    def look(self, wanted: Collection[bytes]) -> AddressDump:
+    def dump_once(self, wanted: Collection[bytes]) -> AddressDump:
         """List the `wanted` addresses in one dump, even if it is incomplete. Never raises."""
         found: list[Address] = []
         try:
             is_torn = self._dump(found, wanted)
         except OSError as error:
-            return AddressDump(found, is_torn=True, fault=error.strerror or str(error))
-        return AddressDump(found, is_torn, fault="")
+            return AddressDump(found, is_torn=True, problem=error.strerror or str(error))
+        return AddressDump(found, is_torn, problem="")
 
     def close(self) -> None:
         self._socket.close()

@@ -100,8 +100,8 @@ def _neighbour(mac: bytes, source: bytes, target: bytes, kind: int, body: bytes)
 
 def checksum_of(data: bytes) -> int:
     """Return the Internet checksum (RFC 1071) of an even number of bytes."""
-    words: tuple[int, ...] = struct.unpack(f">{len(data) // 2}H", data)
-    total = sum(words)
+    parts: tuple[int, ...] = struct.unpack(f">{len(data) // 2}H", data)
+    total = sum(parts)
     total = (total & 0xFFFF) + (total >> 16)
     total = (total & 0xFFFF) + (total >> 16)
     return ~total & 0xFFFF
@@ -142,10 +142,10 @@ def _unless_drop(load: int, offset: int, value: int) -> list[_Instruction]:
 
 
 def _match(packed: bytes, offset: int) -> list[_Instruction]:
-    words = struct.unpack(f">{len(packed) // 4}I", packed)
+    parts = struct.unpack(f">{len(packed) // 4}I", packed)
     steps: list[_Instruction] = []
-    for index, word in enumerate(words):
-        to_next_block = 2 * (len(words) - index) - 1
+    for index, word in enumerate(parts):
+        to_next_block = 2 * (len(parts) - index) - 1
         steps.append((_LOAD_WORD, 0, 0, offset + 4 * index))
         steps.append((_JUMP_EQUAL, 0, to_next_block, word))
     return [*steps, (_RETURN, 0, 0, _WHOLE)]

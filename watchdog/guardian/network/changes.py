@@ -71,18 +71,18 @@ class AddressMonitor:
             raise
         self._downs: set[int] = set()
         """Indexes of interfaces that were administratively down since they were last usable."""
-        self._states = {vip.interface: self._look(vip.interface) for vip in vips}
+        self._states = {vip.interface: self._query(vip.interface) for vip in vips}
 
     @property
     def fd(self) -> int:
         """The socket's descriptor, readable when notifications are waiting."""
         return self._socket.fileno()
 
-    def follow(self, vips: tuple[VipPlan, ...]) -> None:
+    def set_vips(self, vips: tuple[VipPlan, ...]) -> None:
         """Replace the set of monitored VIPs."""
         self._packed = {packed_of(vip) for vip in vips}
         known, names = self._states, [vip.interface for vip in vips]
-        self._states = {name: known[name] if name in known else self._look(name) for name in names}
+        self._states = {name: known[name] if name in known else self._query(name) for name in names}
 
     def take(self) -> None:
         """Read pending notifications, and report those that concern the VIPs."""
@@ -102,7 +102,7 @@ class AddressMonitor:
                 is_removed |= any(packed in message.body for packed in self._packed)
         for name in self._states if is_link else ():
             self._compare(name)
-        if is_removed and all(map(self._look, self._states)):
+        if is_removed and all(map(self._query, self._states)):
             self._removed()  # a missing interface is left to the periodic check
 
     def _note_down(self, link: bytes) -> None:
@@ -117,7 +117,7 @@ class AddressMonitor:
 
     def _compare(self, name: str) -> None:
         """Report how an interface has changed, once it is usable again."""
-        before, now = self._states[name], self._look(name)
+        before, now = self._states[name], self._query(name)
         if not now or not now.is_running:
             self._states[name] = before and before._replace(is_running=False)
             return
@@ -131,7 +131,7 @@ class AddressMonitor:
         elif was_down or not before.is_running:
             self._changed(f"{name} is up again", was_down)
 
-    def _look(self, name: str) -> InterfaceState | None:
+    def _query(self, name: str) -> InterfaceState | None:
         try:
             number = socket.if_nametoindex(name)
             name = socket.if_indextoname(number)  # the configuration may have an alternative name

@@ -35,7 +35,7 @@ REQUIRED: Final = (
     'cluster.gate = "nft", but this kernel cannot: {why}; a Linux of 5.16 or newer with '
     'nf_tables is needed, or gate = "auto" or "none" on all nodes (docs/operations.md)'
 )
-MISSED: Final = "{why}; a frozen machine may answer beyond its lease"
+UNAVAILABLE: Final = "{why}; a frozen machine may answer beyond its lease"
 
 
 def attempt(
@@ -60,14 +60,14 @@ def trial(vips: tuple[VipPlan, ...], tag: str) -> str:
     kinds = sorted({vip.family for vip in vips})
     harmless = tuple(VipPlan(f"v{kind}", *_TRIAL_VIPS[kind], kind, "lo") for kind in kinds)
     kernel = NftSocket()
-    made = tables.GateTables(ruleset.table_name(tag) + _TRIAL, harmless, kernel)
+    created = tables.GateTables(ruleset.table_name(tag) + _TRIAL, harmless, kernel)
     try:
-        made.make()
-        why = made.open(1, 1, TRIAL_MS).why or made.arm(1, 1, TRIAL_MS, 2, TRIAL_MS).why
-        why = why or made.arm(1, 2, TRIAL_MS).why
-        if not why and not made.arm(1, 2, TRIAL_MS).why:
+        created.make()
+        why = created.open(1, 1, TRIAL_MS).why or created.arm(1, 1, TRIAL_MS, 2, TRIAL_MS).why
+        why = why or created.arm(1, 2, TRIAL_MS).why
+        if not why and not created.arm(1, 2, TRIAL_MS).why:
             why = "a spent ticket armed the gate again"
-        made.remove()
+        created.remove()
     except OSError as error:
         return f"nf_tables: {error.strerror or error}"
     finally:
@@ -140,7 +140,7 @@ class Gate:
         self._changed.append(done)
         self._ask(UpdateTables(vips))
 
-    def take_answers(self, feed: Callable[[act.Input], None]) -> None:
+    def read_replies(self, feed: Callable[[act.Input], None]) -> None:
         """Pass the worker thread's replies to `feed`."""
         if not self._is_ended:
             with contextlib.suppress(BlockingIOError):

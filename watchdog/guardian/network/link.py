@@ -58,7 +58,7 @@ class PacketSocket:
         mac: bytes = self._socket.getsockname()[4]
         return mac
 
-    def follow(self, addresses: list[bytes]) -> None:
+    def set_vips(self, addresses: list[bytes]) -> None:
         """Replace the VIPs with others of the same family. Raises OSError."""
         if addresses != self._addresses:
             attach_filter(self._socket, arp.claim_filter(addresses))

@@ -20,7 +20,7 @@ from watchdog.guardian.rules.actions import VipsAdded, VipsSwitched
 from watchdog.plan.model import VipPlan
 
 _GONE: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
-_LOOKS_MAX: Final = 5
+_DUMPS_MAX: Final = 5
 _NEEDED: Final = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
 
 
@@ -77,7 +77,7 @@ class VipSet:
         """Return a set without an event loop, for callers that only list or remove addresses."""
         return VipSet(vips, lambda *_: None, lambda _: None, lambda *_: None)
 
-    def follow(self, vips: tuple[VipPlan, ...]) -> None:
+    def set_vips(self, vips: tuple[VipPlan, ...]) -> None:
         """Replace the list of VIPs, without adding or removing any address."""
         self._vips = vips
         if vips and not self._netlink:
@@ -86,7 +86,7 @@ class VipSet:
             addresses = self._addresses_of(key)
             with contextlib.suppress(OSError):  # on failure, the next use opens a new socket
                 if addresses:
-                    link.follow(addresses)
+                    link.set_vips(addresses)
                     continue
             self._forget(link.fd)
             self._retired.append(self._links.pop(key))
@@ -105,11 +105,11 @@ class VipSet:
             tried = added
             why = self._add_only(_without(added, fresh), lifetime_s)
         if not why:
-            self.follow(vips)
+            self.set_vips(vips)
             return VipsSwitched("")
         left = self._remove_only(tried) if lifetime_s else ""
         if left:
-            self.follow(self._vips + added)
+            self.set_vips(self._vips + added)
             return VipsSwitched(f"{why}; {left}", is_stuck=True)
         return VipsSwitched(why)
 
@@ -148,12 +148,12 @@ class VipSet:
 
     def close(self) -> None:
         """Close all sockets, without removing the addresses."""
-        self.follow(())
+        self.set_vips(())
         self.close_retired()
         if self._netlink:
             self._netlink.close()
 
-    def fault(self) -> str:
+    def problem(self) -> str:
         """Return a foreseeable reason why a VIP cannot be added now, or ""."""
         for vip in self._vips:
             try:
@@ -169,7 +169,7 @@ class VipSet:
         A VIP that cannot work on any node must not block the others. But if all are unusable, all
         are returned, so that adding them fails.
         """
-        return tuple(vip for vip in self._vips if not _ipv6_fault(vip)) or self._vips
+        return tuple(vip for vip in self._vips if not _ipv6_problem(vip)) or self._vips
 
     def add(self, lifetime_s: int) -> VipsAdded:
         """Add all usable VIPs. If one fails, roll back the others and report the error."""
@@ -191,9 +191,7 @@ class VipSet:
     def refresh(self, lifetime_s: int) -> VipsAdded:
         """Renew the lifetime of all usable VIPs, and restore missing ones."""
         put_back, is_moved = [], False
-        standings: dict[
-            int, list[AddressRank]
-        ] = {}  # one dump per interface, because it may be long
+        ranks: dict[int, list[AddressRank]] = {}  # one dump per interface, because it may be long
         usable = self.usable
         for vip in usable:
             try:
@@ -203,7 +201,7 @@ class VipSet:
                     self._put_link_locals.update([address] if _link_of(address) else [])
                     put_back.append(f"{vip.address} on {vip.interface}")
                 elif vip.family == 4:
-                    is_moved |= self._move_behind_own(address, lifetime_s, standings)
+                    is_moved |= self._move_behind_own(address, lifetime_s, ranks)
             except OSError as error:
                 return VipsAdded(ok=False, why=_explain(vip, error))
         return VipsAdded(True, "", ", ".join(put_back), _obstacle(self._vips), is_moved)
@@ -221,24 +219,24 @@ class VipSet:
         """
         try:
             if address.interface not in seen:
-                seen[address.interface] = self._kernel.standings(address.interface)
+                seen[address.interface] = self._kernel.ranks(address.interface)
         except OSError:
             return False  # the next refresh tries again
-        standings = seen[address.interface]
-        here = next((one for one in standings if one.packed == address.packed), None)
+        ranks = seen[address.interface]
+        here = next((one for one in ranks if one.packed == address.packed), None)
         if not (here and here.is_first and _keeps_secondaries(address.interface)):
             return False
         ours = self._ours
         own = [
             (place, other)
-            for place, other in enumerate(standings)
+            for place, other in enumerate(ranks)
             if other.packed not in ours and other.valid_s > 2 * lifetime_s
         ]
         is_in_subnet = any(other.subnet == here.subnet for _, other in own)
         # Move the VIP only if it precedes *all* host addresses. One that was added later, such as a
         # container's, does not count.
         firsts = [place for place, other in own if other.is_first]
-        is_before_all = bool(firsts) and standings.index(here) < min(firsts)
+        is_before_all = bool(firsts) and ranks.index(here) < min(firsts)
         if not (is_in_subnet or is_before_all):
             return False
         del seen[address.interface]
@@ -254,21 +252,21 @@ class VipSet:
         """
         if not self._netlink or not self._vips:
             return ""
-        faults, unsure = self._remove_each(self._configured()), ""
-        for _ in range(_LOOKS_MAX):
-            seen = self._netlink.look(self._ours)
+        errors, unsure = self._remove_each(self._configured()), ""
+        for _ in range(_DUMPS_MAX):
+            seen = self._netlink.dump_once(self._ours)
             here = self._without_foreign_link_locals(seen.addresses)
             if not (here or seen.is_torn):
                 return ""
             left = self._remove_each(here)
             if left and not seen.is_torn:
                 return "; ".join(left)
-            faults = left or faults
-            why = seen.fault or "they change all the time"
+            errors = left or errors
+            why = seen.problem or "they change all the time"
             unsure = f"cannot list addresses: {why}" if seen.is_torn else ""
-            if seen.fault:
+            if seen.problem:
                 break  # do not retry: this attempt may have blocked for two seconds
-        return "; ".join([*faults, *filter(None, [unsure])]) or "still there"
+        return "; ".join([*errors, *filter(None, [unsure])]) or "still there"
 
     def present(self) -> int:
         """Return how many VIPs are on local interfaces, or -1 if addresses cannot be listed."""
@@ -282,13 +280,13 @@ class VipSet:
 
     def open_links(self) -> str:
         """Open the packet sockets for announcements and probes. Return the errors, or ""."""
-        faults = []
+        errors = []
         for vip in self._vips:
             try:
                 self._link(vip)
             except OSError as error:
-                faults.append(_explain(vip, error))
-        return "; ".join(faults)
+                errors.append(_explain(vip, error))
+        return "; ".join(errors)
 
     def announce(self) -> str:
         """Announce the VIPs. Return an error message, or ""."""
@@ -324,7 +322,7 @@ class VipSet:
         return found
 
     def _remove_each(self, addresses: list[Address]) -> list[str]:
-        return [fault for address in addresses if (fault := self._remove_one(address))]
+        return [problem for address in addresses if (problem := self._remove_one(address))]
 
     def _remove_one(self, address: Address) -> str:
         self._keep_others(address)
@@ -348,14 +346,14 @@ class VipSet:
                 self._kernel.promote_secondaries(address.interface)
 
     def _each_link(self, act: Callable[[PacketSocket], None]) -> str:
-        faults = []
+        errors = []
         for key in {(vip.interface, vip.family): vip for vip in self._vips}.values():
             try:
                 self._use_socket(key, act)
             except OSError as error:
                 self._close(key)
-                faults.append(_explain(key, error))
-        return "; ".join(faults)
+                errors.append(_explain(key, error))
+        return "; ".join(errors)
 
     def _use_socket(self, vip: VipPlan, act: Callable[[PacketSocket], None]) -> None:
         """Call `act` on the VIP's socket.
@@ -414,7 +412,7 @@ def _keeps_secondaries(interface: int) -> bool:
         return False
 
 
-def _ipv6_fault(vip: VipPlan) -> str:
+def _ipv6_problem(vip: VipPlan) -> str:
     """Return why the kernel would reject an IPv6 VIP on its interface, or ""."""
     name = _name_of(vip) if vip.family == 6 else ""
     return ipv6.why_off(name) if name else ""  # a missing interface is reported separately
@@ -443,8 +441,8 @@ def _name_of(vip: VipPlan) -> str:
 def _obstacle(vips: Iterable[VipPlan]) -> str:
     """Return why the first unusable VIP cannot be reached on this host, or ""."""
     for vip in vips:
-        if fault := _ipv6_fault(vip):
-            return f"{_title(vip)}: {fault}"
+        if problem := _ipv6_problem(vip):
+            return f"{_title(vip)}: {problem}"
         owner = _owner_of_port(vip)
         if owner:
             return f"{_title(vip)}: that is a port of {owner}, which takes all that comes in there"
@@ -492,7 +490,7 @@ def _explain(vip: VipPlan, error: OSError) -> str:
         what = "there is no such interface; see `ip link`"
     if error.errno in (errno.EPERM, errno.EACCES):
         what = "not permitted; the guardian needs root or CAP_NET_ADMIN and CAP_NET_RAW"
-    return f"{_title(vip)}: {_ipv6_fault(vip) or what}"
+    return f"{_title(vip)}: {_ipv6_problem(vip) or what}"
 
 
 def _title(vip: VipPlan) -> str:

@@ -73,10 +73,10 @@ class NodeProcess:
         self.pidfd = os.pidfd_open(self.pid)
         self._class_due = scheduling_class
         is_later = scheduling.apply_to_starting_node(self.pid, scheduling_class)
-        self.scheduling_fault = "" if is_later else self.give_class()
+        self.scheduling_error = "" if is_later else self.apply_class()
         processes.set_oom_score(self.pid, NODE_OOM_SCORE)
 
-    def give_class(self) -> str:
+    def apply_class(self) -> str:
         """Apply the deferred scheduling class, once. Return an error message, or ""."""
         due, self._class_due = self._class_due, ""
         return scheduling.apply_to_node(self.pid, due) if due else ""
@@ -107,7 +107,7 @@ class NodeProcess:
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to the node process, unless it has already exited."""
-        self.give_class()  # so that it exits promptly on a busy host, even during start-up
+        self.apply_class()  # so that it exits promptly on a busy host, even during start-up
         try:
             signal.pidfd_send_signal(self.pidfd, number)
         except ProcessLookupError:
@@ -137,7 +137,7 @@ def _spawn(
     numbers = [word for name, fd in names.items() for word in (f"--{name}-fd", str(fd))]
     whose = users.prefix(account, keeps_nothing=True) if account else []
     argv = [*whose, *command, *numbers]
-    given = {
+    inherited = {
         GUARD_FD: theirs.fileno(),
         PLAN_FD: handles.plan.public,
         KEY_FD: handles.key,
@@ -147,12 +147,12 @@ def _spawn(
     }
     for fd in (handles.plan.public, handles.key):
         os.lseek(fd, 0, os.SEEK_SET)  # the previous node process has moved the shared offset
-    return spawn(argv, given, ENVIRONMENT, is_leader=is_leader, feed=handles.feed)
+    return spawn(argv, inherited, ENVIRONMENT, is_leader=is_leader, feed=handles.feed)
 
 
 def spawn(
     argv: list[str],
-    given: Mapping[int, int],
+    inherited: Mapping[int, int],
     environment: Mapping[str, str],
     *,
     is_leader: bool = True,
@@ -164,8 +164,8 @@ def spawn(
     which is also named in its arguments. For `is_leader`, see `spawning.spawn`.
     """
     if feed is not None:
-        argv, given = [*argv, FEED_OPTION, str(FEED_FD)], {**given, FEED_FD: feed}
-    moved = {to: fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, ABOVE_ALL) for to, fd in given.items()}
+        argv, inherited = [*argv, FEED_OPTION, str(FEED_FD)], {**inherited, FEED_FD: feed}
+    moved = {to: fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, ABOVE_ALL) for to, fd in inherited.items()}
     try:
         moves = [(fd, to) for to, fd in moved.items()]
         return spawning.spawn(argv, environment, moves, is_leader=is_leader)

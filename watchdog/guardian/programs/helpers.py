@@ -65,14 +65,14 @@ PLAN_FD: Final = 3
 GUARD_FD: Final = 4
 HISTORY_FD: Final = 5
 MEMORY_FD: Final = 6
-MEMORY: Final = "guardian.keeper"
+KEEPER_STATE: Final = "guardian.keeper"
 """File in the data directory where the keeper records which node was primary last."""
-RUNNER_MEMORY: Final = "guardian.services"
+RUNNER_STATE: Final = "guardian.services"
 START_FAILED: Final = 127
 PACKETS_MAX: Final = 100
 """Rate limit per helper, in packets per second."""
 CLOSE_NS: Final = STOP_NS + SECOND // 2
-CLOSE_LOOKS_MAX: Final = 1000
+CLOSE_POLLS_MAX: Final = 1000
 CLOSE_PAUSE_S: Final = 0.005
 
 
@@ -112,12 +112,12 @@ class Helper:
         reaper: Reaper,
         log: GuardianLog,
         restarts: RestartRunner,
-        desk: KeeperHandler,
+        handler: KeeperHandler,
         tag: str,
         oom_score: int,
     ) -> None:
         self.name = name
-        self.life = HelperSupervisor()
+        self.supervisor = HelperSupervisor()
         self.pid = 0
         self.has_cgroup = False
         self._oom_score = oom_score
@@ -125,13 +125,13 @@ class Helper:
         self._reaper = reaper
         self._log = log
         self._restarts = restarts
-        self._desk = desk
+        self._handler = handler
         self._tag = tag
         self._link: socket.socket | None = None
         self._second_began: Instant | None = None
         self._packets = 0
-        self._fault = ""
-        self._is_fault_unlogged = False
+        self._problem = ""
+        self._is_kill_unlogged = False
         self._group = HookGroup(f"quorumdog-{name}-{tag}", lambda _: True, is_used=True)
         self.has_cgroup = bool(self._group.path)
         self.changed: Callable[[], None] = lambda: None
@@ -140,20 +140,20 @@ class Helper:
         """Return True if child `pid` is this helper or one of its orphans."""
         return pid == self.pid or processes.oom_score_of(pid) == self._oom_score
 
-    def look(self, given: HelperSetup) -> None:
+    def poll(self, setup: HelperSetup) -> None:
         """Start or signal the helper process, as its supervisor decides."""
-        for order in self.life.look(clock.now()):
-            match order:
+        for action in self.supervisor.poll(clock.now()):
+            match action:
                 case HelperAction.START:
-                    self._start(given)
+                    self._start(setup)
                 case HelperAction.TERMINATE:
                     self._signal(signal.SIGTERM)
                 case HelperAction.KILL:
-                    self._log_fault()
+                    self._log_kill()
                     self._signal(signal.SIGKILL)
                     self.clean()
                 case _:
-                    assert_never(order)
+                    assert_never(action)
 
     def clean(self) -> None:
         """SIGKILL all descendants of the helper."""
@@ -172,34 +172,34 @@ class Helper:
 
     # --- internals
 
-    def _start(self, given: HelperSetup) -> None:
+    def _start(self, setup: HelperSetup) -> None:
         now = clock.now()
         try:
-            with given.feeds.opened(self.name) as feed:
-                self.pid = self._spawn(given, feed)
+            with setup.feeds.opened(self.name) as feed:
+                self.pid = self._spawn(setup, feed)
         except OSError as error:
             self._log.warning("helper_not_started", helper=self.name, why=str(error))
-            self.life.on_exited(now, START_FAILED)
+            self.supervisor.on_exited(now, START_FAILED)
             return
-        self.life.on_started(now)
-        self._fault = "it did not end within a second of SIGTERM"
+        self.supervisor.on_started(now)
+        self._problem = "it did not end within a second of SIGTERM"
         self._reaper.expect(self.pid, self._on_exited)
         self._log.info("helper_started", helper=self.name, pid=self.pid)
 
-    def _spawn(self, given: HelperSetup, feed: int | None) -> int:
+    def _spawn(self, setup: HelperSetup, feed: int | None) -> int:
         if self.name == WEB:
-            command = [*_prefix(given.account), *given.commands[WEB], "--plan-fd", str(PLAN_FD)]
-            words = in_group(self._group, self._oom_score, command)
+            command = [*_prefix(setup.account), *setup.commands[WEB], "--plan-fd", str(PLAN_FD)]
+            parts = in_group(self._group, self._oom_score, command)
             return self._begin(
                 children.spawn(
-                    words, {PLAN_FD: given.plan.public}, children.ENVIRONMENT, feed=feed
+                    parts, {PLAN_FD: setup.plan.public}, children.ENVIRONMENT, feed=feed
                 ),
-                given,
+                setup,
             )
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         spawn = self._spawn_keeper if self.name in (KEEPER, RUNNER) else self._spawn_lifecheck
         try:
-            pid = spawn(given, theirs.fileno(), feed)
+            pid = spawn(setup, theirs.fileno(), feed)
         except OSError:
             ours.close()
             raise
@@ -208,59 +208,59 @@ class Helper:
         ours.setblocking(False)
         self._link, self._packets = ours, 0
         self._loop.watch(ours.fileno(), self._read, select.POLLIN)
-        return self._begin(pid, given)
+        return self._begin(pid, setup)
 
-    def _spawn_lifecheck(self, given: HelperSetup, link: int, feed: int | None) -> int:
-        words = [*PRIVILEGED, *_prefix(given.account), *given.commands[LIFECHECK]]
-        words += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
-        words += ["--history-fd", str(HISTORY_FD)]
-        handles = {PLAN_FD: given.plan.public, GUARD_FD: link, HISTORY_FD: given.history}
-        argv = in_group(self._group, self._oom_score, words)
+    def _spawn_lifecheck(self, setup: HelperSetup, link: int, feed: int | None) -> int:
+        parts = [*PRIVILEGED, *_prefix(setup.account), *setup.commands[LIFECHECK]]
+        parts += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
+        parts += ["--history-fd", str(HISTORY_FD)]
+        handles = {PLAN_FD: setup.plan.public, GUARD_FD: link, HISTORY_FD: setup.history}
+        argv = in_group(self._group, self._oom_score, parts)
         return children.spawn(argv, handles, children.ENVIRONMENT, feed=feed)
 
-    def _spawn_keeper(self, given: HelperSetup, link: int, feed: int | None) -> int:
+    def _spawn_keeper(self, setup: HelperSetup, link: int, feed: int | None) -> int:
         """Spawn the keeper or the service runner, passing its state file as a descriptor.
 
         The keeper runs as the owner of the PostgreSQL data, who cannot open the guardian's files.
         """
         if self.name == RUNNER:
-            command = OUTSIDE if is_under_systemd() else given.commands[RUNNER]
-            words, file = [*_prefix(None), *command, "--tag", self._tag], RUNNER_MEMORY
+            command = OUTSIDE if is_under_systemd() else setup.commands[RUNNER]
+            parts, file = [*_prefix(None), *command, "--tag", self._tag], RUNNER_STATE
         else:
-            words = [*_prefix(given.keeper, has_extra_groups=True), *given.commands[KEEPER]]
-            words.append("--binds-promotions")
-            file = MEMORY
-        words += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
-        words += ["--memory-fd", str(MEMORY_FD), "--history-fd", str(HISTORY_FD)]
-        memory = ledger.open_own(os.path.join(given.data_dir, file))
+            parts = [*_prefix(setup.keeper, has_extra_groups=True), *setup.commands[KEEPER]]
+            parts.append("--binds-promotions")
+            file = KEEPER_STATE
+        parts += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
+        parts += ["--memory-fd", str(MEMORY_FD), "--history-fd", str(HISTORY_FD)]
+        memory = ledger.open_own(os.path.join(setup.data_dir, file))
         try:
-            plan = given.plan.whole if self.name == RUNNER else given.plan.public
+            plan = setup.plan.whole if self.name == RUNNER else setup.plan.public
             handles = {PLAN_FD: plan, GUARD_FD: link, MEMORY_FD: memory}
-            handles[HISTORY_FD] = given.history
-            argv = in_group(self._group, self._oom_score, words)
+            handles[HISTORY_FD] = setup.history
+            argv = in_group(self._group, self._oom_score, parts)
             return children.spawn(argv, handles, children.ENVIRONMENT, feed=feed)
         finally:
             os.close(memory)
 
-    def _begin(self, pid: int, given: HelperSetup) -> int:
-        scheduling.apply_to_hook(pid, given.scheduling)
+    def _begin(self, pid: int, setup: HelperSetup) -> int:
+        scheduling.apply_to_hook(pid, setup.scheduling)
         for limit in (resource.RLIMIT_RTPRIO, resource.RLIMIT_NICE):
             # The unit allows real-time priority, with which a helper could monopolize the CPU.
             with contextlib.suppress(OSError):  # the process has already exited
                 resource.prlimit(pid, limit, (0, 0))
         return pid
 
-    def _log_fault(self) -> None:
-        self._is_fault_unlogged = False
-        self._log.warning("helper_killed", helper=self.name, why=self._fault)
+    def _log_kill(self) -> None:
+        self._is_kill_unlogged = False
+        self._log.warning("helper_killed", helper=self.name, why=self._problem)
 
     def _on_exited(self, code: int) -> None:
-        if self._is_fault_unlogged:  # it exited on EOF before the signal was sent
-            self._log_fault()
+        if self._is_kill_unlogged:  # it exited on EOF before the signal was sent
+            self._log_kill()
         self.pid = 0
         self._close_link()
         self.clean()  # its probes may have left processes behind
-        again_ns = self.life.on_exited(clock.now(), code)
+        again_ns = self.supervisor.on_exited(clock.now(), code)
         again = "no" if again_ns is None else f"in {again_ns // MS} ms"
         self._log.info("helper_exited", helper=self.name, code=code, again=again)
         if code == EXIT_REFUSED:
@@ -293,7 +293,7 @@ class Helper:
             return
         try:
             if self.name in (KEEPER, RUNNER):
-                take = self._desk.take if self.name == KEEPER else self._desk.take_from_runner
+                take = self._handler.take if self.name == KEEPER else self._handler.handle_runner
                 take(data, self._answer)
                 return
             wanted = unpack_from_lifecheck(data)
@@ -324,17 +324,17 @@ class Helper:
 
     def kill_for(self, why: str, grace_ns: int = 0) -> None:
         """Kill the helper after `grace_ns`. It is restarted after the usual backoff."""
-        self._fault, self._is_fault_unlogged = why, bool(self.pid) and not grace_ns
+        self._problem, self._is_kill_unlogged = why, bool(self.pid) and not grace_ns
         self._close_link()
-        self.life.condemn(clock.now(), grace_ns)
+        self.supervisor.force_kill(clock.now(), grace_ns)
         self.changed()
 
     def _close_link(self) -> None:
         if self._link:
             if self.name == LIFECHECK:
-                self._restarts.forget_asker()
+                self._restarts.drop_pending_replies()
             elif self.name == KEEPER:
-                self._desk.forget_asker()
+                self._handler.drop_pending_replies()
             self._loop.forget(self._link.fileno())
             self._link.close()
             self._link = None
@@ -350,15 +350,15 @@ class Helpers:
         reaper: Reaper,
         log: GuardianLog,
         restarts: RestartRunner,
-        desk: KeeperHandler,
+        handler: KeeperHandler,
         tag: str,
     ) -> None:
         self._helpers: list[Helper] = []
-        self._shared = loop, reaper, log, restarts, desk, tag
+        self._shared = loop, reaper, log, restarts, handler, tag
         self._is_stopping = False
         self._reaper = reaper
-        self._given: HelperSetup | None = None
-        self._wakes = WakeupTimer(loop, self._dues, self._look)
+        self._setup: HelperSetup | None = None
+        self._wakeups = WakeupTimer(loop, self._dues, self._poll_now)
         self._add(names)
 
     @property
@@ -375,21 +375,23 @@ class Helpers:
         for helper in self._helpers:
             helper.clean()
 
-    def begin(self, given: HelperSetup) -> None:
+    def begin(self, setup: HelperSetup) -> None:
         """Store the setup that is needed to start helpers."""
-        self._given = given
+        self._setup = setup
 
-    def take_plan(self, names: tuple[str, ...], plan: SealedPlan) -> None:
+    def apply_plan(self, names: tuple[str, ...], plan: SealedPlan) -> None:
         """Run exactly the helpers in `names`. Helpers that start from now on receive `plan`."""
-        assert self._given, "a reload before the start"
-        self._given = self._given._replace(plan=plan)
+        assert self._setup, "a reload before the start"
+        self._setup = self._setup._replace(plan=plan)
         if self._is_stopping:
             return
         self._add(names)
         for helper in self._helpers:
-            (helper.life.renew if helper.name in names else helper.life.stop)(clock.now())
-        self._look()
-        self._wakes.arm()
+            (helper.supervisor.renew if helper.name in names else helper.supervisor.stop)(
+                clock.now()
+            )
+        self._poll_now()
+        self._wakeups.arm()
 
     def replace(self, name: str, why: str) -> None:
         """Kill the named helper process so that it is restarted."""
@@ -400,8 +402,8 @@ class Helpers:
     def allow(self) -> None:
         """Start the helpers, now that the node process is up."""
         for helper in self._helpers:
-            helper.life.allow(clock.now())
-        self._wakes.arm()
+            helper.supervisor.allow(clock.now())
+        self._wakeups.arm()
 
     def stop(self, *, spares_keeper: bool = False) -> None:
         """Ask the helpers to exit, without waiting.
@@ -412,18 +414,20 @@ class Helpers:
         self._is_stopping = True
         for helper in self._helpers:
             if not (spares_keeper and helper.name in (KEEPER, RUNNER)):
-                helper.life.stop(clock.now())
-        self._look()
-        self._wakes.arm()
+                helper.supervisor.stop(clock.now())
+        self._poll_now()
+        self._wakeups.arm()
 
     def close(self) -> None:
         """Stop all helpers and wait up to CLOSE_NS. The node process has already exited."""
         self.stop()
         until = Due(clock.now(), CLOSE_NS)
-        for _ in range(CLOSE_LOOKS_MAX):
+        for _ in range(CLOSE_POLLS_MAX):
             self._reaper.reap()
-            self._look()
-            if all(helper.life.is_over for helper in self._helpers) or until.is_past(clock.now()):
+            self._poll_now()
+            if all(helper.supervisor.is_over for helper in self._helpers) or until.is_past(
+                clock.now()
+            ):
                 break
             clock.pause(CLOSE_PAUSE_S)
         for helper in self._helpers:
@@ -435,16 +439,16 @@ class Helpers:
         for name in names:
             if all(helper.name != name for helper in self._helpers):
                 new = Helper(name, *self._shared, processes.HELPER_OOM_SCORE + len(self._helpers))
-                new.changed = self._wakes.arm
+                new.changed = self._wakeups.arm
                 self._helpers.append(new)
 
     def _dues(self) -> list[Due]:
-        return [due for helper in self._helpers for due in helper.life.dues]
+        return [due for helper in self._helpers for due in helper.supervisor.dues]
 
-    def _look(self) -> None:
-        if self._given:
+    def _poll_now(self) -> None:
+        if self._setup:
             for helper in self._helpers:
-                helper.look(self._given)
+                helper.poll(self._setup)
 
 
 def _prefix(account: users.Account | None, *, has_extra_groups: bool = False) -> list[str]:

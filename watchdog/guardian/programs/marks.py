@@ -19,7 +19,7 @@ _LINE: Final = b"Max file locks"
 _SIZE_MAX: Final = 4096
 
 
-def put_on() -> int:
+def set_new() -> int:
     """Give this process and its future children a new random mark. Return it, or 0 on failure."""
     _, hard = resource.getrlimit(RLIMIT_LOCKS)
     ceiling = CEILING if hard == resource.RLIM_INFINITY else min(hard, CEILING)
@@ -59,7 +59,7 @@ def is_marked(pid: int, mark: int) -> bool:
 
 
 def _limits_of(pid: int) -> bytes:
-    with scheduling.behind_all():
+    with scheduling.lowest_priority():
         return _read(pid)
 
 

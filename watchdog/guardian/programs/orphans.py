@@ -49,7 +49,7 @@ class OrphanKiller:
         left = self._is_group_left()
         if not is_again or not self._rescan or self._rescan.is_past(clock.now()):
             self._rescan = Due(clock.now(), RESCAN_NS)
-            strays = [pid for pid in self._marked_processes(node) if not _end_now(pid)]
+            strays = [pid for pid in self._marked_processes(node) if not _kill_now(pid)]
             left = left or bool(strays)
         return "hooks: processes that do not end" if left else ""
 
@@ -69,10 +69,10 @@ class OrphanKiller:
         return [
             pid
             for pid in marks.marked(self._mark)
-            if pid not in spared and not self._is_elsewhere(pid)
+            if pid not in spared and not self._is_lease_independent(pid)
         ]
 
-    def _is_elsewhere(self, pid: int) -> bool:
+    def _is_lease_independent(self, pid: int) -> bool:
         """Return True if `pid` belongs to a helper or to a lease-independent restart action."""
         helpers = range(processes.HELPER_OOM_SCORE, processes.HELPER_OOM_SCORE + HELPERS_MAX)
         score = processes.oom_score_of(pid)
@@ -82,7 +82,7 @@ class OrphanKiller:
         return f"-{self._tag}" in groups and f"quorumdog-hooks-{self._tag}" not in groups
 
 
-def end_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
+def kill_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
     """SIGKILL the orphans of a dead guardian and its sentinel, and return their pids.
 
     Restart actions that outlive the lease are spared, as are services, which are killed through
@@ -105,7 +105,7 @@ def _kill_marked(pid: int, mark: int) -> bool:
     except OSError:
         return False
     try:
-        if processes.has_ended(fd) or not marks.is_marked(pid, mark):
+        if processes.has_exited(fd) or not marks.is_marked(pid, mark):
             return False
         signal.pidfd_send_signal(fd, signal.SIGKILL)
     except OSError:
@@ -123,12 +123,12 @@ def _is_kept(pid: int) -> bool:
 
 def _cgroups_of(pid: int) -> str:
     try:
-        with scheduling.behind_all(), open(f"/proc/{pid}/cgroup", errors="replace") as file:
+        with scheduling.lowest_priority(), open(f"/proc/{pid}/cgroup", errors="replace") as file:
             return file.read()
     except OSError:
         return ""
 
 
-def _end_now(pid: int) -> bool:
+def _kill_now(pid: int) -> bool:
     found = processes.stat_of(pid)
     return not found or processes.end(pid, found.start)

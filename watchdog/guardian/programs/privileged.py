@@ -52,11 +52,11 @@ def main(argv: list[str]) -> int:
     """Open the descriptors and exec `argv`. Returns only on error."""
     node = parse_plan(os.pread(PLAN_FD, PLAN_SIZE_MAX, 0)).node
     log = GuardianLog(sys.stderr.fileno(), is_json=node.log_json, node=node.name)
-    words = [*_without_key(argv), *_arguments(node.lifecheck, log)]
+    parts = [*_without_key(argv), *_arguments(node.lifecheck, log)]
     try:
-        os.execv(words[0], words)
+        os.execv(parts[0], parts)
     except OSError as error:
-        log.warning("helper_not_started", helper="lifecheck", why=f"{words[0]}: {error.strerror}")
+        log.warning("helper_not_started", helper="lifecheck", why=f"{parts[0]}: {error.strerror}")
     return 1
 
 
@@ -124,8 +124,8 @@ def open_process_connector() -> int:
         with contextlib.suppress(PermissionError):
             connector.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, QUEUE_SIZE)
         # The variant with an event mask needs Linux 6.6; older kernels accept the one without.
-        for words in ((PROC_CN_MCAST_LISTEN,), (PROC_CN_MCAST_LISTEN, PROC_EVENTS)):
-            body = struct.pack(f"={len(words)}I", *words)
+        for parts in ((PROC_CN_MCAST_LISTEN,), (PROC_CN_MCAST_LISTEN, PROC_EVENTS)):
+            body = struct.pack(f"={len(parts)}I", *parts)
             message = struct.pack("=IIIIHH", CN_IDX_PROC, 1, 0, 0, len(body), 0) + body
             connector.send(struct.pack("=IHHII", 16 + len(message), NLMSG_DONE, 0, 0, 0) + message)
     except OSError:
@@ -155,18 +155,18 @@ def open_exit_tracepoint() -> list[int]:
 
 def _exit_attributes() -> bytes:
     """Return a perf_event_attr that samples the pid and wakes the reader at every exit."""
-    folder = _exit_event_folder()
+    directory = _exit_event_directory()
     try:
-        number, fields = int(_read(folder, "id")), _read(folder, "format")
+        number, fields = int(_read(directory, "id")), _read(directory, "format")
     finally:
-        os.close(folder)
+        os.close(directory)
     if b"group_dead" not in fields:
         raise OSError(errno.ENOTSUP, "this kernel's sched_process_exit comes too late to help")
     head = (PERF_TYPE_TRACEPOINT, PERF_ATTRIBUTES_SIZE, number, 1, PERF_SAMPLE_TID, 0, 0, 1, 0)
     return struct.pack("=IIQQQQQII", *head).ljust(PERF_ATTRIBUTES_SIZE, b"\0")
 
 
-def _exit_event_folder() -> int:
+def _exit_event_directory() -> int:
     for root in TRACEFS:
         with contextlib.suppress(OSError):
             return os.open(f"{root}/{EXIT_EVENT}", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -183,8 +183,8 @@ def _exit_event_folder() -> int:
         os.close(mount)
 
 
-def _read(folder: int, name: str) -> bytes:
-    fd = os.open(name, os.O_RDONLY | os.O_CLOEXEC, dir_fd=folder)
+def _read(directory: int, name: str) -> bytes:
+    fd = os.open(name, os.O_RDONLY | os.O_CLOEXEC, dir_fd=directory)
     try:
         return os.read(fd, 8192)
     finally:

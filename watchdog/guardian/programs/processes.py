@@ -31,8 +31,8 @@ HELPER_OOM_SCORE: Final = 21
 
 
 def stat_of(pid: int) -> procfs.ProcStat | None:
-    """Like `procfs.stat`, but safe at real-time priority (see `scheduling.behind_all`)."""
-    with scheduling.behind_all():
+    """Like `procfs.stat`, but safe at real-time priority (see `scheduling.lowest_priority`)."""
+    with scheduling.lowest_priority():
         return procfs.stat(pid)
 
 
@@ -70,16 +70,16 @@ def end(pid: int, start: int) -> bool:
         return False
     try:
         found = stat_of(pid)
-        if not found or found.start != start or has_ended(fd):
+        if not found or found.start != start or has_exited(fd):
             return True
         with contextlib.suppress(OSError):
             signal.pidfd_send_signal(fd, signal.SIGKILL)
-        return has_ended(fd)
+        return has_exited(fd)
     finally:
         os.close(fd)
 
 
-def lives(pid: int, start: int) -> bool:
+def is_alive(pid: int, start: int) -> bool:
     """Return True if the process with this pid and start time is running and not a zombie."""
     try:
         fd = os.pidfd_open(pid)
@@ -87,12 +87,12 @@ def lives(pid: int, start: int) -> bool:
         return False
     try:
         found = stat_of(pid)
-        return found is not None and found.start == start and not has_ended(fd)
+        return found is not None and found.start == start and not has_exited(fd)
     finally:
         os.close(fd)
 
 
-def has_ended(pidfd: int) -> bool:
+def has_exited(pidfd: int) -> bool:
     """Return True if the process behind `pidfd` has exited, even if it is still a zombie."""
     poll = select.poll()
     poll.register(pidfd, select.POLLIN)
@@ -130,7 +130,7 @@ def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
 def oom_score_of(pid: int) -> int | None:
     """Return the OOM score that tags `pid`. Unlike its environment, this never blocks to read."""
     try:
-        with scheduling.behind_all(), open(f"/proc/{pid}/oom_score_adj") as file:
+        with scheduling.lowest_priority(), open(f"/proc/{pid}/oom_score_adj") as file:
             return int(file.read())
     except OSError:
         return None
@@ -139,5 +139,5 @@ def oom_score_of(pid: int) -> int | None:
 def set_oom_score(pid: int | str, score: int) -> None:
     """Set a process's oom_score_adj, best effort. Lowering it needs CAP_SYS_RESOURCE."""
     path = f"/proc/{pid}/oom_score_adj"
-    with scheduling.behind_all(), contextlib.suppress(OSError), open(path, "w") as file:
+    with scheduling.lowest_priority(), contextlib.suppress(OSError), open(path, "w") as file:
         file.write(str(score))

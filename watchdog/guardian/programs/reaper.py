@@ -34,7 +34,7 @@ class Reaper:
         """Reap all children that have exited, without blocking."""
         for _ in range(REAPED_MAX):
             try:
-                with scheduling.behind_all():
+                with scheduling.lowest_priority():
                     pid, status = os.waitpid(-1, os.WNOHANG)
             except ChildProcessError:
                 return

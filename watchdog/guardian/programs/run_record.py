@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from watchdog.guardian.programs import marks, processes
 from watchdog.guardian.storage.directories import tag_of
 
-EARLIER: Final = "sentinel"
+LEGACY: Final = "sentinel"
 """Name of the run record in release 0.1.0.
 
 It holds the sentinel's pid and start time, and the mark.
@@ -55,17 +55,17 @@ def read(run_dir: str, data_dir: str) -> RunRecord | None:
     """Return the run record of a dead guardian, or None. The caller must hold `guardian.lock`."""
     numbers = _numbers(file_of(run_dir, data_dir), len(RunRecord._fields))
     if not numbers:
-        return _read_earlier(run_dir)
+        return _read_legacy(run_dir)
     note = RunRecord(*numbers)
-    return None if processes.lives(note.guardian, note.guardian_start) else note
+    return None if processes.is_alive(note.guardian, note.guardian_start) else note
 
 
-def living_earlier(run_dir: str) -> int:
+def running_legacy_guardian(run_dir: str) -> int:
     """Return the pid of a running 0.1.0 guardian that uses this run directory, or 0.
 
     That release does not lock the run directory.
     """
-    numbers = _numbers(os.path.join(run_dir, EARLIER), 3)
+    numbers = _numbers(os.path.join(run_dir, LEGACY), 3)
     if not numbers:
         return 0
     pid, start, mark = numbers
@@ -75,13 +75,13 @@ def living_earlier(run_dir: str) -> int:
     return found.parent if found and is_there else 0
 
 
-def _read_earlier(run_dir: str) -> RunRecord | None:
-    numbers = _numbers(os.path.join(run_dir, EARLIER), 3)
-    if not numbers or living_earlier(run_dir):
+def _read_legacy(run_dir: str) -> RunRecord | None:
+    numbers = _numbers(os.path.join(run_dir, LEGACY), 3)
+    if not numbers or running_legacy_guardian(run_dir):
         return None
     pid, start, mark = numbers
     with contextlib.suppress(OSError):
-        os.unlink(os.path.join(run_dir, EARLIER))
+        os.unlink(os.path.join(run_dir, LEGACY))
     return RunRecord(mark, 0, 0, pid, start)
 
 
@@ -96,13 +96,13 @@ def _numbers(path: str, count: int) -> list[int]:
         # The node process can write to this directory, but must not choose what is killed.
         if os.fstat(fd).st_uid != os.geteuid():
             return []
-        words = os.read(fd, SIZE_MAX).decode("ascii", "replace").split()
+        parts = os.read(fd, SIZE_MAX).decode("ascii", "replace").split()
     except OSError:
         return []
     finally:
         os.close(fd)
-    return [int(word) for word in words] if len(words) == count and _are_digits(words) else []
+    return [int(word) for word in parts] if len(parts) == count and _are_digits(parts) else []
 
 
-def _are_digits(words: list[str]) -> bool:
-    return all(word.isascii() and word.isdigit() for word in words)
+def _are_digits(parts: list[str]) -> bool:
+    return all(word.isascii() and word.isdigit() for word in parts)

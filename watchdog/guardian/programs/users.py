@@ -113,13 +113,13 @@ def prefix(
 
     With `has_extra_groups`, use the groups in `account` instead of those in the user database.
     """
-    words = [setpriv(), f"--reuid={account.uid}", f"--regid={account.gid}"]
+    parts = [setpriv(), f"--reuid={account.uid}", f"--regid={account.gid}"]
     if has_extra_groups:
-        words.append(f"--groups={','.join(map(str, account.groups))}")
+        parts.append(f"--groups={','.join(map(str, account.groups))}")
     else:
-        words.append("--init-groups")
+        parts.append("--init-groups")
     if keeps_nothing:
-        words += ["--inh-caps=-all", "--bounding-set=-all", "--no-new-privs"]
+        parts += ["--inh-caps=-all", "--bounding-set=-all", "--no-new-privs"]
     if dies_with_us:
-        words.append("--pdeathsig=KILL")
-    return [*words, "--"]
+        parts.append("--pdeathsig=KILL")
+    return [*parts, "--"]

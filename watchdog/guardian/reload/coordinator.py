@@ -30,7 +30,7 @@ from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
 READER: Final = (sys.executable, "-I", "-m", "watchdog.cli.daemon.reload_reader")
-COURIER: Final = (sys.executable, "-I", "-m", "watchdog.guardian.reload.worker")
+WORKER: Final = (sys.executable, "-I", "-m", "watchdog.guardian.reload.worker")
 PLAN_FD, NEXT_FD, REPORT_FD = 3, 4, 5
 READ_S: Final = 18
 DELIVER_S: Final = 10
@@ -47,10 +47,10 @@ class ReloadTarget(Protocol):
     def has_gate(self) -> bool:
         """True if there is a kernel gate."""
 
-    def take_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
+    def apply_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
         """Apply the VIPs and hooks of `plan`. `done` receives "" or the reason for a refusal."""
 
-    def hand_on(self, plan: Plan, sealed: SealedPlan) -> None:
+    def propagate_plan(self, plan: Plan, sealed: SealedPlan) -> None:
         """Run the helpers that `plan` needs, and pass `sealed` to all future children."""
 
     def replace_helper(self, name: str, why: str) -> None:
@@ -95,7 +95,7 @@ class ReloadCoordinator:
         self._pids: set[int] = set()
         self._last: dict[str, Any] = {}
         self._is_stopping = False
-        self._wakes = WakeupTimer(loop, self._dues, self._look)
+        self._wakeups = WakeupTimer(loop, self._dues, self._poll_now)
         feeds.on_taken = self._on_taken
         feeds.on_request = self._on_request
 
@@ -113,10 +113,10 @@ class ReloadCoordinator:
         """Return True if child `pid` is a reload reader or worker."""
         return pid in self._pids
 
-    def greet(self) -> None:
+    def send_last_result(self) -> None:
         """Send the result of the last reload to a newly started node process."""
         if self._last:
-            self._tell(self._last)
+            self._send(self._last)
 
     def stop(self) -> None:
         """Abort the current reload and refuse further ones, because the daemon is stopping."""
@@ -141,16 +141,16 @@ class ReloadCoordinator:
         try:
             for number in (NEXT_FD, REPORT_FD):
                 results[number] = os.memfd_create("reload")
-            given = {PLAN_FD: self._sealed.whole, **results}
-            self._spawn(run, [*READER], given, lambda code: self._on_read(run, code, results))
+            inherited = {PLAN_FD: self._sealed.whole, **results}
+            self._spawn(run, [*READER], inherited, lambda code: self._on_read(run, code, results))
         except OSError as error:
-            _take_all(results)
+            _read_and_close(results)
             self._refuse(run, f"its reader cannot be started: {error.strerror}")
             return
         self._limit(run, READ_S)
 
     def _on_read(self, run: _Run, code: int, results: Mapping[int, int]) -> None:
-        document, report = _take_all(results)
+        document, report = _read_and_close(results)
         run.limit = None
         if run is not self._run:
             return  # the reader was killed at its timeout
@@ -170,16 +170,16 @@ class ReloadCoordinator:
         if plan is None or sealed is None:
             self._end(run)
             return
-        self._target.take_plan(
+        self._target.apply_plan(
             plan, is_dry=run.is_dry, done=lambda why: self._on_tried(run, plan, sealed, why)
         )
 
-    def _on_tried(self, run: _Run, plan: Plan, sealed: SealedPlan, fault: str) -> None:
+    def _on_tried(self, run: _Run, plan: Plan, sealed: SealedPlan, problem: str) -> None:
         key = run.report.pop("ipc_key")
-        if fault or run.is_dry:
+        if problem or run.is_dry:
             sealed.close()
-        if fault:
-            self._refuse(run, fault)
+        if problem:
+            self._refuse(run, problem)
         elif run.is_dry:
             self._end(run)
         else:
@@ -199,14 +199,14 @@ class ReloadCoordinator:
                 end, {"ipc_key": key}, [sealed.whole if name == RUNNER else sealed.public]
             )
         if lifecheck or is_regrouped:
-            words = [*COURIER, *["--group"] * is_regrouped]
+            parts = [*WORKER, *["--group"] * is_regrouped]
             feed = lifecheck.fileno() if lifecheck else None
             try:
-                given = {PLAN_FD: sealed.public}  # the worker forwards it to lifecheck
-                self._spawn(run, words, given, lambda code: self._on_delivered(run, code), feed)
+                inherited = {PLAN_FD: sealed.public}  # the worker forwards it to lifecheck
+                self._spawn(run, parts, inherited, lambda code: self._on_delivered(run, code), feed)
             except OSError as error:
                 self._warn(run, f"a process could not be started: {error.strerror}")
-        self._target.hand_on(plan, sealed)
+        self._target.propagate_plan(plan, sealed)
         self._limit(run, DELIVER_S)
 
     def _behind(self) -> list[str]:
@@ -230,11 +230,11 @@ class ReloadCoordinator:
         self,
         run: _Run,
         argv: list[str],
-        given: Mapping[int, int],
+        inherited: Mapping[int, int],
         ended: Callable[[int], None],
         feed: int | None = None,
     ) -> None:
-        pid = children.spawn(argv, given, os.environ, feed=feed)
+        pid = children.spawn(argv, inherited, os.environ, feed=feed)
         scheduling.apply_to_hook(pid, self._plan.node.scheduling)
         processes.set_oom_score(pid, 0)
 
@@ -249,12 +249,12 @@ class ReloadCoordinator:
 
     def _limit(self, run: _Run, seconds: int) -> None:
         run.limit = Due(clock.now(), seconds * SECOND)
-        self._wakes.arm()
+        self._wakeups.arm()
 
     def _dues(self) -> list[Due]:
         return [self._run.limit] if self._run and self._run.limit else []
 
-    def _look(self) -> None:
+    def _poll_now(self) -> None:
         run = self._run
         if not run or not run.limit or not run.limit.is_past(clock.now()):
             return
@@ -297,7 +297,7 @@ class ReloadCoordinator:
         if not run.is_dry:
             self._last = outcome
             self._write_log(outcome)
-        self._tell(outcome)
+        self._send(outcome)
         self._run = None
         self._start_next()
 
@@ -310,12 +310,12 @@ class ReloadCoordinator:
         if outcome["restart"]:
             self._log.warning("reload_needs_restart", options=_joined(outcome["restart"]))
 
-    def _tell(self, outcome: Mapping[str, Any]) -> None:
+    def _send(self, outcome: Mapping[str, Any]) -> None:
         if NODE in self._feeds.ends:
             plan_feed.send(self._feeds.ends[NODE], {"outcome": outcome})
 
 
-def _take_all(results: Mapping[int, int]) -> list[bytes]:
+def _read_and_close(results: Mapping[int, int]) -> list[bytes]:
     """Read and close the memfds."""
     found = [os.pread(fd, PLAN_SIZE_MAX, 0) for fd in results.values()]
     for fd in results.values():

@@ -23,8 +23,8 @@ class PlanChangeContext(NamedTuple):
     """The components of `Machine` that a plan change needs."""
 
     vips: VipSet
-    cover: ProtectedVips
-    errands: BackgroundJobs
+    protected: ProtectedVips
+    jobs: BackgroundJobs
     log: GuardianLog
     feed: Callable[[act.Input], None]
     take: Callable[[Plan, Account | None], None]
@@ -34,45 +34,45 @@ class PlanChangeContext(NamedTuple):
 class PlanChange:
     """One change from plan `old` to `new`. `done` receives "" or the reason for a refusal."""
 
-    def __init__(self, old: Plan, new: Plan, means: PlanChangeContext, done: Done) -> None:
+    def __init__(self, old: Plan, new: Plan, context: PlanChangeContext, done: Done) -> None:
         self.is_over = False
         self._valid = old
         self._new = new
-        self._means = means
+        self._context = context
         self._done = done
         self._account: Account | None = None
         self._difference = difference(old.held_vips, new.held_vips)
 
     def begin(self) -> None:
         """Submit the change to `Deadline`."""
-        added, removed = _in_words(self._difference.added), _in_words(self._difference.removed)
+        added, removed = _describe(self._difference.added), _describe(self._difference.removed)
         new = self._new
-        self._means.feed(act.PlanChangeRequested(policy_of(new), added, removed, new.takeover))
+        self._context.feed(act.PlanChangeRequested(policy_of(new), added, removed, new.takeover))
 
-    def try_out(self) -> None:
+    def dry_run(self) -> None:
         """Validate the change against this host without applying it or probing the network."""
 
         def on_examined(why: str) -> None:
             self.is_over = True
             self._done(why)
 
-        self._means.errands.run(self._examine, on_examined)
+        self._context.jobs.run(self._examine, on_examined)
 
     def perform(self, action: act.ChangeAction) -> None:
         """Execute one action. Its result is queued as an input."""
-        means = self._means
+        context = self._context
         match action:
             case act.ProtectVips():
-                means.errands.run(self._examine, self._on_examined)
+                context.jobs.run(self._examine, self._on_examined)
             case act.ProbeAddedVips():
-                means.errands.run(self._probe, lambda why: means.feed(act.AddedVipsProbed(why)))
+                context.jobs.run(self._probe, lambda why: context.feed(act.AddedVipsProbed(why)))
             case act.SwitchVips(lifetime_s):
-                means.feed(means.vips.switch(self._new.held_vips, lifetime_s))
+                context.feed(context.vips.switch(self._new.held_vips, lifetime_s))
             case act.ApplyPlan():
                 self._valid = self._new
-                means.take(self._new, self._account)
+                context.take(self._new, self._account)
             case act.UnprotectVips():
-                means.errands.run(means.vips.close_retired, self._uncover)
+                context.jobs.run(context.vips.close_retired, self._uncover)
             case act.ReplyToPlanChange(why):
                 self._done(why)
             case _:
@@ -83,21 +83,21 @@ class PlanChange:
         user = self._new.hooks.user
         if user != self._valid.hooks.user and user and not self._account:
             return f"hooks.user: there is no user {user}; create it, or name another one"
-        if why := self._hook_fault():
+        if why := self._hook_problem():
             return why
         for vip in self._difference.fresh:
             if locks.is_reserved(vip):
                 return str(locks.vip_taken(vip))
-        return added_vips.fault(self._difference.added, self._difference.fresh)
+        return added_vips.problem(self._difference.added, self._difference.fresh)
 
-    def _hook_fault(self) -> str:
+    def _hook_problem(self) -> str:
         """Return why a changed escalation or de-escalation hook cannot be run, or ""."""
         if self._new.node.is_witness:
             return ""
         old, new = self._valid.hooks, self._new.hooks
         for was, argv in ((old.escalation, new.escalation), (old.de_escalation, new.de_escalation)):
             is_changed = (was, old.user) != (argv, new.user)
-            if argv and is_changed and (why := hook_start.fault(self._new, argv, self._account)):
+            if argv and is_changed and (why := hook_start.problem(self._new, argv, self._account)):
                 return why
         return ""
 
@@ -105,24 +105,28 @@ class PlanChange:
         if why or not self._difference.added:
             self._on_covered(why)
             return
-        self._means.cover.change(self._valid.held_vips + self._difference.added, self._on_covered)
+        self._context.protected.change(
+            self._valid.held_vips + self._difference.added, self._on_covered
+        )
 
     def _on_covered(self, why: str) -> None:
-        self._means.feed(act.VipsProtected(why, has_gate=self._means.cover.gate is not None))
+        self._context.feed(
+            act.VipsProtected(why, has_gate=self._context.protected.gate is not None)
+        )
 
     def _probe(self) -> str:
         return added_vips.conflict(self._difference.added, self._new.timing.probe_ns)
 
     def _uncover(self, _: str) -> None:
-        self._means.cover.change(self._valid.held_vips, self._on_uncovered)
+        self._context.protected.change(self._valid.held_vips, self._on_uncovered)
 
     def _on_uncovered(self, why: str) -> None:
         if why:
-            log = self._means.log
+            log = self._context.log
             log.warning("vips_not_released", why=why)
         self.is_over = True
-        self._means.feed(act.VipsUnprotected())
+        self._context.feed(act.VipsUnprotected())
 
 
-def _in_words(vips: tuple[VipPlan, ...]) -> str:
+def _describe(vips: tuple[VipPlan, ...]) -> str:
     return ", ".join(f"{vip.address}/{vip.prefix} on {vip.interface}" for vip in vips)

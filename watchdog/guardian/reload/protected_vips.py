@@ -31,15 +31,15 @@ class ProtectedVips:
         loop: EventLoop,
         log: GuardianLog,
         feed: Callable[[Input], None],
-        errands: BackgroundJobs,
+        jobs: BackgroundJobs,
     ) -> None:
         self.gate: gate.Gate | None = None
         self._node = plan.node
         self._loop = loop
         self._log = log
         self._feed = feed
-        self._errands = errands
-        self._duties = CleanupTargets(
+        self._jobs = jobs
+        self._targets = CleanupTargets(
             plan.held_vips, policy_of(plan).has_hooks, bool(plan.held_vips), plan.node.log_json
         )
         self._is_gate_tried = bool(plan.held_vips) or plan.node.gate == "none"
@@ -49,52 +49,57 @@ class ProtectedVips:
         self._reserved: dict[str, socket.socket] = {}
 
     def begin(
-        self, sentinel: Sentinel | None, made: gate.Gate | None, reserved: tuple[socket.socket, ...]
+        self,
+        sentinel: Sentinel | None,
+        created: gate.Gate | None,
+        reserved: tuple[socket.socket, ...],
     ) -> None:
         """Adopt the backstops created at start-up. `reserved` has one socket per VIP, in order."""
         self._sentinel = sentinel
-        self._reserved = dict(zip(map(locks.name_of, self._duties.vips), reserved, strict=True))
-        if made:
-            self._take_gate(made)
+        self._reserved = dict(zip(map(locks.name_of, self._targets.vips), reserved, strict=True))
+        if created:
+            self._adopt_gate(created)
 
     def check(self) -> None:
         """Drain the reservation sockets and verify the gate. Call about once a second."""
-        locks.drop_askers(self._reserved.values())
+        locks.drain_connections(self._reserved.values())
         if self.gate:
             self.gate.check()
 
     def follow(self, plan: Plan) -> None:
         """Pass the hooks and the log format of a new plan to the sentinel."""
-        has_hooks = self._duties.has_hooks or policy_of(plan).has_hooks
-        self._tell_sentinel(self._duties._replace(has_hooks=has_hooks, log_json=plan.node.log_json))
+        has_hooks = self._targets.has_hooks or policy_of(plan).has_hooks
+        self._update_sentinel(
+            self._targets._replace(has_hooks=has_hooks, log_json=plan.node.log_json)
+        )
 
     def change(self, vips: tuple[VipPlan, ...], done: Done) -> None:
         """Cover exactly `vips`; all others must be gone. `done` receives an error message or ""."""
-        if vips == self._duties.vips and self._is_complete:
+        if vips == self._targets.vips and self._is_complete:
             done("")
             return
         why = self._reserve(vips)
         if why:
             done(why)
             return
-        self._tell_sentinel(self._duties._replace(vips=vips, had_vips=True))
+        self._update_sentinel(self._targets._replace(vips=vips, had_vips=True))
 
-        def on_stored(fault: str) -> None:
+        def on_stored(problem: str) -> None:
             # Even after an error, the gate must stop blocking an address that is no longer a VIP.
-            self._change_gate(vips, lambda gate_fault: on_gated(fault or gate_fault))
+            self._change_gate(vips, lambda gate_error: on_gated(problem or gate_error))
 
-        def on_gated(fault: str) -> None:
-            self._is_complete = not fault
-            done(fault)
+        def on_gated(problem: str) -> None:
+            self._is_complete = not problem
+            done(problem)
 
-        self._errands.run(lambda: stored_vips.write(self._node.data_dir, vips), on_stored)
+        self._jobs.run(lambda: stored_vips.write(self._node.data_dir, vips), on_stored)
 
     def end(self) -> None:
         """Delete the gate, the stored list and the reservations. Call at exit, after teardown."""
         if self.gate:
             self._loop.forget(self.gate.fd)
             self.gate.end()
-        if self._duties.had_vips:
+        if self._targets.had_vips:
             stored_vips.forget(self._node.data_dir)
         self._reserve(())
 
@@ -109,10 +114,10 @@ class ProtectedVips:
             self._reserved.pop(name).close()
         return ""
 
-    def _tell_sentinel(self, duties: CleanupTargets) -> None:
-        self._duties = duties
+    def _update_sentinel(self, targets: CleanupTargets) -> None:
+        self._targets = targets
         if self._sentinel:
-            self._sentinel.assign(duties)
+            self._sentinel.assign(targets)
 
     def _change_gate(self, vips: tuple[VipPlan, ...], done: Done) -> None:
         if self.gate:
@@ -123,26 +128,26 @@ class ProtectedVips:
             done("")
 
     def _make_gate(self, vips: tuple[VipPlan, ...], done: Done) -> None:
-        made: gate.Gate | None = None
+        created: gate.Gate | None = None
 
         def make() -> str:
-            nonlocal made
-            made, why = gate.attempt(vips, tag_of(self._node.data_dir), self._node.scheduling)
+            nonlocal created
+            created, why = gate.attempt(vips, tag_of(self._node.data_dir), self._node.scheduling)
             return why
 
-        def on_made(why: str) -> None:
-            if made:
-                self._take_gate(made)
+        def on_created(why: str) -> None:
+            if created:
+                self._adopt_gate(created)
             elif self._node.gate == "nft":
                 done(gate.REQUIRED.format(why=why))
                 return
             else:
                 self._is_gate_tried = True
-                self._log.warning("gate_unavailable", why=gate.MISSED.format(why=why))
+                self._log.warning("gate_unavailable", why=gate.UNAVAILABLE.format(why=why))
             done("")
 
-        self._errands.run(make, on_made)
+        self._jobs.run(make, on_created)
 
-    def _take_gate(self, made: gate.Gate) -> None:
-        self.gate = made
-        self._loop.watch(made.fd, lambda: made.take_answers(self._feed))
+    def _adopt_gate(self, created: gate.Gate) -> None:
+        self.gate = created
+        self._loop.watch(created.fd, lambda: created.read_replies(self._feed))

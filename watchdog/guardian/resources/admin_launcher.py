@@ -23,7 +23,7 @@ from watchdog.plan.model import Plan
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
-ORDERS: Final = ("adopt", "start", "resume", "rejoin")
+ADMIN_COMMANDS: Final = ("adopt", "start", "resume", "rejoin")
 RELEASE: Final = "release"
 """Admin command that reverts all changes to the host. The keeper cannot request it."""
 COMMAND: Final = (sys.executable, "-I", "-m", "watchdog.resources.postgresql.admin")
@@ -37,7 +37,7 @@ SYSTEMD_RUN: Final = ("/usr/bin/systemd-run", "--quiet", "--collect", "--service
 DURING_SHUTDOWN: Final = ("--property=DefaultDependencies=no", "--property=Before=shutdown.target")
 """Lets the final `adopt` write `standby.signal` while systemd already refuses ordinary units."""
 CLOSE_NS: Final = SECOND
-CLOSE_LOOKS_MAX: Final = 1000
+CLOSE_POLLS_MAX: Final = 1000
 CLOSE_PAUSE_S: Final = 0.005
 
 Answer = Callable[[RequestEnded], None]
@@ -72,13 +72,13 @@ class AdminLauncher:
 
     def run(self, wanted: ServerWanted, answer: Answer) -> None:
         """Run an admin command. `answer` is called once, possibly before this method returns."""
-        why = self._fault(wanted) or self._start(wanted.work, wanted.node)
+        why = self._problem(wanted) or self._start(wanted.work, wanted.node)
         if why:
             answer(RequestEnded(wanted.ticket, ok=False, detail=why))
             return
         self._answer = lambda ended: answer(ended._replace(ticket=wanted.ticket))
 
-    def forget_asker(self) -> None:
+    def drop_pending_replies(self) -> None:
         """Drop the pending reply, because the keeper has exited. The command keeps running."""
         self._answer = None
 
@@ -91,7 +91,7 @@ class AdminLauncher:
             return
         self._start("adopt", "")
         until = Due(clock.now(), CLOSE_NS)
-        for _ in range(CLOSE_LOOKS_MAX):
+        for _ in range(CLOSE_POLLS_MAX):
             self._reaper.reap()
             if not self._is_busy() or until.is_past(clock.now()):
                 return
@@ -102,8 +102,8 @@ class AdminLauncher:
     def _is_busy(self) -> bool:
         return self._running != ""
 
-    def _fault(self, wanted: ServerWanted) -> str:
-        if not self._is_used or wanted.work not in ORDERS:
+    def _problem(self, wanted: ServerWanted) -> str:
+        if not self._is_used or wanted.work not in ADMIN_COMMANDS:
             return "the configuration does not allow it"
         if wanted.node and wanted.node not in self._addresses():
             return f"no other node with a server is called {wanted.node}"
@@ -127,7 +127,7 @@ class AdminLauncher:
 
     def _argv(self, work: str, node: str) -> list[str]:
         own, server = self._plan.node, self._plan.node.postgresql
-        words = {
+        parts = {
             "data": server.data if server else "",
             "node": own.name,
             "primary": self._addresses().get(node, ""),
@@ -135,7 +135,7 @@ class AdminLauncher:
             "state": os.path.join(own.data_dir, STATE),
             "report": os.path.join(own.run_dir, REPORT),
         }
-        argv = [*COMMAND, work, *(f"--{name}={value}" for name, value in words.items())]
+        argv = [*COMMAND, work, *(f"--{name}={value}" for name, value in parts.items())]
         if is_under_systemd():
             unit = f"--unit=quorumdog-server-work-{self._tag}"
             return [*SYSTEMD_RUN, *(DURING_SHUTDOWN if work == "adopt" else ()), unit, "--", *argv]

@@ -25,7 +25,7 @@ from watchdog.timing.instant import MS, SECOND
 
 TICKS: Final = os.sysconf("SC_CLK_TCK")
 TEXT_SIZE_MAX: Final = 1024
-GROUP_LOOKS_MAX: Final = 1000
+MEMBERS_CHECKED_MAX: Final = 1000
 """Maximum number of cgroup members whose owner is checked."""
 SEARCH_GAP_NS: Final = 50 * MS
 """Minimum interval between scans of all processes."""
@@ -47,7 +47,7 @@ class ServerIdentity(NamedTuple):
     """Inode number of the server's cgroup; the kernel never reuses it."""
     group: str
     """Path of the server's dedicated cgroup; empty if it has none."""
-    folder: str
+    directory: str
     """The postmaster's working directory, which is the data directory; empty if unknown."""
 
     @property
@@ -61,14 +61,14 @@ class ServerIdentity(NamedTuple):
 
 def read(text: str) -> ServerIdentity | None:
     """Parse a serialized identity. Return None if it is invalid or from a previous boot."""
-    words = text.split(SEPARATOR)
-    if len(words) != len(ServerIdentity._fields) or words[0] != _boot():
+    parts = text.split(SEPARATOR)
+    if len(parts) != len(ServerIdentity._fields) or parts[0] != _boot():
         return None
-    boot, *numbers, group, folder = words
+    boot, *numbers, group, directory = parts
     if not all(word.isascii() and word.isdigit() for word in numbers):
         return None
     pid, start, uid, gid, group_id = map(int, numbers)
-    return ServerIdentity(boot, pid, start, uid, gid, group_id, group, folder)
+    return ServerIdentity(boot, pid, start, uid, gid, group_id, group, directory)
 
 
 def identify(pid: int, owner: int, *, is_alone: bool) -> ServerIdentity:
@@ -84,15 +84,15 @@ def identify(pid: int, owner: int, *, is_alone: bool) -> ServerIdentity:
     if owner not in (0, status.st_uid):
         raise PermissionError(0, f"process {pid} belongs to uid {status.st_uid}, not to {owner}")
     group, group_id = _own_group(pid, status.st_uid) if is_alone else ("", 0)
-    folder = _link(pid)
-    if not folder and not group:  # without CAP_SYS_PTRACE, only the owner can read the link
+    directory = _link(pid)
+    if not directory and not group:  # without CAP_SYS_PTRACE, only the owner can read the link
         with libc.as_user(status.st_uid, status.st_gid):
-            folder = _link(pid)
+            directory = _link(pid)
     again = processes.stat_of(pid)
     if again is None or again.start != found.start:
         raise ProcessLookupError(0, f"process {pid} has ended")
     ids = status.st_uid, status.st_gid, group_id
-    return ServerIdentity(_boot(), pid, found.start, *ids, group, folder)
+    return ServerIdentity(_boot(), pid, found.start, *ids, group, directory)
 
 
 class ProcessKiller:
@@ -123,7 +123,7 @@ class ProcessKiller:
 
     def end(self) -> str:
         """SIGKILL the server's remaining processes. Describe them, or return "" if none is left."""
-        is_alive = self._pidfd >= 0 and not processes.has_ended(self._pidfd)
+        is_alive = self._pidfd >= 0 and not processes.has_exited(self._pidfd)
         if is_alive or self._is_attached:
             self._killed_at = _ticks()
             self._kill(is_alive=is_alive)
@@ -147,19 +147,19 @@ class ProcessKiller:
         return found is None or found.start == server.start  # otherwise the pid was reused
 
     def _kill(self, *, is_alive: bool) -> None:
-        folder = self._open_group()
-        if folder < 0:
+        directory = self._open_group()
+        if directory < 0:
             self._kill_tree(is_alive=is_alive)
             return
         try:
             # Kill the postmaster first: unlike cgroup.kill, that needs no contended kernel lock.
             if is_alive:
                 signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
-            processes.kill_cgroup(".", folder)
+            processes.kill_cgroup(".", directory)
         except OSError:
             self._kill_tree(is_alive=is_alive)
         finally:
-            os.close(folder)
+            os.close(directory)
 
     def _open_group(self) -> int:
         """Open the server's cgroup. Return -1 if it has none, or if the path was reused."""
@@ -194,14 +194,14 @@ class ProcessKiller:
 
     def _programs(self) -> Iterator[tuple[int, int]]:
         """Yield (pid, start time) of programs that the server started before it was killed."""
-        folder = self._open_group()
-        if folder < 0:
+        directory = self._open_group()
+        if directory < 0:
             yield from self._search()
             return
         try:
-            found = [(pid, processes.stat_of(pid)) for pid in _members(folder)]
+            found = [(pid, processes.stat_of(pid)) for pid in _members(directory)]
         finally:
-            os.close(folder)
+            os.close(directory)
         for pid, known in found:
             if known and known.start <= self._killed_at:
                 yield pid, known.start
@@ -210,13 +210,13 @@ class ProcessKiller:
         """Yield processes in the data directory that predate the kill and have no terminal."""
         now_ns = clock.now().boot_ns
         server = self._server
-        if not server.folder or now_ns - self._searched_ns < SEARCH_GAP_NS:
+        if not server.directory or now_ns - self._searched_ns < SEARCH_GAP_NS:
             return
         self._searched_ns = now_ns
-        with scheduling.behind_all():
+        with scheduling.lowest_priority():
             pids = list(_pids_of(server.uid))
             with libc.as_user(server.uid, server.gid):
-                here = [pid for pid in pids if _link(pid) == server.folder]
+                here = [pid for pid in pids if _link(pid) == server.directory]
         for pid in here:
             known = processes.stat_of(pid)
             if known and known.start <= self._killed_at and not _has_terminal(pid):
@@ -239,8 +239,8 @@ def _segments() -> Iterator[_Segment]:
     except OSError:
         return
     for line in lines:
-        words = line.split()
-        yield _Segment(int(words[4]), int(words[6]))
+        parts = line.split()
+        yield _Segment(int(parts[4]), int(parts[6]))
 
 
 # --- the cgroup
@@ -262,16 +262,16 @@ def _own_group(pid: int, uid: int) -> tuple[str, int]:
         return "", 0
     try:
         members = _members(fd)
-        owners = {_owner_of(member) for member in members[:GROUP_LOOKS_MAX]}
+        owners = {_owner_of(member) for member in members[:MEMBERS_CHECKED_MAX]}
         is_own = pid in members and owners <= {uid, None}
         return (place, os.fstat(fd).st_ino) if is_own else ("", 0)
     finally:
         os.close(fd)
 
 
-def _members(folder: int) -> list[int]:
+def _members(directory: int) -> list[int]:
     try:
-        fd = os.open("cgroup.procs", os.O_RDONLY | os.O_CLOEXEC, dir_fd=folder)
+        fd = os.open("cgroup.procs", os.O_RDONLY | os.O_CLOEXEC, dir_fd=directory)
     except OSError:
         return []
     with open(fd) as file:

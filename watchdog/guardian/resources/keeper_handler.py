@@ -23,8 +23,8 @@ Answer = Callable[[RequestEnded], None]
 class KeeperHandler:
     """Dispatches keeper and runner requests. `register_server` returns an error message or ""."""
 
-    def __init__(self, name_server: Callable[[ServerFound], str], work: AdminLauncher) -> None:
-        self._name_server = name_server
+    def __init__(self, register_server: Callable[[ServerFound], str], work: AdminLauncher) -> None:
+        self._register_server = register_server
         self._work = work
         self.allow_vips: Callable[[int], None] = lambda _: None
         self.services_ready: Callable[[int], None] = lambda _: None
@@ -36,7 +36,7 @@ class KeeperHandler:
         request = unpack_from_keeper(data)
         match request:
             case ServerFound():
-                why = self._name_server(request)
+                why = self._register_server(request)
                 answer(RequestEnded(request.ticket, not why, why))
             case ServerWanted():
                 self._work.run(request, answer)
@@ -49,7 +49,7 @@ class KeeperHandler:
             case _:
                 assert_never(request)
 
-    def take_from_runner(self, data: bytes, answer: Answer) -> None:
+    def handle_runner(self, data: bytes, answer: Answer) -> None:
         """Handle VipsWanted, the only request of the service runner. Raises PacketError."""
         request = unpack_from_keeper(data)
         if not isinstance(request, VipsWanted):
@@ -57,6 +57,6 @@ class KeeperHandler:
         self.services_ready(request.epoch)
         answer(RequestEnded(request.ticket, ok=True, detail=""))
 
-    def forget_asker(self) -> None:
+    def drop_pending_replies(self) -> None:
         """Drop pending replies when the keeper exits; its successor reuses request numbers."""
-        self._work.forget_asker()
+        self._work.drop_pending_replies()

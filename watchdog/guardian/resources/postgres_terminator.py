@@ -14,7 +14,7 @@ from watchdog.guardian.resources.database import ProcessKiller
 from watchdog.guardian.rules.actions import Input, ServerKilled, ServerRegistered
 from watchdog.timing.instant import MS
 
-LOOK_NS: Final = 2 * MS
+POLL_NS: Final = 2 * MS
 """Poll interval after a kill. The kernel has no event for the exit of all server processes."""
 
 
@@ -29,14 +29,14 @@ class PostgresTerminator:
         self._loop = loop
         self._log = log
         self._feed = feed
-        self._enders: dict[str, ProcessKiller | None] = {}
-        self._ending = ""
+        self._killers: dict[str, ProcessKiller | None] = {}
+        self._killing = ""
         self._is_waiting = False
 
     @property
-    def is_ending(self) -> bool:
+    def is_killing(self) -> bool:
         """True while a process of a killed server is still alive."""
-        return bool(self._ending)
+        return bool(self._killing)
 
     def name(self, found: ServerFound) -> str:
         """Register the server that the keeper found. Return why it cannot be killed, or ""."""
@@ -48,9 +48,9 @@ class PostgresTerminator:
                 return error.strerror or str(error)
             text = server.text
             if not text:
-                return f"its paths are too long, or have odd characters: {server.folder!r}"
-            self._enders[text] = ProcessKiller(server)
-        for other in self._enders.keys() - {text, self._ending}:
+                return f"its paths are too long, or have odd characters: {server.directory!r}"
+            self._killers[text] = ProcessKiller(server)
+        for other in self._killers.keys() - {text, self._killing}:
             self._forget(other)
         self.store(text)
         self._feed(ServerRegistered(text))
@@ -58,35 +58,35 @@ class PostgresTerminator:
 
     def end(self, text: str) -> None:
         """Kill a server, which may be one stored by a previous guardian. ServerKilled follows."""
-        if text != self._ending:
-            self._ending = text
-            self._enders.setdefault(text, ProcessKiller.of(text))
-        self._look()
+        if text != self._killing:
+            self._killing = text
+            self._killers.setdefault(text, ProcessKiller.of(text))
+        self._poll_now()
 
-    def _look(self) -> None:
-        ender = self._enders.get(self._ending)
-        is_first = ender is not None and not ender.has_killed
-        left = ender.end() if ender else ""
+    def _poll_now(self) -> None:
+        killer = self._killers.get(self._killing)
+        is_first = killer is not None and not killer.has_killed
+        left = killer.end() if killer else ""
         if left and is_first:
             self._log.warning("server_killed", left=left)
         if left:
             self._wait()
             return
-        ended, self._ending = self._ending, ""
+        ended, self._killing = self._killing, ""
         self._forget(ended)
         self._feed(ServerKilled(ended))
 
     def _wait(self) -> None:
         if not self._is_waiting:
             self._is_waiting = True
-            self._loop.call_in(LOOK_NS, self._look_again)
+            self._loop.call_in(POLL_NS, self._poll_again)
 
-    def _look_again(self) -> None:
+    def _poll_again(self) -> None:
         self._is_waiting = False
-        if self._ending:
-            self._look()
+        if self._killing:
+            self._poll_now()
 
     def _forget(self, text: str) -> None:
-        ender = self._enders.pop(text, None)
-        if ender:
-            ender.close()
+        killer = self._killers.pop(text, None)
+        if killer:
+            killer.close()

@@ -55,10 +55,10 @@ def provide() -> str:
             libc.mount("cgroup2", USUAL_MOUNT, options)
         except OSError as error:
             return NEEDED.format(f"cgroup2 cannot be mounted: {error.strerror}")
-    return fault()
+    return problem()
 
 
-def fault() -> str:
+def problem() -> str:
     """Return why this host's cgroups cannot support services, or ""."""
     place = mount()
     if (place and os.access(place, os.W_OK)) or _is_mountable():
@@ -104,7 +104,7 @@ class ServiceGroups:
         is_left = is_open = bool(_below(self.root, HELD))
         for service in _below(f"{self.root}/also"):
             for link in _below(service):
-                if not self._end_other(self._target(link)):
+                if not self._kill_linked(self._target(link)):
                     is_left = True
                 elif not is_open:
                     remove(link)
@@ -122,7 +122,7 @@ class ServiceGroups:
         if not self.end() and not self.owed():
             remove(self.root)
 
-    def _end_other(self, path: str) -> bool:
+    def _kill_linked(self, path: str) -> bool:
         if kill(path):
             self.has_killed = True
             self._empty_ns.pop(path, None)

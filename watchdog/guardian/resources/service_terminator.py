@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
-from watchdog.guardian.resources.postgres_terminator import LOOK_NS
+from watchdog.guardian.resources.postgres_terminator import POLL_NS
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.guardian.rules.actions import Input, ServicesKilled, VipsAdded
 from watchdog.guardian.rules.policy import policy_of
@@ -22,7 +22,7 @@ class ServiceTerminator:
         self, plan: Plan, loop: EventLoop, log: GuardianLog, feed: Callable[[Input], None], tag: str
     ) -> None:
         self._tree = PREFIX + tag
-        self.is_ending = False
+        self.is_killing = False
         """True while a killed service process is still alive."""
         self._names = {service.name for service in plan.node.services}
         self._groups = ServiceGroups(self._tree) if policy_of(plan).has_services else None
@@ -48,13 +48,13 @@ class ServiceTerminator:
         """Kill all exclusive services, also a previous guardian's. Retried until ServicesKilled."""
         groups = self._groups = self._groups or ServiceGroups(self._tree)
         had_killed = groups.has_killed
-        self.is_ending = bool(groups.end())
+        self.is_killing = bool(groups.end())
         if groups.has_killed and not had_killed:
             self._log.warning("services_killed")
-        if self.is_ending and not self._is_waiting:
+        if self.is_killing and not self._is_waiting:
             self._is_waiting = True
-            self._loop.call_in(LOOK_NS, self._look_again)
-        elif not self.is_ending and not self.is_stop_owed:
+            self._loop.call_in(POLL_NS, self._poll_again)
+        elif not self.is_killing and not self.is_stop_owed:
             self._feed(ServicesKilled())
 
     def close(self) -> None:
@@ -62,7 +62,7 @@ class ServiceTerminator:
         if self._groups:
             self._groups.tidy()
 
-    def _look_again(self) -> None:
+    def _poll_again(self) -> None:
         self._is_waiting = False
-        if self.is_ending:
+        if self.is_killing:
             self.end()

@@ -486,7 +486,7 @@ class RunNotify(NamedTuple):
 class SendExitRelease(NamedTuple):
     """Send every peer one copy of the RELEASE that a dead node process prepared in advance."""
 
-    will: ArmExitRelease
+    exit_release: ArmExitRelease
 
 
 class StartNode(NamedTuple):

@@ -20,7 +20,7 @@ class Backstops:
         """Record the failure of a backstop, described by `what`. All later claims are refused."""
         self._lost = what
 
-    def fault(self, claim: Claim, now: Instant) -> str:
+    def problem(self, claim: Claim, now: Instant) -> str:
         """Return why the backstops cannot protect `claim` now, or ""."""
         if self._lost:
             return self._lost
@@ -28,7 +28,7 @@ class Backstops:
             return "too late for the hardware watchdog"
         return ""
 
-    def stand_behind(self, claim: Claim, now: Instant) -> list[act.Action]:
+    def arm(self, claim: Claim, now: Instant) -> list[act.Action]:
         """Arm the backstops for a new or renewed claim."""
         actions: list[act.Action] = []
         if self._policy.has_sentinel:
@@ -41,7 +41,7 @@ class Backstops:
         # A reset after `hard` is too late: another node may hold the VIPs by then.
         return elapsed_hi(now, claim.s) + self._policy.watchdog_ns > claim.hard_ns
 
-    def stand_down(self, *, is_hook_failed: bool = False) -> list[act.Action]:
+    def disarm(self, *, is_hook_failed: bool = False) -> list[act.Action]:
         """Disarm the backstops after teardown is confirmed locally."""
         actions: list[act.Action] = []
         if self._policy.has_sentinel:

@@ -65,7 +65,7 @@ class VipHold(Enum):
 
 WAITING: Final = (ClaimPhase.SAVING, ClaimPhase.ARMING)
 CLAIMED: Final = (*WAITING, ClaimPhase.ADDING, ClaimPhase.ON)
-GOING: Final = (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
+TEARING_DOWN: Final = (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
 
 
 class ClaimState:
@@ -84,7 +84,7 @@ class ClaimState:
         self.policy = policy
         self._now = now
         self._claim: Claim | None = None
-        self._going: Teardown | None = None
+        self._teardown: Teardown | None = None
         self._kill_ticket = 0
         self._is_hook_killed = False
         """True if the escalation hook was killed at its timeout and may still have processes."""
@@ -92,8 +92,8 @@ class ClaimState:
         self._is_hook_ok = False
         self._is_hook_stale = False
         """True if routes created by the escalation hook may have been deleted since it started."""
-        self._no_will_before: Due | None = None
-        self._presence = VipReconciler(policy, now)
+        self._no_release_before: Due | None = None
+        self._reconciler = VipReconciler(policy, now)
         self._holds: set[VipHold] = set()
         """The VIPs are added when the last of these is released (G14, G15). Empty unless ADDING."""
         self._promotion_epoch = 0
@@ -101,9 +101,9 @@ class ClaimState:
         """The primary that the keeper registered last; empty for a standby or if none is known."""
 
     @property
-    def is_will_allowed(self) -> bool:
+    def is_exit_release_allowed(self) -> bool:
         """True if an exit release may be sent. A failed de-escalation delays that to `hard`."""
-        return not self._no_will_before or self._no_will_before.is_past(self._now)
+        return not self._no_release_before or self._no_release_before.is_past(self._now)
 
     @property
     def is_settled(self) -> bool:
@@ -119,17 +119,17 @@ class ClaimState:
     @property
     def hard(self) -> Due | None:
         """The time after which the node process is restarted even if teardown is unconfirmed."""
-        return self._going.hard if self._going else None
+        return self._teardown.hard if self._teardown else None
 
     @property
     def dues(self) -> list[Due]:
         """The times at which `poll` or `expire` has work to do."""
         dues = [self._claim.soft] if self._claim else []
-        if self._going:
-            dues += [*self._going.dues, self._going.hard]
+        if self._teardown:
+            dues += [*self._teardown.dues, self._teardown.hard]
         if self._hook_by:
             dues.append(self._hook_by)
-        return dues + self._presence.dues + self.gating.dues
+        return dues + self._reconciler.dues + self.gating.dues
 
     # --- time
 
@@ -141,30 +141,30 @@ class ClaimState:
         jumped = has_jumped(now, self._now)
         self._now = now
         if jumped:
-            self.give_up("clock_jump")
+            self.relinquish("clock_jump")
         elif self._claim and self._claim.soft.is_past(now):
-            self.give_up("lease_ended")
+            self.relinquish("lease_ended")
         elif self.gating.has_shut(now):
-            self.give_up("gate_shut")
+            self.relinquish("gate_shut")
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Handle expired timers."""
         if self._hook_by and self._hook_by.is_past(self._now):
             self._hook_by = None
             self._kill_ticket += 1
             self.out.append(act.KillHooks(self._kill_ticket))
             self._is_hook_killed = True
-            self._end_hook(ok=False, detail="not done within its bound; killed")
-        if self._going:
-            self._look_at_going(self._going)
-        self.out += self._presence.look(
+            self._report_hook_result(ok=False, detail="not done within its bound; killed")
+        if self._teardown:
+            self._poll_teardown(self._teardown)
+        self.out += self._reconciler.poll(
             self._now, is_steady=self.phase in (ClaimPhase.OFF, ClaimPhase.ON)
         )
 
     def check(self) -> None:
         """Assert the invariants. Called after every step."""
         assert (self._claim is not None) == (self.phase in CLAIMED), self.phase
-        assert (self._going is not None) == (self.phase in GOING), self.phase
+        assert (self._teardown is not None) == (self.phase in TEARING_DOWN), self.phase
         assert not self._holds or self.phase is ClaimPhase.ADDING, self.phase
         assert len(self.gating.rounds) <= ROUNDS_MAX
         if self._claim:
@@ -179,7 +179,7 @@ class ClaimState:
             assert durable.dirty or not self.policy.has_de_escalation
         if self.phase is not ClaimPhase.ON:
             assert self._hook_by is None, "an escalation hook may run only while on"
-            assert not self._presence.is_announcing, "announcing what is off"
+            assert not self._reconciler.is_announcing, "announcing what is off"
 
     # --- commands
 
@@ -189,39 +189,39 @@ class ClaimState:
         if not claim or (packet.no, packet.epoch) != (claim.no, claim.epoch):
             return False
         newer = replace(claim, round=packet.round, s=packet.s)
-        fault = self._fault(newer)
-        if fault:
-            self.out.append(act.WriteLog("extend_refused", fault))
+        problem = self._problem(newer)
+        if problem:
+            self.out.append(act.WriteLog("extend_refused", problem))
             return False
         if elapsed_lo(packet.s, claim.s) > 0:
             self._claim = newer
             if self.phase is not ClaimPhase.SAVING:
-                self.out += self.backstops.stand_behind(newer, self._now)
+                self.out += self.backstops.arm(newer, self._now)
                 self.out += self.gating.arm(newer)
-        self.out += self._presence.refresh(self._now, claim.lifetime_s)
+        self.out += self._reconciler.refresh(self._now, claim.lifetime_s)
         return True
 
     def escalate(self, packet: Escalate) -> None:
         """Validate a claim and begin to escalate. Reply with Off if it is refused."""
-        if self.phase in GOING:
+        if self.phase in TEARING_DOWN:
             return  # Off is sent after the teardown, with this command's number
         if self.phase in (ClaimPhase.ARMING, ClaimPhase.ADDING, ClaimPhase.ON):
-            self.give_up("escalate_while_on")
+            self.relinquish("escalate_while_on")
             return
         policy = self.policy
         claim = Claim(*packet, soft_ns=policy.soft_ns, hard_ns=policy.hard_ns)
-        fault = self._fault(claim)
+        problem = self._problem(claim)
         if policy.has_server and not self._server:
-            fault = fault or "the keeper has named no primary"
-        if fault:
-            self._refuse(fault)
+            problem = problem or "the keeper has named no primary"
+        if problem:
+            self._refuse(problem)
             return
         self._claim, self.phase = claim, ClaimPhase.SAVING
         self.epochs.claim(claim.epoch, claim.no, owes_hook=self.policy.has_de_escalation)
         self.epochs.server, self.epochs.has_services = self._server, policy.has_services
         self.out += self.epochs.save()
         if self.epochs.is_durable:
-            self._go_on()
+            self._activate()
 
     def deescalate(self, why: str) -> None:
         """De-escalate now. If that is already done or has failed, repeat the reply."""
@@ -229,22 +229,22 @@ class ClaimState:
             case ClaimPhase.OFF:
                 self.out.append(act.SendToNode(Off(self.n)))
             case ClaimPhase.OFF_FAILED:
-                assert self._going, "failed without going"
-                self.out.append(act.SendToNode(OffFailed(self.n, self._going.resisting)))
+                assert self._teardown, "failed without going"
+                self.out.append(act.SendToNode(OffFailed(self.n, self._teardown.remaining)))
             case _:
-                self.give_up(why, is_asked=True)
+                self.relinquish(why, is_asked=True)
 
-    def _fault(self, claim: Claim) -> str:
+    def _problem(self, claim: Claim) -> str:
         """Return why the claim must be refused now (G1), or ""."""
         return (
-            claim.fault(self._now, self.policy)
-            or self.gating.rounds.fault(claim.no, claim.round, claim.s)
-            or self.epochs.fault(claim.epoch, claim.no)
+            claim.problem(self._now, self.policy)
+            or self.gating.rounds.problem(claim.no, claim.round, claim.s)
+            or self.epochs.problem(claim.epoch, claim.no)
         )
 
     def _refuse(self, why: str) -> None:
         if self.phase is ClaimPhase.ARMING:
-            self.out += [*self.backstops.stand_down(), act.CloseGate()]
+            self.out += [*self.backstops.disarm(), act.CloseGate()]
             self.gating.close()
         self._claim, self.phase = None, ClaimPhase.OFF
         self.out += [act.WriteLog("escalate_refused", why), act.SendToNode(Off(self.n))]
@@ -267,7 +267,7 @@ class ClaimState:
         """
         self.policy = policy
         self.gating.follow(policy)
-        self._presence.follow(policy, self._now)
+        self._reconciler.follow(policy, self._now)
         self._is_hook_stale &= policy.has_escalation
 
     def on_vips_changed(self, how: str, *, is_any_added: bool) -> None:
@@ -285,14 +285,14 @@ class ClaimState:
 
     # --- the database server
 
-    def on_server_named(self, server: str) -> None:
+    def on_server_registered(self, server: str) -> None:
         """Record the server that the keeper registered, possibly a new one after a restart."""
         self._server = server
         if self._is_lease_extended:
             self._store_server()
-        elif self._going and not self._going.is_leftover and server:
+        elif self._teardown and not self._teardown.is_leftover and server:
             self.epochs.server = server
-            self.out += self._going.on_server_named(server)
+            self.out += self._teardown.on_server_registered(server)
 
     def on_promotion_announced(self, epoch: int) -> None:
         """Hold the VIPs of `epoch` back until the keeper has finished promoting (G15)."""
@@ -311,17 +311,17 @@ class ClaimState:
             and epoch == self.epochs.last
         )
 
-    def on_server_ended(self, server: str) -> None:
+    def on_server_killed(self, server: str) -> None:
         """Record that no process of `server` is alive."""
         if self._server == server:
             self._server = ""
-        if self._going:
-            self._going.on_server_ended(server)
+        if self._teardown:
+            self._teardown.on_server_killed(server)
 
     def on_services_killed(self) -> None:
         """Record that no service process is alive and no stop is pending."""
-        if self._going:
-            self._going.are_services_left = False
+        if self._teardown:
+            self._teardown.are_services_left = False
 
     def _store_server(self) -> None:
         """Save the current server to the ledger, so that the next guardian can kill it."""
@@ -334,9 +334,9 @@ class ClaimState:
         """Handle a new gate ticket: allow its round to be sent, or reopen the gate with it."""
         self.out += self.gating.on_ticket_opened(answer, self._now, self._claim)
 
-    def on_gate_made_anew(self) -> None:
+    def on_gate_recreated(self) -> None:
         """Reopen the gate after its tables were recreated; until then it blocks VIP traffic."""
-        self.gating.made_anew()
+        self.gating.on_recreated()
         if (
             self._claim
             and self.policy.has_gate
@@ -367,29 +367,32 @@ class ClaimState:
 
     def on_machine_checked(self, present: int, absent: int) -> None:
         """Restore VIPs that are missing while escalated, and remove stray ones while not."""
-        self._presence.checked()
+        self._reconciler.checked()
         if self.phase is ClaimPhase.ON and absent and self._claim:
             self.out.append(act.RefreshVips(self._claim.lifetime_s))
         elif self.phase is ClaimPhase.OFF and present:
-            self.out += self._presence.take_away(present)
+            self.out += self._reconciler.remove_strays(present)
 
     def on_address_removed(self) -> None:
         """While escalated, check immediately whether a VIP was removed."""
         if self.phase is ClaimPhase.ON:
-            self._presence.hurry(self._now)
+            self._reconciler.check_soon(self._now)
 
     def on_interface_changed(self, how: str, *, was_down: bool) -> None:
         """While escalated, announce the VIPs again after an interface has changed."""
         if self.phase is ClaimPhase.ON:
-            self.out += [act.WriteLog("interface_changed", how), *self._presence.correct(self._now)]
-            self._presence.hurry(self._now)  # a recreated interface has no VIP yet
+            self.out += [
+                act.WriteLog("interface_changed", how),
+                *self._reconciler.correct(self._now),
+            ]
+            self._reconciler.check_soon(self._now)  # a recreated interface has no VIP yet
             if was_down:
                 self._lose_routes()
 
     def reannounce(self) -> None:
         """Announce the VIPs again, because part of the network has become reachable."""
         if self.phase is ClaimPhase.ON:
-            self.out += self._presence.reannounce(self._now)
+            self.out += self._reconciler.reannounce(self._now)
 
     # --- escalation
 
@@ -402,15 +405,15 @@ class ClaimState:
                 self._refuse("the ledger could not be saved")
             return
         if self.epochs.is_durable and self.phase is ClaimPhase.SAVING:
-            self._go_on()
+            self._activate()
 
-    def _go_on(self) -> None:
+    def _activate(self) -> None:
         assert self._claim, "going on without a claim"
-        fault = self.backstops.fault(self._claim, self._now)
-        if fault:
-            self._refuse(fault)
+        problem = self.backstops.problem(self._claim, self._now)
+        if problem:
+            self._refuse(problem)
             return
-        self.out += self.backstops.stand_behind(self._claim, self._now)
+        self.out += self.backstops.arm(self._claim, self._now)
         if self.policy.has_gate:
             self.phase = ClaimPhase.ARMING
             self.out += self.gating.arm(self._claim)
@@ -462,30 +465,30 @@ class ClaimState:
             return
         if not added.ok:
             self.out.append(act.RaiseAlarm("vip_failed", added.why))
-            self.give_up("vip_failed")
+            self.relinquish("vip_failed")
             return
         if self._holds:
             return  # a late reply from the previous tenure
         if self.phase is ClaimPhase.ADDING:
             self._is_on()
         elif added.put_back:
-            self.out += self._presence.put_back(self._now, added.put_back, self.epochs.last)
+            self.out += self._reconciler.put_back(self._now, added.put_back, self.epochs.last)
         if added.put_back or added.is_moved:
             self._lose_routes()
-        self.out += self._presence.leave_out(added.left_out)
+        self.out += self._reconciler.leave_out(added.left_out)
 
     def _is_on(self) -> None:
         assert self._claim, "on without a claim"
         self.phase, self._is_hook_ok, self._is_hook_stale = ClaimPhase.ON, False, False
         if self._server != self.epochs.server:
             self._store_server()
-        self.out += self._presence.begin(self._now)
+        self.out += self._reconciler.begin(self._now)
         n, epoch = self._claim.n, self._claim.epoch
         self.out.append(act.WriteLog("escalated", f"epoch {epoch}"))
         if not self.policy.has_services:
             self.out.append(act.SendToNode(Escalated(n)))
         if not self.policy.has_escalation:
-            self._end_hook(ok=True, detail="")
+            self._report_hook_result(ok=True, detail="")
             return
         bound_ns = self.policy.escalation_timeout_ns
         self._hook_by = Due(self._now, bound_ns)
@@ -494,7 +497,7 @@ class ClaimState:
     def on_vip_claimed(self, detail: str) -> None:
         """Defend a VIP that another host has announced."""
         if self.phase is ClaimPhase.ON:
-            self.out += self._presence.on_claimed(self._now, detail, self.epochs.last)
+            self.out += self._reconciler.on_claimed(self._now, detail, self.epochs.last)
 
     def on_hook_exited(self, kind: act.HookKind, *, ok: bool, detail: str) -> None:
         """Handle the exit of a hook's main process."""
@@ -502,12 +505,12 @@ class ClaimState:
             case act.HookKind.ESCALATION:
                 if self._hook_by:
                     self._hook_by = None
-                    self._end_hook(ok=ok, detail=detail)
+                    self._report_hook_result(ok=ok, detail=detail)
             case act.HookKind.DE_ESCALATION:
-                if self._going:
-                    self.out += self._going.on_hook_exited(ok=ok, detail=detail)
+                if self._teardown:
+                    self.out += self._teardown.on_hook_exited(ok=ok, detail=detail)
 
-    def _end_hook(self, *, ok: bool, detail: str) -> None:
+    def _report_hook_result(self, *, ok: bool, detail: str) -> None:
         assert self._claim, "a hook without a claim"
         self._is_hook_ok = ok
         self.out.append(act.SendToNode(HookEnded(self._claim.n, ok, detail)))
@@ -534,7 +537,7 @@ class ClaimState:
 
     # --- teardown
 
-    def give_up(self, why: str, *, is_asked: bool = False) -> None:
+    def relinquish(self, why: str, *, is_asked: bool = False) -> None:
         """Begin teardown, or refuse a claim that has not activated anything yet.
 
         `is_asked` means that the node process requested it, so the reply carries no reason.
@@ -544,15 +547,15 @@ class ClaimState:
         elif self.phase in (ClaimPhase.ADDING, ClaimPhase.ON):
             assert self._claim, "on without a claim"
             self.epochs.server = self._server or self.epochs.server
-            self._begin_going(
+            self._begin_teardown(
                 s=self._claim.s,
                 hard_ns=self._claim.hard_ns,
                 why=why,
                 is_escalation_running=self._hook_by is not None or self._is_hook_killed,
             )
-            if self._going and not is_asked:
+            if self._teardown and not is_asked:
                 is_by_time = why in BY_TIME
-                self._going.why_for_node = (
+                self._teardown.why_for_node = (
                     self.lateness.explain(why, self._now) if is_by_time else why
                 )
 
@@ -560,14 +563,14 @@ class ClaimState:
         """Tear down what a previous guardian left, and run its pending de-escalation hook."""
         self.epochs.has_services |= self.policy.has_services
         policy = self.policy
-        self._begin_going(
+        self._begin_teardown(
             s=self._now,
             hard_ns=policy.deesc_ns + policy.drop_ns + policy.slack_ns,
             why=AT_START,
             is_escalation_running=policy.has_hooks,
         )
 
-    def _begin_going(
+    def _begin_teardown(
         self,
         *,
         s: Instant,
@@ -576,12 +579,12 @@ class ClaimState:
         is_escalation_running: bool,
     ) -> None:
         self.gating.forget()
-        self.out += self._presence.end()
+        self.out += self._reconciler.end()
         self.gating.close()
         self._claim = self._hook_by = None
         self._holds.clear()
         self.phase = ClaimPhase.GOING_OFF
-        self._going = Teardown(
+        self._teardown = Teardown(
             self.policy,
             self._now,
             s=s,
@@ -593,51 +596,53 @@ class ClaimState:
             ticket=self._kill_ticket + 1,
         )
         self.out.append(act.WriteLog("going_off", why))
-        self.out += self._going.begin(self.epochs.server, has_services=self.epochs.has_services)
+        self.out += self._teardown.begin(self.epochs.server, has_services=self.epochs.has_services)
 
     def on_vips_removed(self, *, ok: bool, why: str) -> None:
         """Handle the reply to RemoveVips."""
-        if self._going:
-            self._going.on_vips_removed(ok=ok, why=why)
+        if self._teardown:
+            self._teardown.on_vips_removed(ok=ok, why=why)
 
     def on_hooks_killed(self, ticket: int) -> None:
         """Record that no hook process is alive."""
         self._is_hook_killed = False
-        if self._going:
-            self.out += self._going.on_hooks_killed(ticket, self._now)
+        if self._teardown:
+            self.out += self._teardown.on_hooks_killed(ticket, self._now)
 
-    def _look_at_going(self, going: Teardown) -> None:
-        self.out += going.look(self._now)
-        if going.is_done:
-            self._confirm_off(going)
-        elif going.has_failed(self._now):
-            going.has_told_failure = True
+    def _poll_teardown(self, teardown: Teardown) -> None:
+        self.out += teardown.poll(self._now)
+        if teardown.is_done:
+            self._confirm_off(teardown)
+        elif teardown.has_failed(self._now):
+            teardown.has_reported_failure = True
             self.phase = ClaimPhase.OFF_FAILED
-            self.out.append(act.SendToNode(OffFailed(self.n, going.resisting)))
-            self.out.append(act.RaiseAlarm("off_failed", going.resisting))
-            self._fence(going)
+            self.out.append(act.SendToNode(OffFailed(self.n, teardown.remaining)))
+            self.out.append(act.RaiseAlarm("off_failed", teardown.remaining))
+            self._fence(teardown)
 
-    def _confirm_off(self, going: Teardown) -> None:
-        self.phase, self._going, self._kill_ticket = ClaimPhase.OFF, None, going.ticket
-        if going.hook_fault:
+    def _confirm_off(self, teardown: Teardown) -> None:
+        self.phase, self._teardown, self._kill_ticket = ClaimPhase.OFF, None, teardown.ticket
+        if teardown.hook_error:
             # Local teardown is complete, but the hook may have failed to stop something on another
             # host. So send neither RELEASE nor an exit release until the voters' promises have
             # expired.
-            self._no_will_before = going.hard
-            self._fence(going)
-            self.out.append(act.RaiseAlarm("de_escalation_failed", going.hook_fault))
-            if not going.has_told_failure:
-                self.out.append(act.SendToNode(OffFailed(self.n, going.hook_fault)))
+            self._no_release_before = teardown.hard
+            self._fence(teardown)
+            self.out.append(act.RaiseAlarm("de_escalation_failed", teardown.hook_error))
+            if not teardown.has_reported_failure:
+                self.out.append(act.SendToNode(OffFailed(self.n, teardown.hook_error)))
         else:
             self.epochs.is_dirty = False
         self.epochs.server, self.epochs.has_services = "", False
-        self.out += self.backstops.stand_down(is_hook_failed=bool(going.hook_fault))
+        self.out += self.backstops.disarm(is_hook_failed=bool(teardown.hook_error))
         self.out += [
-            act.WriteLog("off", going.why),
-            act.SendToNode(Off(self.n, going.why_for_node)),
+            act.WriteLog("off", teardown.why),
+            act.SendToNode(Off(self.n, teardown.why_for_node)),
         ]
         self.out += self.epochs.save()
 
-    def _fence(self, going: Teardown) -> None:
-        if not going.is_leftover:  # otherwise a machine that cannot clean up would reboot forever
+    def _fence(self, teardown: Teardown) -> None:
+        if (
+            not teardown.is_leftover
+        ):  # otherwise a machine that cannot clean up would reboot forever
             self.out += self.backstops.fence()

@@ -24,7 +24,7 @@ class Epochs:
         """The record that is on disk; None after a failed write."""
         self.saving: act.LedgerRecord | None = None
 
-    def fault(self, epoch: int, no: int) -> str:
+    def problem(self, epoch: int, no: int) -> str:
         """Return why tenure number `no` may not claim `epoch`, or ""."""
         if epoch < self.last:
             return f"epoch {epoch} is below the last one, {self.last}"

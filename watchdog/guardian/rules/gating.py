@@ -38,7 +38,7 @@ class Rounds:
         if len(self._opened) > ROUNDS_MAX:
             del self._opened[next(iter(self._opened))]
 
-    def fault(self, no: int, number: int, s: Instant) -> str:
+    def problem(self, no: int, number: int, s: Instant) -> str:
         """Return why a lease cannot start at `s`, the claimed send time of a round, or ""."""
         opened = self._opened.get((no, number))
         if opened is None:
@@ -190,7 +190,7 @@ class GateState:
         """Record that the gate is being closed and all its tickets deleted."""
         self._open_until = self._ahead = None
 
-    def made_anew(self) -> None:
+    def on_recreated(self) -> None:
         """Record that the gate's tables were recreated, without their tickets."""
         self._ahead = None
 

@@ -81,7 +81,7 @@ class HelperSupervisor:
         self._start_at = None if self._is_stopping else Due(now, delay)
         return None if self._is_stopping else delay
 
-    def condemn(self, now: Instant, grace_ns: int = 0) -> None:
+    def force_kill(self, now: Instant, grace_ns: int = 0) -> None:
         """Kill a misbehaving helper after `grace_ns`. It is restarted after the usual backoff."""
         if self.is_alive:
             self._kill_at = Due(now, grace_ns)
@@ -95,16 +95,16 @@ class HelperSupervisor:
         if self.is_alive and not self._has_got_sigkill:
             self._kill_at = self._kill_at or Due(now, STOP_NS)
 
-    def look(self, now: Instant) -> list[HelperAction]:
+    def poll(self, now: Instant) -> list[HelperAction]:
         """Return the actions that are due."""
-        orders: list[HelperAction] = []
+        actions: list[HelperAction] = []
         if self._start_at and self._start_at.is_past(now):
             self._start_at = None
-            orders.append(HelperAction.START)
+            actions.append(HelperAction.START)
         if self._is_stopping and self.is_alive and not self._has_got_sigterm:
             self._has_got_sigterm = True
-            orders.append(HelperAction.TERMINATE)
+            actions.append(HelperAction.TERMINATE)
         if self._kill_at and self._kill_at.is_past(now):
             self._kill_at, self._has_got_sigkill = None, True
-            orders.append(HelperAction.KILL)
-        return orders
+            actions.append(HelperAction.KILL)
+        return actions

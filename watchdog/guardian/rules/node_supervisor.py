@@ -21,9 +21,9 @@ from watchdog.guardian.rules.due import Due
 from watchdog.guardian.rules.policy import Policy
 from watchdog.timing.instant import MS, SECOND, Instant
 
-WILL_COPIES: Final = 3
-WILL_GAP_NS: Final = 20 * MS
-WILLS_MAX: Final = 4
+RELEASE_COPIES: Final = 3
+RELEASE_GAP_NS: Final = 20 * MS
+RELEASES_MAX: Final = 4
 RESTART_MIN_NS: Final = 50 * MS
 RESTART_MAX_NS: Final = 5 * SECOND
 STEADY_NS: Final = 10 * SECOND
@@ -39,7 +39,7 @@ class NodeSupervisor:
         self.is_alive = False
         self.is_up = False
         """True once the process has sent its first packet, NodeUp."""
-        self.is_deaf = False
+        self.is_ignored = False
         """True if the process's packets are ignored."""
         self._is_killed = False
         self._policy = policy
@@ -47,9 +47,11 @@ class NodeSupervisor:
         self._started_at = now
         self._failures = 0
         self._start_at: Due | None = None
-        self._will: ArmExitRelease | None = None
-        self._wills_to_send: deque[ArmExitRelease] = deque(maxlen=WILLS_MAX)
-        self._wills_due: deque[tuple[Due, ArmExitRelease]] = deque(maxlen=WILLS_MAX * WILL_COPIES)
+        self._exit_release: ArmExitRelease | None = None
+        self._releases_pending: deque[ArmExitRelease] = deque(maxlen=RELEASES_MAX)
+        self._releases_due: deque[tuple[Due, ArmExitRelease]] = deque(
+            maxlen=RELEASES_MAX * RELEASE_COPIES
+        )
         self._stop_by: Due | None = None
         self._exit_by: Due | None = None
         self._exit: ExitGuardian | None = None
@@ -62,7 +64,7 @@ class NodeSupervisor:
     @property
     def dues(self) -> list[Due]:
         """The times at which `poll` has work to do."""
-        dues = [due for due, _ in self._wills_due] if self._wills_due else []
+        dues = [due for due, _ in self._releases_due] if self._releases_due else []
         if self._start_at:
             dues.append(self._start_at)
         if self._exit_by:
@@ -79,14 +81,14 @@ class NodeSupervisor:
         """Record that the node process was spawned."""
         assert self._is_starting, "a node process that was not started"
         self._is_starting, self.is_alive, self.is_up = False, True, False
-        self.is_deaf = self._is_killed = False
+        self.is_ignored = self._is_killed = False
         self._started_at = now
 
-    def arm(self, will: ArmExitRelease) -> None:
+    def arm(self, exit_release: ArmExitRelease) -> None:
         """Store the exit release of the running node process."""
-        self._will = will
+        self._exit_release = exit_release
 
-    def condemn(self, why: str) -> list[Action]:
+    def force_kill(self, why: str) -> list[Action]:
         """Kill the node process, and ignore its packets from now on."""
         self.close()
         if not self.is_alive or self._is_killed:
@@ -96,15 +98,15 @@ class NodeSupervisor:
 
     def close(self) -> None:
         """Stop exchanging packets with the node process."""
-        self.is_deaf, self.is_up = True, False
+        self.is_ignored, self.is_up = True, False
 
     def on_exited(self, now: Instant, code: int) -> None:
         """Queue the exit release until teardown is confirmed, and schedule a restart."""
         was_steady = self.is_alive and Due(self._started_at, STEADY_NS).is_past(now)
         self.is_alive = self.is_up = self._is_starting = False
-        if self._will:
-            self._wills_to_send.append(self._will)
-        self._will = None
+        if self._exit_release:
+            self._releases_pending.append(self._exit_release)
+        self._exit_release = None
         self._stop_by = None
         self._failures = 0 if was_steady else self._failures
         delay = min(RESTART_MIN_NS << min(self._failures, 16), RESTART_MAX_NS)
@@ -126,22 +128,24 @@ class NodeSupervisor:
         self._stop_by = Due(now, self._policy.stop_timeout_ns)
         self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
 
-    def on_off(self, now: Instant, *, is_will_allowed: bool) -> list[Action]:
+    def on_off(self, now: Instant, *, is_exit_release_allowed: bool) -> list[Action]:
         """Schedule the exit releases of dead node processes, now that teardown is confirmed.
 
         They are dropped instead if the de-escalation hook has failed.
         """
-        if self._wills_to_send and not is_will_allowed:
-            self._wills_to_send.clear()
+        if self._releases_pending and not is_exit_release_allowed:
+            self._releases_pending.clear()
             return [
                 WriteLog("will_withheld", "the de-escalation failed; voters wait out their promise")
             ]
-        for will in self._wills_to_send:
-            self._wills_due.extend((Due(now, i * WILL_GAP_NS), will) for i in range(WILL_COPIES))
-        self._wills_to_send.clear()
+        for exit_release in self._releases_pending:
+            self._releases_due.extend(
+                (Due(now, i * RELEASE_GAP_NS), exit_release) for i in range(RELEASE_COPIES)
+            )
+        self._releases_pending.clear()
         return []
 
-    def look(
+    def poll(
         self, now: Instant, *, is_off: bool, hard: Due | None, is_saving: bool
     ) -> list[Action]:
         """Return the due actions.
@@ -149,8 +153,8 @@ class NodeSupervisor:
         After `hard`, restart the node process even without a teardown.
         """
         actions: list[Action] = []
-        while self._wills_due and self._wills_due[0][0].is_past(now):
-            actions.append(SendExitRelease(self._wills_due.popleft()[1]))
+        while self._releases_due and self._releases_due[0][0].is_past(now):
+            actions.append(SendExitRelease(self._releases_due.popleft()[1]))
         may_start = is_off or (hard is not None and hard.is_past(now))
         if self._start_at and self._start_at.is_past(now) and may_start:
             self._start_at = None
@@ -158,13 +162,13 @@ class NodeSupervisor:
             actions.append(StartNode())
         if self._stop_by and self._stop_by.is_past(now) and self.is_alive:
             self._stop_by = None
-            actions += self.condemn("did not stop in time")
-        return actions + self._look_at_exit(now, is_off=is_off and not is_saving)
+            actions += self.force_kill("did not stop in time")
+        return actions + self._poll_exit(now, is_off=is_off and not is_saving)
 
-    def _look_at_exit(self, now: Instant, *, is_off: bool) -> list[Action]:
+    def _poll_exit(self, now: Instant, *, is_off: bool) -> list[Action]:
         if not self._exit or self.is_alive or self._is_starting:
             return []
-        if is_off and not self._wills_due:
+        if is_off and not self._releases_due:
             return [self._exit]
         if self._exit_by and self._exit_by.is_past(now):
             return [ExitGuardian(1, "could not confirm that everything is off")]

@@ -34,10 +34,10 @@ class PlanTransitionStep(Enum):
 class PlanTransition:
     """The state of one plan change. Its actions are appended to `ClaimState.out`."""
 
-    def __init__(self, asked: act.PlanChangeRequested, holding: ClaimState, now: Instant) -> None:
+    def __init__(self, asked: act.PlanChangeRequested, claims: ClaimState, now: Instant) -> None:
         self._asked = asked
-        self._holding = holding
-        self._out = holding.out
+        self._claims = claims
+        self._out = claims.out
         self._step = PlanTransitionStep.COVERING
         self._answer_by: Due | None = Due(now, LIMIT_NS)
         self._refusal = ""
@@ -77,7 +77,7 @@ class PlanTransition:
         """Record that all tables of the gate are open."""
         self._is_armed = True
 
-    def look(self, now: Instant, *, is_stopping: bool) -> None:
+    def poll(self, now: Instant, *, is_stopping: bool) -> None:
         """Enforce the timeout, and take the next step if possible."""
         if (
             self._answer_by
@@ -94,30 +94,30 @@ class PlanTransition:
             self._refusal = self._refusal or "the daemon is being stopped"
         if self._refusal:
             self._begin(PlanTransitionStep.UNCOVERING, act.UnprotectVips())
-        elif self._holding.phase in (ClaimPhase.OFF, ClaimPhase.ON):
-            self._go_on()
+        elif self._claims.phase in (ClaimPhase.OFF, ClaimPhase.ON):
+            self._proceed()
         else:
             self._step = PlanTransitionStep.WAITING
 
-    def _go_on(self) -> None:
-        holding, new = self._holding, self._asked.policy
+    def _proceed(self) -> None:
+        claims, new = self._claims, self._asked.policy
         # Widen the policy before the switch, because teardown may begin in the very next step. This
         # is never undone: the gate remains, and so may the processes of a removed hook.
         wider = replace(
-            holding.policy,
-            has_vips=holding.policy.has_vips or new.has_vips,
-            had_hooks=holding.policy.has_hooks or new.has_hooks,
+            claims.policy,
+            has_vips=claims.policy.has_vips or new.has_vips,
+            had_hooks=claims.policy.has_hooks or new.has_hooks,
             has_gate=self._has_gate,
         )
-        holding.follow(wider)
-        is_adding = holding.phase is ClaimPhase.ON and bool(self._asked.added)
+        claims.follow(wider)
+        is_adding = claims.phase is ClaimPhase.ON and bool(self._asked.added)
         if is_adding and self._must_probe:
             self._must_probe = False
             self._begin(PlanTransitionStep.PROBING, act.ProbeAddedVips())
         elif is_adding and self._has_gate and not self._is_armed:
             self._step = PlanTransitionStep.ARMING
         else:
-            self._begin(PlanTransitionStep.SWITCHING, act.SwitchVips(holding.lifetime_s))
+            self._begin(PlanTransitionStep.SWITCHING, act.SwitchVips(claims.lifetime_s))
 
     def _on_switched(self, switched: act.VipsSwitched) -> None:
         self._refusal = switched.why
@@ -126,25 +126,25 @@ class PlanTransition:
             self._answer()
             return
         if not switched.why:
-            self._take_plan()
+            self._apply_plan()
         self._begin(PlanTransitionStep.UNCOVERING, act.UnprotectVips())
 
-    def _take_plan(self) -> None:
-        holding, new = self._holding, self._asked.policy
+    def _apply_plan(self) -> None:
+        claims, new = self._claims, self._asked.policy
         policy = replace(
-            holding.policy,
+            claims.policy,
             has_escalation=new.has_escalation,
             has_escalated_restarts=new.has_escalated_restarts,
             escalation_timeout_ns=new.escalation_timeout_ns,
             is_hook_first=new.is_hook_first,
         )
-        holding.follow(policy)
+        claims.follow(policy)
         self._out.append(act.ApplyPlan())
         parts = (("added", self._asked.added), ("removed", self._asked.removed))
         text = "; ".join(f"{word} {which}" for word, which in parts if which)
         if text:
             self._out.append(act.WriteLog("vips_changed", text))
-            holding.on_vips_changed(text, is_any_added=bool(self._asked.added))
+            claims.on_vips_changed(text, is_any_added=bool(self._asked.added))
 
     def _begin(self, step: PlanTransitionStep, action: act.Action) -> None:
         self._step = step

@@ -130,7 +130,7 @@ class Claim:
         """The time at which teardown must begin."""
         return Due(self.s, self.soft_ns)
 
-    def fault(self, now: Instant, policy: Policy) -> str:
+    def problem(self, now: Instant, policy: Policy) -> str:
         """Return why the claim's timing is unacceptable now, or ""."""
         if elapsed_lo(now, self.s) < 0:
             return "the round was sent in the future"

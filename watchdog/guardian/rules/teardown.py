@@ -57,18 +57,18 @@ class Teardown:
         self.why = why
         self.why_for_node = ""
         """The reason reported to the node process; empty if it requested the teardown itself."""
-        self.hook_fault = ""
+        self.hook_error = ""
         self.epoch = epoch
         self.is_hook_owed = is_hook_owed
         self.ticket = ticket
-        self.vip_fault = "not removed yet"
+        self.vip_error = "not removed yet"
         self.server = ""
         """The PostgreSQL server that teardown still has to kill; empty if none."""
         self.are_services_left = False
         self.off_by = Due(s, hard_ns - policy.slack_ns)
         self.hard = Due(s, hard_ns)
         self._report_from = Due(now, 2 * RETRY_NS)
-        self.has_told_failure = False
+        self.has_reported_failure = False
         self._policy = policy
         must_kill_first = is_escalation_running and is_hook_owed
         self._step = TeardownStep.KILL_ESCALATION if must_kill_first else TeardownStep.DE_ESCALATION
@@ -94,18 +94,18 @@ class Teardown:
         The 100 ms are for a stalled guardian, which is already late when it begins the teardown.
         """
         is_late = self.off_by.is_past(now) and self._report_from.is_past(now)
-        return is_late and not self.has_told_failure
+        return is_late and not self.has_reported_failure
 
     @property
     def is_done(self) -> bool:
         """True once the VIPs, hooks, server and services are all confirmed gone."""
-        is_any_left = self.vip_fault or self.server or self.are_services_left
+        is_any_left = self.vip_error or self.server or self.are_services_left
         return self._step is TeardownStep.DONE and not is_any_left
 
     @property
-    def resisting(self) -> str:
+    def remaining(self) -> str:
         """A description of what teardown is still waiting for."""
-        parts = [self.vip_fault and f"vip: {self.vip_fault}"]
+        parts = [self.vip_error and f"vip: {self.vip_error}"]
         if self.are_services_left:
             parts.append("services: not all have stopped")
         if self.server:
@@ -117,7 +117,7 @@ class Teardown:
     def dues(self) -> list[Due]:
         """The times at which `poll` has work to do."""
         dues = [self._retry]
-        if not self.has_told_failure:
+        if not self.has_reported_failure:
             dues += [self.off_by, self._report_from]
         if self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.DE_ESCALATION):
             dues.append(self._hook_by)
@@ -127,7 +127,7 @@ class Teardown:
         """Return the first teardown actions. `server` is the primary to kill; empty for none."""
         self.server, self.are_services_left = server, has_services
         if not self._policy.has_vips:
-            self.vip_fault = ""
+            self.vip_error = ""
         actions: list[Action] = []
         if not self._policy.is_hook_first:
             actions += self._remove_vips()
@@ -139,14 +139,14 @@ class Teardown:
 
     def on_vips_removed(self, *, ok: bool, why: str) -> None:
         """Handle the reply to RemoveVips."""
-        self.vip_fault = "" if ok else why or "still there"
+        self.vip_error = "" if ok else why or "still there"
 
-    def on_server_named(self, server: str) -> list[Action]:
+    def on_server_registered(self, server: str) -> list[Action]:
         """Also kill a primary that was started during teardown, for example by systemd."""
         self.server = server
         return [KillServer(server)]
 
-    def on_server_ended(self, server: str) -> None:
+    def on_server_killed(self, server: str) -> None:
         """Record that no process of `server` is alive."""
         if server == self.server:
             self.server = ""
@@ -166,22 +166,22 @@ class Teardown:
         if not self._is_hook_running:
             return []
         if not ok:
-            self.hook_fault = detail
+            self.hook_error = detail
         return self._kill_rest()
 
-    def look(self, now: Instant) -> list[Action]:
+    def poll(self, now: Instant) -> list[Action]:
         """Enforce the hook's timeout, and retry the steps that have not succeeded."""
         self._now = now
         actions: list[Action] = []
         is_early = self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.DE_ESCALATION)
         if is_early and self._hook_by.is_past(now):
             if self.is_hook_owed:
-                self.hook_fault = "not done at its bound"
+                self.hook_error = "not done at its bound"
             actions += self._kill_rest()
         if not self._retry.is_past(now):
             return actions
         self._retry = Due(now, RETRY_NS)
-        if self.vip_fault and self._is_removing:
+        if self.vip_error and self._is_removing:
             actions.append(RemoveVips())
         actions += self._kill_resources()
         if self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.KILL_REST):
@@ -205,7 +205,7 @@ class Teardown:
             return self._kill_rest()
         left = self._hook_by.left_ns(now)
         if left <= 0:
-            self.hook_fault = "no time was left to run it"
+            self.hook_error = "no time was left to run it"
             return self._kill_rest()
         self._is_hook_running = True
         return [StartHook(HookKind.DE_ESCALATION, self.epoch, left, self.why)]

@@ -17,7 +17,7 @@ from watchdog.timing.instant import SECOND, Instant
 ANNOUNCE_GAPS_NS: Final = (SECOND, 4 * SECOND, 30 * SECOND)
 """Intervals between announcements. The last interval repeats indefinitely."""
 CLAIMED_GAP_NS: Final = SECOND // 5
-HURRY_GAP_NS: Final = SECOND // 5
+EXTRA_CHECK_GAP_NS: Final = SECOND // 5
 CONFLICT_GAP_NS: Final = 30 * SECOND
 REFRESH_GAP_NS: Final = SECOND
 CHECK_GAP_NS: Final = SECOND
@@ -82,7 +82,7 @@ class VipReconciler:
             return []
         return self.reannounce(now)
 
-    def hurry(self, now: Instant) -> None:
+    def check_soon(self, now: Instant) -> None:
         """Schedule a check of the interfaces, now or within 0.2 s."""
         is_early = self._next_extra_check and not self._next_extra_check.is_past(now)
         self._extra_check = self._next_extra_check if is_early else Due(now, 0)
@@ -100,16 +100,16 @@ class VipReconciler:
         over = act.SendToNode(Warned("vip_left_out", ""))
         return [act.RaiseAlarm("vip_left_out", which) if which else over]
 
-    def look(self, now: Instant, *, is_steady: bool) -> list[act.Action]:
+    def poll(self, now: Instant, *, is_steady: bool) -> list[act.Action]:
         """Return the due actions. Interfaces are checked only in phase OFF or ON (`is_steady`)."""
         actions: list[act.Action] = []
         if self._announce and self._announce.is_past(now):
             actions += self._announce_now(now)
-        is_hurried = self._extra_check is not None and self._extra_check.is_past(now)
-        if self._check and (is_hurried or self._check.is_past(now)):
+        is_extra = self._extra_check is not None and self._extra_check.is_past(now)
+        if self._check and (is_extra or self._check.is_past(now)):
             self._check, self._extra_check = Due(now, CHECK_GAP_NS), None
             self._next_extra_check = (
-                Due(now, HURRY_GAP_NS) if is_hurried else self._next_extra_check
+                Due(now, EXTRA_CHECK_GAP_NS) if is_extra else self._next_extra_check
             )
             if is_steady and not self._is_checking:
                 self._is_checking = True
@@ -121,7 +121,7 @@ class VipReconciler:
             return []
         gap_ns = ANNOUNCE_GAPS_NS[min(self._announced, len(ANNOUNCE_GAPS_NS) - 1)]
         self._announced += 1
-        self._announce, self._next_correction = Due(now, gap_ns), Due(now, HURRY_GAP_NS)
+        self._announce, self._next_correction = Due(now, gap_ns), Due(now, EXTRA_CHECK_GAP_NS)
         return [act.Announce()]
 
     def refresh(self, now: Instant, lifetime_s: int) -> list[act.Action]:
@@ -161,7 +161,7 @@ class VipReconciler:
         return [*self.reannounce(now), alarm, notify]
 
     @staticmethod
-    def take_away(present: int) -> list[act.Action]:
+    def remove_strays(present: int) -> list[act.Action]:
         """Remove VIPs that were found on a node without the lease, and raise an alarm."""
         text = f"{present} of the VIPs were here although this node is off; removed"
         return [act.RaiseAlarm("vip_was_left", text), act.RemoveVips()]

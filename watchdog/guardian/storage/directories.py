@@ -61,11 +61,11 @@ def prepare(path: str, mode: int, uid: int, gid: int) -> None:
     try:
         status = os.stat(path)
         if (status.st_uid, status.st_gid) != (uid, gid):
-            _hand_over(path, uid, gid)
+            _chown_directory(path, uid, gid)
         if stat.S_IMODE(status.st_mode) != mode:
             os.chmod(path, mode)
         for name in (STATE, KEYS):
-            _hand_over_state(os.path.join(path, name), uid, gid)
+            _chown_state(os.path.join(path, name), uid, gid)
     except OSError as error:
         raise _unusable(path, error, uid) from None
 
@@ -105,9 +105,9 @@ def take_back(node: NodePlan, account: Account | None) -> None:
     Raises DirectoryError or OSError.
     """
     take_over(node, account)
-    folder, found = os.stat(node.run_dir), os.lstat(node.ipc.path)
+    directory, found = os.stat(node.run_dir), os.lstat(node.ipc.path)
     if stat.S_ISSOCK(found.st_mode) and found.st_nlink == 1:
-        os.chown(node.ipc.path, folder.st_uid, folder.st_gid, follow_symlinks=False)
+        os.chown(node.ipc.path, directory.st_uid, directory.st_gid, follow_symlinks=False)
 
 
 def share(run_dir: str) -> None:
@@ -116,7 +116,7 @@ def share(run_dir: str) -> None:
         os.chmod(run_dir, SHARED_MODE)
 
 
-def _hand_over(path: str, uid: int, gid: int) -> None:
+def _chown_directory(path: str, uid: int, gid: int) -> None:
     """Change the owner of a directory and its files, except the guardian's own files."""
     os.chown(path, uid, gid)
     with os.scandir(path) as entries:
@@ -128,7 +128,7 @@ def _hand_over(path: str, uid: int, gid: int) -> None:
                 os.chown(entry.path, uid, gid, follow_symlinks=False)
 
 
-def _hand_over_state(path: str, uid: int, gid: int) -> None:
+def _chown_state(path: str, uid: int, gid: int) -> None:
     """Give a state file to the node's user, even if its directory already has the right owner.
 
     An earlier run may have kept root privileges and written the file as root.

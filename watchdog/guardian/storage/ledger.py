@@ -109,7 +109,7 @@ class LedgerWriter:
         record = _REQUEST.pack(ledger.last_epoch, ledger.dirty, ledger.has_services)
         os.write(self._ask, record + ledger.server.encode())
 
-    def take_answer(self, feed: Callable[[LedgerSaved], None]) -> None:
+    def read_reply(self, feed: Callable[[LedgerSaved], None]) -> None:
         """Read the result of a write from `fd` and pass it to `feed`."""
         why = os.read(self.fd, ANSWER_SIZE).decode(errors="replace").rstrip("\0")
         feed(LedgerSaved(not why, why))
@@ -149,7 +149,7 @@ def read_own(path: str, size_max: int) -> str:
     except OSError:
         return ""
     try:
-        if _fault_of(os.fstat(fd)):
+        if _distrust_reason(os.fstat(fd)):
             return ""
         return os.pread(fd, size_max, 0).decode("utf-8", "replace").rstrip("\0")
     finally:
@@ -169,14 +169,14 @@ def open_own(path: str) -> int:
     """Open or create a file that only the guardian may write. Raises OSError."""
     flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
     fd = os.open(path, flags, 0o600)
-    fault = _fault_of(os.fstat(fd))
-    if fault:
+    problem = _distrust_reason(os.fstat(fd))
+    if problem:
         os.close(fd)
-        raise OSError(errno.EPERM, fault)
+        raise OSError(errno.EPERM, problem)
     return fd
 
 
-def _fault_of(status: os.stat_result) -> str:
+def _distrust_reason(status: os.stat_result) -> str:
     """Return why a file is untrusted, or "". Its directory belongs to the unprivileged user."""
     if not stat.S_ISREG(status.st_mode):
         return "it is no regular file; move it away"

@@ -29,7 +29,7 @@ WAITS_MAX: Final = 500
 SENTINEL_WAITS: Final = 100
 """Waits before the old sentinel is killed. This guardian has already removed the VIPs itself."""
 OWNER_SIZE_MAX: Final = 4096
-ASKERS_MAX: Final = 16
+DRAINED_MAX: Final = 16
 """Maximum number of connections dropped per call. The listen backlog holds 128."""
 _CREDENTIALS: Final = struct.Struct("3i")
 """pid, uid, gid (SO_PEERCRED, unix(7))."""
@@ -91,7 +91,7 @@ def take_run_lock(run_dir: str, data_dir: str, *, is_shared: bool) -> int:
         owner = os.pread(fd, OWNER_SIZE_MAX, 0).decode("utf-8", "replace").strip()
         os.close(fd)
         raise _run_dir_taken(run_dir, owner or "unknown")
-    earlier = run_record.living_earlier(run_dir)
+    earlier = run_record.running_legacy_guardian(run_dir)
     if earlier:
         os.close(fd)
         raise _run_dir_taken(run_dir, str(earlier))
@@ -151,14 +151,14 @@ def is_reserved(vip: VipPlan) -> bool:
     return _owner_of(name_of(vip)) == os.geteuid()
 
 
-def drop_askers(reserved: Iterable[socket.socket]) -> None:
+def drain_connections(reserved: Iterable[socket.socket]) -> None:
     """Accept and close pending connections on the reservation sockets. Call once a second.
 
     A service manager restarts a refused guardian every second, and each attempt queues a
     connection. With a full backlog, the next attempt could not see that the VIP is reserved.
     """
     for one in reserved:
-        for _ in range(ASKERS_MAX):
+        for _ in range(DRAINED_MAX):
             try:
                 one.accept()[0].close()
             except OSError:
@@ -167,13 +167,13 @@ def drop_askers(reserved: Iterable[socket.socket]) -> None:
 
 def _owner_of(name: str) -> int | None:
     """Return the uid of the process that listens on socket `name`, or None."""
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as asker:
-        asker.setblocking(False)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
+        client.setblocking(False)
         try:
-            asker.connect(name)
+            client.connect(name)
         except OSError:
             return None
-        credentials = asker.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        credentials = client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     return int(_CREDENTIALS.unpack(credentials)[1])
 
 
@@ -189,11 +189,11 @@ def take_node_lock(data_dir: str, run_dir: str, inherited: int = 0) -> tuple[int
     killed: list[int] = []
     if not _try_lock(fd):
         if note:
-            killed = orphans.end_marked(note.mark, inherited, spared=note.sentinel)
+            killed = orphans.kill_marked(note.mark, inherited, spared=note.sentinel)
         killed += _wait_for(fd, path, note)
     if note:
         # The old guardian and its sentinel are gone; kill their remaining processes.
-        killed += orphans.end_marked(note.mark, inherited)
+        killed += orphans.kill_marked(note.mark, inherited)
     return fd, killed
 
 

@@ -92,7 +92,7 @@ def test_niceness_counts_beside_other_sessions_and_a_terminals_is_left_alone() -
     code = (
         "from pathlib import Path\n"
         "from watchdog.guardian import scheduling\n"
-        "scheduling.lift_session({!r})\n"
+        "scheduling.boost_session({!r})\n"
         "print(Path('/proc/self/autogroup').read_text())\n"
     )
 
@@ -116,7 +116,7 @@ def test_calls_that_spin_in_the_kernel_run_with_the_lowest_priority() -> None:
         "import os\n"
         "from watchdog.guardian import scheduling\n"
         "scheduling.apply_to_self('rt')\n"
-        "with scheduling.behind_all():\n"
+        "with scheduling.lowest_priority():\n"
         "    inside = os.sched_getparam(0).sched_priority\n"
         "policy = os.sched_getscheduler(0)\n"
         "print(inside, os.sched_getparam(0).sched_priority, policy & os.SCHED_RESET_ON_FORK > 0)\n"
@@ -128,5 +128,5 @@ def test_calls_that_spin_in_the_kernel_run_with_the_lowest_priority() -> None:
 def test_a_process_with_the_normal_class_keeps_it() -> None:
     """Without a real-time class nothing is changed."""
     before = os.sched_getscheduler(0)
-    with scheduling.behind_all():
+    with scheduling.lowest_priority():
         assert os.sched_getscheduler(0) == before

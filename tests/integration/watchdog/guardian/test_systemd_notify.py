@@ -33,7 +33,7 @@ def nothing() -> None:
 
 def test_the_state_arrives(tmp_path: Path, manager: socket.socket) -> None:
     """systemd expects one datagram."""
-    SystemdNotifier(environment(tmp_path)).tell("READY=1")
+    SystemdNotifier(environment(tmp_path)).send("READY=1")
     assert manager.recv(100) == b"READY=1"
 
 
@@ -42,7 +42,7 @@ def test_abstract_addresses_work_too() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind("\0quorumdog-test-notify")
         manager.settimeout(5)
-        SystemdNotifier({"NOTIFY_SOCKET": "@quorumdog-test-notify"}).tell("STOPPING=1")
+        SystemdNotifier({"NOTIFY_SOCKET": "@quorumdog-test-notify"}).send("STOPPING=1")
         assert manager.recv(100) == b"STOPPING=1"
         SystemdNotifier({"NOTIFY_SOCKET": "@quorumdog-test-notify"}).stopping(20 * SECOND)
         assert manager.recv(100) == b"STOPPING=1\nEXTEND_TIMEOUT_USEC=25000000"
@@ -50,8 +50,8 @@ def test_abstract_addresses_work_too() -> None:
 
 def test_without_a_manager_nothing_happens(tmp_path: Path) -> None:
     """The daemon was started by hand, or the manager has gone."""
-    SystemdNotifier({}).tell("READY=1")
-    SystemdNotifier({"NOTIFY_SOCKET": str(tmp_path / "gone")}).tell("READY=1")
+    SystemdNotifier({}).send("READY=1")
+    SystemdNotifier({"NOTIFY_SOCKET": str(tmp_path / "gone")}).send("READY=1")
     assert not SystemdNotifier({"WATCHDOG_USEC": "3000000"}).wants_pings
     from_environment()
 

@@ -25,10 +25,10 @@ DUMPS_MAX: Final = 8
 class NftRefusedError(OSError):
     """The kernel has rejected a transaction. `errors` lists (sequence number, errno) pairs."""
 
-    def __init__(self, faults: list[tuple[int, int]]) -> None:
-        code = faults[0][1]
+    def __init__(self, errors: list[tuple[int, int]]) -> None:
+        code = errors[0][1]
         super().__init__(code, os.strerror(code))
-        self.faults = faults
+        self.errors = errors
 
 
 class NftSocket:
@@ -45,9 +45,9 @@ class NftSocket:
         except ValueError as error:
             self.close()
             raise OSError(errno.EBADMSG, str(error)) from None
-        faults = [(seq, code) for seq, code in outcomes if code]
-        if faults:
-            raise NftRefusedError(faults)
+        errors = [(seq, code) for seq, code in outcomes if code]
+        if errors:
+            raise NftRefusedError(errors)
         if outcomes != [(size, 0)]:
             self.close()
             raise OSError(errno.EBADMSG, f"nf_tables: {len(outcomes)} acknowledgements, not one")

@@ -74,7 +74,7 @@ def table_question(table: str, family: int) -> NftRequest:
     return NftRequest(GETTABLE, 0, family, attribute.text(_TABLE, table))
 
 
-def things(answers: Sequence[NftReply], table: str) -> list[NftObject]:
+def objects(answers: Sequence[NftReply], table: str) -> list[NftObject]:
     """Return the objects in `answers` that belong to `table`. Raises ValueError."""
     found = []
     for answer in answers:
@@ -98,13 +98,13 @@ def generation(answers: Sequence[NftReply]) -> int:
     raise ValueError("nf_tables: no generation")
 
 
-def difference(made: Sequence[NftObject], found: Sequence[NftObject]) -> str:
+def difference(created: Sequence[NftObject], found: Sequence[NftObject]) -> str:
     """Describe how the listed objects differ from those that were created."""
     if not found:
         return "all its tables are gone"
-    for thing in made:
-        if thing not in found:
-            return f"its {thing.text} is gone or was changed"
+    for item in created:
+        if item not in found:
+            return f"its {item.text} is gone or was changed"
     return "something was added to its tables"
 
 

@@ -124,8 +124,8 @@ def replacement(old: GateSetup, new: GateSetup) -> list[NftRequest]:
 
 
 def _table(table: str, family: int) -> NftRequest:
-    words = _COMMENT.encode("ascii") + b"\0"
-    comment = raw(6, bytes((0, len(words))) + words)
+    parts = _COMMENT.encode("ascii") + b"\0"
+    comment = raw(6, bytes((0, len(parts))) + parts)
     return NftRequest(NEWTABLE, NLM_F_CREATE, family, text(1, table) + u32(2, 0) + comment)
 
 

@@ -15,7 +15,7 @@ from watchdog.guardian.network.nft import batch, leasing, listing, ruleset
 from watchdog.guardian.network.nft.kernel import NftRefusedError, NftSocket
 from watchdog.plan.model import VipPlan
 
-BLIND_MAX: Final = 5
+FAILED_CHECKS_MAX: Final = 5
 """Number of consecutive failed checks after which the gate counts as lost."""
 _GENERATIONS: Final = 1 << 32
 
@@ -40,7 +40,7 @@ class GateTables:
         self._interfaces: dict[str, int] = {}
         """The index of each interface when the tables were created. Recreating one changes it."""
         self._prepare(vips)
-        self._made: tuple[listing.NftObject, ...] = ()
+        self._created: tuple[listing.NftObject, ...] = ()
         self._generation = 0
         self._commits = 0
         """Our own transactions since the generation was read. Each increments the generation."""
@@ -75,7 +75,7 @@ class GateTables:
         new = ruleset.GateSetup(self._table, vips, tuple(interfaces))
         try:
             self._do(ruleset.replacement(old, new))
-            self._interfaces, self._made = interfaces, ()
+            self._interfaces, self._created = interfaces, ()
             self._prepare(vips)
             self._remember(new)
         except OSError as error:
@@ -86,17 +86,17 @@ class GateTables:
         try:
             self._kernel.do(requests)
         except NftRefusedError as error:
-            seq, code = error.faults[0]
+            seq, code = error.errors[0]
             what = listing.describe(requests[seq - 1]) if seq else "the transaction"
             raise OSError(code, f"{what}: {os.strerror(code)}") from None
 
     def _remember(self, setup: ruleset.GateSetup) -> None:
         self._is_proven = False
         self._count_from(self._read_generation())
-        self._made = self._list()
+        self._created = self._list()
         expected = len(ruleset.creation(setup)) - 2 * len(self._families)
-        if len(self._made) != expected:
-            self._made = ()  # another program interfered; the next check recreates the tables
+        if len(self._created) != expected:
+            self._created = ()  # another program interfered; the next check recreates the tables
 
     def open(self, no: int, round_no: int, timeout_ms: int) -> GateResult:
         """Add the ticket of a round to the kernel, synchronously."""
@@ -124,7 +124,7 @@ class GateTables:
         try:
             self._transact(how)
         except NftRefusedError as error:
-            if error.faults == [(how.size, errno.ENOENT)]:
+            if error.errors == [(how.size, errno.ENOENT)]:
                 return GateResult(f"the ticket of round {round_no} has expired or was spent")
             if error.errno != errno.ENOENT:
                 return GateResult(_text_of(error))
@@ -158,7 +158,7 @@ class GateTables:
             # The ruleset may be changing constantly, or memory may be short. Retry at the next
             # check.
             self._unanswered += 1
-            return GateResult(_text_of(error), is_lost=self._unanswered >= BLIND_MAX)
+            return GateResult(_text_of(error), is_lost=self._unanswered >= FAILED_CHECKS_MAX)
         self._unanswered = 0
         return self._remake(missing) if missing else GateResult("")
 
@@ -173,15 +173,15 @@ class GateTables:
         generation = self._read_generation()
         if not self._is_only_ours(generation):
             found = self._list()
-            if not self._made or found != self._made:
-                return listing.difference(self._made, found)
+            if not self._created or found != self._created:
+                return listing.difference(self._created, found)
             self._count_from(generation)
         return ""
 
     def _is_only_ours(self, generation: int) -> bool:
         """Return True if no other program has committed a transaction since the last listing."""
         expected = (self._generation + self._commits) % _GENERATIONS
-        return bool(self._made) and self._is_counted and generation == expected
+        return bool(self._created) and self._is_counted and generation == expected
 
     def _count_from(self, generation: int) -> None:
         self._generation, self._commits, self._is_counted = generation, 0, True
@@ -190,7 +190,7 @@ class GateTables:
         try:
             self.make()
         except OSError as error:
-            self._made = ()
+            self._created = ()
             return GateResult(f"{why}, and it cannot be made anew: {error.strerror}", is_lost=True)
         return GateResult("", f"{why}; it was made anew, closed")
 
@@ -227,7 +227,7 @@ class GateTables:
         found: list[listing.NftObject] = []
         for question in listing.questions(self._table, self._families, tuple(self._interfaces)):
             try:
-                found += listing.things(self._kernel.ask(question), self._table)
+                found += listing.objects(self._kernel.ask(question), self._table)
             except FileNotFoundError:
                 continue  # the caller notices the shorter list
             except ValueError as error:
@@ -259,17 +259,17 @@ def _present(vips: tuple[VipPlan, ...]) -> dict[str, int]:
     return found
 
 
-def _interface_difference(made: Mapping[str, int], present: Mapping[str, int]) -> str:
+def _interface_difference(created: Mapping[str, int], present: Mapping[str, int]) -> str:
     """Describe how the interfaces have changed since the tables were created, or return "".
 
     Deleting an interface deletes its chain without changing the ruleset's generation.
     """
-    for name in {**made, **present}:
+    for name in {**created, **present}:
         if name not in present:
             return f"interface {name} has gone"
-        if name not in made:
+        if name not in created:
             return f"interface {name} has come"
-        if made[name] != present[name]:
+        if created[name] != present[name]:
             return f"interface {name} has gone and come back"
     return ""
 

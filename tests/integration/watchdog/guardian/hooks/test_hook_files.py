@@ -20,7 +20,7 @@ def judge(path: Path | str) -> str:
     """Why the hook is refused. Trusted users are root and our own."""
     import os
 
-    return hook_files.fault((str(path), "argument"), {0, os.geteuid()})
+    return hook_files.problem((str(path), "argument"), {0, os.geteuid()})
 
 
 def test_a_plain_executable_file_is_accepted(tmp_path: Path) -> None:
@@ -71,4 +71,4 @@ def test_everything_but_a_regular_file_is_refused(tmp_path: Path) -> None:
 def test_a_file_of_another_user_is_refused(tmp_path: Path) -> None:
     """Its owner could change it at any time."""
     file = make(tmp_path)
-    assert "belongs to uid" in hook_files.fault((str(file),), {12345})
+    assert "belongs to uid" in hook_files.problem((str(file),), {12345})

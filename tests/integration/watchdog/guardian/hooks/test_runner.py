@@ -70,7 +70,7 @@ class Rig:
         while not self.fed and not until.is_past(clock.now()):
             self.loop.turn(clock.now().boot_ns + 5 * MS, lambda: None)
             self.reaper.reap()
-            self.hooks.look()
+            self.hooks.poll()
 
 
 def test_a_guest_that_has_not_joined_its_group_yet_is_killed_and_waited_for(

@@ -42,7 +42,7 @@ def answers(made: Gate, count: int) -> list[act.Input]:
     end = time.monotonic() + PATIENCE_S
     while len(found) < count:
         assert readable(max(0.0, end - time.monotonic()), made.fd), found
-        made.take_answers(found.append)
+        made.read_replies(found.append)
     return found
 
 
@@ -63,7 +63,7 @@ def test_a_ticket_and_a_lease_are_answered(made: Gate) -> None:
     made.open_ticket(1, 2, 5000 * MS)
     answers(made, 1)
     assert "timeout 900ms" not in listed()
-    made.take_answers(lambda answer: pytest.fail(f"nobody asked for {answer}"))
+    made.read_replies(lambda answer: pytest.fail(f"nobody asked for {answer}"))
 
 
 @pytest.mark.parametrize("timeout_ns", [0, 9 * MS, 601_000 * MS, -1])
@@ -107,7 +107,7 @@ def test_no_call_waits_while_the_kernel_is_blocked(made: Gate) -> None:
     made.check()
     made.close_lease()
     made.open_ticket(1, 4, 5000 * MS)
-    made.take_answers(lambda answer: pytest.fail(f"too early: {answer}"))
+    made.read_replies(lambda answer: pytest.fail(f"too early: {answer}"))
     assert time.monotonic() - began < PATIENCE_S / 2
     stuck.let_go()
     found = answers(made, 6)
@@ -240,7 +240,7 @@ def test_other_vips_neither_end_nor_prolong_the_lease(made: Gate) -> None:
         made.change(vips, outcomes.append)
         while not outcomes:
             assert readable(PATIENCE_S, made.fd)
-            made.take_answers(lambda answer: pytest.fail(f"unexpected: {answer}"))
+            made.read_replies(lambda answer: pytest.fail(f"unexpected: {answer}"))
         assert outcomes == [""]
         assert left_ms() <= 49_700
         assert listed().count("timeout 50s") == 2

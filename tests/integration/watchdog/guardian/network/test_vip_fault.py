@@ -39,11 +39,11 @@ def switch_ipv6(off: int) -> None:
 def test_faults_that_would_stop_a_failover_are_found_before() -> None:
     """A missing interface, or one without IPv6."""
     with private_cable(), vips(V4, V6) as both:
-        assert both.fault() == ""
+        assert both.problem() == ""
         switch_ipv6(off=1)
-        assert both.fault() == f"{WHERE}: {OFF}"
+        assert both.problem() == f"{WHERE}: {OFF}"
         ip("link del v0")
-        assert both.fault().startswith("VIP v4 10.77.0.100/24 on v0: there is no such interface")
+        assert both.problem().startswith("VIP v4 10.77.0.100/24 on v0: there is no such interface")
 
 
 def test_a_vip_that_its_interface_cannot_have_is_left_out() -> None:
@@ -70,5 +70,5 @@ def test_an_mtu_that_is_too_small_for_ipv6_is_the_reason_given() -> None:
     with private_cable(), vips(V6) as one:
         ip("link set v0 mtu 1200")
         why = f"{WHERE}: its MTU is 1200, and IPv6 needs 1280"
-        assert one.fault() == why
+        assert one.problem() == why
         assert one.add(LIFETIME_S) == (False, why, "", "", False)

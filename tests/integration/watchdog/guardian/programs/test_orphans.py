@@ -11,7 +11,7 @@ from watchdog.guardian.programs import marks, orphans
 def test_every_started_process_inherits_the_mark() -> None:
     """Through every exec and session. Other processes do not have it."""
     code = (
-        "import subprocess; from watchdog.guardian.programs import marks; mark = marks.put_on();"
+        "import subprocess; from watchdog.guardian.programs import marks; mark = marks.set_new();"
         "child = subprocess.Popen(['/bin/sleep', '300'], start_new_session=True);"
         "print(mark, child.pid, flush=True); input()"
     )
@@ -26,8 +26,8 @@ def test_every_started_process_inherits_the_mark() -> None:
             parent.kill()
             parent.wait()
             assert set(marks.marked(mark)) == {child}
-            assert orphans.end_marked(0) == []
-            assert orphans.end_marked(mark) == [child]
+            assert orphans.kill_marked(0) == []
+            assert orphans.kill_marked(mark) == [child]
             child = 0
         finally:
             if child:
@@ -38,9 +38,9 @@ def test_every_started_process_inherits_the_mark() -> None:
 def test_a_process_with_the_same_mark_kills_none_of_its_ancestors() -> None:
     """Otherwise a daemon that was restarted by its own hook would kill itself."""
     code = (
-        "from watchdog.guardian.programs import marks, orphans; mark = marks.put_on();"
-        "assert marks.own() == mark; assert orphans.end_marked(mark) == [];"
-        "assert marks.put_on() != mark; assert orphans.end_marked(mark, mark) == [];"
+        "from watchdog.guardian.programs import marks, orphans; mark = marks.set_new();"
+        "assert marks.own() == mark; assert orphans.kill_marked(mark) == [];"
+        "assert marks.set_new() != mark; assert orphans.kill_marked(mark, mark) == [];"
         "print('alive')"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=True)

@@ -92,7 +92,7 @@ def test_a_child_from_before_our_mark_is_not_ours() -> None:
     program = (
         "import subprocess; from watchdog.guardian.programs import marks, processes;"
         f"start = lambda: subprocess.Popen({SLEEP!r});"
-        "before = start(); marks.put_on(); ours = start();"
+        "before = start(); marks.set_new(); ours = start();"
         "found = processes.descendants(lambda _: False);"
         "before.kill(); ours.kill(); print(set(found) == {ours.pid})"
     )

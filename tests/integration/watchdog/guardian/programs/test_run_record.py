@@ -16,7 +16,7 @@ MARK = 2**40 + 7
 LIVING = """
 import os, sys
 from watchdog.guardian.programs import marks, processes, run_record
-mark = marks.put_on()
+mark = marks.set_new()
 sentinel = os.fork()
 if sentinel == 0:
     os.execv("/bin/sleep", ["sleep", "300"])
@@ -127,6 +127,6 @@ def test_a_number_that_is_another_process_by_now_is_not_ended(tmp_path: Path) ->
         fd, killed = locks.take_node_lock(place, place)
         os.close(fd)
         assert killed == []
-        assert orphans.end_marked(MARK) == []
+        assert orphans.kill_marked(MARK) == []
         assert stranger.poll() is None
         stranger.kill()

@@ -116,7 +116,7 @@ def test_a_server_that_ends_by_itself_meanwhile_is_no_fault(
         os.kill(server.pids[0], signal.SIGKILL)
         server.first.wait()
         with monkeypatch.context() as patch:
-            patch.setattr(processes, "has_ended", lambda _: False)  # as it was a moment ago
+            patch.setattr(processes, "has_exited", lambda _: False)  # as it was a moment ago
             ender.end()
         end(ender)
         assert server.alive == []

@@ -28,7 +28,7 @@ class Work:
         self.wanted.append(wanted)
         answer(RequestEnded(wanted.ticket, ok=True, detail=""))
 
-    def forget_asker(self) -> None:
+    def drop_pending_replies(self) -> None:
         """The keeper has ended."""
         self.is_forgotten = True
 
@@ -38,8 +38,8 @@ def test_a_server_is_named_and_the_keeper_gets_an_answer(why: str) -> None:
     """Without one it does not let the VIPs come here."""
     named: list[ServerFound] = []
     answers: list[RequestEnded] = []
-    desk = KeeperHandler(lambda found: named.append(found) or why, Work())
-    desk.take(pack(FOUND), answers.append)
+    handler = KeeperHandler(lambda found: named.append(found) or why, Work())
+    handler.take(pack(FOUND), answers.append)
     assert named == [FOUND]
     assert answers == [RequestEnded(7, not why, why)]
 
@@ -53,11 +53,11 @@ def test_a_packet_of_lifecheck_is_an_error() -> None:
 def test_work_on_the_server_is_passed_on() -> None:
     """Its answer may come hours later, and a new keeper must not get it."""
     work, answers = Work(), []
-    desk = KeeperHandler(lambda _: "", work)
+    handler = KeeperHandler(lambda _: "", work)
     wanted = ServerWanted(8, "start", "beta")
-    desk.take(pack(wanted), answers.append)
+    handler.take(pack(wanted), answers.append)
     assert (work.wanted, answers) == ([wanted], [RequestEnded(8, ok=True, detail="")])
-    desk.forget_asker()
+    handler.drop_pending_replies()
     assert work.is_forgotten
 
 
@@ -65,7 +65,7 @@ def test_the_runner_may_only_release_its_own_hold_on_the_vips():
     handler, released, answers = KeeperHandler(lambda _: "", Work()), [], []
     handler.allow_vips = lambda epoch: released.append(("keeper", epoch))
     handler.services_ready = lambda epoch: released.append(("runner", epoch))
-    handler.take_from_runner(pack(VipsWanted(1, 5)), answers.append)
+    handler.handle_runner(pack(VipsWanted(1, 5)), answers.append)
     assert (released, answers) == ([("runner", 5)], [RequestEnded(1, ok=True, detail="")])
     with pytest.raises(PacketError):
-        handler.take_from_runner(pack(FOUND), answers.append)
+        handler.handle_runner(pack(FOUND), answers.append)

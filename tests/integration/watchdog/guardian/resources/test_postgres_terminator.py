@@ -47,11 +47,11 @@ def test_a_named_primary_is_ended_on_order(tmp_path: Path) -> None:
         text = named(stage.fed.pop())
         assert stage.stored == [text]
         stage.end.end(text)
-        assert stage.end.is_ending
+        assert stage.end.is_killing
         stage.end.end(text)  # the deadline repeats its order
         assert stage.wait() == ServerKilled(text)
         assert server.alive == []
-        assert not stage.end.is_ending
+        assert not stage.end.is_killing
 
 
 def test_a_standby_is_no_server_that_must_end(tmp_path: Path) -> None:

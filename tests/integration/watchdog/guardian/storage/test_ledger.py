@@ -110,7 +110,7 @@ def answer(saver: LedgerWriter) -> LedgerSaved:
     """Wait for the answer and take it."""
     got: list[LedgerSaved] = []
     assert readable(5, saver.fd)
-    saver.take_answer(got.append)
+    saver.read_reply(got.append)
     return got[0]
 
 

@@ -113,7 +113,7 @@ def test_a_vip_stays_reserved_however_often_another_guardian_tries() -> None:
     for _ in range(300):
         with pytest.raises(locks.LockedError, match="has the VIP"):
             locks.reserve_vips([vip])
-        locks.drop_askers(first)
+        locks.drain_connections(first)
     for one in first:
         one.close()
 

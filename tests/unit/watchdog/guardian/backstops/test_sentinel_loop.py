@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support import at
-from watchdog.guardian.backstops.sentinel_loop import may_send_will
+from watchdog.guardian.backstops.sentinel_loop import may_send_exit_release
 from watchdog.guardian.backstops.shared_page import NEVER, WatchedClaim
 from watchdog.timing.instant import SECOND
 
@@ -12,17 +12,17 @@ from watchdog.timing.instant import SECOND
 def test_without_a_de_escalation_hook_off_is_all_there_is(*, is_on: bool) -> None:
     """All VIPs and all processes of hooks are gone."""
     watched = WatchedClaim(is_on, at(0), SECOND)
-    assert may_send_will(watched, at(1), has_de_escalation=False)
+    assert may_send_exit_release(watched, at(1), has_de_escalation=False)
 
 
 def test_with_a_de_escalation_hook_no_will_is_sent_before_hard() -> None:
     """What the hook ends may run elsewhere, and the sentinel cannot run it."""
     watched = WatchedClaim(is_on=True, s=at(0), hard_ns=SECOND)
-    assert not may_send_will(watched, at(999), has_de_escalation=True)
-    assert may_send_will(watched, at(1000), has_de_escalation=True)
-    assert not may_send_will(watched._replace(is_on=False), at(999), has_de_escalation=True)
+    assert not may_send_exit_release(watched, at(999), has_de_escalation=True)
+    assert may_send_exit_release(watched, at(1000), has_de_escalation=True)
+    assert not may_send_exit_release(watched._replace(is_on=False), at(999), has_de_escalation=True)
 
 
 def test_a_node_that_was_never_on_owes_no_hook() -> None:
     """Since the start of the guardian."""
-    assert may_send_will(NEVER, at(0), has_de_escalation=True)
+    assert may_send_exit_release(NEVER, at(0), has_de_escalation=True)

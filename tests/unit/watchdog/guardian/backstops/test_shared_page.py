@@ -107,7 +107,7 @@ def test_a_page_returns_the_written_records() -> None:
     node = NodeRecord(4711, 2**40, pack(ArmExitRelease(b"w" * 256, (("::1", 9000),) * 15)))
     page.write_node(node)
     assert page.read_node() == node
-    assert len(node.will) + 16 <= NODE_SIZE
+    assert len(node.exit_release) + 16 <= NODE_SIZE
 
 
 def test_the_database_server_is_read_back_and_has_room_for_long_paths() -> None:

@@ -23,7 +23,7 @@ from watchdog.child.packets import (
     Warned,
 )
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.claim import CLAIMED, GOING, WAITING, ClaimPhase
+from watchdog.guardian.rules.claim import CLAIMED, TEARING_DOWN, WAITING, ClaimPhase
 from watchdog.timing.instant import MS
 
 
@@ -486,6 +486,6 @@ def test_a_repetition_that_fails_is_an_alarm_and_moves_nothing() -> None:
 
 def test_every_phase_but_off_belongs_to_a_claim_or_to_its_end() -> None:
     """A new phase must be put into one of these groups. While a claim waits, nothing is on yet."""
-    assert {ClaimPhase.OFF, *CLAIMED, *GOING} == set(ClaimPhase)
-    assert not set(CLAIMED) & set(GOING)
+    assert {ClaimPhase.OFF, *CLAIMED, *TEARING_DOWN} == set(ClaimPhase)
+    assert not set(CLAIMED) & set(TEARING_DOWN)
     assert set(WAITING) < set(CLAIMED)

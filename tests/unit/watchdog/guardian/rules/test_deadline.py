@@ -156,9 +156,9 @@ def test_with_any_inputs_it_is_off_by_hard(seed: int) -> None:
                 rig.n = 0
                 rig.say(NodeUp(INC))
             case _:
-                if rig.deadline._holding.epochs.saving:
+                if rig.deadline._claims.epochs.saving:
                     rig.feed(act.LedgerSaved(rng.random() < 0.8, ""))
-        claim = rig.deadline._holding._claim
+        claim = rig.deadline._claims._claim
         lease = claim.s if claim else lease
         if rig.deadline.is_on:
             assert rig.ms - lease.boot_ns / 1e6 <= HARD_MS, "on past hard"
@@ -186,7 +186,9 @@ def test_a_second_will_takes_the_place_of_the_first() -> None:
     """Each incarnation has one will. The latest addresses count."""
     rig = Rig(policy(**VIP_ONLY)).start()
     rig.say(ArmExitRelease(b"newer", ()))
-    assert only(act.SendExitRelease, rig.feed(act.NodeExited(1)))[0].will.datagram == b"newer"
+    assert (
+        only(act.SendExitRelease, rig.feed(act.NodeExited(1)))[0].exit_release.datagram == b"newer"
+    )
 
 
 def test_stop_before_anything_was_on_ends_at_once() -> None:

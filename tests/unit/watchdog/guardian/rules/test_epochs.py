@@ -7,16 +7,16 @@ from watchdog.guardian.rules.epochs import Epochs
 def test_an_epoch_below_the_last_one_is_refused() -> None:
     """It would belong to an older tenure."""
     epochs = Epochs(act.LedgerRecord(7, False))
-    assert epochs.fault(6, 1) == "epoch 6 is below the last one, 7"
-    assert epochs.fault(8, 1) == ""
+    assert epochs.problem(6, 1) == "epoch 6 is below the last one, 7"
+    assert epochs.problem(8, 1) == ""
 
 
 def test_an_epoch_belongs_to_the_tenure_that_claimed_it_first() -> None:
     """Otherwise two tenures would have the same fencing token."""
     epochs = Epochs(act.LedgerRecord(0, False))
     epochs.claim(5, 1, owes_hook=False)
-    assert epochs.fault(5, 1) == ""
-    assert epochs.fault(5, 2) == "epoch 5 belongs to another tenure"
+    assert epochs.problem(5, 1) == ""
+    assert epochs.problem(5, 2) == "epoch 5 belongs to another tenure"
 
 
 def test_one_save_runs_at_a_time_and_the_next_has_the_later_changes() -> None:

@@ -14,7 +14,7 @@ def test_after_the_death_of_a_node_come_off_then_its_will_then_a_new_one() -> No
     assert names(got) == ["RemoveVips", "SendExitRelease"]
     got = rig.wait(100)
     assert names(got) == ["SendExitRelease", "SendExitRelease", "StartNode"]
-    assert {action.will for action in only(act.SendExitRelease, rig.seen)} == {WILL}
+    assert {action.exit_release for action in only(act.SendExitRelease, rig.seen)} == {WILL}
 
 
 def test_the_will_waits_for_off() -> None:
@@ -48,7 +48,7 @@ def test_no_will_follows_a_failed_hook_until_the_promises_are_over() -> None:
     rig.wait(HARD_MS)
     rig.feed(act.NodeExited(1))
     rig.wait(200)
-    assert {a.will.datagram for a in only(act.SendExitRelease, rig.seen)} == {b"second"}
+    assert {a.exit_release.datagram for a in only(act.SendExitRelease, rig.seen)} == {b"second"}
 
 
 def test_a_successor_starts_at_hard_when_off_cannot_be_confirmed() -> None:
@@ -62,7 +62,7 @@ def test_a_successor_starts_at_hard_when_off_cannot_be_confirmed() -> None:
     assert only(act.SendExitRelease, rig.seen) == []
     rig.vip_fault = ""
     rig.wait(150)
-    assert [a.will for a in only(act.SendExitRelease, rig.seen)] == [WILL] * 3
+    assert [a.exit_release for a in only(act.SendExitRelease, rig.seen)] == [WILL] * 3
 
 
 def test_restarts_back_off_and_recover() -> None:

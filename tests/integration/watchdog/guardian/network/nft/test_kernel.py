@@ -48,7 +48,7 @@ def test_one_fault_undoes_the_transaction_and_is_named(kernel: NftSocket) -> Non
     """A transaction is done as a whole or not at all."""
     with pytest.raises(NftRefusedError) as caught:
         kernel.do([TABLE, GONE, TABLE])
-    assert caught.value.faults == [(2, errno.ENOENT)]
+    assert caught.value.errors == [(2, errno.ENOENT)]
     assert caught.value.errno == errno.ENOENT
     assert tables(kernel) == []
     kernel.do([TABLE])

@@ -295,8 +295,8 @@ def test_a_look_that_is_not_answered_loses_nothing_but_five_in_a_row_do(
 
     with monkeypatch.context() as patched:
         patched.setattr(made, "_missing", busy)
-        seen = [made.check() for _ in range(tables.BLIND_MAX)]
-    assert [one.is_lost for one in seen] == [False] * (tables.BLIND_MAX - 1) + [True]
+        seen = [made.check() for _ in range(tables.FAILED_CHECKS_MAX)]
+    assert [one.is_lost for one in seen] == [False] * (tables.FAILED_CHECKS_MAX - 1) + [True]
     assert all("change all the time" in one.why for one in seen)
     assert made.check() == tables.GateResult("")
 

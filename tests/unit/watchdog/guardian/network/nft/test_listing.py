@@ -32,8 +32,8 @@ def test_everything_of_every_table_is_asked_for() -> None:
 
 def test_another_handle_flag_or_number_is_another_thing() -> None:
     """For example, a dormant table drops nothing."""
-    made = listing.things([table(), rule(1)], "x")
-    assert listing.things([table(), rule(1)], "x") == made
+    made = listing.objects([table(), rule(1)], "x")
+    assert listing.objects([table(), rule(1)], "x") == made
     for other in (
         [table(handle=2), rule(1)],
         [table(flags=1), rule(1)],
@@ -41,22 +41,22 @@ def test_another_handle_flag_or_number_is_another_thing() -> None:
         [table(), rule(2)],
         [table()],
     ):
-        assert listing.things(other, "x") != made
+        assert listing.objects(other, "x") != made
 
 
 def test_tables_of_others_are_passed_over() -> None:
     """The kernel may list more than was asked for."""
-    assert listing.things([table(name="y"), rule(1, name="y")], "x") == []
+    assert listing.objects([table(name="y"), rule(1, name="y")], "x") == []
 
 
 def test_differences_are_named() -> None:
     """So an operator can search for the program that has changed it."""
-    made = listing.things([rule(1, "prerouting"), rule(2)], "x")
+    made = listing.objects([rule(1, "prerouting"), rule(2)], "x")
     assert (
         listing.difference(made, made[:1]) == "its inet rule in chain output is gone or was changed"
     )
     assert listing.difference(made, []) == "all its tables are gone"
-    more = [*made, *listing.things([rule(3)], "x")]
+    more = [*made, *listing.objects([rule(3)], "x")]
     assert listing.difference(made, more) == "something was added to its tables"
 
 
@@ -79,7 +79,7 @@ def test_a_generation_is_a_number() -> None:
 def test_an_answer_that_lacks_something_is_an_error(answer: NftReply) -> None:
     """It must not look like an unchanged table."""
     with pytest.raises(ValueError, match=r"attribute|answer"):
-        listing.things([answer], "x")
+        listing.objects([answer], "x")
 
 
 def test_a_request_is_described() -> None:
