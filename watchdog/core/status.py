@@ -85,7 +85,7 @@ def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterVi
         escalated=lead is not None and lead.phase is LeadershipPhase.ESCALATED,
         armed=lead is not None and lead.is_armed,
         blocked=parts.resources.is_blocked(manager, epoch),
-        off=manager != RUNNER or (parts.guard.is_connected and parts.guard.is_off),
+        off=not settings.has_two_managers or (parts.guard.is_connected and parts.guard.is_off),
         released=parts.resources.released,
         fit=tuple(name for name in peers if roster.is_candidate(name, now)),
         witnesses=tuple(name for name, peer in peers.items() if peer.member.witness),

@@ -68,7 +68,7 @@ class ClusterView(NamedTuple):
     released: int = 0
     """The last epoch whose coordinator has confirmed that it stopped everything; 0: none."""
     off: bool = True
-    """Only for a runner beside a keeper: the guardian has confirmed that no primary runs here."""
+    """Only with two managers: the guardian has confirmed that it holds and runs nothing."""
     fit: tuple[str, ...] = ()
     """Only for the runner: the peers that could become coordinator."""
     witnesses: tuple[str, ...] = ()

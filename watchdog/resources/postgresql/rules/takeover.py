@@ -18,6 +18,7 @@ from watchdog.resources.postgresql.rules.actions import (
     Order,
     Promote,
     Rejoin,
+    ReleaseServer,
     StartStandby,
     StopServer,
 )
@@ -33,6 +34,8 @@ from watchdog.resources.postgresql.rules.view import KeeperView
 
 LACKING_MS: Final = 3_000
 """How long commits wait for other standbys before a paused or delayed one is made to catch up."""
+UNKILLED_MS: Final = 3_000
+"""How long a primary may outlive its lease before the keeper stops it in place of the guardian."""
 
 
 class Takeover:
@@ -60,6 +63,9 @@ class Takeover:
         """This standby has all WAL of the primary of this line, which was shut down cleanly."""
         self._lacking_ms: int | None = None
         """Since when the primary has reported too few synchronous standbys."""
+        self._unkilled_ms: int | None = None
+        """Since when the guardian should have killed the local primary."""
+        self._is_released = False
 
     def inform(self, view: KeeperView, seen: ServerState) -> None:
         """Take the current facts. `seen` is the latest poll, even if it was not conclusive."""
@@ -70,6 +76,10 @@ class Takeover:
         self._compare(view.memory.line)
         if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
             self._followed = None
+        self._is_released &= not view.council.epoch or bool(view.council.preparation)
+        is_overdue = not (view.council.epoch or view.council.off or self._is_released)
+        is_unkilled = is_overdue and view.server.role is ServerRole.PRIMARY
+        self._unkilled_ms = (self._unkilled_ms or view.now_ms) if is_unkilled else None
         note = view.coordinator_note
         if note is None or not note.lacks_standbys:
             self._lacking_ms = None
@@ -104,7 +114,9 @@ class Takeover:
         _, server, memory, council, *_ = view
         if council == NOT_TOLD:
             return None
-        if self.promotion.is_abandoned:
+        # While that primary runs, no standby is eligible, so no node would fence this one.
+        is_unkilled = view.now_ms - (self._unkilled_ms or view.now_ms) >= UNKILLED_MS
+        if self.promotion.is_abandoned or is_unkilled:
             return StopServer()
         wanted = (
             self.handover.order(),
@@ -147,6 +159,7 @@ class Takeover:
         """Record that `order` has succeeded."""
         self._ended(order, result, "")
         self._revival.done(order)
+        self._is_released |= isinstance(order, ReleaseServer)
         if isinstance(order, Detach):
             self._followed = None
         elif isinstance(order, Follow):

@@ -6,15 +6,17 @@ import pytest
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster, Node
 from tests.unit.watchdog.resources.postgresql.rules.stories import tell
+from watchdog.resources.api import ClusterView
 from watchdog.resources.postgresql.rules import selection, validator
-from watchdog.resources.postgresql.rules.actions import Order, Promote
+from watchdog.resources.postgresql.rules.actions import Order, Promote, ReleaseServer, StopServer
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateChoice, LastPrimary
 from watchdog.resources.postgresql.rules.handover import PrimaryHandover
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
 from watchdog.resources.postgresql.rules.selection import Selection
-from watchdog.resources.postgresql.rules.server import ServerRole
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
-from watchdog.resources.postgresql.rules.takeover import Takeover
+from watchdog.resources.postgresql.rules.takeover import UNKILLED_MS, Takeover
+from watchdog.resources.postgresql.rules.view import KeeperView
 
 ANY_ONE = SynchronousStandbys(1, ("a", "b", "c"))
 
@@ -416,3 +418,25 @@ def test_a_promotion_that_took_longer_than_the_tenure_was_not_in_vain(
         cluster.nodes["b"].start()
     cluster.bring_back("w")
     assert cluster.settle() == "b"
+
+
+@pytest.mark.parametrize(
+    ("cluster_view", "done", "expected"),
+    [
+        (ClusterView(weight=1, off=False), None, StopServer()),
+        (ClusterView(weight=1, off=True), None, None),
+        (ClusterView(epoch=9, weight=1, off=False), None, None),
+        (ClusterView(weight=1, off=False), ReleaseServer(9), None),
+    ],
+)
+def test_the_keeper_stops_a_primary_that_a_frozen_guardian_should_have_killed(
+    cluster_view, done, expected
+):
+    takeover, primary = Takeover("a", ["a", "b"]), ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
+    if done:
+        takeover.done(done, None)
+    actions = []
+    for now_ms in (1, UNKILLED_MS, UNKILLED_MS + 1):
+        takeover.inform(KeeperView("a", primary, KeeperRecord(), cluster_view, {}, now_ms), primary)
+        actions.append(takeover.order())
+    assert actions == [None, None, expected]
