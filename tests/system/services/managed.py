@@ -227,7 +227,9 @@ def managed(
 ) -> Iterator[Managed]:
     """Three nodes, and spare machines. At the end no service has run twice, and none is left."""
     with (
-        run_cluster(3 + spare, start=False, tables=tables, cluster=cluster, nodes=nodes) as made,
+        run_cluster(
+            3 + spare, start=False, tables=tables, cluster=cluster, nodes=nodes or {}
+        ) as made,
         ExitStack() as disks,
     ):
         lab = Managed(made)
