@@ -1,7 +1,7 @@
-"""The command `quorumdog`: a table of verbs; each verb is a module.
+"""The `quorumdog` entry point and its table of subcommands.
 
-Rule: a module is imported only when its verb is used, so `status` need not load pydantic and
-cryptography.  The table also contains the short help texts, so `--help` imports no verb.
+A subcommand's module is imported only when it runs, so that `status` does not load pydantic or
+cryptography. The table holds the short help texts, so `--help` imports no subcommand.
 """
 
 import importlib
@@ -25,39 +25,39 @@ from watchdog.cli.common.stdout import SafeStdout
 VERBS: Final = {
     "run": ("watchdog.cli.daemon.run", "Run the daemon in the foreground."),
     "init": ("watchdog.cli.setup.init", "Write a configuration and a key for a new cluster."),
-    "reload": ("watchdog.cli.daemon.reload", "Let the running daemon read its file again."),
-    "check": ("watchdog.cli.setup.check", "Say everything that is wrong with the configuration."),
-    "key": ("watchdog.cli.keys.key", "Make or replace the key that the nodes of a cluster share."),
-    "status": ("watchdog.cli.monitoring.status", "Show who leads, who is there, and why not."),
+    "reload": ("watchdog.cli.daemon.reload", "Reload the daemon's configuration file."),
+    "check": ("watchdog.cli.setup.check", "Validate the configuration and report every error."),
+    "key": ("watchdog.cli.keys.key", "Generate or rotate the cluster's authentication key."),
+    "status": ("watchdog.cli.monitoring.status", "Show the state of the cluster and its nodes."),
     "why": ("watchdog.cli.monitoring.why", "Explain why the VIPs moved."),
-    "history": ("watchdog.cli.monitoring.history", "List what happened on all nodes."),
+    "history": ("watchdog.cli.monitoring.history", "List the events recorded on all nodes."),
     "nodes": ("watchdog.cli.monitoring.nodes", "List the nodes as pgpool's clients see them."),
     "node": ("watchdog.cli.members.node", "Add, remove or replace a node while the cluster runs."),
     "wait": ("watchdog.cli.monitoring.wait", "Wait for a state, a coordinator or a quorum."),
-    "inform": ("watchdog.cli.checks.inform", "Tell the daemon that a node is dead or alive."),
+    "inform": ("watchdog.cli.checks.inform", "Report a node to the daemon as dead or alive."),
     "switchover": (
         "watchdog.cli.maintenance.switchover",
-        "Move the VIPs to another node, in order.",
+        "Move the VIPs gracefully to another node.",
     ),
-    "drain": ("watchdog.cli.maintenance.drain", "Keep a node from leading while you work on it."),
-    "pause": ("watchdog.cli.maintenance.pause", "Let no check move the VIPs while you work."),
-    "resume": ("watchdog.cli.maintenance.resume", "End a pause."),
+    "drain": ("watchdog.cli.maintenance.drain", "Keep the VIPs off a node for maintenance."),
+    "pause": ("watchdog.cli.maintenance.pause", "Stop health checks from moving the VIPs."),
+    "resume": ("watchdog.cli.maintenance.resume", "Cancel a pause."),
     "service": ("watchdog.cli.services.service", "List, restart, stop, start or test services."),
     "takeover": (
         "watchdog.cli.maintenance.takeover",
-        "Let a standby lead although rows may be lost.",
+        "Promote a standby even if commits may be lost.",
     ),
-    "form": ("watchdog.cli.members.form", "Go on without nodes that will not come."),
+    "form": ("watchdog.cli.members.form", "Form a cluster without missing or lost nodes."),
     "accept": (
         "watchdog.cli.members.accept",
-        "Obey the members of the file from the next start on.",
+        "Adopt the configured member list at the next start.",
     ),
-    "hook": ("watchdog.cli.checks.hook", "Try a hook with a made-up event."),
-    "replay": ("watchdog.cli.monitoring.replay", "Show step by step what a recorded node did."),
-    "demo": ("watchdog.cli.demo", "Run three real nodes on this machine and break them."),
+    "hook": ("watchdog.cli.checks.hook", "Test a hook with a sample event."),
+    "replay": ("watchdog.cli.monitoring.replay", "Replay a node's recording step by step."),
+    "demo": ("watchdog.cli.demo", "Run a local three-node cluster and inject failures."),
 }
-"""Maps a verb to the module that has its `command`, and to its short help text."""
-INSTEAD: Final = {
+"""Maps each subcommand to the module that defines its `command`, and to its short help text."""
+EQUIVALENTS: Final = {
     "help": "quorumdog --help",
     "version": "quorumdog --version",
     **{word: f"systemctl {word} quorumdog" for word in ("start", "stop", "restart", "enable")},
@@ -72,22 +72,22 @@ INSTEAD: Final = {
     **dict.fromkeys(("add", "remove", "replace", "join", "member"), "quorumdog node --help"),
     **dict.fromkeys(("validate", "configtest", "test", "config"), "quorumdog check"),
 }
-"""Verbs of other programs, and what to type instead."""
+"""Subcommands that users know from other tools, and the equivalent to suggest for each."""
 CLUSTER: Final = "--cluster"
 STDOUT: Final = "quorumdog.stdout"
-ENDS_WITH_READER: Final = ("demo",)
-"""Long-running verbs that may end when their reader does: no script needs their exit code."""
+EXITS_ON_BROKEN_PIPE: Final = ("demo",)
+"""Long-running commands that may exit on a broken pipe, because no script needs their exit code."""
 
 
 class MainGroup(click.Group):
-    """The main group; it imports the module of a verb when the verb is used."""
+    """The top-level click group, which imports subcommands lazily."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse as click does, but accept `--cluster NAME` after the verb too.
+        """Accept `--cluster NAME` after the subcommand too, and expand `~` in `--option=~/x`.
 
-        A `~` in `--config=~/x` is replaced here, because shells do not do it.
+        Shells do not expand a tilde in that position.
         """
-        args = [_home(word) for word in args]
+        args = [_expand_home(word) for word in args]
         for index, word in enumerate(args):
             if word == CLUSTER or word.startswith(f"{CLUSTER}="):
                 end = index + 1 + (word == CLUSTER)
@@ -96,20 +96,18 @@ class MainGroup(click.Group):
         return super().parse_args(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 click's interface
-        """Return all verbs, in the order of the table."""
         return list(VERBS)
 
     def invoke(self, ctx: click.Context) -> object:
-        """Run the verb. Its exit code does not depend on the reader of its output."""
+        """Run the subcommand so that a closed stdout pipe does not change its exit code."""
         with SafeStdout() as stdout:
             ctx.meta[STDOUT] = stdout
             return super().invoke(ctx)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Return the command of a verb; None if there is no such verb."""
         if cmd_name not in VERBS:
             return None
-        if cmd_name in ENDS_WITH_READER and STDOUT in ctx.meta:
+        if cmd_name in EXITS_ON_BROKEN_PIPE and STDOUT in ctx.meta:
             ctx.meta[STDOUT].restore()
         command = importlib.import_module(VERBS[cmd_name][0]).command
         assert isinstance(command, click.Command)
@@ -118,9 +116,9 @@ class MainGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve as click does, but suggest a verb if this one does not exist."""
+        """Suggest an alternative if the subcommand does not exist."""
         if args and args[0] not in VERBS and not args[0].startswith("-"):
-            _refuse(ctx, args[0])
+            _fail_unknown_command(ctx, args[0])
         return super().resolve_command(ctx, args)
 
     def format_commands(
@@ -128,57 +126,59 @@ class MainGroup(click.Group):
         ctx: click.Context,  # noqa: ARG002 click's interface
         formatter: click.HelpFormatter,
     ) -> None:
-        """Write the table of verbs without importing them."""
-        with formatter.section("Verbs"):
-            formatter.write_dl([(verb, text) for verb, (_, text) in VERBS.items()])
+        """List the subcommands without importing them."""
+        with formatter.section("Commands"):
+            formatter.write_dl([(subcommand, text) for subcommand, (_, text) in VERBS.items()])
 
 
-def _home(word: str) -> str:
+def _expand_home(word: str) -> str:
     option, equals, value = word.partition("=")
     is_home = option.startswith("--") and value.startswith("~")
     home = os.path.expanduser(value)  # noqa: PTH111 it is still a text, not a path
     return f"{option}{equals}{home}" if is_home else word
 
 
-def _refuse(ctx: click.Context, verb: str) -> NoReturn:
+def _fail_unknown_command(ctx: click.Context, subcommand: str) -> NoReturn:
     import difflib  # needed only after a mistake; `status` must stay below 100 ms
 
-    close = difflib.get_close_matches(verb.lower(), VERBS, n=1)
-    hint = f"did you mean `{close[0]}`?" if close else f"there are: {', '.join(VERBS)}"
-    if verb.lower() in INSTEAD:
-        hint = f"type `{INSTEAD[verb.lower()]}`"
-    ctx.fail(f"there is no verb `{verb}`; {hint}")
+    close = difflib.get_close_matches(subcommand.lower(), VERBS, n=1)
+    hint = f"did you mean `{close[0]}`?" if close else f"available commands: {', '.join(VERBS)}"
+    if subcommand.lower() in EQUIVALENTS:
+        hint = f"type `{EQUIVALENTS[subcommand.lower()]}`"
+    ctx.fail(f"unknown command `{subcommand}`; {hint}")
 
 
-def _use(ctx: click.Context, name: str) -> None:
-    """Make the verb read the file of this cluster, unless --config names another one."""
+def _select_cluster(ctx: click.Context, name: str) -> None:
+    """Default `--config` to the configuration file of the cluster `name`."""
     from watchdog.cli.common import clusters
 
-    verb = ctx.invoked_subcommand or ""
-    if verb == "init":
-        ctx.default_map = {verb: {"name": [name], "directory": [str(clusters.DIRECTORY / name)]}}
+    subcommand = ctx.invoked_subcommand or ""
+    if subcommand == "init":
+        ctx.default_map = {
+            subcommand: {"name": [name], "directory": [str(clusters.DIRECTORY / name)]}
+        }
         return
     file = clusters.find(name)
     if file is None:
-        there = ", ".join(cluster.name for cluster in clusters.known()) or "none"
-        ctx.fail(f"there is no cluster `{name}` on this machine; there are: {there}")
-    ctx.default_map = {verb: {"config": str(file), "file": str(file)}}
-    if verb == "key":
-        ctx.default_map[verb] = {
+        available = ", ".join(cluster.name for cluster in clusters.known()) or "none"
+        ctx.fail(f"there is no cluster `{name}` on this machine; available clusters: {available}")
+    ctx.default_map = {subcommand: {"config": str(file), "file": str(file)}}
+    if subcommand == "key":
+        ctx.default_map[subcommand] = {
             word: {"config": str(file)} for word in ("rotate", "retire", "save")
         }
 
 
 @click.group(cls=MainGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="quorumdog", message="%(prog)s %(version)s")
-@click.option(CLUSTER, metavar="NAME", help="Which cluster, on a machine that has several.")
+@click.option(CLUSTER, metavar="NAME", help="The cluster to use, if this host runs several.")
 @click.pass_context
 def main(ctx: click.Context, cluster: str | None) -> None:
-    """Elect one coordinator among the nodes and keep the virtual IP on it, never on two.
+    """Elect one coordinator among the nodes and keep the virtual IPs on that node only.
 
-    A new cluster starts with `init`; then `check`, `run` and `status` on every node.  They read
-    /etc/quorumdog/quorumdog.conf, or with --cluster NAME /etc/quorumdog/NAME/quorumdog.conf, unless
-    --config names another file.  `quorumdog VERB --help` says more about each.
+    Create a cluster with `init`, then use `check`, `run` and `status` on every node. The default
+    configuration file is /etc/quorumdog/quorumdog.conf, or /etc/quorumdog/NAME/quorumdog.conf with
+    --cluster NAME. Run `quorumdog COMMAND --help` for details.
     """
     if cluster is not None:
-        _use(ctx, cluster)
+        _select_cluster(ctx, cluster)

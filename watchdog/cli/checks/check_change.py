@@ -1,6 +1,6 @@
-"""`quorumdog check set` and `check reset`: change the settings of a running check, and undo that.
+"""`quorumdog check set` and `check reset`: override a running check's settings, or restore them.
 
-Rule: an invalid key or value is explained before a request is sent, by the rules of lifecheck.
+Keys and values are validated with lifecheck's own parser before a request is sent.
 """
 
 import re
@@ -14,27 +14,29 @@ from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printabl
 from watchdog.cli.monitoring.status import rough_duration
 from watchdog.plan.model import ProbePlan
 
-WRONG_CODE: Final = 2
+USAGE_CODE: Final = 2
 PROBES_MAX: Final = 16
-ANSWER_S: Final = 10.0
+REPLY_TIMEOUT_S: Final = 10.0
 RESET: Final = "as configured again, fail count 0"
 _ANY: Final = ProbePlan("", DAY_MS, TIMEOUT_MIN_MS, 1, 1, 0, 0, {})
-"""A probe for which every single setting is valid; lifecheck compares with the real one."""
+"""A placeholder probe that accepts any valid setting. Lifecheck validates against the real one."""
 
 
 def set_check(daemon: DaemonSocket, name: str, changes: tuple[str, ...], *, is_all: bool) -> None:
-    """Request the changes; ends the program if one is invalid (2) or refused (1)."""
+    """Override a check's settings. Exit with 2 if a change is invalid, or 1 if it is refused."""
     settings = settings_of(changes)
     if is_all:
-        _everywhere(daemon, name, settings)
+        _change_on_all_nodes(daemon, name, settings)
         return
-    answer = daemon.ask("check_set", {"name": name, "settings": settings}, timeout_s=ANSWER_S)
-    click.echo(printable(f"{name}: {_said(settings, answer)}"))
+    answer = daemon.ask(
+        "check_set", {"name": name, "settings": settings}, timeout_s=REPLY_TIMEOUT_S
+    )
+    click.echo(printable(f"{name}: {_describe(settings, answer)}"))
 
 
-def _said(settings: Mapping[str, str], answer: Mapping[str, Any]) -> str:
-    """Return the settings that apply now, and until when; an earlier `for` still applies."""
-    if any(key.endswith("every") for key in settings):  # it may have shortened a timeout
+def _describe(settings: Mapping[str, str], answer: Mapping[str, Any]) -> str:
+    """Describe the active overrides and their expiry, which an earlier `for=` may have set."""
+    if any(key.endswith("every") for key in settings):  # a shorter interval may lower a timeout
         timeouts = re.findall(r"(\S*timeout)=(\S+)", answer.get("changed", ""))
         settings = {**settings, **{key: value for key, value in timeouts if key not in settings}}
     shown = " ".join(f"{key}={value}" for key, value in settings.items() if key != FOR)
@@ -45,30 +47,32 @@ def _said(settings: Mapping[str, str], answer: Mapping[str, Any]) -> str:
 
 
 def reset_check(daemon: DaemonSocket, name: str, *, is_all: bool) -> None:
-    """Request a return to the configured settings."""
+    """Restore a check's configured settings."""
     if is_all:
-        _everywhere(daemon, name, {})
+        _change_on_all_nodes(daemon, name, {})
         return
-    daemon.ask("check_reset", {"name": name}, timeout_s=ANSWER_S)
+    daemon.ask("check_reset", {"name": name}, timeout_s=REPLY_TIMEOUT_S)
     click.echo(printable(f"{name}: {RESET}"))
 
 
-def _everywhere(daemon: DaemonSocket, name: str, settings: Mapping[str, str]) -> None:
-    """Print the outcome of each node; ends the program (1) if one has not confirmed the change."""
+def _change_on_all_nodes(daemon: DaemonSocket, name: str, settings: Mapping[str, str]) -> None:
+    """Apply a change on all nodes and print each outcome. Exit with 1 unless all confirm it."""
     if settings:
         fields: dict[str, object] = {"name": name, "settings": settings}
-        answer = daemon.ask_new("check_set_all", fields, "check set --all", ANSWER_S)
+        answer = daemon.ask_new("check_set_all", fields, "check set --all", REPLY_TIMEOUT_S)
     else:
-        answer = daemon.ask_new("check_reset_all", {"name": name}, "check reset --all", ANSWER_S)
+        answer = daemon.ask_new(
+            "check_reset_all", {"name": name}, "check reset --all", REPLY_TIMEOUT_S
+        )
     rows = dict(sorted(answer["nodes"].items()))
     for node, row in rows.items():
         if row["outcome"] == "done":
-            said = f"{name}: {_said(settings, row) if settings else RESET}"
+            outcome = f"{name}: {_describe(settings, row) if settings else RESET}"
         elif row["outcome"] == "silent":
-            said = f"unknown: {row['why']}; it may still take the change"
+            outcome = f"unknown: {row['why']}; it may still apply the change"
         else:
-            said = f"not changed: {row['why']}"
-        click.echo(printable(f"{node}: {said}"))
+            outcome = f"not changed: {row['why']}"
+        click.echo(printable(f"{node}: {outcome}"))
     missing = [node for node, row in rows.items() if row["outcome"] not in ("done", "absent")]
     if missing:
         advice = "remove the cause and repeat the command, or run it there without --all"
@@ -79,21 +83,21 @@ def _everywhere(daemon: DaemonSocket, name: str, settings: Mapping[str, str]) ->
 
 
 def settings_of(changes: tuple[str, ...]) -> dict[str, str]:
-    """Return `every=1s` arguments as a dict; ends the program (2) if one is invalid."""
+    """Parse arguments such as `every=1s` into a dict, or exit with 2 if one is invalid."""
     found: dict[str, str] = {}
     for change in changes:
         key, equals, value = (part.strip() for part in change.partition("="))
         if not equals:
-            _wrong(f"{change!r} is no KEY=VALUE", f"the keys are: {', '.join(ALL_KEYS)}")
+            _fail_usage(f"{change!r} is not KEY=VALUE", f"the keys are: {', '.join(ALL_KEYS)}")
         if key in found:
-            _wrong(f"{key} is given twice", "write it once")
+            _fail_usage(f"{key} is given twice", "write it once")
         found[key] = value
     try:
         read([_ANY] * PROBES_MAX, found)
     except SettingError as error:
-        _wrong(str(error), "for example: every=1s timeout=500ms fails=5 for=10m")
+        _fail_usage(str(error), "for example: every=1s timeout=500ms fails=5 for=10m")
     return found
 
 
-def _wrong(what: str, advice: str) -> NoReturn:
-    fail(WRONG_CODE, printable(what), advice)
+def _fail_usage(what: str, advice: str) -> NoReturn:
+    fail(USAGE_CODE, printable(what), advice)

@@ -1,8 +1,7 @@
-"""`quorumdog check test NAME`: runs the probes of one check once, in this process.
+"""`quorumdog check test NAME`: run the probes of one check once, in this process.
 
-Rule: the result is the same as in the daemon's lifecheck. So root first switches to the daemon's
-user, and keeps only the sockets for `ping`. No service is restarted, and the daemon is not
-informed.
+To get the same result as the daemon's lifecheck, root first switches to the daemon's user and keeps
+only the raw sockets for `ping`. No service is restarted, and the daemon is not contacted.
 """
 
 import asyncio
@@ -30,17 +29,17 @@ from watchdog.plan.model import CheckPlan, ProbePlan, check_from
 from watchdog.system import procfs
 
 DOWN_CODE: Final = 1
-WRONG_CODE: Final = 2
+USAGE_CODE: Final = 2
 SHOWN_MAX: Final = 20
-ALIKE_MAX: Final = 5
+SIMILAR_MAX: Final = 5
 ICMP: Final = (
     (socket.AF_INET, socket.IPPROTO_ICMP),
     (socket.AF_INET6, socket.IPPROTO_ICMPV6),
 )
 LINE_SIZE_MAX: Final = 200
-BLIND: Final = "processes of other users are hidden from this one (hidepid): try as root"
-LET_GO_S: Final = 0.5
-"""Time in which a run that timed out must close its sockets and files."""
+HIDEPID_HINT: Final = "processes of other users are hidden from this one (hidepid): try as root"
+CANCEL_TIMEOUT_S: Final = 0.5
+"""Time allowed for a cancelled probe to close its sockets and files."""
 
 
 class ProbeResult(NamedTuple):
@@ -59,35 +58,35 @@ def run_check(name: str, file: str, settings: tuple[str, ...], user: str | None)
     plan = _plan(loaded, name)
     local, _ = find_node(loaded.config.nodes, None, machine_addresses())
     if local is not None and loaded.config.nodes[local].role == "witness":
-        click.echo(f"this is {local}, a witness: it runs no checks, so what follows counts nowhere")
+        click.echo(f"this is {local}, a witness: it runs no checks, so this result has no effect")
     with ExitStack() as opened:
         ping_sockets = _open_ping_sockets(plan, opened)
-        probes = {  # before the switch: the other user may not read their modules
+        probes = {  # create before dropping privileges: the modules may be unreadable after
             index: make(probe, ping_sockets)
             for index, probe in enumerate(plan.probes)
             if probe.kind != "process"
         }
-        looking_as = _become(user)
+        run_as = _switch_user(user)
         outcomes = asyncio.run(_run({p: (probes[p], plan.probes[p].timeout_ms) for p in probes}))
-    findings = [
+    results = [
         ProbeResult(probe.kind, *outcomes[index]) if index in outcomes else _processes(probe)
         for index, probe in enumerate(plan.probes)
     ]
-    _print(plan, findings, looking_as)
-    sys.exit(0 if all(finding.ok for finding in findings) else DOWN_CODE)
+    _print(plan, results, run_as)
+    sys.exit(0 if all(result.ok for result in results) else DOWN_CODE)
 
 
 def _plan(loaded: LoadedConfig, name: str) -> CheckPlan:
     checks = loaded.config.check
     if name not in checks:
-        there = f"there are: {', '.join(checks)}" if checks else "the file has none"
+        available = f"there are: {', '.join(checks)}" if checks else "the file has none"
         hint = did_you_mean(name, checks)
-        fail(WRONG_CODE, printable(f"{loaded.file} has no [check.{name}]"), hint or there)
+        fail(USAGE_CODE, printable(f"{loaded.file} has no [check.{name}]"), hint or available)
     return check_from(check_row(name, checks[name]))
 
 
 def _open_ping_sockets(plan: CheckPlan, opened: ExitStack) -> PingSockets:
-    """Return the sockets for `ping` that the guardian would open; None without the right to."""
+    """Open the raw ICMP sockets that `ping` probes need. Each is None without CAP_NET_RAW."""
     found: list[socket.socket | None] = [None, None]
     if any(probe.kind == "ping" for probe in plan.probes):
         for index, (family, protocol) in enumerate(ICMP):
@@ -97,10 +96,11 @@ def _open_ping_sockets(plan: CheckPlan, opened: ExitStack) -> PingSockets:
     return PingSockets(found[0], found[1])
 
 
-def _become(wanted: str | None) -> str:
-    """Switch to `wanted`, or from root to the daemon's user. Return the user, "" without a change.
+def _switch_user(wanted: str | None) -> str:
+    """Switch to the user `wanted`, or from root to the daemon's user.
 
-    Root stays root if the daemon's user cannot read the interpreter or the code, as in the daemon.
+    Return the new user name, or "" if it is unchanged. Like the daemon, stay root if the daemon's
+    user cannot read the interpreter or the code.
     """
     if wanted is None and os.geteuid() != 0:
         return ""
@@ -111,26 +111,28 @@ def _become(wanted: str | None) -> str:
         if hidden and wanted is None:
             return ""
         if hidden:
-            fail(WRONG_CODE, printable(f"{user} cannot read {hidden}, which is needed to look"))
+            fail(USAGE_CODE, printable(f"{user} cannot read {hidden}, which the probes need"))
         become(user)
     except KeyError:
         if wanted is None:
             return ""
-        fail(WRONG_CODE, printable(f"there is no user {user}"), "see --user")
+        fail(USAGE_CODE, printable(f"there is no user {user}"), "see --user")
     except OSError as error:
         why = (error.strerror or str(error)).lower()
-        fail(WRONG_CODE, printable(f"cannot become {user}: {why}"), "only root can: try sudo")
+        fail(USAGE_CODE, printable(f"cannot become {user}: {why}"), "only root can: try sudo")
     return user
 
 
 async def _run(probes: Mapping[int, tuple[Probe, int]]) -> dict[int, ProbeOutcome]:
     """Run all probes at the same time, each with its own timeout."""
     async with asyncio.TaskGroup() as group:
-        runs = {p: group.create_task(_within(group, *probes[p])) for p in probes}
+        runs = {p: group.create_task(_run_with_timeout(group, *probes[p])) for p in probes}
     return {index: run.result() for index, run in runs.items()}
 
 
-async def _within(group: asyncio.TaskGroup, probe: Probe, timeout_ms: int) -> ProbeOutcome:
+async def _run_with_timeout(
+    group: asyncio.TaskGroup, probe: Probe, timeout_ms: int
+) -> ProbeOutcome:
     run = group.create_task(probe.run())
     try:
         await asyncio.wait((run,), timeout=timeout_ms / 1000)
@@ -138,17 +140,17 @@ async def _within(group: asyncio.TaskGroup, probe: Probe, timeout_ms: int) -> Pr
             return run.result()
         text = f"timed out after {timeout_ms} ms: {probe.doing}"
         run.cancel()
-        await asyncio.wait((run,), timeout=LET_GO_S)
+        await asyncio.wait((run,), timeout=CANCEL_TIMEOUT_S)
         return ProbeOutcome(ok=False, detail=text)
     finally:
         probe.close()
 
 
 def _processes(probe: ProbePlan) -> ProbeResult:
-    """Look at all processes once; each prefix must match enough processes, as in the daemon."""
+    """Scan the process table once and require `min_count` matches for each command prefix."""
     rule = matching.ProcessRule.of(probe.options)
     lines: list[str] = []
-    said: list[str] = []
+    details: list[str] = []
     counts = []
     for prefix in rule.prefixes or (None,):
         result = matching.scan_once(rule if prefix is None else rule._replace(prefixes=(prefix,)))
@@ -156,31 +158,31 @@ def _processes(probe: ProbePlan) -> ProbeResult:
         counts.append(len(found))
         lines += [f"{match.pid:>7} {match.command}" for match in found[:SHOWN_MAX]]
         lines += [f"and {more} more"] if more > 0 else []
-        lines += _alike(prefix) if prefix and not found else []
-        said.append(f"{len(found)} of {result.what}")
-        said += [result.fault] if result.fault else []
-    said.append(f"at least {rule.min_count} wanted")
+        lines += _similar_processes(prefix) if prefix and not found else []
+        details.append(f"{len(found)} of {result.what}")
+        details += [result.fault] if result.fault else []
+    details.append(f"at least {rule.min_count} wanted")
     if os.geteuid() != 0 and not procfs.read("/proc/1/stat", 16):
-        said.append(BLIND)
-    return ProbeResult("process", min(counts) >= rule.min_count, "; ".join(said), tuple(lines))
+        details.append(HIDEPID_HINT)
+    return ProbeResult("process", min(counts) >= rule.min_count, "; ".join(details), tuple(lines))
 
 
-def _alike(prefix: str) -> list[str]:
-    """Return processes that were probably meant by a prefix without a match."""
+def _similar_processes(prefix: str) -> list[str]:
+    """Return output lines that suggest similar processes for a prefix that matched none."""
     name, found = matching.alike(prefix)
     if not found:
         return []
     lines = [f"no command line begins with {prefix!r}; {name} is in:"]
-    return lines + [f"{match.pid:>7} {match.command}" for match in found[:ALIKE_MAX]]
+    return lines + [f"{match.pid:>7} {match.command}" for match in found[:SIMILAR_MAX]]
 
 
-def _print(plan: CheckPlan, findings: Sequence[ProbeResult], looking_as: str) -> None:
-    verdict = "UP" if all(finding.ok for finding in findings) else "DOWN"
-    user = f", looking as {looking_as}" if looking_as else ""
+def _print(plan: CheckPlan, results: Sequence[ProbeResult], run_as: str) -> None:
+    verdict = "UP" if all(result.ok for result in results) else "DOWN"
+    user = f", looking as {run_as}" if run_as else ""
     action = plan.on_fail.kind + (f":-{plan.on_fail.by}" if plan.on_fail.kind == "priority" else "")
     click.echo(f"{plan.name}: {verdict} (on_fail {action}, when {plan.when}{user})")
-    for finding in findings:
-        mark = "up  " if finding.ok else "DOWN"
-        click.echo(printable(f"  {mark} {finding.kind}: {finding.detail}"))
-        for line in finding.lines:
+    for result in results:
+        mark = "up  " if result.ok else "DOWN"
+        click.echo(printable(f"  {mark} {result.kind}: {result.detail}"))
+        for line in result.lines:
             click.echo(printable(f"       {line}")[:LINE_SIZE_MAX])

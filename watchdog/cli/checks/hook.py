@@ -1,9 +1,8 @@
-"""`quorumdog hook test`: runs a hook with an example event, as the guardian would.
+"""`quorumdog hook test`: run a hook with a sample event, as the guardian would.
 
-Rule: the guardian's own functions create arguments, environment and event. This process becomes
-the hook (execve). If the daemon's unit is installed, systemd runs the hook instead, with the
-restrictions of that unit. In both cases output and exit code are those of the hook. See
-docs/hooks.md.
+The guardian's own functions build the arguments, environment and event. If the daemon's unit is
+installed, systemd runs the hook in that unit's sandbox; otherwise this process executes the hook
+with execve. Either way the output and exit code are the hook's. See docs/hooks.md.
 """
 
 import json
@@ -33,21 +32,20 @@ UMASK: Final = 0o077
 
 
 class HookTestCommand(click.Command):
-    """The command; it also accepts spellings such as `de-escalation` and `Escalation`."""
+    """The `hook test` command, which also accepts spellings such as `de-escalation`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse as click does, after correcting the spelling of the hook."""
-        kinds = {_bare(kind): kind for kind in KINDS}
-        return super().parse_args(ctx, [kinds.get(_bare(word), word) for word in args])
+        kinds = {_normalize(kind): kind for kind in KINDS}
+        return super().parse_args(ctx, [kinds.get(_normalize(word), word) for word in args])
 
 
-def _bare(word: str) -> str:
+def _normalize(word: str) -> str:
     return word.lower().replace("-", "").replace("_", "")
 
 
 @click.group(cls=HintingGroup)
 def command() -> None:
-    """Try a hook with a made-up event."""
+    """Test a hook with a sample event."""
 
 
 @command.command(cls=HookTestCommand)
@@ -55,36 +53,36 @@ def command() -> None:
 @click.option("--config", "file", default=DEFAULT_FILE, show_default=True, help=FILE_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--dry-run", is_flag=True, help="Only print what would run.")
-@click.option("--here", is_flag=True, help="Without the restrictions of the daemon's unit.")
+@click.option("--here", is_flag=True, help="Run without the daemon unit's restrictions.")
 def test(*, kind: str, file: str, node: str | None, dry_run: bool, here: bool) -> None:
-    """Run a configured hook once, with its environment, its event on stdin and its time bound.
+    """Run a configured hook once, with its environment, its event on stdin and its timeout.
 
-    Where the daemon's unit is installed, its restrictions bind the hook as they will in a real
-    escalation; otherwise a line on stderr says that they did not.
+    If the daemon's systemd unit is installed, the hook runs with the unit's restrictions, as in a
+    real escalation. Otherwise a line on stderr reports that it ran without them.
 
-    The exit code is the hook's; 142 or "Alarm clock" means that it took too long.
-    Services that it starts or stops are really started or stopped.
+    The exit code is the hook's; 142 or "Alarm clock" means that it timed out. This is not a
+    simulation: the hook really starts or stops its services.
     """
     loaded = loaded_or_exit(file)
     plan = _plan(loaded, node)
     argv = plan["hooks"][kind]
     if argv is None:
         fail(FAILED_CODE, f"no {kind} hook is configured in {file}", f"add `{kind}` to [hooks]")
-    facts = event_of(plan, kind)
-    environment, event = environment_of(facts), json.dumps(facts)
-    unit = "as wanted" if here else under_unit.installed(file)
+    data = event_of(plan, kind)
+    environment, event = environment_of(data), json.dumps(data)
+    unit = "disabled by --here" if here else under_unit.installed(file)
     if dry_run:
         _print(argv, environment, event, plan["hooks"]["user"], unit)
         return
-    words = _words(plan, argv, kind)
-    _feed(event)
+    command_line = _command_line(plan, argv, kind)
+    _set_stdin(event)
     if isinstance(unit, under_unit.InstalledUnit):
         click.echo(f"(with the restrictions of {unit.name}; --here runs it without)", err=True)
-        sys.exit(under_unit.run(unit, _bounded(words, environment)))
+        sys.exit(under_unit.run(unit, _with_env_and_timeout(command_line, environment)))
     if not here:
         click.echo(f"(without the restrictions of a unit: {unit})", err=True)
     signal.setitimer(signal.ITIMER_REAL, int(environment["QUORUMDOG_DEADLINE_MS"]) / 1000)
-    _become(words, environment)
+    _exec(command_line, environment)
 
 
 def _plan(loaded: LoadedConfig, node: str | None) -> dict[str, Any]:
@@ -99,27 +97,27 @@ def _parsed(plan: Mapping[str, Any]) -> Plan:
 
 
 def event_of(plan: Mapping[str, Any], kind: str) -> dict[str, str | int]:
-    """Return an example event, which the hook gets as JSON; only state_change has states."""
+    """Return the sample event that the hook receives as JSON on stdin."""
     old, new = ("STANDBY", "COORDINATOR") if kind == "state_change" else ("", "")
-    facts = hook_start.HookData(
+    data = hook_start.HookData(
         event=kind,
         epoch=1,
-        deadline_ms=_bound_ms(plan, kind),
+        deadline_ms=_timeout_ms(plan, kind),
         reason="test",
         old_state=old,
         new_state=new,
         new_coordinator=plan["node"] if new else "",
     )
-    return hook_start.stdin_payload(_parsed(plan), facts)
+    return hook_start.stdin_payload(_parsed(plan), data)
 
 
 def environment_of(event: Mapping[str, str | int]) -> dict[str, str]:
-    """Return the whole environment of the hook, with the same facts as the event."""
+    """Return the hook's complete environment, derived from `event`."""
     return hook_start.environment(event)
 
 
-def _bound_ms(plan: Mapping[str, Any], kind: str) -> int:
-    """Return the time limit in ms; a state_change hook has that of an escalation."""
+def _timeout_ms(plan: Mapping[str, Any], kind: str) -> int:
+    """Return the hook's timeout. A state_change hook uses the escalation timeout."""
     name = "de_escalation" if kind == "de_escalation" else "escalation"
     return int(plan["hooks"][f"{name}_timeout_ms"])
 
@@ -141,28 +139,28 @@ def _print(
     click.echo(f"stdin: {event}")
 
 
-def _words(plan: Mapping[str, Any], argv: Sequence[str], kind: str) -> list[str]:
-    """Return the guardian's arguments; ends the program if the guardian would refuse the hook."""
-    made = _parsed(plan)
-    account = hook_start.user_of(made)
-    if refusal := hook_start.problem(made, tuple(argv), account):
+def _command_line(plan: Mapping[str, Any], argv: Sequence[str], kind: str) -> list[str]:
+    """Return the command line that the guardian would run, or exit if it would reject the hook."""
+    parsed = _parsed(plan)
+    account = hook_start.user_of(parsed)
+    if refusal := hook_start.problem(parsed, tuple(argv), account):
         what, _, advice = refusal.removeprefix(f"hook {argv[0]}: ").partition("; ")
         fail(FAILED_CODE, f"the hook {argv[0]} cannot be run: {what}", advice or "see hooks.md")
     if account and os.geteuid() not in {0, account.uid}:
-        fail(FAILED_CODE, f"the hook runs as {account.name}", "only root can try that: use sudo")
+        fail(FAILED_CODE, f"the hook runs as {account.name}", "only root can test it: use sudo")
     return hook_start.command(tuple(argv), kind, account if os.geteuid() == 0 else None)
 
 
-def _bounded(words: Sequence[str], environment: Mapping[str, str]) -> list[str]:
-    """Add environment and time limit as arguments, because systemd passes on neither."""
-    given = [f"{name}={value}" for name, value in environment.items()]
-    bound_s = int(environment["QUORUMDOG_DEADLINE_MS"]) / 1000
-    timer = ["timeout", "--preserve-status", "--signal=ALRM", "--kill-after=1", str(bound_s)]
-    return ["/usr/bin/env", "-i", *given, *timer, *words]
+def _with_env_and_timeout(command_line: Sequence[str], environment: Mapping[str, str]) -> list[str]:
+    """Wrap a command in `env` and `timeout`, because systemd passes on no environment or timer."""
+    variables = [f"{name}={value}" for name, value in environment.items()]
+    timeout_s = int(environment["QUORUMDOG_DEADLINE_MS"]) / 1000
+    timer = ["timeout", "--preserve-status", "--signal=ALRM", "--kill-after=1", str(timeout_s)]
+    return ["/usr/bin/env", "-i", *variables, *timer, *command_line]
 
 
-def _feed(event: str) -> None:
-    """Make the event our standard input."""
+def _set_stdin(event: str) -> None:
+    """Replace this process's standard input with `event`."""
     stdin = os.memfd_create("event", 0)
     os.write(stdin, event.encode() + b"\n")
     os.lseek(stdin, 0, os.SEEK_SET)
@@ -170,14 +168,13 @@ def _feed(event: str) -> None:
     os.close(stdin)
 
 
-def _become(words: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
+def _exec(command_line: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
     os.chdir("/")
     os.umask(UMASK)
-    signal.signal(
-        signal.SIGPIPE, signal.SIG_DFL
-    )  # Python ignores SIGPIPE; the hook would inherit that
+    # Python ignores SIGPIPE, and the hook would inherit that.
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     try:
-        os.execvpe(words[0], list(words), dict(environment))
+        os.execvpe(command_line[0], list(command_line), dict(environment))
     except OSError as error:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        fail(FAILED_CODE, f"{words[0]} cannot be run: {error.strerror}")
+        fail(FAILED_CODE, f"{command_line[0]} cannot be run: {error.strerror}")

@@ -1,7 +1,7 @@
-"""`quorumdog inform`: reports a node as dead or alive, from a shell, as an external lifecheck does.
+"""`quorumdog inform`: report a node as dead or alive, as an external lifecheck does.
 
-The report stands until the opposite is reported or, for another node, until the daemon of that node
-starts again. The coordinator moves only if a quorum of nodes has the same report.
+A report holds until the opposite is reported or, for a remote node, until that node's daemon
+restarts. The coordinator changes only if a quorum of nodes has the same report.
 """
 
 import click
@@ -21,9 +21,11 @@ from watchdog.cli.common.local import (
 @click.command(cls=HintingCommand)
 @click.argument("name", metavar="NODE")
 @click.argument("verdict", type=click.Choice(["dead", "alive"], case_sensitive=False))
-@click.option("-m", "--message", default="", callback=text, help="Why, for the log and `status`.")
+@click.option(
+    "-m", "--message", default="", callback=text, help="A reason for the log and `status`."
+)
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help="The node that is expected to take the word.")
+@click.option("--node", metavar="NAME", help="Fail unless the local daemon is this node.")
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 @click.option("--socket", metavar="PATH", help=SOCKET_HELP)
 def command(
@@ -36,13 +38,13 @@ def command(
     settings: tuple[str, ...],
     socket: str | None,
 ) -> None:
-    """Tell this machine's daemon that a node is dead or alive.
+    """Report a node to the local daemon as dead or alive.
 
-    NODE is a name from the configuration, or an address that `status` shows. Said of this
-    machine's own node, `dead` keeps it from leading; said of another one, it counts as this node's
-    vote on it: only when nodes of quorum weight say the same does the coordinator give way.
+    NODE is a configured name, or an address shown by `status`. Reporting the local node as dead
+    makes it ineligible as coordinator. A report about another node counts as one vote: the
+    coordinator steps down only when a quorum of nodes reports it dead.
 
-    Exit code: 0 taken, 1 refused (the reason is printed), 3 the daemon is unreachable.
+    Exit code: 0 accepted, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
     daemon = find(config, node, settings, socket)
     is_name = name.islower() and not name.replace(".", "").isdigit() and ":" not in name

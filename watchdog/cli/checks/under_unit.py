@@ -1,7 +1,7 @@
-"""Runs a program under the restrictions of the installed systemd unit, as the daemon runs hooks.
+"""Runs a program in the sandbox of the daemon's systemd unit, as hooks run in production.
 
-Rule: systemd is asked for the properties, so drop-ins and specifiers count as for the daemon.
-Properties about starting, stopping and creating folders are left out.
+The properties are queried from systemd, so drop-ins and specifiers apply as they do for the daemon.
+Properties that control starting, stopping and directory creation are omitted.
 """
 
 import contextlib
@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 from watchdog.cli.common.local import CONFIG_FILE
 
 BOOTED: Final = "/run/systemd/system"
-"""This directory exists if systemd runs the machine (sd_booted(3))."""
-ASKED_S: Final = 10.0
+"""This directory exists if the host was booted with systemd (sd_booted(3))."""
+SYSTEMCTL_TIMEOUT_S: Final = 10.0
 _instance: Final = re.compile(r"/etc/quorumdog/([^/]+)/quorumdog\.conf").fullmatch
 SHARED: Final = (
     "User", "Group", "SupplementaryGroups", "UMask",
@@ -33,9 +33,9 @@ SHARED: Final = (
     "LimitNOFILE", "LimitNPROC", "LimitFSIZE", "TasksMax", "MemoryMax",
 )  # fmt: skip
 """Properties that also restrict the programs started by the service."""
-FOLDERS: Final = {"RuntimeDirectory": "/run", "StateDirectory": "/var/lib"}
-"""Folders of the service: they stay writable, but this second unit must not remove them."""
-MEANT_EMPTY: Final = ("CapabilityBoundingSet",)
+DIRECTORIES: Final = {"RuntimeDirectory": "/run", "StateDirectory": "/var/lib"}
+"""The service's directories, which the transient unit may write to but must not remove."""
+EMPTY_MEANS_NONE: Final = ("CapabilityBoundingSet",)
 """Properties whose empty value means "none"; for the others it means "not set"."""
 
 
@@ -50,7 +50,7 @@ class InstalledUnit(NamedTuple):
 
 
 def unit_of(file: str) -> str:
-    """Return the name of the unit that runs this configuration; "" if there is none."""
+    """Return the name of the unit that uses the configuration `file`, or "" if there is none."""
     path = os.path.normpath(Path(file).absolute())
     if path == CONFIG_FILE:
         return "quorumdog.service"
@@ -59,57 +59,57 @@ def unit_of(file: str) -> str:
 
 
 def installed(file: str) -> InstalledUnit | str:
-    """Return the unit with its restrictions, or the reason why that is not possible."""
+    """Return the unit for the configuration `file`, or a message on why it cannot be used."""
     name = unit_of(file)
     if not name:
-        return "no unit runs this file"
+        return "no unit uses this configuration file"
     if not Path(BOOTED).is_dir() or not shutil.which("systemd-run"):
-        return "systemd does not run this machine"
-    names = ",".join(("LoadState", *SHARED, *FOLDERS))
+        return "this host does not run systemd"
+    names = ",".join(("LoadState", *SHARED, *DIRECTORIES))
     try:
         answer = _systemctl("show", name, f"--property={names}")
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"systemd does not answer: {error}"
-    said = dict(line.split("=", 1) for line in answer.splitlines() if "=" in line)
-    if said.get("LoadState") != "loaded":
+    values = dict(line.split("=", 1) for line in answer.splitlines() if "=" in line)
+    if values.get("LoadState") != "loaded":
         return f"{name} is not installed"
     if os.geteuid() != 0:
-        return f"only root can have those of {name}"
-    return InstalledUnit(name, tuple(_properties(said)))
+        return f"only root can apply the restrictions of {name}"
+    return InstalledUnit(name, tuple(_properties(values)))
 
 
-def _properties(said: Mapping[str, str]) -> Iterator[str]:
+def _properties(values: Mapping[str, str]) -> Iterator[str]:
     for name in SHARED:
-        value = said.get(name, "")
-        if name in said and (value or name in MEANT_EMPTY):
+        value = values.get(name, "")
+        if name in values and (value or name in EMPTY_MEANS_NONE):
             yield f"{name}={value}"
-    for name, root in FOLDERS.items():
-        for folder in said.get(name, "").split():
-            yield f"ReadWritePaths=-{root}/{folder.partition(':')[0]}"
+    for name, root in DIRECTORIES.items():
+        for directory in values.get(name, "").split():
+            yield f"ReadWritePaths=-{root}/{directory.partition(':')[0]}"
 
 
-def run(unit: InstalledUnit, words: Sequence[str]) -> int:
-    """Run `words` under the restrictions, with our input and output. Return the exit code.
+def run(unit: InstalledUnit, argv: Sequence[str]) -> int:
+    """Run `argv` with the unit's restrictions and the caller's stdio, and return its exit code.
 
-    It uses files and a oneshot service, because systemd-run's --pipe and --wait need D-Bus, which a
-    small machine may not have.
+    This uses a oneshot service and /proc paths, because systemd-run's --pipe and --wait need D-Bus,
+    which a minimal host may lack.
     """
     name = f"quorumdog-hook-test-{os.getpid()}.service"
-    given = [f"--property=StandardInput=file:/proc/{os.getpid()}/fd/0"]
-    given += [f"--property=Standard{name}={_place(fd)}" for fd, name in OUTPUTS.items()]
-    given += [f"--property={text}" for text in unit.properties]
-    given.append(
-        "--property=KillMode=process"
-    )  # processes that the hook leaves running must survive
-    given.append("--property=DefaultDependencies=no")  # start only the hook, no other unit
-    escaped = [word.replace("$", "$$") for word in words]  # systemd would replace variables
+    properties = [f"--property=StandardInput=file:/proc/{os.getpid()}/fd/0"]
+    properties += [
+        f"--property=Standard{name}={_output_target(fd)}" for fd, name in OUTPUTS.items()
+    ]
+    properties += [f"--property={text}" for text in unit.properties]
+    properties.append("--property=KillMode=process")  # the hook's background processes must survive
+    properties.append("--property=DefaultDependencies=no")  # start only the hook, no other unit
+    escaped = [word.replace("$", "$$") for word in argv]  # systemd would replace variables
     options = ["--quiet", f"--unit={name}", "--service-type=oneshot"]
     try:
-        done = subprocess.run(["systemd-run", *options, *given, "--", *escaped], check=False)
+        done = subprocess.run(["systemd-run", *options, *properties, "--", *escaped], check=False)
     except KeyboardInterrupt:
         _systemctl("kill", "--signal=KILL", name)
         raise
-    for fd in OUTPUTS:  # the file position is shared: move it behind the hook's output
+    for fd in OUTPUTS:  # the file offset is shared: move it past the hook's output
         with contextlib.suppress(OSError):
             os.lseek(fd, 0, os.SEEK_END)
     if done.returncode == 0:
@@ -119,15 +119,19 @@ def run(unit: InstalledUnit, words: Sequence[str]) -> int:
     return int(code) if code.isdigit() and int(code) else done.returncode
 
 
-def _place(fd: int) -> str:
-    """Return our output as a path for the service; a socket cannot be opened that way."""
+def _output_target(fd: int) -> str:
+    """Return the StandardOutput= value for `fd`: its /proc path, or the journal for a socket."""
     is_socket = stat.S_ISSOCK(os.fstat(fd).st_mode)
     return "journal" if is_socket else f"append:/proc/{os.getpid()}/fd/{fd}"
 
 
-def _systemctl(*words: str) -> str:
+def _systemctl(*argv: str) -> str:
     """Return the output of systemctl. Raises OSError or TimeoutExpired if it does not answer."""
     done = subprocess.run(
-        ["systemctl", *words], capture_output=True, text=True, timeout=ASKED_S, check=False
+        ["systemctl", *argv],
+        capture_output=True,
+        text=True,
+        timeout=SYSTEMCTL_TIMEOUT_S,
+        check=False,
     )
     return done.stdout

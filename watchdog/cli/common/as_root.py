@@ -1,7 +1,7 @@
-"""Returns the command that the user typed, in the form in which root must type it.
+"""Builds the command line to suggest when a command needs root privileges.
 
-Rule: the result can be copied. `sudo` searches programs in its own list of folders, so a command
-from elsewhere, such as a virtual environment, gets its full path.
+The result can be pasted into a shell. `sudo` searches only its own `secure_path`, so a program
+installed elsewhere, such as in a virtual environment, is given with its full path.
 """
 
 import shlex
@@ -15,7 +15,7 @@ SUDO_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 
 
 def as_root(argv: list[str] | None = None) -> str:
-    """Return the same command with `sudo`, or with a note if there is no `sudo`."""
+    """Return the current command line prefixed with `sudo`, or with "as root:" without sudo."""
     program, *words = argv or sys.argv
     name = Path(program).name
     if shutil.which(name, path=SUDO_PATH) is None:

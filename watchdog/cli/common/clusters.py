@@ -1,9 +1,9 @@
-"""Finds the clusters that have files on this machine, and the paths of each.
+"""Discovers the clusters configured on this host, and their ports and directories.
 
-Rule: the first cluster uses /etc/quorumdog/quorumdog.conf and the default directories. A further
-cluster NAME has its file and key in /etc/quorumdog/NAME, its state in /var/lib/quorumdog-NAME, its
-socket in /run/quorumdog-NAME, and the unit quorumdog@NAME. Only tomllib is used here, so that
-`quorumdog --cluster NAME status` is as fast as `status`.
+The first cluster uses /etc/quorumdog/quorumdog.conf and the default directories. An additional
+cluster NAME has its configuration and key in /etc/quorumdog/NAME, its state in
+/var/lib/quorumdog-NAME, its socket in /run/quorumdog-NAME, and the unit quorumdog@NAME. This module
+parses with tomllib alone, so that `--cluster NAME` does not slow `status` down.
 """
 
 import contextlib
@@ -36,7 +36,7 @@ class LocalCluster(NamedTuple):
 
 
 class ClusterDefaults(NamedTuple):
-    """Ports and directories for a new cluster: the defaults, unless another cluster has them."""
+    """Ports and directories for a new cluster that do not collide with other local clusters."""
 
     port: int = PORT
     http_port: int = HTTP_PORT
@@ -47,19 +47,19 @@ class ClusterDefaults(NamedTuple):
 
 
 def instance_of(file: Path, directory: Path = DIRECTORY) -> str:
-    """Return NAME if the file belongs to a further cluster (quorumdog@NAME); otherwise ""."""
-    is_further = file.name == FILE_NAME and file.parent.parent == directory
-    return file.parent.name if is_further else ""
+    """Return the NAME of the quorumdog@NAME unit that uses `file`, or "" if there is none."""
+    is_instance = file.name == FILE_NAME and file.parent.parent == directory
+    return file.parent.name if is_instance else ""
 
 
 def unit_of(file: Path) -> str:
-    """Return the systemd unit for the cluster of this file, as users type it."""
+    """Return the systemd unit that uses the configuration `file`, without `.service`."""
     instance = instance_of(file)
     return f"quorumdog@{instance}" if instance else "quorumdog"
 
 
 def run_dir_of(file: Path) -> str:
-    """Return the directory of the control socket, without reading the file."""
+    """Return the default control socket directory for a configuration file, from its path alone."""
     instance = instance_of(file)
     return f"{RUN_DIR}-{instance}" if instance else RUN_DIR
 
@@ -74,42 +74,44 @@ def port_in(run_dir: str) -> int:
 
 
 def find(name: str, directory: Path = DIRECTORY) -> Path | None:
-    """Return the file of the cluster with this name; None if there is none.
+    """Return the configuration file of the cluster `name`, or None if there is none.
 
-    If we may not read the directory, return the path that a further cluster would have.
+    If `directory` is not readable, return the path that an additional cluster would have.
     """
-    further = directory / name / FILE_NAME
+    instance_file = directory / name / FILE_NAME
     with contextlib.suppress(PermissionError):
-        if further.exists():
-            return further
+        if instance_file.exists():
+            return instance_file
         return next((c.file for c in known(directory) if c.name == name), None)
-    return further
+    return instance_file
 
 
 def known(directory: Path = DIRECTORY, others: Iterable[Path] = ()) -> Iterator[LocalCluster]:
-    """Yield every cluster with a file in `directory`, in one of its subdirectories, or in `others`.
+    """Yield the clusters configured in `directory`, in its subdirectories, or by files in `others`.
 
-    Directories with a similar name, such as /etc/quorumdog2, are included.
+    Directories with a similar name, such as /etc/quorumdog2, are searched too.
     """
-    alike = [f for f in _below(directory.parent) if f.parent.name.startswith(directory.name)]
-    files = [directory / FILE_NAME, *_below(directory), *alike, *others]
+    similar = [
+        f for f in _files_below(directory.parent) if f.parent.name.startswith(directory.name)
+    ]
+    files = [directory / FILE_NAME, *_files_below(directory), *similar, *others]
     for file in dict.fromkeys(files):
         found = _read(file)
         if found:
             yield found
 
 
-def siblings(folder: Path) -> list[Path]:
-    """Return the files of clusters whose directories are beside this one."""
-    return [file for file in _below(folder.parent) if file.parent != folder]
+def siblings(target: Path) -> list[Path]:
+    """Return the configuration files found in the sibling directories of `target`."""
+    return [file for file in _files_below(target.parent) if file.parent != target]
 
 
-def free_resources(name: str, folder: Path, found: Iterable[LocalCluster]) -> ClusterDefaults:
-    """Return ports and directories for a new cluster in `folder` that no other cluster uses."""
-    others = [cluster for cluster in found if cluster.file.parent != folder]
+def free_resources(name: str, target: Path, found: Iterable[LocalCluster]) -> ClusterDefaults:
+    """Return ports and directories for a new cluster in `target` that no other cluster uses."""
+    others = [cluster for cluster in found if cluster.file.parent != target]
     ports = {port for cluster in others for port in cluster.ports}
-    folders = {directory for cluster in others for directory in cluster.folders}
-    instance = instance_of(folder / FILE_NAME)
+    folders = {path for cluster in others for path in cluster.folders}
+    instance = instance_of(target / FILE_NAME)
 
     def free(port: int) -> int:
         chosen = next(
@@ -134,8 +136,8 @@ def free_resources(name: str, folder: Path, found: Iterable[LocalCluster]) -> Cl
     )
 
 
-def _below(directory: Path) -> list[Path]:
-    """Return the configuration files in the subdirectories that we may list."""
+def _files_below(directory: Path) -> list[Path]:
+    """Return the configuration files in the immediate subdirectories of `directory`."""
     try:
         with os.scandir(directory) as entries:
             names = sorted(entry.name for entry, _ in zip(entries, range(LISTED_MAX), strict=False))
@@ -169,7 +171,7 @@ def _cluster(file: Path, data: dict[str, Any]) -> LocalCluster:
         file,
         str(cluster.get("name", "")),
         frozenset(port for port in ports if isinstance(port, int)),
-        frozenset(str(folder) for folder in folders),
+        frozenset(map(str, folders)),
         frozenset(str(vip.get("address", "")).partition("/")[0] for vip in vips),
     )
 

@@ -1,7 +1,7 @@
-"""Functions for verbs that read the whole configuration: load it, and print its faults.
+"""Loads the full configuration for a command and prints its errors.
 
-Rule: all faults are printed to stderr at once; the exit code is 2, or 3 if the file is unreadable.
-This module imports pydantic, so fast verbs such as `status` use `local` instead.
+All errors go to stderr together. The exit code is 2, or 3 if the file is unreadable. This module
+imports pydantic, so commands that must start quickly, such as `status`, use `local` instead.
 """
 
 import os
@@ -16,12 +16,12 @@ from watchdog.config.load import LoadedConfig, load
 from watchdog.config.options import OPTIONS
 
 FILE_HELP: Final = "The configuration file."
-NODE_HELP: Final = "Which node this is; otherwise found by its address."
-SET_HELP: Final = "Replace one option of the file, such as cluster.port=9001; may be repeated."
+NODE_HELP: Final = "The name of the local node; by default detected from its address."
+SET_HELP: Final = "Override a configuration option, such as cluster.port=9001; may be repeated."
 
 
 def flags_of(settings: Iterable[str]) -> dict[str, str]:
-    """Return `--set KEY=VALUE` options as a dict; ends the program (2) if one is malformed."""
+    """Parse `--set KEY=VALUE` options into a dict. Raise UsageError if one is malformed."""
     found = {}
     for setting in settings:
         key, equals, value = setting.partition("=")
@@ -34,7 +34,7 @@ def flags_of(settings: Iterable[str]) -> dict[str, str]:
 
 
 def loaded_or_exit(file: str, settings: Iterable[str] = ()) -> LoadedConfig:
-    """Return the valid configuration; otherwise print all faults and end the program."""
+    """Load and validate the configuration, or print all its errors and exit."""
     try:
         return load(file, env=os.environ, flags=flags_of(settings))
     except ConfigError as error:
@@ -42,7 +42,7 @@ def loaded_or_exit(file: str, settings: Iterable[str] = ()) -> LoadedConfig:
 
 
 def refuse(error: ConfigError) -> NoReturn:
-    """Print all faults, and end the program with the exit code of the error."""
+    """Print all configuration errors and exit with `error.exit_code`."""
     for fault in error.errors:
         click.echo(str(fault), err=True)
     count = len(error.errors)
@@ -51,12 +51,10 @@ def refuse(error: ConfigError) -> NoReturn:
 
 
 def warn(warnings: Iterable[ConfigDiagnostic], *, err: bool = True) -> None:
-    """Print warnings."""
     for warning in warnings:
         click.echo(f"warning: {warning}", err=err)
 
 
 def note(notices: Iterable[ConfigDiagnostic]) -> None:
-    """Print notices."""
     for notice in notices:
         click.echo(f"notice: {notice}")

@@ -1,6 +1,6 @@
-"""Handles what people type: an extra word, a node by its address, text of an old terminal.
+"""Tolerant argument parsing: hints for stray arguments, nodes by address, Latin-1 input.
 
-Rule: input with only one possible meaning is accepted; otherwise the error says what to type.
+Unambiguous input is accepted. Otherwise the error message suggests the correct command.
 """
 
 import os
@@ -11,38 +11,36 @@ from typing import Any, Final
 import click
 
 HINTS: Final = {
-    "status": "it shows the cluster as this machine's node sees it: run it on the other node",
+    "status": "it shows the local node's view of the cluster: run it on the other node",
     "nodes": "it lists all nodes; to change them: `quorumdog node --help`",
     "wait": "for a coordinator: `quorumdog wait --coordinator {word}`",
-    "form": "it is about this machine's node, and takes no name",
-    "run": "which node this is: `--node {word}`",
+    "form": "it applies to the local node and takes no name",
+    "run": "to select the local node: `--node {word}`",
 }
 GROUP_HINTS: Final = {
     "service": "the name comes last: `quorumdog service restart NAME`",
     "node": "to list the members: `quorumdog status`",
-    "hook": "to try one: `quorumdog hook test escalation`",
-    "key": "to make one: `quorumdog key gen`; to replace it: `quorumdog key rotate`",
+    "hook": "to test a hook: `quorumdog hook test escalation`",
+    "key": "to generate a key: `quorumdog key gen`; to replace it: `quorumdog key rotate`",
 }
 
 
 class HintingGroup(click.Group):
-    """A group that explains what to type for an unknown word."""
+    """A click group that suggests the correct usage for an unknown subcommand."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve as click does, but explain what to type for an unknown word."""
         if args and args[0] not in self.commands and not args[0].startswith("-"):
             words, hint = ", ".join(self.commands), GROUP_HINTS[ctx.info_name or ""]
-            ctx.fail(f"`{ctx.info_name}` knows no {args[0]!r}, only {words}; {hint}")
+            ctx.fail(f"`{ctx.info_name}` has no subcommand {args[0]!r}, only {words}; {hint}")
         return super().resolve_command(ctx, args)
 
 
 class HintingCommand(click.Command):
-    """A command that explains what to type instead of an extra word."""
+    """A click command that suggests the correct usage for an unexpected argument."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse as click does, but explain extra words."""
         ctx.allow_extra_args = True
         super().parse_args(ctx, args)
         if ctx.args and not ctx.resilient_parsing:
@@ -55,7 +53,7 @@ class HintingCommand(click.Command):
 
 
 def is_file(word: str) -> bool:
-    """True if the word looks like the name of a file."""
+    """Return whether a command-line argument looks like a file name."""
     return "/" in word or word.endswith((".conf", ".toml")) or Path(word).is_file()
 
 

@@ -1,7 +1,7 @@
-"""How fast verbs such as `status` find the daemon on this machine and send requests to it.
+"""Finds the local daemon's control socket and sends requests to it.
 
-They read only three values of the configuration, with `tomllib` alone: `status` must answer within
-100 ms, and also if other parts of the file have faults, which only `check` reports.
+Only three configuration values are read, with `tomllib` alone: `status` must finish within 100 ms,
+and must work even if the rest of the configuration file has errors.
 """
 
 import os
@@ -24,11 +24,11 @@ from watchdog.status import legacy
 CONFIG_FILE: Final = "/etc/quorumdog/quorumdog.conf"
 RUN_DIR: Final = "/run/quorumdog"
 PORT: Final = 9000
-CONFIG_HELP: Final = "The cluster's file."
-NODE_HELP: Final = "The node that is expected to answer."
-SET_HELP: Final = "As given to `run`; cluster.run_dir and cluster.port matter here."
-SOCKET_HELP: Final = "The control socket, instead of the one that follows from the file."
-SUDO: Final = "it is for root and the group of [ipc] group: try `sudo quorumdog ...`"
+CONFIG_HELP: Final = "The configuration file."
+NODE_HELP: Final = "Fail unless the local daemon is this node."
+SET_HELP: Final = "The overrides passed to `run`; only cluster.run_dir and cluster.port are used."
+SOCKET_HELP: Final = "The control socket; by default derived from the configuration file."
+SUDO: Final = "only root and members of the [ipc] group have access: try `sudo quorumdog ...`"
 T = TypeVar("T")
 UNREACHABLE_CODE: Final = 3
 REFUSED_CODE: Final = 1
@@ -36,7 +36,7 @@ REFUSED_CODE: Final = 1
 
 @dataclass(frozen=True, slots=True)
 class DaemonSocket:
-    """The control socket of the daemon, and the key that it needs, if any."""
+    """A client for the local daemon's control socket that exits with a message on errors."""
 
     socket: Path
     key: str | None
@@ -50,44 +50,45 @@ class DaemonSocket:
         timeout_s: float = 5.0,
         typed: str = "",
     ) -> dict[str, Any]:
-        """Return the body of the reply; on an error print it and end the program (3; 1 if refused).
+        """Send a request and return the reply body.
 
-        `typed` is the name of the verb for the user, if it is another one.
+        Exit with 3 if the daemon is unreachable and with 1 if it refuses. `typed` is the command
+        name to show in error messages, if it differs from `verb`.
         """
-        return self._or_end(
+        return self._call_or_exit(
             typed or verb,
             lambda: client.call(self.socket, verb, fields, key=self.key, timeout_s=timeout_s),
         )
 
     def nodes(self) -> dict[str, Any]:
         """Return the node list as pgpool's clients get it; the answering node is first."""
-        body = self._or_end("nodes", lambda: client.nodes(self.socket, key=self.key))
-        self._expect(_first(body))
+        body = self._call_or_exit("nodes", lambda: client.nodes(self.socket, key=self.key))
+        self._verify_node(_local_name(body))
         return body
 
     def order(self, verb: str, fields: dict[str, object], typed: str = "") -> str:
-        """Order planned work and return the answer; ends the program if it is refused.
+        """Send an operator command and return the daemon's message, or exit if it is refused.
 
-        `typed` is the name of the verb for the user, if it is another one.
+        `typed` is the command name to show in error messages, if it differs from `verb`.
         """
         return printable(self.ask_new(verb, fields, typed or verb).get("MESSAGE") or "done")
 
     def ask_new(
         self, verb: str, fields: dict[str, object], typed: str, timeout_s: float = 5.0
     ) -> dict[str, Any]:
-        """As `ask`, for a verb that a daemon of an earlier version does not know."""
+        """Like `ask`, but advise an upgrade if the daemon is too old to know the request."""
         try:
             return client.call(self.socket, verb, fields, key=self.key, timeout_s=timeout_s)
         except UnreachableError as error:
             self.give_up(error)
         except RefusedError as error:
             if legacy.is_unknown_request(error.message):
-                advice = "restart it, one node after the other, standbys first"
-                fail(REFUSED_CODE, f"the daemon is of an earlier version: no {typed}", advice)
+                advice = "upgrade and restart the nodes one at a time, standbys first"
+                fail(REFUSED_CODE, f"the daemon is an earlier version without {typed}", advice)
             fail(REFUSED_CODE, f"{typed} refused: {printable(error.message)}")
 
     def history(self, fields: dict[str, object]) -> dict[str, Any]:
-        """Return pages of the nodes' histories; ends the program if the daemon keeps none.
+        """Return pages of the nodes' event histories, or exit if the daemon refuses.
 
         Raises UnreachableError.
         """
@@ -95,67 +96,67 @@ class DaemonSocket:
             body = client.call(self.socket, "history", fields, key=self.key)
         except RefusedError as error:
             if legacy.is_unknown_request(error.message):
-                advice = "restart it, one node after the other, standbys first"
-                fail(REFUSED_CODE, "the daemon is of an earlier version: no history", advice)
+                advice = "upgrade and restart the nodes one at a time, standbys first"
+                fail(REFUSED_CODE, "the daemon is an earlier version without history", advice)
             fail(REFUSED_CODE, f"history refused: {printable(error.message)}")
-        self._expect(body.get("local"))
+        self._verify_node(body.get("local"))
         return body
 
     def subscribe(self, name: str) -> client.Subscription:
-        """Return a registered connection, on which the daemon reports every change."""
-        line = self._or_end(name, lambda: client.subscribe(self.socket, name, key=self.key))
-        local = _first(line.nodes)
+        """Open a connection on which the daemon reports every change of the node list."""
+        line = self._call_or_exit(name, lambda: client.subscribe(self.socket, name, key=self.key))
+        local = _local_name(line.nodes)
         if self.node not in (None, local):
             line.close()
-        self._expect(local)
+        self._verify_node(local)
         return line
 
     def resubscribe(self, name: str) -> client.Subscription:
-        """Connect again after a connection broke. Raises UnreachableError, RefusedError."""
+        """Subscribe again after a disconnect. Raises UnreachableError or RefusedError."""
         return client.subscribe(self.socket, name, key=self.key)
 
-    def _or_end(self, what: str, question: Callable[[], T]) -> T:
+    def _call_or_exit(self, what: str, request: Callable[[], T]) -> T:
         try:
-            return question()
+            return request()
         except UnreachableError as error:
             self.give_up(error)
         except RefusedError as error:
             fail(REFUSED_CODE, f"{what} refused: {printable(error.message)}")
 
     def give_up(self, error: UnreachableError) -> NoReturn:
-        """Print why the daemon does not answer, and end the program (3)."""
+        """Report that the daemon is unreachable and exit with code 3."""
         fail(UNREACHABLE_CODE, str(error), *_advice(error, self.config))
 
-    def _expect(self, local: object) -> None:
+    def _verify_node(self, local: object) -> None:
         if self.node is not None and local != self.node:
             text = f"the daemon at {self.socket} is {local}, not {self.node}"
-            fail(UNREACHABLE_CODE, text, "say where the other one is with --config or --socket")
+            fail(UNREACHABLE_CODE, text, "select the other daemon with --config or --socket")
 
     def status(self) -> dict[str, Any]:
-        """Return the reply to `status`; ends the program if another node than --node answers."""
+        """Return the daemon's status, or exit if the daemon is not the node given with --node."""
         body = self.ask("status")
-        self._expect(body.get("local"))
+        self._verify_node(body.get("local"))
         return body
 
 
-def _first(nodes: Mapping[str, Any]) -> object:
-    """Return the name of the node that answers, which is first in the list."""
+def _local_name(nodes: Mapping[str, Any]) -> object:
+    """Return the name of the local node, which is first in a node list reply."""
     return nodes["WatchdogNodes"][0]["NodeName"]
 
 
 def find(
     config: str, node: str | None, settings: tuple[str, ...], socket: str | None
 ) -> DaemonSocket:
-    """Return the daemon for these options; ends the program (3) if the file cannot be read.
+    """Locate the daemon from the command-line options, or exit with 3 if that is impossible.
 
-    The file is not needed if a socket is given. It is also not needed if only the socket is
-    accessible, as for members of the [ipc] group: the file belongs to root.
+    The configuration file need not be readable if `socket` is given, or if the default socket is
+    accessible. This lets members of the [ipc] group work although the file belongs to root.
     """
     for setting in settings:
-        _given(setting)
+        _parse_setting(setting)
     if socket is not None and not os.access(config, os.R_OK):
         return DaemonSocket(Path(socket), None, config, node)
-    tables = {} if _is_for_others(config) else _read(config)
+    tables = {} if _is_unreadable(config) else _read(config)
     ipc = _table(tables, "ipc")
     path = Path(socket) if socket else socket_in(tables, config, settings)
     if not tables and not os.access(path, os.R_OK | os.W_OK):
@@ -164,24 +165,26 @@ def find(
 
 
 def socket_in(tables: dict[str, Any], config: str, settings: tuple[str, ...]) -> Path:
-    """Return the control socket for the tables of a file; they are empty if it was not read."""
-    given, cluster = dict(map(_given, settings)), _table(tables, "cluster")
+    """Return the control socket path. `tables` is the parsed configuration, or empty if unread."""
+    overrides, cluster = dict(map(_parse_setting, settings)), _table(tables, "cluster")
     file = Path(config)
-    run_dir = _choose("run_dir", given, cluster, RUN_DIR if tables else clusters.run_dir_of(file))
-    port = _choose("port", given, cluster, PORT if tables else clusters.port_in(str(run_dir)))
+    run_dir = _choose(
+        "run_dir", overrides, cluster, RUN_DIR if tables else clusters.run_dir_of(file)
+    )
+    port = _choose("port", overrides, cluster, PORT if tables else clusters.port_in(str(run_dir)))
     return Path(str(run_dir)) / f".s.PGPOOLWD_CMD.{port}"
 
 
-def _given(setting: str) -> tuple[str, str]:
-    """Return key and value of one `--set`; ends the program if it has no such form."""
+def _parse_setting(setting: str) -> tuple[str, str]:
+    """Split one `--set` option into key and value. Raise UsageError if it is malformed."""
     key, equals, value = (part.strip() for part in setting.partition("="))
     if not equals or "." not in key:
         raise click.UsageError(f"--set {setting}: write TABLE.KEY=VALUE, such as cluster.port=9001")
     return key, value
 
 
-def _is_for_others(config: str) -> bool:
-    """True if the file may exist, but this user cannot read it."""
+def _is_unreadable(config: str) -> bool:
+    """Return whether this user lacks permission to read the configuration file."""
     try:
         Path(config).stat()
     except OSError as error:
@@ -189,14 +192,16 @@ def _is_for_others(config: str) -> bool:
     return not os.access(config, os.R_OK)
 
 
-def _choose(name: str, given: dict[str, str], cluster: dict[str, Any], default: object) -> object:
-    """Return the value of a flag, the environment, the file, or the default, in this order."""
+def _choose(
+    name: str, overrides: dict[str, str], cluster: dict[str, Any], default: object
+) -> object:
+    """Return a [cluster] option from --set, else the environment, the file or `default`."""
     variable = os.environ.get(f"QUORUMDOG__CLUSTER__{name.upper()}")
-    return given.get(f"cluster.{name}") or variable or cluster.get(name, default)
+    return overrides.get(f"cluster.{name}") or variable or cluster.get(name, default)
 
 
 def fail(code: int, what: str, *advice: str) -> NoReturn:
-    """Print what is wrong and what to do to stderr, and exit with `code`."""
+    """Print an error and lines of advice to stderr, and exit with `code`."""
     click.echo(f"quorumdog: {what}", err=True)
     for line in advice:
         click.echo(f"  {line}", err=True)
@@ -204,7 +209,7 @@ def fail(code: int, what: str, *advice: str) -> NoReturn:
 
 
 def printable(text: object) -> str:
-    """Replace characters that control the terminal: texts may come from other machines."""
+    """Replace terminal control characters with `?`, because the text may come from another host."""
     text = str(text)
     if text.isprintable():
         return text
@@ -216,7 +221,7 @@ def _read(config: str) -> dict[str, Any]:
         return tomllib.loads(_text(Path(config)))
     except OSError as error:
         what = f"cannot read {config}: {error.strerror}"
-        advice = "say which file with --config, or which socket with --socket"
+        advice = "specify the file with --config, or the socket with --socket"
         fail(UNREACHABLE_CODE, what, SUDO if isinstance(error, PermissionError) else advice)
     except (ValueError, RecursionError) as error:
         fail(UNREACHABLE_CODE, f"{config}: {error}", f"see `quorumdog check --config {config}`")
@@ -248,7 +253,9 @@ def _advice(error: UnreachableError, config: str) -> tuple[str, ...]:
         return (SUDO,)
     unit = clusters.unit_of(Path(config))
     if isinstance(error.__cause__, TimeoutError):
-        return (f"it is there but does not answer: see its log (`journalctl -u {unit}`)",)
+        return (
+            f"the daemon is running but does not respond: see its log (`journalctl -u {unit}`)",
+        )
     return (
         f"is it running? `systemctl status {unit}`, or in the foreground:",
         f"`quorumdog run --config {config}`",

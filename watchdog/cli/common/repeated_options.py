@@ -1,7 +1,7 @@
-"""Options that can be repeated, in all the ways in which people do it.
+"""Parses options that take several values.
 
-`--nodes a=1,b=2`, `--nodes a=1, b=2`, `--nodes a=1 b=2` and `--nodes a=1 --nodes b=2` are the same.
-Rule: no value is dropped. click alone would silently keep only the last value.
+`--nodes a=1,b=2`, `--nodes a=1, b=2`, `--nodes a=1 b=2` and `--nodes a=1 --nodes b=2` are
+equivalent. No value is dropped, whereas click alone would silently keep only the last one.
 """
 
 from collections.abc import Iterator
@@ -9,15 +9,18 @@ from typing import Final
 
 import click
 
-SPREADING: Final = frozenset({"--nodes", "--vip", "--witness"})
-"""Options that also take all following words, until the next option."""
+MULTI_VALUE_OPTIONS: Final = frozenset({"--nodes", "--vip", "--witness"})
+"""Options that consume all following arguments up to the next option."""
 
 
 class RepeatedOptionsCommand(click.Command):
-    """A command without arguments; all its options have values."""
+    """A click command whose options accept several space-separated values.
+
+    The command must have no positional arguments and no flags.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse as click does, after adding the option before each further value."""
+        """Rewrite `--option a b` as `--option a --option b`, then parse."""
         return super().parse_args(ctx, list(_spread(args)))
 
 
@@ -29,7 +32,7 @@ def _spread(args: list[str]) -> Iterator[str]:
         elif word.startswith("-"):
             option, equals, _ = word.partition("=")
             has_value = bool(equals)
-        elif option in SPREADING:
+        elif option in MULTI_VALUE_OPTIONS:
             yield option
         yield word
 
@@ -39,8 +42,10 @@ def once(
     param: click.Parameter,
     values: tuple[str, ...],
 ) -> str | None:
-    """Return the value of an option that may have only one; refuse different values."""
+    """Return the value of a single-valued option, rejecting repeats with different values."""
     different = list(dict.fromkeys(values))
     if len(different) > 1:
-        raise click.BadParameter(f"it was given as {' and as '.join(different)}", param=param)
+        raise click.BadParameter(
+            f"conflicting values: given as {' and as '.join(different)}", param=param
+        )
     return different[0] if different else None

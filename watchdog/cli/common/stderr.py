@@ -13,25 +13,25 @@ from collections.abc import Iterator
 from typing import Final
 
 PATIENCE_MS: Final = 500
-"""Time in ms for a slow reader to take each piece."""
+"""How long to wait for stderr to become writable before dropping the remaining output."""
 
 
 @contextlib.contextmanager
 def nonblocking_stderr() -> Iterator[None]:
-    """Collect everything written to stderr, and write it at the end, even after an exception."""
-    said = io.StringIO()
+    """Buffer everything written to stderr and flush it on exit, even after an exception."""
+    buffer = io.StringIO()
     try:
-        with contextlib.redirect_stderr(said):
+        with contextlib.redirect_stderr(buffer):
             yield
     finally:
-        write(sys.stderr.fileno(), said.getvalue().encode(errors="replace"))
+        write(sys.stderr.fileno(), buffer.getvalue().encode(errors="replace"))
 
 
 def write(descriptor: int, text: bytes) -> None:
-    """Write the text piece by piece; stop when a piece is not taken within PATIENCE_MS."""
+    """Write `text` in chunks, giving up if the descriptor stays unwritable for PATIENCE_MS."""
     poll = select.poll()
     poll.register(descriptor, select.POLLOUT)
-    # If poll reports a pipe as writable, it has room for a piece of this size.
+    # A pipe that polls as writable has room for PIPE_BUF bytes.
     with contextlib.suppress(OSError):
         while text and poll.poll(PATIENCE_MS):
             text = text[os.write(descriptor, text[: select.PIPE_BUF]) :]

@@ -1,4 +1,4 @@
-"""Tables for a terminal: each column fits its widest cell, and lines fit the screen."""
+"""Formats text tables to fit the width of the terminal."""
 
 import os
 from collections.abc import Iterator, Sequence
@@ -27,9 +27,9 @@ def fitted(
     least: int | None = None,
     indent: str = "  ",
 ) -> Iterator[str]:
-    """Yield a table without the first columns of `spare`, until its lines fit into `width`.
+    """Yield the lines of a table, dropping the `spare` columns in order until it fits `width`.
 
-    `least`: width to which the last column may be cut before a column is left out.
+    `least` is the width to which the last column may be truncated before a column is dropped.
     """
     sizes = {
         name: max(map(len, column))
@@ -41,13 +41,13 @@ def fitted(
         if len(indent) + sum(sizes.values()) + 2 * (len(sizes) - 1) <= width:
             break
         del sizes[name]
-    places = [place for place, name in enumerate(headings) if name in sizes]
-    part = [[row[place] for place in places] for row in (headings, *rows)]
+    kept = [index for index, name in enumerate(headings) if name in sizes]
+    part = [[row[index] for index in kept] for row in (headings, *rows)]
     return table(part[0], part[1:], indent)
 
 
 def cut(line: str, width: int) -> str:
-    """Return the line, shortened to `width` with dots at the end."""
+    """Truncate `line` to `width`, ending it with "..." if it was too long."""
     return line if len(line) <= width else line[: width - 3] + "..."
 
 
@@ -56,6 +56,6 @@ def columns(fd: int, default: int) -> int:
     try:
         found = os.get_terminal_size(fd).columns
     except OSError:
-        given = os.environ.get("COLUMNS", "")
-        found = int(given) if given.isdecimal() and len(given) < 6 else 0
+        variable = os.environ.get("COLUMNS", "")
+        found = int(variable) if variable.isdecimal() and len(variable) < 6 else 0
     return max(NARROWEST, found) if found else default

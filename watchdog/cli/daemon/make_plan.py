@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from watchdog.cli.common.configured import loaded_or_exit, refuse, warn
-from watchdog.cli.members.stored import memory_of
+from watchdog.cli.members.stored import read_stored_state
 from watchdog.cli.setup.privileges import scheduling_problem, vip_problem
 from watchdog.config.errors import ConfigError, OptionProblem
 from watchdog.config.load import LoadedConfig
@@ -63,7 +63,9 @@ def plan_or_exit(
         plan["node_process"]["hook_marks"] = hook_marks(loaded.config)
         if plan["postgresql"] is not None:
             plan["postgresql"]["uid"] = owner_of(plan["postgresql"]["data"])
-        memory = memory_of(plan)  # other faults of the record are handled by the node process
+        memory = read_stored_state(
+            plan
+        )  # other faults of the record are handled by the node process
         plan["node_process"]["stored_term"] = memory.term
         plan["node_process"]["stored_list"] = version_of(memory.listed)
         if is_accepted(plan, memory.members, memory.term, memory.listed):

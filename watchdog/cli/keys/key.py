@@ -1,4 +1,4 @@
-"""`quorumdog key`, and its `gen`: writes 32 random bytes to a file that only its owner can read."""
+"""The `quorumdog key` group, and `key gen`, which writes a new random key file."""
 
 import os
 import secrets
@@ -20,7 +20,7 @@ FAILED_CODE: Final = 1
 
 @click.group(cls=HintingGroup)
 def command() -> None:
-    """Make or replace the key that the nodes of a cluster share."""
+    """Generate or rotate the cluster's authentication key."""
 
 
 @command.command()
@@ -40,7 +40,7 @@ command.add_command(save)
 
 
 def write_key(file: Path) -> None:
-    """Write a new key; ends the program (1) if the file exists or cannot be written."""
+    """Write a new random key to `file`. Exit with 1 if it exists or cannot be written."""
     if file.is_dir():
         fail(FAILED_CODE, f"{file} is a directory", f"name the file in it: {file / 'authkey'}")
     try:
@@ -48,9 +48,9 @@ def write_key(file: Path) -> None:
     except FileExistsError:
         fail(
             FAILED_CODE,
-            f"{file} exists already, and a new key would shut this node out of its cluster",
+            f"{file} exists already, and a new key would lock this node out of its cluster",
             "for a new key in a running cluster: `quorumdog key rotate`",
-            "to really start anew, move it away first, on every node",
+            "to start over, first move the file away on every node",
         )
     except OSError as error:
         fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", _advice(file))
@@ -61,11 +61,11 @@ def write_key(file: Path) -> None:
             os.fsync(opened.fileno())
     except OSError as error:
         file.unlink()  # an incomplete key is useless
-        way = file_errors.remedy(error, "name another FILE")
-        fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", way)
+        advice = file_errors.remedy(error, "name another FILE")
+        fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", advice)
 
 
 def _advice(file: Path) -> str:
     if not file.parent.is_dir():
-        return f"make the directory first: mkdir -p {file.parent}"
+        return f"create the directory first: mkdir -p {file.parent}"
     return "run this as root, or name another FILE"

@@ -1,6 +1,7 @@
 """`quorumdog key rotate` and `key retire`: replace the key of a running cluster.
 
-The daemons do the work, and go on without the command. It only gives the order and watches.
+The commands only start the operation and poll its progress. The daemons complete it even if the
+command is interrupted.
 """
 
 import json
@@ -25,13 +26,13 @@ from watchdog.cli.common.local import (
 from watchdog.cli.common.times import Duration
 from watchdog.wire import authkey
 
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 PKI: Final = """\
-This cluster has `pki`: the key seals only its datagrams, and the certificates stay valid.
+This cluster has `pki`: the key protects only its datagrams, and the certificates stay valid.
 To lock out their holder, replace the CA ("Renewing certificates" in docs/operations.md)."""
 NEXT: Final = """\
 The old key is still accepted. Next:
-  quorumdog key retire    on one node: ends the old key
+  quorumdog key retire    on one node: revokes the old key
   quorumdog key save      on every node: writes the new key to authkey_file"""
 
 
@@ -62,24 +63,24 @@ def rotate(
     settings: tuple[str, ...],
     socket: str | None,
 ) -> None:
-    """Give the running cluster a new key. The VIPs do not move.
+    """Rotate the key of the running cluster. The VIPs do not move.
 
-    This node makes the key and sends it to the others over TLS. When every member has stored it,
-    all use it. While a member is away or runs version 0.1.0, the rotation waits, and goes on later
-    by itself. The old key is accepted until `quorumdog key retire`.
+    This node generates the key and sends it to the others over TLS. All members switch to it once
+    every member has stored it. While a member is unreachable or runs version 0.1.0, the rotation
+    waits, and it resumes automatically. The old key is accepted until `quorumdog key retire`.
 
     Exit code: 0 all members use the new key, 1 refused or still waiting, 3 the daemon is
     unreachable.
     """
-    daemon = _daemon(find(config, node, settings, socket))
+    daemon = _require_rotation_support(find(config, node, settings, socket))
     click.echo(daemon.order("key_rotate", {}, "key rotate"), err=as_json)
-    key = _watch(daemon, timeout, _is_rotated)
+    key = _poll(daemon, timeout, _is_rotated)
     _finish(key, is_done=_is_rotated(key), as_json=as_json)
     click.echo(f"All members use the new key {key['used']}.\n{NEXT}", err=as_json)
 
 
 @click.command(params=[*OPTIONS])
-@click.option("--force", is_flag=True, help="Also if that locks out members.")
+@click.option("--force", is_flag=True, help="Proceed even if members may be locked out.")
 def retire(
     *,
     force: bool,
@@ -90,37 +91,37 @@ def retire(
     settings: tuple[str, ...],
     socket: str | None,
 ) -> None:
-    """End the old key on all nodes, after `key rotate`.
+    """Revoke the old key on all nodes, after `key rotate`.
 
-    It names the members that may be locked out, and then does nothing without --force. With
-    --force it also completes a rotation that waits for them.
+    If that may lock out members, the command lists them and changes nothing. --force revokes the
+    key anyway, and completes a rotation that is waiting for those members.
 
     Exit code: 0 done, 1 refused or still waiting, 3 the daemon is unreachable.
     """
-    daemon = _daemon(find(config, node, settings, socket))
+    daemon = _require_rotation_support(find(config, node, settings, socket))
     answer = daemon.ask("key_retire", {"force": force}, typed="key retire")
     click.echo(printable(answer["MESSAGE"]), err=as_json)
-    if out := answer.get("locked_out", []):
-        names = ", ".join(out)
+    if locked_out := answer.get("locked_out", []):
+        names = ", ".join(locked_out)
         click.echo(
             f"May be locked out: {names}. For a node that stays out,\n{authkey.FETCH}.", err=as_json
         )
 
     def is_done(key: dict[str, Any]) -> bool:
-        return set(key["waiting_for"]) <= set(out)
+        return set(key["waiting_for"]) <= set(locked_out)
 
-    key = _watch(daemon, timeout, is_done)
-    _finish(key | {"locked_out": out}, is_done=is_done(key), as_json=as_json)
+    key = _poll(daemon, timeout, is_done)
+    _finish(key | {"locked_out": locked_out}, is_done=is_done(key), as_json=as_json)
     click.echo(f"The key in use is {key['used']}.", err=as_json)
     if key["unsaved"]:
         click.echo(f"Next: `quorumdog key save` on {', '.join(key['unsaved'])}.", err=as_json)
 
 
-def _daemon(daemon: DaemonSocket) -> DaemonSocket:
-    """Return the daemon; ends the program if it cannot rotate."""
+def _require_rotation_support(daemon: DaemonSocket) -> DaemonSocket:
+    """Return `daemon`, or exit if its version does not support key rotation."""
     if "key" not in daemon.status():
-        advice = "upgrade and restart it, one node after the other, standbys first"
-        fail(REFUSED_CODE, "the daemon is of an earlier version, which knows only one key", advice)
+        advice = "upgrade and restart the nodes one at a time, standbys first"
+        fail(REFUSED_CODE, "the daemon is an earlier version without key rotation", advice)
     return daemon
 
 
@@ -128,20 +129,20 @@ def _is_rotated(key: dict[str, Any]) -> bool:
     return not key["new"] and not key["waiting_for"]
 
 
-def _watch(
+def _poll(
     daemon: DaemonSocket, timeout_s: float, is_done: Callable[[dict[str, Any]], bool]
 ) -> dict[str, Any]:
-    """Return `key` of the status when it is done, or when the time is over."""
+    """Poll the `key` section of the status until `is_done` or the timeout, and return it."""
     end_s = time.monotonic() + timeout_s
     while True:
         key: dict[str, Any] = daemon.status()["key"]
         if is_done(key) or time.monotonic() >= end_s:
             return key
-        time.sleep(LOOK_S)
+        time.sleep(POLL_S)
 
 
 def _finish(key: dict[str, Any], *, is_done: bool, as_json: bool) -> None:
-    """Print what both commands have in common; ends the program if the nodes still wait."""
+    """Print the output shared by `rotate` and `retire`, and exit with 1 if nodes are pending."""
     if as_json:
         click.echo(json.dumps(key, indent=2))
     if key["pki"]:
@@ -153,6 +154,6 @@ def _finish(key: dict[str, Any], *, is_done: bool, as_json: bool) -> None:
         REFUSED_CODE,
         f"the rotation waits for {', '.join(waiting)}",
         *(printable(f"{name} {why}") for name, why in waiting.items()),
-        "It goes on by itself; `quorumdog status` shows how far it is.",
-        *(["To go on without them: `quorumdog key retire --force`."] if key["new"] else []),
+        "It resumes automatically; `quorumdog status` shows its progress.",
+        *(["To proceed without them: `quorumdog key retire --force`."] if key["new"] else []),
     )

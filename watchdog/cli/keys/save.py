@@ -1,4 +1,4 @@
-"""`quorumdog key save`: writes the key in use to `authkey_file`, which the daemon may not write."""
+"""`quorumdog key save`: write the active key to `authkey_file`, which the daemon cannot write."""
 
 import contextlib
 import os
@@ -22,12 +22,12 @@ from watchdog.wire import authkey, keyring
 @click.option("--config", default=CONFIG_FILE, show_default=True, help=FILE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 def save(*, file: str | None, config: str, settings: tuple[str, ...]) -> None:
-    """Write the key in use to authkey_file, after `key rotate`.
+    """Write the active key to authkey_file, after `key rotate`.
 
-    Run it as root on every node. The daemon needs no restart, and need not run. With FILE the key
-    goes to that new file instead, for a new machine or a store of secrets.
+    Run this as root on every node. The daemon need not be running or restarted. With FILE, the key
+    is written to that new file instead, for a new machine or a secret store.
 
-    Exit code: 0 done, 1 refused, 2 faults in the configuration, 3 it cannot be read.
+    Exit code: 0 done, 1 refused, 2 the configuration has errors, 3 the configuration is unreadable.
     """
     loaded = loaded_or_exit(config, settings)
     configured = loaded.config.cluster.authkey_file
@@ -40,7 +40,7 @@ def save(*, file: str | None, config: str, settings: tuple[str, ...]) -> None:
     keys = _keys(loaded)
     fingerprint = authkey.fingerprint(keys.used)
     daemon = find(config, None, settings, None)
-    _compare(daemon, fingerprint)
+    _verify_daemon_key(daemon, fingerprint)
     target = Path(file or configured)
     is_configured = os.path.realpath(target) == os.path.realpath(configured)
     if not is_configured and os.path.lexists(target):
@@ -51,15 +51,15 @@ def save(*, file: str | None, config: str, settings: tuple[str, ...]) -> None:
         _write(target, keys.used)
         click.echo(f"wrote the key {fingerprint} to {target}")
     if keys.is_waiting:
-        click.echo("A rotation still waits: run this again when the new key is in use.")
+        click.echo("A rotation is still pending: run this again when the new key is in use.")
     if is_configured:
-        # This only ends a warning. A daemon that does not run reads the file at its start.
+        # This only clears a warning. A stopped daemon reads the file when it starts.
         with contextlib.suppress(client.UnreachableError, client.RefusedError):
             client.call(daemon.socket, "key_saved", {"fingerprint": fingerprint}, key=daemon.key)
 
 
-def _compare(daemon: DaemonSocket, fingerprint: str) -> None:
-    """End the program if a running daemon uses another key than the files give."""
+def _verify_daemon_key(daemon: DaemonSocket, fingerprint: str) -> None:
+    """Exit if a running daemon uses a different key from the one found in the files."""
     try:
         key = client.call(daemon.socket, "status", key=daemon.key).get("key")
     except (client.UnreachableError, client.RefusedError):
@@ -67,8 +67,8 @@ def _compare(daemon: DaemonSocket, fingerprint: str) -> None:
     if isinstance(key, dict) and key["used"] != fingerprint:
         fail(
             REFUSED_CODE,
-            f"the daemon uses the key {key['used']}, but its files give {fingerprint}",
-            "if it was started with another data_dir or authkey_file, name that with --set",
+            f"the daemon uses the key {key['used']}, but the stored key is {fingerprint}",
+            "if it was started with another data_dir or authkey_file, pass that with --set",
             f"otherwise {authkey.FETCH}",
         )
 
@@ -93,5 +93,5 @@ def _write(target: Path, key: bytes) -> None:
         private_file.replace(target.resolve(), key)
     except OSError as error:
         first = "run this as root" if isinstance(error, PermissionError) else "check its directory"
-        way = file_errors.remedy(error, f"{first}, or name another FILE")
-        fail(REFUSED_CODE, f"{target} cannot be written: {error.strerror}", way)
+        advice = file_errors.remedy(error, f"{first}, or name another FILE")
+        fail(REFUSED_CODE, f"{target} cannot be written: {error.strerror}", advice)

@@ -1,6 +1,6 @@
-"""Finds the key that this node uses, from `authkey_file` and the rotated keys in `data_dir`.
+"""Determines this node's active key from `authkey_file` and the rotated keys in `data_dir`.
 
-The daemon is not asked, because no key may pass the control socket: checks can open it too.
+The daemon is not asked: health checks can open the control socket, so it never carries a key.
 """
 
 import os
@@ -15,18 +15,18 @@ from watchdog.wire import authkey, keyring
 
 
 class LocalKeys(NamedTuple):
-    """The key in `authkey_file`, and the key that the daemon uses with that file."""
+    """The key in `authkey_file` and the active key, which differ after a rotation."""
 
     configured: bytes
     used: bytes
     is_waiting: bool = False
-    """There is a newer key, which is not in use yet."""
+    """Whether a rotation has stored a newer key that is not active yet."""
 
 
 def keys_of(config: Config) -> LocalKeys:
-    """Read both files. Raises OSError, KeyringError, RetiredKeyError.
+    """Read `authkey_file` and the key ring. Raises OSError, KeyringError or RetiredKeyError.
 
-    Call it only if `key_problems` has found nothing.
+    The caller must have checked that `key_problems` reports nothing.
     """
     cluster = config.cluster
     secret = authkey.of(Path(key_file(cluster.authkey_file, os.environ)).read_bytes())

@@ -1,7 +1,7 @@
-"""`quorumdog accept`: the next start of the daemon will use the members in the file.
+"""`quorumdog accept`: adopt the configured member list at the daemon's next start.
 
-It only stores the decision, beside the state and for exactly this change. So an ordinary restart
-of the service can do what `run --accept-membership` does.
+The command only stores an approval of this exact change in `data_dir`. An ordinary restart of the
+service then has the effect of `run --accept-membership`.
 """
 
 import os
@@ -14,7 +14,7 @@ from watchdog.cli.common.configured import FILE_HELP, NODE_HELP, SET_HELP, loade
 from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import fail
 from watchdog.cli.daemon.make_plan import local_node
-from watchdog.cli.members.stored import memory_of
+from watchdog.cli.members.stored import read_stored_state
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import DEFAULT_FILE
 from watchdog.config.local import membership
@@ -22,11 +22,11 @@ from watchdog.config.plan import resolve
 from watchdog.system import file_errors
 
 REFUSED: Final = 2
-NEVER_AGAIN: Final = (
-    "no node will tell {names} any more that it has no vote: remove the state file on its disk "
+DROPPED_WARNING: Final = (
+    "{names} can no longer learn that it has lost its vote: remove the state file on its disk "
     "before its daemon ever starts again"
 )
-NEXT: Final = "on every node the same; then `systemctl restart quorumdog` on all of them"
+NEXT: Final = "repeat this on every node, then run `systemctl restart quorumdog` on all of them"
 
 
 @click.command(cls=HintingCommand)
@@ -34,44 +34,44 @@ NEXT: Final = "on every node the same; then `systemctl restart quorumdog` on all
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 def command(*, file: str, node: str | None, settings: tuple[str, ...]) -> None:
-    """Obey the members of the file from the next start of the daemon on.
+    """Adopt the configured member list at the daemon's next start.
 
-    For any change of the members, with a restart of all nodes. Nothing changes before the restart.
-    `quorumdog node` adds, removes and replaces nodes without one.
+    This allows any membership change, but takes effect only when all nodes are restarted. Use
+    `quorumdog node` to add, remove or replace nodes without a restart.
 
-    Exit code: 0 done, or nothing to do; 2 refused (the reason is printed), 3 no file.
+    Exit code: 0 done or nothing to do, 2 refused (the reason is printed), 3 no configuration file.
     """
     loaded = loaded_or_exit(file, settings)
     try:
         name = local_node(loaded, node)
         plan = resolve(loaded, name, env=os.environ, accept_membership=True)
-        memory = memory_of(plan)
-        if memory.hidden or memory.foreign:
-            fail(REFUSED, memory.hidden or memory.foreign, "run it as root, on the node itself")
-        if memory.members is None:
-            click.echo("nothing is stored here yet: the node takes the members of the file")
+        state = read_stored_state(plan)
+        if state.hidden or state.foreign:
+            fail(REFUSED, state.hidden or state.foreign, "run it as root, on the node itself")
+        if state.members is None:
+            click.echo("no member list is stored yet: the node will use the configured one")
             return
         addresses = membership.read_addresses(plan["data_dir"], plan["cluster_id"])
         members = plan["node_process"]["members"]
-        if memory.listed is None:
-            difference = membership.compare(members, memory.members, addresses)
+        if state.listed is None:
+            difference = membership.compare(members, state.members, addresses)
         else:
-            difference = membership.compare_list(members, memory.listed)
+            difference = membership.compare_list(members, state.listed)
         if not difference:
-            click.echo("the members of the file are obeyed already")
+            click.echo("the configured member list is already in effect")
             return
-        membership.reconcile(plan, memory.members, addresses, memory.listed)
+        membership.reconcile(plan, state.members, addresses, state.listed)
     except ConfigError as error:
         refuse(error)
     try:
-        membership.accept(plan, memory.members, memory.term, memory.listed)
+        membership.accept(plan, state.members, state.term, state.listed)
     except OSError as error:
-        way = "run it as root"
+        advice = "run it as root"
         path = Path(plan["data_dir"], membership.ACCEPTED_FILE)
-        fail(REFUSED, f"cannot write {path}: {error.strerror}", file_errors.remedy(error, way))
+        fail(REFUSED, f"cannot write {path}: {error.strerror}", file_errors.remedy(error, advice))
     for line in difference.lines():
         click.echo(line)
-    lost = [name for name in difference.dropped if dict(memory.members).get(name) == 0]
+    lost = [name for name in difference.dropped if dict(state.members).get(name) == 0]
     if lost:
-        click.echo(NEVER_AGAIN.format(names=", ".join(lost)))
+        click.echo(DROPPED_WARNING.format(names=", ".join(lost)))
     click.echo(f"accepted from the next start on; {NEXT}")

@@ -1,7 +1,7 @@
-"""`quorumdog form`: a cluster continues without nodes that will not come.
+"""`quorumdog form`: let a cluster operate without missing or permanently lost nodes.
 
-This needs a decision by a person: no program can tell a dead machine from one that is cut off. If
-two halves of a cluster both continue, both hold the VIP.
+An operator must decide this, because software cannot distinguish a dead machine from a partitioned
+one. If both sides of a partition continue, both hold the VIPs.
 """
 
 import sys
@@ -24,16 +24,16 @@ from watchdog.cli.common.local import (
 
 REFUSED: Final = 1
 TIMEOUT_S: Final = 35
-WITHOUT_HELP: Final = "Nodes that are off for good, as b,c: take their votes away."
-YES_HELP: Final = "They are off, and stay off until they can reach this node: do not ask."
+WITHOUT_HELP: Final = "Revoke the votes of these permanently lost nodes, such as b,c."
+YES_HELP: Final = "Confirm that the lost nodes are off and stay off until they can reach this node."
 CONDITIONS: Final = """\
-The cluster goes on without {names}: no votes are left to them. Before, this must be sure, because
-no program can see it:
+The cluster will continue without {names} and revoke their votes. quorumdog cannot verify the
+following, so you must:
 
-  1. Now they are off: power, or every network cable. If one of them still holds the VIP, it is
+  1. They are powered off or fully disconnected. If one of them still holds the VIP, it will be
      held twice.
-  2. They stay off until they can reach a node that goes on. Then they take the new list over by
-     themselves; out of its reach they could elect a second coordinator.
+  2. They stay off until they can reach a surviving node, from which they adopt the new member
+     list. If they start in isolation, they could elect a second coordinator.
 """
 
 
@@ -53,16 +53,15 @@ def command(
     settings: tuple[str, ...],
     socket: str | None,
 ) -> None:
-    """Go on without nodes that will not come.
+    """Form a cluster without missing or lost nodes.
 
-    For the very first start, when a node of the file is missing: without an option, on a node that
-    `quorumdog status` shows waiting. A quorum of the nodes has to be there.
+    If a configured node is missing at the very first start, run this without options on a node that
+    `quorumdog status` shows as waiting. A quorum of the nodes must be reachable.
 
-    For a quorum that is lost for good: `--without b,c` on one of the nodes that are left takes the
-    votes of b and c away. "A quorum is lost for good" in docs/operations.md has the way there and
-    the way back.
+    If the quorum is permanently lost, run it with `--without b,c` on one surviving node to revoke
+    the votes of b and c. docs/operations.md describes this recovery and how to restore the nodes.
 
-    Exit code: 0 done, 1 refused (the reason is printed), 3 no daemon.
+    Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
     daemon = find(config, node, settings, socket)
     if without is None:
@@ -71,16 +70,20 @@ def command(
         names = [name.strip() for name in without.split(",") if name.strip()]
         if not names:
             fail(REFUSED, "--without needs the names of the lost nodes, as `--without b,c`")
-        body = _leave_out(daemon, names, is_sure=yes)
+        body = _leave_out(daemon, names, is_confirmed=yes)
     click.echo(printable(body.get("MESSAGE") or "accepted"))
 
 
-def _leave_out(daemon: DaemonSocket, names: list[str], *, is_sure: bool) -> dict[str, object]:
+def _leave_out(daemon: DaemonSocket, names: list[str], *, is_confirmed: bool) -> dict[str, object]:
     listed = ", ".join(names)
-    if not is_sure:
+    if not is_confirmed:
         click.echo(CONDITIONS.format(names=listed))
         if not sys.stdin.isatty():
-            fail(REFUSED, "nothing was done: nobody can be asked here", "add --yes when it is sure")
+            fail(
+                REFUSED,
+                "nothing was done: cannot prompt without a terminal",
+                "add --yes to confirm",
+            )
         if (
             click.prompt(f"Type `off` when {listed} is off", default="", show_default=False)
             != "off"

@@ -1,6 +1,6 @@
-"""`quorumdog node`: adds, removes and replaces members while the cluster runs.
+"""`quorumdog node`: add, remove and replace members while the cluster runs.
 
-Here are the words of the command line. `node_change` carries a change out.
+This module parses the command line; `node_change` executes the change.
 """
 
 from collections.abc import Iterable, Sequence
@@ -32,10 +32,10 @@ WAIT_HELP: Final = "Return only when the new machine runs and has its vote."
 TIMEOUT_HELP: Final = "How long to wait for upgrades of other nodes, and for a new machine."
 
 
-def _shared() -> list[click.Parameter]:
-    """The options of all changes."""
+def _shared_options() -> list[click.Parameter]:
+    """Return the options shared by all `node` subcommands."""
     return [
-        click.Option(["--dry-run"], is_flag=True, help="Only say what would happen."),
+        click.Option(["--dry-run"], is_flag=True, help="Only print what would change."),
         click.Option(
             ["--timeout"],
             default="60s",
@@ -56,14 +56,15 @@ def _shared() -> list[click.Parameter]:
 def command(ctx: click.Context) -> None:
     """Add, remove or replace a node while the cluster runs.
 
-    Run it once, on any member. The VIPs stay where they are, unless their own node goes. Afterwards
-    put the printed lines into the file of every node, and run `quorumdog reload` there.
+    Run the command once, on any member. The VIPs move only if the node that holds them leaves.
+    Afterwards, copy the printed lines into every node's configuration file and run `quorumdog
+    reload` there.
     """
-    if ctx.default_map:  # the file of --cluster
+    if ctx.default_map:  # set by --cluster
         ctx.default_map = {ctx.invoked_subcommand or "": ctx.default_map}
 
 
-@command.command(params=_shared(), epilog=EXIT_CODES)
+@command.command(params=_shared_options(), epilog=EXIT_CODES)
 @click.argument("machines", metavar="NAME=ADDRESS...", nargs=-1, required=True)
 @click.option("--witness", is_flag=True, help="The new nodes vote, and never hold the VIPs.")
 @click.option("--tie-breaker", metavar="NAME", help=TIE_HELP)
@@ -73,10 +74,10 @@ def add(*, machines: tuple[str, ...], witness: bool, **options: Any) -> None:  #
 
     The new machine may be started before or after this command. It gets its vote when it runs.
     """
-    _carry_out({"add": _machines(machines), "witness": witness}, **options)
+    _execute({"add": _machines(machines), "witness": witness}, **options)
 
 
-@command.command(params=_shared(), epilog=EXIT_CODES)
+@command.command(params=_shared_options(), epilog=EXIT_CODES)
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @click.option("--tie-breaker", metavar="NAME", help=TIE_HELP)
 def remove(*, names: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
@@ -85,10 +86,10 @@ def remove(*, names: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
     A coordinator hands the VIPs over first.
     """
     _refuse_repeated(names)
-    _carry_out({"remove": list(names)}, **options)
+    _execute({"remove": list(names)}, **options)
 
 
-@command.command(params=_shared(), epilog=EXIT_CODES)
+@command.command(params=_shared_options(), epilog=EXIT_CODES)
 @click.argument("machines", metavar="NAME=ADDRESS...", nargs=-1, required=True)
 @click.option("--wait", is_flag=True, help=WAIT_HELP)
 def replace(*, machines: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
@@ -97,17 +98,17 @@ def replace(*, machines: tuple[str, ...], **options: Any) -> None:  # noqa: ANN4
     The former machine loses its vote first, and is refused from then on. To give a node its vote
     back after `quorumdog form --without`, name its present address.
     """
-    _carry_out({"replace": _machines(machines)}, **options)
+    _execute({"replace": _machines(machines)}, **options)
 
 
-@command.command("tie-breaker", params=_shared(), epilog=EXIT_CODES)
+@command.command("tie-breaker", params=_shared_options(), epilog=EXIT_CODES)
 @click.argument("tie_breaker", metavar="NAME")
 def choose_tie_breaker(**options: Any) -> None:  # noqa: ANN401
-    """Let the vote of this node decide between two halves."""
-    _carry_out({}, **options)
+    """Make this node the tie-breaker, whose vote decides an even split."""
+    _execute({}, **options)
 
 
-def _carry_out(
+def _execute(
     fields: dict[str, Any],
     *,
     dry_run: bool,
@@ -122,13 +123,13 @@ def _carry_out(
         fields["remove"] = [hints.node(word, status["nodes"]) for word in fields["remove"]]
     change = MemberOperation(daemon, status, {**fields, "tie_breaker": tie_breaker}, timeout)
     if dry_run:
-        change.foresee()
+        change.preview()
     else:
-        change.make(waits_for_start=wait)
+        change.execute(waits_for_start=wait)
 
 
 def _machines(words: Iterable[str]) -> dict[str, str]:
-    """Return the addresses by name."""
+    """Parse NAME=ADDRESS arguments into a dict, rejecting duplicates and broadcast addresses."""
     pairs = [word.partition("=") for word in words]
     for name, equals, address in pairs:
         if not (name and address):
@@ -141,7 +142,7 @@ def _machines(words: Iterable[str]) -> dict[str, str]:
 
 
 def _refuse_broadcasts(addresses: Iterable[str]) -> None:
-    """The daemon tests all else about an address, but it does not know the local networks."""
+    """Exit if an address is a local network's broadcast address, which the daemon cannot detect."""
     try:
         networks = broadcasts(interface_addresses())
     except OSError:
@@ -155,4 +156,4 @@ def _refuse_broadcasts(addresses: Iterable[str]) -> None:
 def _refuse_repeated(names: Sequence[str]) -> None:
     for name in names:
         if names.count(name) > 1:
-            raise click.UsageError(f"{name} is named twice; each node has a name of its own")
+            raise click.UsageError(f"{name} is named twice; node names must be unique")

@@ -1,7 +1,7 @@
-"""Carries out one `quorumdog node` command, and says what the operator must do next.
+"""Executes one `quorumdog node` command and prints the operator's next steps.
 
-A dry run comes first, so that the VIPs are not moved for a change that is refused. Once a quorum
-has stored the change, the nodes finish it by themselves: an interrupted command does no harm.
+A dry run comes first, so that the VIPs do not move for a change that would be refused. Once a
+quorum has stored the change, the nodes complete it themselves, so interrupting the command is safe.
 """
 
 import time
@@ -16,108 +16,121 @@ from watchdog.cli.monitoring.status import SETTLED
 from watchdog.status import legacy
 
 VERB: Final = "change_members"
-ANSWER_S: Final = 35.0
+REPLY_TIMEOUT_S: Final = 35.0
 POLL_S: Final = 0.05
-DIAL_S: Final = 1.0
-"""A new machine that runs is connected within this time."""
+CONNECT_S: Final = 1.0
+"""How long a new node that is already running may take to connect."""
 
 Body = Mapping[str, Any]
 
 
 class MemberOperation:
-    """One change. `fields`: those of the request. `status`: from before the change."""
+    """One membership change, driven from the command line.
+
+    `fields` are the request's fields, and `status` is the daemon's status before the change.
+    """
 
     def __init__(
         self, daemon: DaemonSocket, status: Body, fields: dict[str, Any], timeout_s: float
     ) -> None:
         if "membership" not in status:
-            advice = "upgrade and restart the nodes one after the other, standbys first"
-            fail(REFUSED_CODE, "the daemon is of an earlier version: it has no `node`", advice)
+            advice = "upgrade and restart the nodes one at a time, standbys first"
+            fail(REFUSED_CODE, "the daemon is an earlier version without `quorumdog node`", advice)
         self._daemon = daemon
         self._before = status
         self._fields = fields
         self._timeout_s = timeout_s
         self._new: dict[str, str] = {**fields.get("add", {}), **fields.get("replace", {})}
 
-    def foresee(self) -> None:
+    def preview(self) -> None:
         """Print what the change would do."""
-        foreseen = self._ask(dry_run=True)
-        if old := ", ".join(foreseen["earlier_version"]):
-            _say(f"the change would wait for the upgrade of {old}")
-        if successor := foreseen["successor"]:
-            _say(f"{self._before['coordinator']} would hand over to {successor} first")
-        _say(f"the members would be: {_names(foreseen)}", *_remarks(foreseen))
-        _say("", "The file of every member would need:", *_file_lines(foreseen))
-        _say("nothing was changed (--dry-run)")
+        planned = self._ask(dry_run=True)
+        if old := ", ".join(planned["earlier_version"]):
+            _print(f"the change would wait for the upgrade of {old}")
+        if successor := planned["successor"]:
+            _print(f"{self._before['coordinator']} would hand over to {successor} first")
+        _print(f"the members would be: {_names(planned)}", *_warnings(planned))
+        _print("", "Every member's configuration file would need:", *_file_lines(planned))
+        _print("nothing was changed (--dry-run)")
 
-    def make(self, *, waits_for_start: bool) -> None:
-        """Make the change. `waits_for_start`: also wait for machines that do not run yet."""
-        foreseen = self._ask(dry_run=True)
-        if foreseen["earlier_version"]:
-            self._wait_for_upgrades(foreseen["earlier_version"])
-            foreseen = self._ask(dry_run=True)
-        if foreseen["successor"]:
-            self._hand_over(foreseen["successor"])
-        made = self._ask(dry_run=False)
-        _say(f"the members are now: {_names(made)}", *self._former_machines(), *_remarks(made))
-        _say("", "Put this into the file of every member, then run `quorumdog reload` there:")
-        _say(*_file_lines(made))
-        if not self._until(_is_finished, self._timeout_s):
+    def execute(self, *, waits_for_start: bool) -> None:
+        """Apply the change. With `waits_for_start`, also wait for new nodes to be started."""
+        planned = self._ask(dry_run=True)
+        if planned["earlier_version"]:
+            self._wait_for_upgrades(planned["earlier_version"])
+            planned = self._ask(dry_run=True)
+        if planned["successor"]:
+            self._hand_over(planned["successor"])
+        result = self._ask(dry_run=False)
+        _print(
+            f"the members are now: {_names(result)}", *self._former_machines(), *_warnings(result)
+        )
+        _print(
+            "", "Put this in every member's configuration file, then run `quorumdog reload` there:"
+        )
+        _print(*_file_lines(result))
+        if not self._wait_until(_is_finished, self._timeout_s):
             advice = "the nodes finish it when they have a quorum: see `quorumdog status`"
             fail(REFUSED_CODE, "the change is stored, but not finished yet", advice)
-        if self._new and self._before["local"] not in self._gone():
+        if self._new and self._before["local"] not in self._leaving():
             self._wait_for_votes(waits_for_start=waits_for_start)
         else:
-            _say(*map(self._how_to_start, self._new))
+            _print(*map(self._how_to_start, self._new))
 
     def _ask(self, *, dry_run: bool) -> Body:
         fields = {**self._fields, "dry_run": dry_run, "by": options.user()}
-        return self._daemon.ask(VERB, fields, timeout_s=ANSWER_S, typed="the change is")
+        return self._daemon.ask(VERB, fields, timeout_s=REPLY_TIMEOUT_S, typed="the change is")
 
-    def _until(self, is_so: Callable[[Body], bool], limit_s: float) -> bool:
+    def _wait_until(self, condition: Callable[[Body], bool], limit_s: float) -> bool:
         end_s = time.monotonic() + limit_s
-        while not is_so(self._daemon.status()):
+        while not condition(self._daemon.status()):
             if time.monotonic() >= end_s:
                 return False
             time.sleep(POLL_S)
         return True
 
     def _wait_for_upgrades(self, old: list[str]) -> None:
-        """A node is away during its upgrade, so it must also be back, unless it leaves."""
-        staying = set(old) - self._gone().keys()
+        """Wait until the nodes in `old` are upgraded and, unless leaving, have rejoined."""
+        staying = set(old) - self._leaving().keys()
 
         def awaited(status: Body) -> list[str]:
             settled = [r["name"] for r in status["nodes"] if r["state"] in SETTLED]
             return sorted({*status["membership"]["earlier_version"], *staying - set(settled)})
 
-        _say(
+        _print(
             f"an earlier version runs on {', '.join(old)}, which cannot change its members: "
             f"waiting up to {self._timeout_s:g} s for the upgrade"
         )
-        if not self._until(lambda now: now["coordinator"] and not awaited(now), self._timeout_s):
+        if not self._wait_until(
+            lambda now: now["coordinator"] and not awaited(now), self._timeout_s
+        ):
             names = ", ".join(awaited(self._daemon.status()) or old)
-            advice = "upgrade and restart one node after the other, then run this command again"
+            advice = "upgrade and restart the nodes one at a time, then run this command again"
             fail(REFUSED_CODE, f"nothing was changed: {names} must be upgraded first", advice)
 
     def _hand_over(self, successor: str) -> None:
         leader = self._daemon.status()["coordinator"]
-        _say(f"{leader} is the coordinator, and hands over to {successor} first")
+        _print(f"{leader} is the coordinator, and hands over to {successor} first")
         fields: dict[str, object] = {"to": successor, "reason": f"{leader}{legacy.LEAVES_CLUSTER}"}
-        self._daemon.ask("switchover", fields, timeout_s=ANSWER_S)
+        self._daemon.ask("switchover", fields, timeout_s=REPLY_TIMEOUT_S)
         switchover.wait_for_hook(self._daemon, switchover.wait_for_taker(self._daemon, leader))
 
     def _wait_for_votes(self, *, waits_for_start: bool) -> None:
         new = set(self._new)
         if not waits_for_start:
-            self._until(lambda status: new <= _reachable(status), DIAL_S)
+            self._wait_until(lambda status: new <= _reachable(status), CONNECT_S)
         running = new & _reachable(self._daemon.status())
-        _say(*(self._how_to_start(name) for name in self._new if name not in running))
+        _print(*(self._how_to_start(name) for name in self._new if name not in running))
         awaited = new if waits_for_start else running
-        if not self._until(lambda status: awaited <= _voters(status), self._timeout_s):
+        if not self._wait_until(lambda status: awaited <= _voters(status), self._timeout_s):
             late = ", ".join(sorted(awaited - _voters(self._daemon.status())))
             what = f"the change is made, but {late} has no vote after {self._timeout_s:g} s"
-            fail(REFUSED_CODE, what, "it gets it when it is ready: see `quorumdog status` there")
-        _say(*(f"{name} has joined and has its vote" for name in self._new if name in awaited))
+            fail(
+                REFUSED_CODE,
+                what,
+                "it gets its vote when it is ready: see `quorumdog status` there",
+            )
+        _print(*(f"{name} has joined and has its vote" for name in self._new if name in awaited))
 
     def _how_to_start(self, name: str) -> str:
         has_pki = (self._before.get("key") or {}).get("pki")
@@ -128,20 +141,20 @@ class MemberOperation:
             "(after a rotation, `quorumdog key save` comes first)"
         )
 
-    def _gone(self) -> dict[str, str]:
-        """The addresses of the machines that leave, by name."""
+    def _leaving(self) -> dict[str, str]:
+        """Return the addresses of the machines being removed or replaced, by node name."""
         names = (*self._fields.get("remove", ()), *self._fields.get("replace", ()))
-        was = {seat["name"]: seat["address"] for seat in self._before["membership"]["seats"]}
+        was = {entry["name"]: entry["address"] for entry in self._before["membership"]["seats"]}
         return {n: at for n, at in was.items() if n in names and at != self._new.get(n)}
 
     def _former_machines(self) -> Iterator[str]:
-        for name, address in self._gone().items():
+        for name, address in self._leaving().items():
             yield f"{name} at {address} is refused from now on: stop and disable its service"
             if self._before.get("postgresql"):
                 yield f"stop PostgreSQL at {address} too, so that it confirms no more commits"
 
 
-def _say(*lines: str) -> None:
+def _print(*lines: str) -> None:
     for line in lines:
         click.echo(printable(line))
 
@@ -150,7 +163,7 @@ def _names(reply: Body) -> str:
     return ", ".join(s["name"] + (" (witness)" if s["witness"] else "") for s in reply["seats"])
 
 
-def _remarks(reply: Body) -> list[str]:
+def _warnings(reply: Body) -> list[str]:
     return [f"warning: {text}" for text in reply["remarks"]]
 
 
@@ -165,7 +178,7 @@ def _file_lines(reply: Body) -> Iterator[str]:
 
 
 def _is_finished(status: Body) -> bool:
-    """A node that leaves may never hear of the last step."""
+    """Return whether the change is complete. A leaving node may never learn of the last step."""
     membership = status["membership"]
     return not membership["changing"] or membership["standing"] in ("leaving", "removed")
 
@@ -176,4 +189,4 @@ def _reachable(status: Body) -> set[str]:
 
 def _voters(status: Body) -> set[str]:
     seats = status["membership"]["seats"] if _is_finished(status) else []
-    return {seat["name"] for seat in seats if seat["weight"] and not seat["joining"]}
+    return {entry["name"] for entry in seats if entry["weight"] and not entry["joining"]}

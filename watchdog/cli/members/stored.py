@@ -1,4 +1,4 @@
-"""Reads the members that this node has stored, from its state file, without changing the file."""
+"""Reads the member list from this node's state file without modifying the file."""
 
 import os
 import stat
@@ -23,17 +23,17 @@ class StoredState:
     """(name, weight) of each stored member; None if there is no valid record of this node."""
     term: int = 0
     foreign: str = ""
-    """Which node or cluster the file belongs to, if not to this one: then the node cannot start."""
+    """An error message if the file belongs to another node or cluster, which prevents start-up."""
     hidden: str = ""
-    """Why the file could not be read."""
+    """An error message if this user may not read the file."""
     listed: Membership | None = None
-    """The whole list, from the first `quorumdog node` command on."""
+    """The full member list, which is stored once `quorumdog node` has been used."""
 
 
-def memory_of(plan: Mapping[str, Any]) -> StoredState:
-    """Read the state file of this plan.
+def read_stored_state(plan: Mapping[str, Any]) -> StoredState:
+    """Read the state file in the plan's `data_dir`.
 
-    A damaged file counts as empty: the node process will then ask its peers.
+    A damaged file counts as empty, because the node process then recovers its state from its peers.
     """
     file = Path(plan["data_dir"], FILE_NAME)
     try:
@@ -53,7 +53,7 @@ def memory_of(plan: Mapping[str, Any]) -> StoredState:
 
 
 def _read(file: Path) -> bytes:
-    """Return the content of the file; b"" if it is no regular file (a pipe could block)."""
+    """Return the contents of `file`, or b"" if it is not a regular file (a FIFO could block)."""
     try:
         opened = os.open(file, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     except PermissionError:

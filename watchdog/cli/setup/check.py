@@ -11,9 +11,9 @@ import click
 from watchdog.cli.common.hints import is_file
 from watchdog.cli.common.local import CONFIG_FILE, SOCKET_HELP, DaemonSocket, find
 
-NODE_HELP: Final = "Which node this is; otherwise found by its address."
+NODE_HELP: Final = "The name of the local node; by default detected from its address."
 FILE_HELP: Final = "The configuration file."
-SET_HELP: Final = "Replace one option of the file, such as cluster.port=9001; may be repeated."
+SET_HELP: Final = "Override a configuration option, such as cluster.port=9001; may be repeated."
 AGAIN_HELP: Final = "The configuration file; may also stand before the word."
 USER_HELP: Final = "Look as this user; root looks as the daemon's user when there is one."
 

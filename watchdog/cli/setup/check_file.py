@@ -20,7 +20,7 @@ from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.common import clusters
 from watchdog.cli.common.configured import flags_of, note, warn
 from watchdog.cli.keys.stored_key import keys_of
-from watchdog.cli.members.stored import memory_of
+from watchdog.cli.members.stored import read_stored_state
 from watchdog.cli.setup.audit import audit_problem, is_recorded
 from watchdog.cli.setup.conflicts import shared
 from watchdog.cli.setup.privileges import (
@@ -311,7 +311,7 @@ def _membership(report: ConfigReport) -> None:
         return
     file, accepts = report.loaded.file, report.accepts
     plan = resolve(report.loaded, report.name, env=os.environ, accept_membership=accepts)
-    memory = memory_of(plan)
+    memory = read_stored_state(plan)
     if memory.hidden:
         report.unread.append(f"the stored membership: {memory.hidden}; run it as root")
     if memory.foreign:

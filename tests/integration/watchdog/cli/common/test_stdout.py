@@ -77,7 +77,7 @@ def test_an_answer_that_cannot_be_written_has_an_exit_code_of_its_own(
     with Path("/dev/full").open("wb") as full, ScriptedDaemon(tmp_path / "s", lambda _: ok(body())):
         code, _, errors = run(tmp_path / "s", verb, stdout=full)
     assert code == NOT_WRITTEN_CODE
-    assert errors == "quorumdog: the answer cannot be written: No space left on device\n"
+    assert errors == "quorumdog: cannot write the output: No space left on device\n"
 
 
 def test_a_terminal_without_the_characters_gets_question_marks(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ def run(folder: Path, status: dict[str, object], *words: str) -> Result:
 def test_a_daemon_of_an_earlier_version_must_be_upgraded(tmp_path: Path) -> None:
     """It still runs after an upgrade of the package."""
     found = run(tmp_path, {}, "rotate")
-    assert (found.exit_code, "upgrade and restart it" in found.stderr) == (1, True)
+    assert (found.exit_code, "upgrade and restart" in found.stderr) == (1, True)
 
 
 def test_with_pki_the_operator_learns_that_certificates_stay_valid(tmp_path: Path) -> None:

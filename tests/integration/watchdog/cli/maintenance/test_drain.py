@@ -69,7 +69,7 @@ def test_a_node_that_leads_on_is_a_failure(tmp_path: Path, monkeypatch: pytest.M
     ("why", "text"),
     [
         ("no other node could lead now", "drain refused: no other node could lead now"),
-        ("unknown verb; known verbs: status", "the daemon is of an earlier version: no drain"),
+        ("unknown verb; known verbs: status", "the daemon is an earlier version without drain"),
     ],
 )
 def test_a_refusal_has_its_reason(tmp_path: Path, why: str, text: str) -> None:

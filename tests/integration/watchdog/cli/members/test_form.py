@@ -24,7 +24,7 @@ def test_lost_nodes_are_only_left_out_with_a_confirmation(tmp_path: Path) -> Non
     with ScriptedDaemon(tmp_path / "s", lambda body: ok({"MESSAGE": "done"})) as daemon:
         unsure = CliRunner().invoke(main, words)
         assert (unsure.exit_code, daemon.heard) == (1, [])
-        assert "Now they are off" in unsure.stdout
+        assert "They are powered off" in unsure.stdout
         assert "nothing was done" in unsure.stderr
         sure = CliRunner().invoke(main, [*words, "--yes"])
     assert (sure.exit_code, sure.stdout) == (0, "done\n")

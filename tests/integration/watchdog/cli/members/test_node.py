@@ -14,7 +14,7 @@ from watchdog.cli import main
         ("add d=10.0.0.14 d=10.0.0.15", "d is named twice"),
         ("remove c c", "c is named twice"),
         ("remove", "Missing argument"),
-        ("remove c --timeout soon", "like 30s"),
+        ("remove c --timeout soon", "write a duration"),
         ("list", "to list the members: `quorumdog status`"),
     ],
 )

@@ -22,7 +22,7 @@ def test_the_unit_is_that_which_runs_the_file(file: str, unit: str) -> None:
 
 def test_missing_restrictions_are_explained() -> None:
     """A hook that works without them may fail later."""
-    assert under_unit.installed("/srv/quorumdog.conf") == "no unit runs this file"
+    assert under_unit.installed("/srv/quorumdog.conf") == "no unit uses this configuration file"
 
 
 def test_properties_are_passed_on_as_systemd_shows_them() -> None:

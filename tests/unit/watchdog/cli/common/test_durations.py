@@ -23,7 +23,7 @@ def timeout(parameters):
 
 SECONDS = {
     "wait": timeout(wait.command.params),
-    "node": timeout(node._shared()),
+    "node": timeout(node._shared_options()),
     "key": timeout(rotation.OPTIONS),
     "drain": lambda text: lasting(text, forever=False)["for_ms"] / 1000,
     "history": lambda text: (NOW_MS - read_moment(text, NOW)) / 1000,

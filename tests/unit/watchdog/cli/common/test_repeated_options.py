@@ -22,7 +22,7 @@ def command(vip: tuple[str, ...], name: str) -> None:
         (["--name", "x", "--name", "x"], "x: "),
         (["--vip", "--name", "a"], "main: --name a"),
         (["--name", "x", "y"], "Got unexpected extra argument (y)"),
-        (["--name", "x", "--name=y"], "it was given as x and as y"),
+        (["--name", "x", "--name=y"], "given as x and as y"),
     ],
     ids=str,
 )

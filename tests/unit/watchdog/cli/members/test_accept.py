@@ -46,9 +46,9 @@ def test_a_later_edit_must_be_accepted_again(tmp_path: Path) -> None:
 def test_members_in_use_need_no_accept(tmp_path: Path) -> None:
     """A node that has stored nothing needs no `accept` either."""
     file = configured(tmp_path)
-    assert "nothing is stored here yet" in run("accept", "--config", file, "--node", "a").output
+    assert "no member list is stored yet" in run("accept", "--config", file, "--node", "a").output
     write_state(tmp_path)
-    assert "obeyed already" in run("accept", "--config", file, "--node", "a").output
+    assert "already in effect" in run("accept", "--config", file, "--node", "a").output
     assert not (tmp_path / "accepted.json").exists()
 
 
@@ -77,4 +77,4 @@ def test_a_lost_node_that_is_dropped_must_not_come_back(tmp_path: Path) -> None:
     text = file.read_text()
     file.write_text(text.replace("w = {", "y = {"))
     result = run("accept", "--config", str(file), "--node", "a")
-    assert "no node will tell w any more that it has no vote" in result.output
+    assert "w can no longer learn that it has lost its vote" in result.output

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from watchdog.cli.members.stored import memory_of
+from watchdog.cli.members.stored import read_stored_state
 from watchdog.config.derived import cluster_id
 from watchdog.core.effects import HardState
 from watchdog.system import slot_format
@@ -22,7 +22,7 @@ def plan(folder: Path, cluster: str = "c", node: str = "a") -> dict[str, Any]:
 
 def stored_members(made: dict[str, Any]) -> Any:
     """Return the members with which `run` compares the file."""
-    return memory_of(made).members
+    return read_stored_state(made).members
 
 
 def write_state(folder: Path, members: tuple[tuple[str, int], ...] = MEMBERS) -> bytes:

@@ -37,8 +37,8 @@ def test_misspelt_verb_gets_a_suggestion() -> None:
     """The exit code shows the mistake too."""
     result = run("statsu")
     assert result.exit_code == 2
-    assert "there is no verb `statsu`; did you mean `status`?" in result.output
-    assert "there are: run, init" in run("xyzzy").output
+    assert "unknown command `statsu`; did you mean `status`?" in result.output
+    assert "available commands: run, init" in run("xyzzy").output
 
 
 def init(folder: Path, *more: str) -> tuple[int, str]:
@@ -112,7 +112,7 @@ def test_init_writes_the_device_that_the_profile_is_made_for(tmp_path: Path) -> 
         (["--vip", "10.0.0.9@eth0"], "has no prefix length"),
         (["--vip", "10.0.0.11/24@eth0"], "is already the address of [nodes.a]"),
         (["--name", 'a"b'], "is no valid TOML"),
-        (["--timing", "fast", "--timing", "wan"], "it was given as fast and as wan"),
+        (["--timing", "fast", "--timing", "wan"], "given as fast and as wan"),
         (["--nodes", "a=10.0.0.1", "b=10.0.0.1"], "is already the address of [nodes.a]"),
         (["--nodes", "A=10.0.0.1"], "write it in small letters: a=10.0.0.1"),
         (["--nodes", " , "], "names no node"),
