@@ -99,15 +99,21 @@ class Recording:
         self.is_complete = True
         """False after the last step if the disk was too slow for the whole recording."""
 
-    def replay(self) -> Iterator[ReplayedStep]:
-        """Run the steps through a new node. Raises RecordingError for a step that is unknown."""
+    def replay(self, *, is_strict: bool = True) -> Iterator[ReplayedStep]:
+        """Run the steps through a new node. Raises RecordingError for an unknown step.
+
+        Without `is_strict`, the steps after the first difference are only read, not run.
+        """
+        is_running = True
         node = self.start.node()
         for line in self._lines:
             if "step" not in line:
                 self.is_complete = False
                 return
             step: RecordedStep = _decoded(line["step"])
-            yield ReplayedStep(step.now, step.event, node.step(step.now, step.event), step.effects)
+            decided = node.step(step.now, step.event) if is_running else step.effects
+            is_running &= is_strict or decided == step.effects
+            yield ReplayedStep(step.now, step.event, decided, step.effects)
 
 
 def first_line(start: RecordedStart) -> str:

@@ -69,14 +69,17 @@ def _replay(recording: Recording, *, shows_all: bool) -> None:
     start, count, last = recording.start, 0, recording.start.now
     members = ", ".join(member.name for member in start.settings.members)
     click.echo(printable(f"{_time(start, start.now)} node {start.settings.name} of {members}"))
-    for step in recording.replay():
+    difference = None
+    for step in recording.replay(is_strict=False):
         count, last = count + 1, step.now
         if step.effects != step.recorded:
-            _differs(recording, step)
+            difference = step
         if shows_all or _is_news(step):
             click.echo(f"{_time(start, step.now)} {_words(step.event)}")
-            for effect in step.effects:
+            for effect in step.recorded:
                 click.echo(f"    {_words(effect)}")
+    if difference is not None:
+        _differs(recording, difference)
     seconds = (last.boot_ns - start.now.boot_ns) / MS / 1000
     click.echo(f"{count} steps in {seconds:.1f} s: this version decides the same")
     if not recording.is_complete:
@@ -89,7 +92,7 @@ def _is_news(step: ReplayedStep) -> bool:
             is_routine = _is_chatter(message)
         case event:
             is_routine = isinstance(event, ROUTINE)
-    return not is_routine or any(_matters(effect) for effect in step.effects)
+    return not is_routine or any(_matters(effect) for effect in step.recorded)
 
 
 def _matters(effect: effects.Effect) -> bool:

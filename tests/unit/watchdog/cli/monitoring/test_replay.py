@@ -1,5 +1,6 @@
 """`quorumdog replay`: shows what a recorded node did, and where this version differs."""
 
+import lzma
 from pathlib import Path
 
 import pytest
@@ -36,6 +37,15 @@ def test_the_first_different_decision_is_shown(tmp_path: Path) -> None:
     assert "this version decides otherwise at 2023-11-14T22:13:2" in found.stderr
     assert "recorded: CheckReady rid=0\n" in found.stderr
     assert "now: SealWill; CheckReady rid=0\n" in found.stderr
+
+
+def test_a_recording_of_an_earlier_release_is_shown_to_its_end(tmp_path):
+    stored = Path("tests/compatibility/releases/0.2.0/services/recording.xz")
+    recorded = lzma.decompress((Path(__file__).parents[5] / stored).read_bytes())
+    (tmp_path / "r").write_bytes(recorded)
+    found = replay(str(tmp_path / "r"), "--all")
+    shown = [line for line in found.stdout.splitlines() if not line.startswith(" ")]
+    assert (found.exit_code, len(shown)) == (1, recorded.count(b"\n"))
 
 
 @pytest.mark.parametrize(
