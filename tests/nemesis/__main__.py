@@ -19,12 +19,13 @@ from harness.safety import UNSAFE, SafetyViolation
 from tests.nemesis import plan, report
 from tests.nemesis.engine import Result, Run
 from tests.nemesis.faults import FAULTS
+from tests.nemesis.pooler_faults import WITH_POOLER
 from tests.nemesis.production_faults import IN_PRODUCTION
 from tests.nemesis.server_faults import WITH_SERVERS
 from tests.nemesis.stage import Shape
 from watchdog.config.timing import PROFILES
 
-BOTH: Final = {fault.name: None for fault in (*FAULTS, *WITH_SERVERS, *IN_PRODUCTION)}
+BOTH: Final = {fault.name: None for fault in (*FAULTS, *WITH_SERVERS, *IN_PRODUCTION, *WITH_POOLER)}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -38,6 +39,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.production:
         options.postgresql = options.postgresql or "sync"
         options.catalogue, short = IN_PRODUCTION, plan.SHORT_PRODUCTION
+    if options.pgbouncer:
+        options.postgresql = options.postgresql or "sync"
+        options.catalogue, short = WITH_POOLER, plan.SHORT_POOLER
     only = list(short) if options.short else options.only
     try:
         steps = plan.steps(options.nodes, options.seed, options.faults, only, options.catalogue)
@@ -53,6 +57,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         options.postgresql,
         options.production,
         options.release,
+        options.pgbouncer,
     )
     run = Run(shape)
     began = time.monotonic()
@@ -77,7 +82,11 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--postgresql", choices=("sync", "async"), default="", help="with servers, and clients"
     )
-    parser.add_argument(
+    variants = parser.add_mutually_exclusive_group()
+    variants.add_argument(
+        "--pgbouncer", action="store_true", help="servers with PgBouncer as a service, and fencing"
+    )
+    variants.add_argument(
         "--production", action="store_true", help="servers with TLS, slots, archive and replay lag"
     )
     parser.add_argument("--release", default="", metavar="COMMIT", help="test an earlier version")
@@ -92,6 +101,7 @@ def repeat(options: argparse.Namespace) -> str:
     words += [f"--timing {options.timing}", f"--gate {options.gate}"]
     words += [f"--postgresql {options.postgresql}"] if options.postgresql else []
     words += ["--production"] if options.production else []
+    words += ["--pgbouncer"] if options.pgbouncer else []
     words += [f"--release {options.release}"] if options.release else []
     words += [f"--faults {options.faults}"] if options.faults is not None else []
     words += [f'--only "{name}"' for name in options.only]
@@ -118,6 +128,7 @@ def _end(
         "timing": options.timing,
         "gate": options.gate,
         "postgresql": options.postgresql,
+        "pgbouncer": options.pgbouncer,
         "kernel": platform.release(),
         "processors": os.cpu_count(),
         "seconds": round(took_s, 1),

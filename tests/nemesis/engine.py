@@ -13,7 +13,7 @@ from typing import Final
 
 from harness.deadlines import TIMEOUTS, is_timeout
 from harness.safety import expect_safe, is_broken
-from tests.nemesis import verdict
+from tests.nemesis import order, verdict
 from tests.nemesis.faults import Fault, Injection
 from tests.nemesis.plan import Step
 from tests.nemesis.stage import SETTLE_S, START_S, Shape, Stage, opened
@@ -55,6 +55,7 @@ class Result:
     """The largest time that one processor lost to other machines within one second."""
     alarms: list[str] = field(default_factory=list)
     """Alarms that the nodes still show at the end."""
+    fenced: list[str] = field(default_factory=list)
     gates: dict[str, str] = field(default_factory=dict)
     failures: list[str] = field(default_factory=list)
     late: list[str] = field(default_factory=list)
@@ -138,6 +139,8 @@ def _strike(stage: Stage, step: Step, result: Result) -> None:
         stage.wait_healthy(step.recovery_s)
         if stage.site is not None:
             stage.site.wait_following()
+        if stage.pooler is not None:
+            stage.site.wait_commit(step.recovery_s)
         result.recovery_s = (now_ns() - result.healed_ns) / 1e9
     except NotInjectedError as error:
         result.failures.append(f"not injected: {error}")
@@ -200,7 +203,9 @@ def judge(stage: Stage, step: Step, result: Result) -> None:
     result.blind_s = verdict.unwatched_s(record, window)
     violations = verdict.strays(record, window) + record.problems
     if stage.site is not None:
-        if any(fault.two_without_gate for fault in step.faults):
+        if stage.pooler is not None:
+            violations += stage.misordered() + _judge_fencing(stage, step, result)
+        elif any(fault.two_without_gate for fault in step.faults):
             stage.site.frozen.append(range(result.begin_ns, result.end_ns))
         violations += stage.site.faults()
         if not stage.site.is_compared:
@@ -215,6 +220,22 @@ def judge(stage: Stage, step: Step, result: Result) -> None:
     ]
     result.violations += violations
     result.failures += violations
+
+
+def _judge_fencing(stage: Stage, step: Step, result: Result) -> list[str]:
+    """Check what a single fault says about fencing and the handover. Returns safety violations."""
+    fault, *others = step.faults
+    events = stage.pooler.events(stage.look(), result.begin_ns)
+    result.fenced = [event.subject for event in events if event.action == "fenced"]
+    if others:
+        return []
+    if fault.is_planned and result.injected:
+        result.failures += order.unclean_handover(events, result.leader)
+    if fault.fenced is False and result.fenced:
+        text = f"{', '.join(result.fenced)} must not be fenced"
+        result.failures.append(text)
+        result.late += [] if fault.is_planned else [text]  # a stall can cost the lease
+    return list(order.unfenced_promotions(events, result.leader)) if fault.fenced else []
 
 
 def _must_be_two(shape: Shape, step: Step) -> bool:

@@ -76,6 +76,10 @@ class Fault:
     """It can be combined with another one."""
     has_backlog: bool = False
     """It strikes while a long query holds up the replay on a standby."""
+    fenced: bool | None = None
+    """With `fence`: whether the coordinator must be fenced (True) or no node may be (False)."""
+    is_planned: bool = False
+    """The coordinator hands over, and must stop its services before PostgreSQL."""
 
     def pick(self, stage: Stage, leader: str, dice: random.Random) -> tuple[str, ...]:
         """Choose the victims."""

@@ -30,6 +30,13 @@ SHORT_SERVERS: Final = (
     "switchover@leader",
 )
 """Those of the short run with PostgreSQL."""
+SHORT_POOLER: Final = (
+    "switchover@leader",
+    "kill-pgbouncer@leader",
+    "stop-guardian-and-sentinel@leader",
+    "kill-runner@leader",
+    "silent-cut@leader",
+)
 SHORT_PRODUCTION: Final = ("restart-with-backlog@leader", "blocked-switchover@leader")
 PAIR_MOVES: Final = (0, 4)
 PAIR_RECOVERY_S: Final = 40.0

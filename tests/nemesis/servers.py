@@ -1,7 +1,7 @@
 """PostgreSQL servers on the nodes of a stage, the clients that write rows, and their judge.
 
 The first node begins with the primary. Each data directory is on a small disk of its own, in
-memory, so that it can be full. `AgentContext.faults` compares what the clients know with all
+memory, so that it can be full. `Site.faults` compares what the clients know with all
 tables.
 """
 
@@ -31,8 +31,10 @@ LOSS_S: Final = 2.0
 that is cut off takes rows until its lease ends (`hard`), and replication is a little behind."""
 FOLLOW_S: Final = 60.0
 LOG_LINES: Final = 30
-NOISE: Final = re.compile("INSERT|FATAL: +the database system is|Consistent recovery state has not")
-"""What servers log when they refuse the clients."""
+NOISE: Final = re.compile(
+    "INSERT|SIGHUP|parameter |FATAL: +the database system is|Consistent recovery state has not"
+)
+"""What servers log when they refuse the clients, or reload their configuration."""
 STARTED: Final = "startup.log"
 """The log of a server that quorumdog has started."""
 POLL_S: Final = 0.2
@@ -59,6 +61,7 @@ class Site:
         self.frozen: list[range] = []
         """Times around the freeze of a whole machine. Its server thaws together with the guardian
         that kills it, so it may still be seen as a primary. It must not commit."""
+        self._clients = 0
         self._witnesses = 1 if witness else 0
         self._databases: Databases | None = None
         self._writer: Writer | None = None
@@ -69,13 +72,13 @@ class Site:
         assert self._databases is not None, "create() makes them"
         return self._databases
 
-    def create(self, *, is_synchronous: bool, is_production: bool) -> None:
+    def create(self, *, is_synchronous: bool, is_production: bool, settings: str) -> None:
         """Start all servers, before the nodes."""
         self.is_synchronous = is_synchronous
         names = ", ".join(self._cluster.names)
         setting = f"ANY 1 ({names})" if is_synchronous else ""
         kind = ProductionDatabases if is_production else Databases
-        self._databases = kind(self._cluster, setting, self._witnesses, "disk/pg")
+        self._databases = kind(self._cluster, setting, self._witnesses, "disk/pg", settings)
         for name in self._databases.names:
             place = self._disk(name)
             place.mkdir()
@@ -85,15 +88,16 @@ class Site:
     def _disk(self, name: str) -> Path:
         return self._cluster.cluster.folder / name / "disk"
 
-    def begin(self) -> None:
-        """Begin to write, as soon as the VIP leads to the primary."""
+    def begin(self, port: int) -> None:
+        """Begin to write, as soon as the VIP leads to the primary. `port` is used on the VIP."""
         self._wait("a table", lambda: self.databases.ask(VIP, f"{CREATE}; SELECT 1") == "1", 30.0)
         client, judge = self._spaces
         places = [self._cluster.lab.places[name] for name in self.databases.names]
-        targets = [Target(client, VIP, VIP_EVERY_S)]
+        targets = [Target(client, VIP, VIP_EVERY_S, port=port)]
         targets += [Target(judge, place.address, OWN_EVERY_S) for place in places]
         targets += [Target(judge, place.address, ROLE_EVERY_S, is_probe=True) for place in places]
         folders = {str(self.databases.data(name)): name for name in self.databases.names}
+        self._clients = len(targets)
         self._writer = Writer(self._cluster.cluster.folder / "rows.jsonl", targets, folders)
         self.wait_commit(FOLLOW_S)
 
@@ -115,11 +119,11 @@ class Site:
         )
 
     def wait_commit(self, seconds: float) -> None:
-        """Wait until a row that is sent from now on has been acknowledged, and the VIP is up."""
+        """Wait until a row that is sent through the VIP from now on has been acknowledged."""
         since_ns, known = now_ns(), len(self._writer.writes())
 
         def has_committed() -> bool:
-            new = self._writer.writes()[known:]
+            new = [o for o in self._writer.writes()[known:] if o.number % self._clients == 1]
             return any(o.sent_ns > since_ns and o.outcome is rows.Outcome.ACKNOWLEDGED for o in new)
 
         self._wait("a commit", lambda: has_committed() and self.primary(), seconds)

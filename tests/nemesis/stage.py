@@ -17,10 +17,13 @@ from typing import Any, Final
 
 from harness.cluster import VIPS, SystemCluster, open_cluster
 from harness.hosts import NAMES, create_hosts
+from harness.postgresql import PORT
 from harness.processes import HelperProcess
 from harness.safety import expect_safe, guarded, is_broken
+from tests.nemesis import order, pooler
 from tests.nemesis.disks import Disk
 from tests.nemesis.judge import Spec
+from tests.nemesis.pooler import Pooler
 from tests.nemesis.production import KEEP_MIB
 from tests.nemesis.servers import TABLE, Site
 from tests.nemesis.verdict import Edge, Record, Span, holding, overlaps
@@ -72,6 +75,8 @@ class Shape:
     """The servers are those of production.py."""
     release: str = ""
     """The commit whose daemons run. Empty: the checkout."""
+    has_pooler: bool = False
+    """PgBouncer, a second service and a fence agent run beside PostgreSQL."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -95,6 +100,7 @@ class Stage:
     disks: dict[str, Disk] = field(default_factory=dict)
     site: Site | None = None
     """The servers of PostgreSQL, if there are any."""
+    pooler: Pooler | None = None
     released: ReleasedNodes | None = None
     judged_ns: int = 0
     """The observations up to this time have been checked for two holders."""
@@ -149,7 +155,13 @@ class Stage:
         found = overlaps(self.look(), window) if self.shape.gate != "none" else []
         expect_safe(not found, f"two nodes answered for a VIP: {found[:4]}")
         violations = self.site.faults() if self.site else []
+        if self.pooler:
+            violations += self.misordered()
         expect_safe(not violations, "; ".join(violations))
+
+    def misordered(self) -> list[str]:
+        """All violations of the start order so far. The first node begins with the primary."""
+        return list(order.violations(self.pooler.events(self.look()), self.names[0]))
 
     def pause(self, seconds: float) -> None:
         """Let time pass."""
@@ -169,11 +181,13 @@ class Stage:
         found: list[str] = []
 
         def is_well() -> bool:
+            if self.pooler:
+                self.pooler.power_on()
             leader = cluster.coordinator() if self.all_say_well() else None
             if leader is None or holding(self.look()) != {leader}:
                 return False
             found.append(leader)
-            return True
+            return not self.pooler or self.pooler.is_serving(leader)
 
         try:
             self.wait("all nodes healthy", is_well, seconds)
@@ -218,6 +232,8 @@ class Stage:
             yield from whole.decode(errors="replace").splitlines()[-LOG_LINES:]
         if self.site is not None:
             yield from self.site.logs()
+        if self.pooler:
+            yield from self.pooler.logs(self.record)
         yield "--- the VIPs:"
         yield from (str(change) for change in self.record.changes[-12:])
 
@@ -252,17 +268,19 @@ def opened(shape: Shape) -> Iterator[Stage]:
     """A running, healthy cluster."""
     tables = CHECK + (HOOKS if shape.kind == "hooks" else "") + (TABLE if shape.postgresql else "")
     tables += f"wal_keep_mib = {KEEP_MIB}\n" if shape.is_production else ""
+    tables += pooler.TABLES if shape.has_pooler else ""
+    fence = pooler.FENCE_OPTION if shape.has_pooler else ""
     vips = tuple(vip.partition("/")[0] for vip in VIPS)
     # Without `cgroups` each node keeps a copy of all mounts, and no disk can be unmounted.
     with (
         create_hosts(shape.names, outsiders=(CLIENT, JUDGE), cgroups=shape.kind == "disk") as hosts,
-        ExitStack() as disks,
+        ExitStack() as cleanup,
         open_cluster(
             hosts,
             vips=VIPS,
             timing=shape.timing,
             nodes={shape.witness: 'role = "witness"'} if shape.witness else {},
-            cluster=f'on_conflict = "takeover"\ngate = "{shape.gate}"',
+            cluster=f'on_conflict = "takeover"\ngate = "{shape.gate}"{fence}',
             tables=tables,
         ) as cluster,
     ):
@@ -270,10 +288,10 @@ def opened(shape: Shape) -> Iterator[Stage]:
         if shape.release:
             stage.released = ReleasedNodes(cluster.cluster, shape.release)
         with closing(_start_judge(stage, vips)):
-            yield from _running(stage, disks)
+            yield from _running(stage, cleanup)
 
 
-def _running(stage: Stage, disks: ExitStack) -> Iterator[Stage]:
+def _running(stage: Stage, cleanup: ExitStack) -> Iterator[Stage]:
     for name in stage.names:
         home = stage.home(name)
         (home / "wall").write_text("+0", encoding="ascii")
@@ -281,25 +299,29 @@ def _running(stage: Stage, disks: ExitStack) -> Iterator[Stage]:
         (home / "hook").chmod(0o755)
         if stage.shape.kind == "disk":
             stage.disks[name] = Disk(home / "disk", home / "data")
-            disks.callback(stage.disks[name].remove)
+            cleanup.callback(stage.disks[name].remove)
             stage.disks[name].make()
     places = stage.cluster.lab.places
     site = Site(
         stage.cluster, stage.shape.witness, places[CLIENT].namespace, places[JUDGE].namespace
     )
     try:
+        if stage.shape.has_pooler:
+            stage.pooler = Pooler(stage.cluster)
+            cleanup.callback(stage.pooler.close)
         if stage.shape.postgresql:
             stage.site = site
             site.create(
                 is_synchronous=stage.shape.postgresql == "sync",
                 is_production=stage.shape.is_production,
+                settings=pooler.SERVER_SETTINGS if stage.pooler else "",
             )
         for name in stage.names:
             stage.start(name)
         with guarded(stage.expect_safe):
             stage.wait_healthy(START_S)
             if stage.site is not None:
-                site.begin()
+                site.begin(pooler.PORT if stage.pooler else PORT)
             yield stage
     except Exception as failure:
         if not (stage.judged_ns and is_broken(failure)):  # otherwise they are in the result

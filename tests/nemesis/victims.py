@@ -22,6 +22,7 @@ CGROUP2: Final = "/sys/fs/cgroup"
 FROZEN_S: Final = 3.0
 SENTINEL: Final = "qd-sentinel"
 HISTORY: Final = "qd-history"
+RUNNER: Final = ("watchdog.resources.services", "watchdog.runner")
 BUSY: Final = "while True: pass"
 
 
@@ -30,7 +31,7 @@ class NotInjectedError(Exception):
 
 
 def pids_of(stage: Stage, name: str, what: str) -> list[int]:
-    """The pids of a node: guardian, node, both, lifecheck, sentinel, history or everything."""
+    """Processes by name. `both`: guardian and node process. `backstops`: guardian and sentinel."""
     guardian = stage.cluster.guardian_pid(name)
     if what == "everything":
         return sorted(stage.pids(name), key=lambda pid: pid != guardian)
@@ -38,6 +39,10 @@ def pids_of(stage: Stage, name: str, what: str) -> list[int]:
         return [guardian]
     if what == "sentinel":
         return sentinels(guardian)
+    if what == "backstops":
+        return [guardian, *sentinels(guardian)]
+    if what == "runner":
+        return [pid for pid in children(guardian) if runs(pid, *RUNNER)]
     if what == "history":
         family = stage.cluster.cluster.running[name].family()
         return [pid for pid in family if _comm(pid) == HISTORY]

@@ -56,6 +56,7 @@ class Target(NamedTuple):
     every_s: float
     is_probe: bool = False
     """It writes nothing, and only asks whether the server is a primary."""
+    port: int = PORT
 
 
 class Refused(Exception):  # noqa: N818 - no error of this program
@@ -116,7 +117,7 @@ class Client:
         line = inside(self._target.namespace, lambda: socket.socket(socket.AF_INET))
         try:
             line.settimeout(CONNECT_S)
-            line.connect((self._target.host, PORT))
+            line.connect((self._target.host, self._target.port))
             line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             line.sendall(pgwire.start_up(USER, USER))
             _until_ready(line)
@@ -143,7 +144,8 @@ def _until_ready(line: socket.socket) -> list[tuple[bytes, bytes]]:
         data += more
         packets = list(pgwire.packets(data))
         for kind, body in packets:
-            if kind == b"E" and b"SERROR\0" in body:
+            # PgBouncer reports a lost server connection as 08P01; the row may be committed.
+            if kind == b"E" and b"SERROR\0" in body and b"C08P01\0" not in body:
                 raise Refused(body.decode(errors="replace"))
         if packets and packets[-1][0] == b"Z":
             return packets

@@ -49,6 +49,15 @@ def test_no_fault_of_the_short_run_loses_a_row(tmp_path: Path) -> None:
     assert code == 0, said["problems"]
 
 
+@pytest.mark.postgresql
+def test_postgresql_pgbouncer_and_fencing_move_in_order(tmp_path: Path) -> None:
+    """Only a coordinator that cannot send a RELEASE is fenced."""
+    code, said = run(tmp_path, "--short", "--pgbouncer")
+    assert code == 0, said["problems"]
+    fenced = {one["name"] for one in said["faults"] if one["fenced"]}
+    assert fenced == {"stop-guardian-and-sentinel@leader", "silent-cut@leader"}
+
+
 def test_the_judge_sees_two_nodes_that_answer_when_there_is_no_gate(tmp_path: Path) -> None:
     """All processes of the leader are frozen. Its kernel still answers."""
     code, said = run(tmp_path, "--gate", "none", "--only", "cgroup-freeze@leader")
