@@ -1,7 +1,7 @@
 """Explains the timing of a configuration to users: how long failures take, what is tolerated.
 
-Rule: the values come from the same numbers that the nodes use, and assume disk writes of 12 ms and
-one vote. docs/configuration.md explains them.
+The figures derive from the timing that the nodes use, and assume disk writes of 12 ms and a single
+election round. docs/configuration.md explains them.
 """
 
 from watchdog.config.checks.rules import AGAIN_MS
@@ -20,13 +20,13 @@ def budget(config: Config) -> list[str]:
     tolerated = (ms["soft"] - ms["beacon"] - ms["rtt_max"]) / 1000
     kind = "own" if config.timing.model_fields_set else config.cluster.timing
     death = f"the VIP is back after {best} at best, {median} typically, {worst} at worst"
-    silence = f"{tolerated:.2f} s without a quorum's answers move nothing"
-    off = f"{ms['hard'] / 1000:.2f} s after the last granted round (hard)"
-    promise = f"voters keep their promise for {ms['promise'] / 1000:.2f} s"
+    silence = f"{tolerated:.2f} s without replies from a quorum cause no failover"
+    off = f"{ms['hard'] / 1000:.2f} s after the last lease renewal (hard)"
+    promise = f"no other node is elected for {ms['promise'] / 1000:.2f} s"
     lines = [
         f"silent death of the coordinator: {death}",
         f"tolerated silence: {silence} (soft {ms['soft']} ms, beacons every {ms['beacon']} ms)",
-        f"off by itself: {off}; {promise}",
+        f"VIP release deadline: {off}; {promise}",
     ]
     if config.hooks.de_escalation is not None:
         share = ms["deesc"] * 100 // outage_ms(timing)[2]
@@ -35,7 +35,7 @@ def budget(config: Config) -> list[str]:
             f" which is {share} % of the worst case"
         )
     else:
-        lines.append("de-escalation hook: none, so no time is kept for one")
+        lines.append("de-escalation hook: none, so no time is reserved for one")
     lines += [_gate(config.cluster, ms["ticket"]), _watchdog(config.cluster)]
     lines += [_check(name, check) for name, check in config.check.items()]
     return [f"timing {kind}, scheduling {config.cluster.scheduling}", *lines]
@@ -43,30 +43,31 @@ def budget(config: Config) -> list[str]:
 
 def _gate(cluster: ClusterConfig, ticket_ms: int) -> str:
     if not counts_gate(cluster):
-        return "kernel gate: none; a frozen machine's VIP may answer beyond hard"
+        return "kernel gate: none; a frozen machine may still answer for the VIP after `hard`"
     where = "on every node, or it refuses to start" if cluster.gate == "nft" else "where it works"
     return (
-        f"kernel gate: counted, {where}; a round may open it for {ticket_ms / 1000:.2f} s (ticket)"
+        f"kernel gate: counted, {where}; a lease renewal may open it "
+        f"within {ticket_ms / 1000:.2f} s (ticket)"
     )
 
 
 def _watchdog(cluster: ClusterConfig) -> str:
     fence = {
         "off": "",
-        "watchdog": "; it also resets a node that cannot go off",
-        "sysrq": "; sysrq resets a node that cannot go off",
+        "watchdog": "; it also resets a node that cannot release the VIPs",
+        "sysrq": "; sysrq resets a node that cannot release the VIPs",
     }[cluster.self_fence]
     if not cluster.watchdog_device:
         return f"hardware watchdog: none{fence}"
     seconds = cluster.watchdog_timeout // 1000
     return (
-        f"hardware watchdog: {cluster.watchdog_device} resets a coordinator that has stood still"
+        f"hardware watchdog: {cluster.watchdog_device} resets a coordinator that has stalled"
         f" for {seconds} s{fence}"
     )
 
 
 def _check(name: str, check: CheckConfig) -> str:
-    """Return how long after a failure the check is DOWN at the latest, for each probe."""
+    """Describe each probe's worst-case detection time, and the check's failure action."""
     kind, by = check.failure_action()
     times = ", ".join(f"{probe.kind} {_detection_time(probe)}" for probe in check.probes)
     return f"check {name}: DOWN by {times}; then {kind}{f':-{by}' if by else ''}"

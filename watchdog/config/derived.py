@@ -1,7 +1,8 @@
 """Values that depend on several tables: final weights, timing, paths and digests.
 
-Rule: they depend only on the file, so they are the same on every node. A tie-breaker doubles all
-weights and adds 1 to its own node, so that quorums still overlap (docs/election.md, "Two nodes").
+They depend only on the configuration file, so they are the same on every node. A tie-breaker
+doubles all weights and adds 1 to its own node, so that quorums still overlap (docs/election.md,
+"Two nodes").
 """
 
 import hashlib
@@ -41,7 +42,7 @@ def final_weights(cluster: ClusterConfig, nodes: Mapping[str, NodeConfig]) -> di
 
 
 def overrides_ms(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig) -> dict[str, int]:
-    """Return the numbers in the file that replace those of the profile, by name."""
+    """Return the configured timing values that override the profile, by name."""
     explicit: dict[str, int] = {}
     for name in table.model_fields_set - {"retry"}:
         value = getattr(table, name)
@@ -79,5 +80,4 @@ def timing_of(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig) -
 
 
 def socket_path(cluster: ClusterConfig) -> str:
-    """Return the path of the control socket."""
     return f"{cluster.run_dir.rstrip('/')}/.s.PGPOOLWD_CMD.{cluster.port}"

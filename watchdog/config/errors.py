@@ -1,7 +1,7 @@
-"""Faults of a configuration, with texts that help users to correct them.
+"""Configuration errors and warnings.
 
-Rule: all faults are reported at once. Each says where it is, what is wrong, why that matters and
-what to type instead. A fault never shows a value that may be a secret.
+All errors are reported at once. Each says where it is, what is wrong, why that matters and what to
+type instead. An error never shows a value that may be a secret.
 """
 
 from collections.abc import Iterable
@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 Path = tuple[str, ...]
-"""A key with all tables around it: ("nodes", "alpha", "priority")."""
+"""The path of a key through its tables: ("nodes", "alpha", "priority")."""
 
 EXIT_INVALID: Final = 2
 EXIT_UNREADABLE: Final = 3
@@ -17,7 +17,7 @@ EXIT_UNREADABLE: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class ConfigDiagnostic:
-    """One fault; `where` is file:line, or the flag or environment variable that set the value."""
+    """An error or warning; `where` is file:line, or the flag or variable that set the value."""
 
     where: str
     what: str
@@ -25,7 +25,7 @@ class ConfigDiagnostic:
     hint: str = ""
 
     def __str__(self) -> str:
-        """Return lines for a terminal; the first line can stand alone."""
+        """Format for a terminal; the first line is meaningful on its own."""
         lines = [f"{self.where}: {self.what}"]
         lines += [f"    why: {self.why}"] if self.why else []
         lines += [f"    do:  {self.hint}"] if self.hint else []
@@ -33,7 +33,7 @@ class ConfigDiagnostic:
 
 
 class ConfigError(Exception):
-    """The configuration cannot be used; `faults` lists everything that is wrong."""
+    """The configuration cannot be used; `errors` lists everything that is wrong."""
 
     def __init__(self, errors: Iterable[ConfigDiagnostic], exit_code: int = EXIT_INVALID) -> None:
         self.errors = tuple(errors)
@@ -43,7 +43,7 @@ class ConfigError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class OptionProblem:
-    """A fault or warning with the path of its option; `load` adds the line of the file."""
+    """An error or warning with the path of its option; `load` adds the line of the file."""
 
     path: Path
     what: str

@@ -1,6 +1,6 @@
-"""Loads a file: the result is a valid configuration, or the list of all its faults.
+"""Loads and validates a configuration file.
 
-`validate` returns faults in the file; `load` raises them all as one ConfigError.
+`validate` returns errors in the file; `load` raises them all as one ConfigError.
 """
 
 from collections.abc import Iterable, Mapping
@@ -24,21 +24,20 @@ class LoadedConfig:
     source: RawConfig
     warnings: tuple[ConfigDiagnostic, ...]
     notices: tuple[ConfigDiagnostic, ...] = ()
-    """Remarks that need no change of the file; `check --strict` ignores them."""
+    """Informational messages that need no action; `check --strict` ignores them."""
 
     @property
     def file(self) -> str:
-        """The name of the file as given."""
         return self.source.file
 
     def locate(self, problem: OptionProblem) -> ConfigDiagnostic:
-        """Add the place in the file to a problem."""
+        """Attach the file and line, or the flag or variable, that caused `problem`."""
         return _locate(self.source, problem)
 
 
 @dataclass(frozen=True, slots=True)
 class ValidationResult:
-    """The result of `validate`: faults, or a valid configuration."""
+    """The result of `validate`: errors, or a valid configuration."""
 
     errors: tuple[ConfigDiagnostic, ...]
     loaded: LoadedConfig | None
@@ -65,7 +64,7 @@ def validate(
 def load(
     file: str, *, env: Mapping[str, str] | None = None, flags: Mapping[str, str] | None = None
 ) -> LoadedConfig:
-    """Return a valid configuration. ConfigError has all faults; exit code 2, or 3 if unreadable."""
+    """Return a valid configuration. ConfigError has all errors; exit code 2, or 3 if unreadable."""
     found = validate(file, env=env, flags=flags)
     if found.loaded is None:
         raise ConfigError(found.errors)

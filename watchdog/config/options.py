@@ -1,6 +1,5 @@
 """The list of all options, generated from the schema; used for hints, environment and docs.
 
-Rule: the models are the only place where an option is defined.
 A `*` in a path stands for a name that the user has chosen. Paths of a probe's options contain the
 kind, as in ("check", "*", "tcp", "send"); the file does not.
 """
@@ -26,7 +25,7 @@ ANY: Final = "*"
 PREFIX: Final = "QUORUMDOG__"
 """Prefix of the environment variables that set options."""
 PROSE: Final = ("text", "regular expression")
-"""Types of values that may quote the output of a program, so special quotes may be right."""
+"""Value types that may quote a program's output, so typographic characters may be intended."""
 CHECK_KEY: Final = 3
 """Length of the path of a key in [check.NAME] itself."""
 
@@ -117,7 +116,7 @@ KEY_HINTS: Final = {
     "wd_port": "it is `port` in [cluster]",
     "wd_priority": "it is `priority` in [nodes]",
     "wd_lifecheck_method": "it is `method` in [lifecheck]",
-    "wd_heartbeat_port": "it is not needed: the nodes hear each other over `port` in [cluster]",
+    "wd_heartbeat_port": "it is not needed: the nodes communicate over `port` in [cluster]",
     "wd_heartbeat_deadtime": "`timing` in [cluster] says how long a node may be silent",
     "wd_interval": "it is `every` in a [check.NAME]",
     "profile": "the timing profile is `timing` in [cluster]",
@@ -134,8 +133,8 @@ KEY_HINTS: Final = {
         ("log_file", "logfile"), "remove it: the log goes to stderr, so to the journal"
     ),
     "virtual_ipaddress": "a virtual address is a [vip.NAME] table with `address` and `interface`",
-    "virtual_router_id": "remove it: the cluster is known by `name` and key",
-    "state": "remove it: the nodes elect their coordinator, and `priority` says who is preferred",
+    "virtual_router_id": "remove it: a cluster is identified by its `name` and key",
+    "state": "remove it: the nodes elect their coordinator, and `priority` sets the preference",
     "witness": 'write role = "witness" in the table of the node',
 }
 """Option names of other programs, and what to write here instead."""
@@ -169,10 +168,10 @@ KEY_HINTS_BY_TABLE: Final[dict[str, dict[str, str]]] = {
     "check": {
         **dict.fromkeys(("host", "port", "address"), 'write for example tcp = "127.0.0.1:5432"'),
         "path": "the key of the kind names the file: file, log_growth, log_match, disk",
-        "type": 'the key says it: write for example tcp = "127.0.0.1:5432"',
+        "type": 'the key selects the probe: write for example tcp = "127.0.0.1:5432"',
         "url": "it is `http`",
         "https": "it is `http`, and the URL may begin with https://",
-        "udp": "there is no such probe; a `command` may ask, such as dig",
+        "udp": "there is no such probe; use a `command` probe, for example with dig",
         **dict.fromkeys(("service", "systemd", "systemctl"), "it is `unit`"),
         **dict.fromkeys(("argv", "cmd", "exec", "script"), "it is `command`"),
         **dict.fromkeys(("name", "process_name", "cmdline", "proc"), "it is `process`"),
@@ -182,7 +181,7 @@ KEY_HINTS_BY_TABLE: Final[dict[str, dict[str, str]]] = {
         "free_min": "it is `used_max`",
     },
 }
-"""The same, for names whose meaning depends on the table."""
+"""Like `KEY_HINTS`, for names whose meaning depends on the table."""
 SECRETS: Final = frozenset(
     {"authkey", "auth_key", "key", "password", "passphrase", "psk", "secret"}
 )
@@ -239,10 +238,10 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
 
 
 def hint_for_unknown(path: Path) -> str:
-    """Return what to type instead of a key that does not exist."""
+    """Return a hint for an unknown key."""
     word = path[-1]
     if word in SECRETS:
-        return "keys stand in files only: `authkey_file` names one made by `quorumdog key gen`"
+        return "keys belong in files: set `authkey_file` to a file created by `quorumdog key gen`"
     known_hint = KEY_HINTS_BY_TABLE.get(path[0], {}).get(word) or KEY_HINTS.get(word)
     if known_hint is not None:
         return known_hint
@@ -259,4 +258,4 @@ def hint_for_unknown(path: Path) -> str:
     known = siblings(path)
     if hint := did_you_mean(word, known):
         return hint
-    return f"there are: {', '.join(known)}" if known else "remove it"
+    return f"choose from: {', '.join(known)}" if known else "remove it"

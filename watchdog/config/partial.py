@@ -1,7 +1,7 @@
-"""Validates each table separately, so that a fault in one table does not hide those in others.
+"""Validates each table separately, so that an error in one table does not hide those in others.
 
-Rule: valid tables, nodes and VIPs are collected in a `PartialConfig`.  The rules between tables
-then check as much of it as possible.
+Valid tables, nodes and VIPs are collected in a `PartialConfig`. The rules between tables then check
+as much of it as possible.
 """
 
 from collections.abc import Iterator, Mapping
@@ -58,11 +58,11 @@ class PartialConfig:
     postgresql: PostgresqlConfig | None = None
     service: dict[str, ServiceConfig] = field(default_factory=dict)
     service_names: tuple[str, ...] = ()
-    """Also those of invalid services."""
+    """The names of all services, including invalid ones."""
     errors: list[OptionProblem] = field(default_factory=list)
 
     def config(self) -> Config:
-        """Return the whole configuration; only for a draft without faults."""
+        """Return the complete configuration. There must be no errors."""
         assert not self.errors
         return Config.model_construct(
             cluster=self.cluster,
@@ -80,7 +80,6 @@ class PartialConfig:
 
 
 def validate_tables(data: Mapping[str, Any]) -> PartialConfig:
-    """Validate all tables of the raw data."""
     partial = PartialConfig()
     partial.errors += [] if data else [_empty_file()]
     partial.errors += [
@@ -110,7 +109,7 @@ def validate_tables(data: Mapping[str, Any]) -> PartialConfig:
 def _empty_file() -> OptionProblem:
     """Report an empty file, as an editor leaves behind when the disk is full."""
     return OptionProblem(
-        (), "has no options in it", "", "`quorumdog init` writes a file to start from"
+        (), "contains no options", "", "`quorumdog init` writes a file to start from"
     )
 
 
@@ -119,14 +118,16 @@ def _unknown_table(name: str, value: object) -> OptionProblem:
     problem = unknown((name,))
     if isinstance(value, dict | list):
         return problem
-    return replace(problem, what=f"`{name}` stands before the first [table], where no option does")
+    return replace(
+        problem, what=f"`{name}` appears before the first [table]; every option belongs to a table"
+    )
 
 
 def _no_nodes() -> OptionProblem:
     return OptionProblem(
         ("nodes",),
         "[nodes] is missing or empty",
-        "every member must be known, or nobody could tell what a majority is",
+        "a majority can only be computed from the full list of members",
         'add for example: alpha = { address = "10.0.0.11" }',
     )
 
@@ -189,10 +190,10 @@ def _checks(partial: PartialConfig, data: Mapping[str, Any]) -> dict[str, CheckC
 def _entries(
     partial: PartialConfig, table: str, data: Mapping[str, Any], most: int
 ) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yield each named table. Report entries that are no tables, wrong names, and too many entries.
+    """Yield each named table. Report non-tables, invalid names and excess entries.
 
     If there are too many, only the first ones are checked, because nobody reads thousands of
-    faults.
+    errors.
     """
     entries = data.get(table, {})
     if not isinstance(entries, dict):

@@ -1,8 +1,8 @@
 """Creates the plan: all settings of a node in one JSON document.
 
-Rule: `quorumdog run` creates the plan and then becomes the guardian, so the libraries for
-validation use no memory afterwards.  Guardian and node process do not validate the plan again. It
-depends only on the file, so all nodes get the same members and timing.
+`quorumdog run` creates the plan and then becomes the guardian, so the libraries for validation use
+no memory afterwards. Guardian and node process do not validate the plan again. It depends only on
+the file, so all nodes get the same members and timing.
 """
 
 import hashlib
@@ -84,7 +84,7 @@ def resolve(
 
 
 def _reset_settings(config: Config, node: str) -> dict[str, Any]:
-    """Return the settings that can reset this machine; a witness never holds a VIP, so has none."""
+    """Return the watchdog and self-fencing settings; both are disabled on a witness."""
     cluster = config.cluster
     is_witness = config.nodes[node].role == "witness"
     return {
@@ -192,7 +192,7 @@ def _members(config: Config) -> list[dict[str, Any]]:
 
 
 def table_digests(config: Config) -> dict[str, str]:
-    """Return a digest for each group of options that all nodes share, to name differences."""
+    """Return a digest of the shared options of each table. Peers compare them to report drift."""
     groups = {
         "cluster": _shared(config.cluster),
         "nodes": [[name, node.model_dump()] for name, node in config.nodes.items()],

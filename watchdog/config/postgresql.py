@@ -1,7 +1,7 @@
-"""`[postgresql]`: the part of the plan for the keeper, and what this machine says about the table.
+"""`[postgresql]`: builds the keeper's settings, and checks the local server installation.
 
-Rule: a data directory that is not there never prevents a start.  Its volume may be mounted later,
-and the node must vote meanwhile.
+A missing data directory never prevents a start. Its volume may be mounted later, and the node must
+vote meanwhile.
 """
 
 import contextlib
@@ -42,7 +42,7 @@ def postgresql_plan(config: Config, node: str | None) -> PostgresqlPlan | None:
 
 
 def owner_of(data: str) -> int | None:
-    """Return the user that owns the data directory; None if it is not there.
+    """Return the user that owns the data directory; None if it is missing.
 
     The keeper runs as this user, so the node process must accept its reports.
     """
@@ -53,7 +53,7 @@ def owner_of(data: str) -> int | None:
 
 
 def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
-    """Find a data directory that is missing on this machine, or that has no server for us."""
+    """Warn of a missing data directory, and of a server that is unfit for automatic failover."""
     table = postgresql_plan(config, node)
     if table is None or not table.data:
         return
@@ -70,9 +70,9 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
     except FileNotFoundError:
         yield OptionProblem(
             _WHERE,
-            f"{table.data} is no data directory of PostgreSQL: it has no file PG_VERSION",
-            "this node cannot lead until it is one",
-            "`SHOW data_directory` in psql names the right one",
+            f"{table.data} is not a PostgreSQL data directory: PG_VERSION is missing",
+            "this node cannot become coordinator until that is fixed",
+            "`SHOW data_directory` in psql prints the correct path",
         )
         return
     except (OSError, ValueError) as error:
@@ -129,20 +129,20 @@ def _with_includes(file: FilePath, seen: set[FilePath]) -> dict[str, str]:
 
 
 def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[OptionProblem]:
-    """Find what changes with `failover = "auto"`, and what would prevent a rejoin."""
+    """Warn of the side effects of `failover = "auto"`, and of obstacles to a rejoin."""
     if data.stat().st_uid == 0:
         yield OptionProblem(
             _WHERE,
             f"{data} belongs to root, and PostgreSQL refuses to run as root",
-            "the keeper does everything as the owner of the data",
-            "give it to the user of the server, usually postgres",
+            "quorumdog manages the server as the owner of its data directory",
+            "change its owner to the server's user, usually postgres",
         )
     for file in DEBIAN.glob(f"{version}/*/start.conf"):
         if _starts_itself(file, data):
             yield OptionProblem(
                 ("postgresql", "failover"),
                 f'{file} will be changed from "auto" to "manual"',
-                "only quorumdog may start the server: after a failure it has old data",
+                "only quorumdog may start the server: after a failover its data may be stale",
                 'nothing to do; with failover = "off" it is changed back',
             )
     if rejoin == "off":
@@ -155,20 +155,20 @@ def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Op
             yield OptionProblem(
                 ("postgresql", "rejoin"),
                 "pg_rewind cannot work: neither checksums nor wal_log_hints are on",
-                "an old primary must be copied as a whole before it can follow"
+                "a former primary must be re-cloned before it can rejoin"
                 + (f", and that is not possible either: {why_no_copy}" if why_no_copy else ""),
-                "set wal_log_hints = on, and restart the servers one after the other",
+                "set wal_log_hints = on, and restart the servers one at a time",
             )
         elif why_no_copy and rejoin == "copy":
             yield OptionProblem(
                 ("postgresql", "rejoin"),
-                f"an old primary cannot be copied anew: {why_no_copy}",
-                "if pg_rewind fails, it stays out until an operator copies it",
+                f"a former primary cannot be re-cloned: {why_no_copy}",
+                "if pg_rewind fails, it cannot rejoin until an operator re-clones it",
             )
 
 
 def _starts_itself(file: FilePath, data: FilePath) -> bool:
-    """True if Debian starts this server at the boot."""
+    """Return True if Debian's `start.conf` starts this server at boot."""
     try:
         place = settings.read(file.with_name("postgresql.conf").read_text()).get("data_directory")
         lines = file.read_text().splitlines()

@@ -1,8 +1,11 @@
-"""Compares a file with the plan of a running daemon, and makes the next plan.
+"""Compares the configuration file with the running plan, and builds the next plan.
 
-Rule: the next plan is the running one, with those parts of the file that can change while the
-daemon runs. Every other option keeps its value and is named as waiting for a restart. The digests
-that nodes compare are those of what runs. The members stay: only their priorities follow the file.
+The next plan is the running one, plus the changes that can be applied live. Every other option
+keeps its value and is reported as needing a restart. The digests that nodes compare describe the
+running configuration. A reload never changes the members, only their priorities.
+
+The running guardian may be of version 0.2.0, which rejects unknown keys in `postgresql`,
+`services`, `fence`, `http.agent`, and a check's `on_fail` and probes.
 """
 
 import copy
@@ -33,7 +36,7 @@ class ReloadResult(NamedTuple):
     plan: dict[str, Any]
     changes: list[str]
     restart: list[str]
-    """Differences that are not in the next plan."""
+    """Differences that need a restart, and so are not in the next plan."""
 
 
 def options_of(config: Config) -> Options:
@@ -51,7 +54,7 @@ def options_of(config: Config) -> Options:
         found[f"service.{name}"] = {"digest": digest_of(service.model_dump())}
     found["http"] = http_part(config)
     found["postgresql"] = config.postgresql and config.postgresql.model_dump()
-    return dict(json.loads(json.dumps(found)))  # as the plan gives them back: lists, not tuples
+    return dict(json.loads(json.dumps(found)))  # lists instead of tuples, as in a parsed plan
 
 
 def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[OptionProblem]:
@@ -67,21 +70,21 @@ def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator
         yield OptionProblem(
             ("postgresql",),
             "[postgresql] cannot be added or removed while the daemon runs",
-            "the hooks and checks of the file may rely on that change",
+            "the configured hooks and checks may rely on that change",
             RESTART,
         )
     if bool(wanted.get("services")) != bool(running.get("services")):
         yield OptionProblem(
             ("service",),
             "the first service cannot be added, nor the last one removed, while the daemon runs",
-            "the hooks and checks of the file may rely on that change",
+            "the configured hooks and checks may rely on that change",
             RESTART,
         )
     if bool(wanted["hooks"]["de_escalation"]) != bool(running["hooks"]["de_escalation"]):
         yield OptionProblem(
             ("hooks", "de_escalation"),
             "the de-escalation hook cannot be added or removed while the daemon runs",
-            "its time limit is a part of every lease",
+            "its timeout is part of the failover timing of all nodes",
             RESTART,
         )
 
@@ -135,7 +138,7 @@ def _is_live(name: str) -> bool:
 
 
 def _differs(name: str, old: Options, new: Options) -> bool:
-    """Options that only one side has do not count: those of a node, or of another version."""
+    """Compare one option, ignoring options of added or removed nodes and of other versions."""
     if name == "cluster.tie_breaker":
         return False  # it gives the weights, so it belongs to the membership
     is_comparable = name.startswith(("vip.", "check.", "service.")) or (name in old and name in new)
@@ -168,7 +171,7 @@ def _digests(config: Config, kept: Options, timing: Mapping[str, Any]) -> dict[s
 
 
 def _line(name: str, was: object, now: object) -> str:
-    """Commands and tables are not shown: they may contain passwords."""
+    """Describe one change. Commands and tables are not shown, as they may contain passwords."""
     if isinstance(was, dict | list | tuple) or isinstance(now, dict | list | tuple):
         return f"{name}: {'added' if was is None else 'removed' if now is None else 'changed'}"
     unit = " ms" if (field := field_of(name)) and kind_of(field) == "duration" else ""

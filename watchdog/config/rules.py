@@ -1,6 +1,6 @@
 """Rules between options: membership, addresses, quorum and the timing inequalities.
 
-Rule: a fault prevents the start. A warning is about a cluster that is safe but will not do what
+An error prevents the start. A warning is about a cluster that is safe but will not do what
 the user expects. docs/election.md explains the reasons (timers, small clusters).
 """
 
@@ -65,7 +65,7 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
 
 
 def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
-    """Find what is safe but probably not intended, in a draft without faults."""
+    """Find safe but probably unintended settings in a configuration without errors."""
     assert partial.cluster is not None
     assert partial.hooks is not None
     yield from _quorum(partial.cluster, partial.nodes)
@@ -100,15 +100,15 @@ def _address_families(
             yield OptionProblem(
                 ("nodes", name, "address"),
                 f"`{name}` has {nodes[name].address}, and `{first}` has an {family} address",
-                "each node dials the others from its own address, so these two cannot talk",
+                "each node connects from its own address, so these two cannot communicate",
                 f"write the {family} address of `{name}`",
             )
     listen = cluster.listen
     if listen and not ipaddress.ip_address(listen).is_unspecified and _family(listen) != family:
         yield OptionProblem(
             ("cluster", "listen"),
-            f"`cluster.listen` is {listen}, and the nodes dial addresses of {family}",
-            "nobody would reach this node there",
+            f"`cluster.listen` is {listen}, but the nodes have {family} addresses",
+            "no other node could reach this one",
             "remove it: without it, each node listens at its own address",
         )
 
@@ -118,7 +118,7 @@ def _family(address: str) -> str:
 
 
 def notices(partial: PartialConfig) -> Iterator[OptionProblem]:
-    """Find remarks that need no change of the file."""
+    """Yield informational messages that need no action."""
     if partial.lifecheck is not None:
         is_watched = bool(partial.check or partial.service) or partial.postgresql is not None
         yield from lifecheck_notices(partial.lifecheck, partial.check, is_watched=is_watched)
@@ -127,9 +127,9 @@ def notices(partial: PartialConfig) -> Iterator[OptionProblem]:
     if is_ended and cluster is not None and not cluster.watchdog_device:
         yield OptionProblem(
             ("postgresql", "failover"),
-            "a server process that waits for a disk that does not answer cannot be killed",
-            "only a reset ends it with the lease; the same holds if all of quorumdog hangs",
-            "a hardware watchdog does that: `watchdog_device`",
+            "a PostgreSQL process that is blocked on an unresponsive disk cannot be killed",
+            "only a machine reset stops it before a failover; the same applies if quorumdog hangs",
+            "set `watchdog_device` to use a hardware watchdog",
         )
 
 
@@ -140,9 +140,9 @@ def _wide_networks(vips: dict[str, VipConfig]) -> Iterator[OptionProblem]:
         if int(prefix) < (WIDEST_IPV6 if ":" in address else WIDEST_IPV4):
             yield OptionProblem(
                 ("vip", name, "address"),
-                f"/{prefix} is the prefix length of a network as large as a continent",
-                f"while a node holds {address}, it would look for all these addresses on that LAN",
-                f"write that of the interface's network, such as {address}{usual}",
+                f"/{prefix} is an implausibly short prefix length",
+                f"while a node holds {address}, it would treat that whole network as local",
+                f"write the interface's prefix length, such as {address}{usual}",
             )
 
 
@@ -153,7 +153,7 @@ def _unused_watchdog(cluster: ClusterConfig) -> Iterator[OptionProblem]:
         yield OptionProblem(
             ("cluster", "timing"),
             "timing `watchdog` leaves time for a hardware watchdog, and there is none",
-            "a failover takes 2.6 s instead of 1.4 s for nothing",
+            "a failover takes 2.6 s instead of 1.4 s, with no benefit",
             'add watchdog_device = "/dev/watchdog", or write timing = "default"',
         )
     elif "watchdog_timeout" in cluster.model_fields_set:
@@ -178,7 +178,7 @@ def _addresses(partial: PartialConfig) -> Iterator[OptionProblem]:
         yield OptionProblem(
             ("nodes", loopback[0], "address"),
             f"`{loopback[0]}` has the loopback address {partial.nodes[loopback[0]].address}",
-            "the other nodes are on other machines and cannot dial it",
+            "the other nodes are on other machines and cannot connect to it",
             "write the address of its network interface",
         )
 
@@ -203,14 +203,16 @@ def _vip_addresses(partial: PartialConfig, seen: dict[str, Path]) -> Iterator[Op
 def _interfaces(
     nodes: dict[str, NodeConfig], vips: dict[str, VipConfig]
 ) -> Iterator[OptionProblem]:
-    """A table of interfaces must name every node that may lead, and no unknown one."""
+    """Check that a per-node `interface` table lists all non-witness nodes, and no unknown one."""
     for name, vip in vips.items():
         if isinstance(vip.interface, str):
             continue
         path = ("vip", name, "interface")
         for node in vip.interface.keys() - nodes.keys():
-            hint = did_you_mean(node, nodes) or f"there are: {', '.join(nodes)}"
-            yield OptionProblem((*path, node), f"[vip.{name}] names no node: {node!r}", "", hint)
+            hint = did_you_mean(node, nodes) or f"choose from: {', '.join(nodes)}"
+            yield OptionProblem(
+                (*path, node), f"[vip.{name}] refers to an unknown node: {node!r}", "", hint
+            )
         leading = [node for node, options in nodes.items() if options.role != "witness"]
         missing = [node for node in leading if node not in vip.interface]
         if missing:
@@ -242,8 +244,8 @@ def _roles(nodes: dict[str, NodeConfig]) -> Iterator[OptionProblem]:
         yield OptionProblem(
             ("nodes",),
             "every node is a witness",
-            "a witness votes and never leads, so nobody could hold the VIP",
-            'remove role = "witness" from the nodes that shall lead',
+            "a witness only votes, so no node could hold the VIP",
+            'remove role = "witness" from the nodes that may hold it',
         )
 
 
@@ -252,8 +254,8 @@ def _names(nodes: dict[str, NodeConfig]) -> Iterator[OptionProblem]:
     if size > NAMES_SIZE_MAX:
         yield OptionProblem(
             ("nodes",),
-            f"the names of {len(nodes)} nodes are too long altogether",
-            "the list of members, old and new, has to fit the state record of every node",
+            f"the names of {len(nodes)} nodes are too long in total",
+            "the old and the new member list must both fit into each node's state file",
             f"use names of at most {NAMES_SIZE_MAX // len(nodes) - ENTRY_SIZE_MAX} characters",
         )
 
@@ -262,9 +264,9 @@ def _tie_breaker(cluster: ClusterConfig, nodes: dict[str, NodeConfig]) -> Iterat
     if cluster.tie_breaker is not None and cluster.tie_breaker not in nodes:
         yield OptionProblem(
             ("cluster", "tie_breaker"),
-            f"`cluster.tie_breaker` names no node: {cluster.tie_breaker!r}",
+            f"`cluster.tie_breaker` refers to an unknown node: {cluster.tie_breaker!r}",
             "its vote decides when exactly half of the weight is present",
-            did_you_mean(cluster.tie_breaker, nodes) or f"there are: {', '.join(nodes)}",
+            did_you_mean(cluster.tie_breaker, nodes) or f"choose from: {', '.join(nodes)}",
         )
 
 
@@ -273,14 +275,14 @@ def _watchdog(cluster: ClusterConfig) -> Iterator[OptionProblem]:
         yield OptionProblem(
             ("cluster", "watchdog_device"),
             f"timing `{cluster.timing}` leaves no time for a hardware watchdog",
-            "another node would go on before this machine had been reset",
+            "another node would take over before this machine had been reset",
             'write timing = "watchdog", or watchdog_device = ""',
         )
     if cluster.self_fence == "watchdog" and not cluster.watchdog_device:
         yield OptionProblem(
             ("cluster", "self_fence"),
             'self_fence = "watchdog" needs a hardware watchdog, and there is none',
-            "what cannot be switched off would stay on",
+            "a node that fails to release the VIPs would keep them",
             'add watchdog_device = "/dev/watchdog" and timing = "watchdog", or write "sysrq"',
         )
 
@@ -309,8 +311,8 @@ def _timing(
     if hooks.de_escalation_timeout == 0 and hooks.de_escalation is not None:
         yield OptionProblem(
             ("hooks", "de_escalation_timeout"),
-            "`hooks.de_escalation_timeout` is 0, which kills the hook before it has begun",
-            "what the hook should have stopped would then go on",
+            "`hooks.de_escalation_timeout` is 0, which kills the hook before it can run",
+            "whatever the hook should stop would keep running",
             'write how long it may take, for example "500ms"',
         )
     timing = timing_of(cluster, hooks, table)
@@ -320,13 +322,15 @@ def _timing(
         gate=counts_gate(cluster),
         watchdog_ms=watchdog_ms(cluster),
     ):
-        hint = "`quorumdog check` accepts every profile as it is: remove the number from [timing]"
+        hint = (
+            "`quorumdog check` accepts every unmodified profile: remove the override from [timing]"
+        )
         if not table.model_fields_set:
             hint = _profile_hint(cluster)
         yield OptionProblem(
             _option_to_change(text, hooks, table),
             f"timing {cluster.timing}: {text}",
-            "two nodes on, or a VIP that moves for nothing, would be possible",
+            "two nodes could hold the VIP at once, or it could move needlessly",
             hint,
         )
 
@@ -340,7 +344,7 @@ def _profile_hint(cluster: ClusterConfig) -> str:
 
 
 def _option_to_change(text: str, hooks: HooksConfig, table: TimingConfig) -> Path:
-    """Return the option to change: one in the file whose name is in the text."""
+    """Return the configured option to blame for the timing violation `text`."""
     words = set(text.replace("*", " ").replace("+", " ").replace("(", " ").split())
     for name in table.model_fields_set & words:
         return ("timing", name)
@@ -365,7 +369,7 @@ def _quorum(cluster: ClusterConfig, nodes: dict[str, NodeConfig]) -> Iterator[Op
         yield OptionProblem(
             ("nodes",),
             f"the weight of all nodes is even ({total}) and there is no tie_breaker",
-            f"{rule}; when exactly half of it is gone, the other half cannot go on",
+            f"{rule}; when exactly half of it is gone, the other half has no quorum",
             'add a witness, or name a node: tie_breaker = "..." in [cluster] '
             "(in a running cluster: `quorumdog node tie-breaker NODE`)",
         )
@@ -374,12 +378,12 @@ def _quorum(cluster: ClusterConfig, nodes: dict[str, NodeConfig]) -> Iterator[Op
             yield OptionProblem(
                 ("nodes", name, "weight"),
                 f"`{name}` alone is a quorum ({weight} of {total})",
-                "without it the others can never elect anybody",
+                "without it the others can never elect a coordinator",
                 "give the nodes equal weight",
             )
     if Counter(node.role for node in nodes.values())["member"] == 1:
         yield OptionProblem(
-            ("nodes",), "only one node is no witness", "nothing can take over from that node"
+            ("nodes",), "only one node is not a witness", "nothing can take over from that node"
         )
 
 
@@ -388,9 +392,9 @@ def _two_nodes(cluster: ClusterConfig, nodes: dict[str, NodeConfig], rule: str) 
     if cluster.tie_breaker is None:
         return OptionProblem(
             ("nodes",),
-            "two nodes without a witness: when either one dies, nobody holds the VIP",
+            "two nodes without a witness: when either one dies, no node holds the VIP",
             rule,
-            hint + f'; tie_breaker = "{next(iter(nodes))}" lets that node at least go on alone',
+            hint + f'; tie_breaker = "{next(iter(nodes))}" at least lets that node continue alone',
         )
     return OptionProblem(
         ("nodes",),

@@ -61,7 +61,7 @@ WATCHDOG_MAX_MS: Final = 300_000
 
 def _known_profile(value: str) -> str:
     if value not in PROFILES:
-        refuse(f"is no timing profile: {value!r}", hint=f"choose one of {', '.join(PROFILES)}")
+        refuse(f"is not a timing profile: {value!r}", hint=f"choose one of {', '.join(PROFILES)}")
     return value
 
 
@@ -70,13 +70,13 @@ def _whole_seconds(value: int) -> int:
         refuse(
             f"must be whole seconds from 1s to {format_ms(WATCHDOG_MAX_MS)}: {format_ms(value)}",
             "the kernel sets a hardware watchdog in seconds",
-            'write "2s", or the least that the device can do (`wdctl` shows it)',
+            'write "2s", or the minimum of the device (`wdctl` shows it)',
         )
     return value
 
 
 def _device(value: object) -> str:
-    """Read a path; "" means no device."""
+    """Read a device path; "" means no device."""
     return "" if value == "" else read_path(value)
 
 
@@ -84,7 +84,9 @@ def _loss(value: object) -> int | str:
     """Read a number of MiB, or `any`."""
     is_number = isinstance(value, int) and not isinstance(value, bool)
     if value != ANY_LOSS and not (is_number and 0 <= cast("int", value) <= WAL_MAX_MIB):
-        refuse(f"is no amount of WAL: {value!r}", "", f'write 0 to {WAL_MAX_MIB} (MiB), or "any"')
+        refuse(
+            f"is not an amount of WAL: {value!r}", "", f'write 0 to {WAL_MAX_MIB} (MiB), or "any"'
+        )
     return cast("int | str", value)
 
 
@@ -176,7 +178,7 @@ class HooksConfig(BaseModel):
 
 
 class TimingConfig(BaseModel):
-    """`[timing]`: replaces single numbers of the timing profile."""
+    """`[timing]`: overrides individual values of the timing profile."""
 
     model_config = STRICT
     beacon: Duration | None = None
@@ -222,7 +224,7 @@ class LifecheckConfig(BaseModel):
 
 
 class HttpConfig(BaseModel):
-    """`[http]`: the health port; it exists only if the table does."""
+    """`[http]`: the HTTP health port, which is opened only if this table is present."""
 
     model_config = STRICT
     listen: Listen = HostPort("127.0.0.1", 8780)
@@ -230,7 +232,7 @@ class HttpConfig(BaseModel):
 
 
 class PostgresqlConfig(BaseModel):
-    """`[postgresql]`: the database server that the VIP leads to; none without the table."""
+    """`[postgresql]`: the managed PostgreSQL server, whose primary holds the VIPs."""
 
     model_config = STRICT
     data: FilePath
@@ -239,7 +241,7 @@ class PostgresqlConfig(BaseModel):
 
 
 class Config(BaseModel):
-    """The whole file; `load` creates it table by table."""
+    """The whole configuration; `partial` builds it table by table."""
 
     model_config = STRICT
     cluster: ClusterConfig

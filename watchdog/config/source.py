@@ -1,8 +1,8 @@
 """Combines file, environment and flags into raw values, and remembers the source of each value.
 
-Rule: a flag goes before the environment, then the file, then the default. The variable
+Precedence: flag, environment, file, default. The variable
 `QUORUMDOG__CLUSTER__NAME` sets `cluster.name`. It is read according to the type of the option, so
-a port becomes a number and a name stays a text.
+a port becomes a number and a name stays a string.
 """
 
 import tomllib
@@ -30,7 +30,7 @@ class RawConfig:
     lines: KeyPositions = field(default_factory=KeyPositions)
     origins: dict[Path, str] = field(default_factory=dict)
     ignored_variables: tuple[ConfigDiagnostic, ...] = ()
-    """Variables that look like options but are not."""
+    """Warnings about environment variables that resemble an option's but are ignored."""
 
     def where(self, path: Path) -> str:
         """Return `file:line`, or the variable or flag that set the value."""
@@ -56,9 +56,7 @@ def read_source(file: str, env: Mapping[str, str], flags: Mapping[str, str]) -> 
             _override(source, _known_names(source.data, words), env[name], f"environment {name}")
     for key, value in flags.items():
         path = tuple(part.strip() for part in key.split("."))
-        text = (
-            value if key == key.strip() else value.strip()
-        )  # the flag was written with blanks: "cluster.port = 9001"
+        text = value if key == key.strip() else value.strip()  # "cluster.port = 9001"
         _override(source, path, text, f"flag {key.strip()}")
     source.ignored_variables = tuple(_ignored_variables(env))
     return source
@@ -74,7 +72,7 @@ def _ignored_variables(env: Mapping[str, str]) -> Iterator[ConfigDiagnostic]:
 
 
 def _known_names(data: Mapping[str, Any], words: list[str]) -> Path:
-    """Return the path of a variable. `node_1` may be `node-1` or `node.1`, if the file has that."""
+    """Map a variable's words to a path; `node_1` also matches a table `node-1` or `node.1`."""
     path: list[str] = []
     table: Any = data
     for word in words:
@@ -92,15 +90,13 @@ def parse(file: str, text: str) -> dict[str, Any]:
     except tomllib.TOMLDecodeError as error:
         cause = explain(text, str(error))
         found = ConfigDiagnostic(
-            f"{file}:{cause.line}", f"is no valid TOML: {cause.what}", hint=cause.hint
+            f"{file}:{cause.line}", f"is not valid TOML: {cause.what}", hint=cause.hint
         )
         raise ConfigError([found]) from None
     except ValueError as error:  # for example an integer with thousands of digits
-        raise ConfigError(
-            [ConfigDiagnostic(file, f"has a value that cannot be: {error}")]
-        ) from None
+        raise ConfigError([ConfigDiagnostic(file, f"has an invalid value: {error}")]) from None
     except RecursionError:
-        what = "has hundreds of brackets inside each other"
+        what = "has too many nested brackets"
         raise ConfigError([ConfigDiagnostic(file, what, hint="is this the right file?")]) from None
 
 
@@ -108,7 +104,7 @@ def _read(file: str) -> str:
     try:
         raw = FilePath(file).read_bytes()
     except OSError as error:
-        hint = "`quorumdog init` writes one; --config FILE names another"
+        hint = "create it with `quorumdog init`, or pass --config FILE"
         if isinstance(error, PermissionError):
             hint = "run this as the user that owns the file, or as root"
         what = f"cannot be read: {error.strerror}"
@@ -127,7 +123,7 @@ def _read(file: str) -> str:
 
 def _override(source: RawConfig, path: Path, raw: str, origin: str) -> None:
     if not raw.isascii() and not _is_text(raw):
-        raise ConfigError([ConfigDiagnostic(origin, "is no UTF-8 text")])
+        raise ConfigError([ConfigDiagnostic(origin, "is not UTF-8 text")])
     table: Any = source.data
     for part in path[:-1]:
         table = table.setdefault(part, {})
@@ -139,7 +135,7 @@ def _override(source: RawConfig, path: Path, raw: str, origin: str) -> None:
 
 
 def _is_text(raw: str) -> bool:
-    """True if the text can be encoded; variables with bytes that are not UTF-8 cannot."""
+    """Return False for an environment value that is not valid UTF-8."""
     try:
         raw.encode()
     except UnicodeEncodeError:

@@ -1,7 +1,7 @@
 """Decodes a configuration file, also in the encodings that Windows editors use.
 
-Rule: the encoding comes from the byte-order mark and is never guessed. A file without a mark that
-is not UTF-8 is refused, with a hint about its encoding. Fast commands use this module too.
+The encoding comes from the byte-order mark and is never guessed. A file without a mark that is not
+UTF-8 is refused, with a hint about its encoding. This module does not import pydantic.
 """
 
 import codecs
@@ -15,7 +15,7 @@ MARKS: Final = (
 
 
 class EncodingError(ValueError):
-    """The file cannot be decoded; `line` is the place, and the text says what to do."""
+    """The configuration file cannot be decoded; the message includes the line and a remedy."""
 
     def __init__(self, line: int, what: str, hint: str) -> None:
         self.line, self.what, self.hint = line, what, hint
@@ -31,7 +31,7 @@ def decode(raw: bytes) -> str:
         raise _refusal(raw, error) from None
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
-        what = "is no text: it has a zero byte, as UTF-16 without a byte-order mark would"
+        what = "is not text: it has a zero byte, as UTF-16 without a byte-order mark would"
         raise EncodingError(line, what, "is it the right file? Save it as UTF-8")
     return text if "\n" in text else text.replace("\r", "\n")  # old Macs end lines with \r
 
@@ -39,6 +39,6 @@ def decode(raw: bytes) -> str:
 def _refusal(raw: bytes, error: UnicodeDecodeError) -> EncodingError:
     line = raw.count(b"\n", 0, error.start) + 1
     if any(byte < ord("\t") for byte in raw):
-        return EncodingError(line, "is no UTF-8 text", "is this the right file?")
-    what = "is no UTF-8 text, but of another encoding, such as Windows-1252"
+        return EncodingError(line, "is not UTF-8 text", "is this the right file?")
+    what = "is not UTF-8 text; its encoding may be Windows-1252"
     return EncodingError(line, what, "save the file as UTF-8")

@@ -1,9 +1,9 @@
 """All timing numbers of the election: profiles, derived numbers, and the inequalities between them.
 
-Rule: a number that is not given comes from the profile. `hard` and `promise` are then the smallest
-values that I2, I3 and I5 allow. So all numbers depend only on the file, never on the machine
-(docs/election.md, "Timers and the inequalities"). docs/configuration.md has the table.
-Values are milliseconds here, as in the file; `Timing` has nanoseconds.
+A number that is not given comes from the profile. `hard` and `promise` are then the smallest values
+that I2, I3 and I5 allow. So all numbers depend only on the file, never on the machine
+(docs/election.md, "Timers and the inequalities"). docs/configuration.md has the table. Values are
+milliseconds here, as in the file; `Timing` has nanoseconds.
 """
 
 from collections.abc import Mapping
@@ -30,7 +30,7 @@ VALUE_MAX_MS: Final = 600_000
 
 @dataclass(frozen=True, slots=True)
 class TimingProfile:
-    """One profile, in ms; `deesc` counts only if there is a de-escalation hook."""
+    """One timing profile in ms; `deesc` applies only if there is a de-escalation hook."""
 
     beacon: int
     repeat: int
@@ -149,7 +149,7 @@ def promise_least(hard_ms: int) -> int:
 
 
 def _round_promise(least_ms: int) -> int:
-    """Round up to a number that is easy to remember."""
+    """Round the promise duration up to a multiple of 5, 10 or 50 ms."""
     step = 5 if least_ms < 700 else 10 if least_ms < 5_000 else 50
     return _up(least_ms, step)
 
@@ -169,7 +169,7 @@ def violations(
     gate: bool,
     watchdog_ms: int = 0,
 ) -> list[str]:
-    """Return a text with numbers for each inequality that does not hold.
+    """Return a message for each timing inequality that is violated.
 
     `watchdog_ms`: timeout of the hardware watchdog; 0 if there is none.
     """

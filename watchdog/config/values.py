@@ -1,8 +1,8 @@
-"""Types of values in the file: how each is written, read and refused.
+"""Value types of the configuration file, with their parsers.
 
-Rule: a function takes a value from TOML and returns it in the daemon's form (durations in ms), or
-raises a PydanticCustomError with what, why and a hint. Nothing is converted silently: a number
-without a unit is refused, because 200 could be milliseconds or seconds.
+A function takes a value from TOML and returns it in the daemon's form (durations in ms), or raises
+a PydanticCustomError with what, why and a hint. Nothing is converted silently: a number without a
+unit is refused, because 200 could be milliseconds or seconds.
 """
 
 import ipaddress
@@ -35,7 +35,7 @@ class ValueKind:
 
 
 def refuse(what: str, why: str = "", hint: str = "") -> NoReturn:
-    """Raise the error that `translate` turns into a fault."""
+    """Reject a value; `diagnostics.translate` turns the exception into an `OptionProblem`."""
     raise PydanticCustomError(ERROR, "{what}", {"what": what, "why": why, "hint": hint})
 
 
@@ -71,7 +71,9 @@ def read_duration(value: object) -> int:
         refuse(f"needs a duration, found {shown(value)}", hint='write for example "200ms" or "2s"')
     ms = duration.in_ms(value)
     if ms is None:
-        refuse(f"is no duration: {value!r}", hint='write for example "200ms", "1.5s", "2m" or "1h"')
+        refuse(
+            f"is not a duration: {value!r}", hint='write for example "200ms", "1.5s", "2m" or "1h"'
+        )
     if ms != int(ms):
         refuse(f"is finer than a millisecond: {value!r}", hint="round it to whole milliseconds")
     if ms > DURATION_MAX_MS:
@@ -84,7 +86,7 @@ def read_pair(value: object) -> tuple[int, int]:
     if not isinstance(value, list) or len(value) != 2:
         refuse(
             f"needs a pair of durations, found {shown(value)}",
-            "a random wait between the two keeps candidates apart",
+            "candidates wait a random time between the two to avoid split votes",
             'write for example ["50ms", "150ms"]',
         )
     return read_duration(value[0]), read_duration(value[1])
@@ -94,8 +96,8 @@ def check_name(value: str) -> str:
     """Check that a name is safe in certificates, paths, logs and state records."""
     if not is_name(value):
         refuse(
-            f"is no valid name: {value!r}",
-            "names stand in certificates, file names and messages between nodes",
+            f"is not a valid name: {value!r}",
+            "names are used in certificates, file names and messages between nodes",
             "use 1 to 63 characters of a-z 0-9 _ . - and begin with a letter or digit",
         )
     return value
@@ -108,18 +110,18 @@ def read_address(value: object) -> str:
         address = ipaddress.ip_address(text)
     except ValueError:
         hint = "write the address itself, such as 10.0.0.11 or fd00::11"
-        refuse(f"is no IP address: {text!r}", _why_no_address(text), hint)
+        refuse(f"is not an IP address: {text!r}", _why_no_address(text), hint)
     if getattr(address, "scope_id", None) or address.is_multicast:
-        refuse(f"is no address of one machine: {text!r}", hint="write a unicast address, no %zone")
+        refuse(f"is not a unicast address: {text!r}", hint="write a unicast address, no %zone")
     return address.compressed
 
 
 def _why_no_address(text: str) -> str:
-    """Return what is wrong with the text, or that names are not resolved."""
+    """Explain why `text` is not an IP address."""
     if "://" in text:
-        return "it is the address of a page or a service, not of a machine"
+        return "it is a URL"
     if any(part.strip("[] ") != part for part in (text, text.partition("]")[0])):
-        return "it has blanks or brackets around it"
+        return "it has spaces or brackets around it"
     if "/" in text:
         return "a prefix length belongs to a network or a VIP"
     parts = text.split(".")
@@ -128,8 +130,8 @@ def _why_no_address(text: str) -> str:
         if any(part.isdigit() and part != "0" and part[0] == "0" for part in numbers):
             return "a part of it begins with a zero, which some programs read as octal"
         if ":" in text:
-            return "the port is an option of its own"
-        return "it has four numbers from 0 to 255"
+            return "the port is a separate option"
+        return "an IPv4 address has four numbers from 0 to 255"
     return "names are not resolved: an election must not wait for DNS"
 
 
@@ -138,8 +140,8 @@ def read_target(value: object) -> str:
     text = read_address(value)
     if ipaddress.ip_address(text).is_unspecified:
         refuse(
-            f"is no address of one machine: {text!r}",
-            "the other nodes dial it and the local node is found by it",
+            f"is not a unicast address: {text!r}",
+            "the other nodes connect to it, and it identifies the local node",
             "write the node's own address; `listen` in [cluster] says where it listens",
         )
     return text
@@ -151,9 +153,9 @@ def read_node_address(value: object) -> str:
     address = ipaddress.ip_address(text)
     if address.version == 6 and address.is_link_local:
         refuse(
-            f"is an address of one link: {text!r}",
-            "it is complete only with the name of an interface, which differs between machines",
-            "write another address of that interface, such as fd00::11, and give it one if need be",
+            f"is a link-local address: {text!r}",
+            "it requires an interface name, which differs between machines",
+            "write another address of that interface, such as fd00::11, adding one if necessary",
         )
     _refuse_mapped(text, 0)
     return text
@@ -166,7 +168,7 @@ def _refuse_mapped(text: str, prefix: int) -> None:
         length = f"/{max(prefix - 96, 0)}" if prefix else ""
         refuse(
             f"is an IPv4 address written as an IPv6 one: {text!r}",
-            "only programs write it like that; no interface has such an address",
+            "no interface has an IPv4-mapped address",
             f"write {mapped}{length}",
         )
 
@@ -176,13 +178,13 @@ def read_vip(value: object) -> str:
     several = value if isinstance(value, list) else str(value).replace(",", " ").split()
     if sum("/" in str(word).strip("/") for word in several) > 1:
         hint = "write a table for each of them, such as [vip.db] and [vip.web]"
-        refuse(f"holds several addresses: {value!r}", "each has a name and an interface", hint)
+        refuse(f"contains several addresses: {value!r}", "each has a name and an interface", hint)
     text = need_text(value)
     try:
         interface = ipaddress.ip_interface(text)
     except ValueError:
         hint = 'write for example "10.0.0.100/24" or "fd00::100/64"'
-        refuse(f"is no address with prefix: {text!r}", hint=hint)
+        refuse(f"is not an address with a prefix length: {text!r}", hint=hint)
     if "/" not in text:
         length = 24 if interface.version == 4 else 64
         refuse(
@@ -210,15 +212,15 @@ def read_interface(value: object) -> str:
     text = need_text(value)
     if not _is_interface(text) or text in {".", ".."}:
         refuse(
-            f"is no interface name: {text!r}",
-            "the kernel allows 1 to 15 characters without blanks, slashes and colons",
+            f"is not an interface name: {text!r}",
+            "the kernel allows 1 to 15 characters without spaces, slashes or colons",
             "`ip -br link` lists the interfaces",
         )
     return text
 
 
 def read_interfaces(value: object) -> str | dict[str, str]:
-    """Read one name for all nodes, or a table with a name for each node."""
+    """Read one interface name for all nodes, or a table with one for each node."""
     if not isinstance(value, dict):
         return read_interface(value)
     if not value:
@@ -245,9 +247,9 @@ def read_path(value: object) -> str:
     text = need_text(value)
     if not text.startswith("/"):
         refuse(
-            f"is no absolute path: {text!r}",
+            f"is not an absolute path: {text!r}",
             "the daemon may be started from any directory",
-            "write the whole path, from the first / on",
+            "write the full path, starting with /",
         )
     return text
 
@@ -260,8 +262,8 @@ def read_key_path(value: object) -> str:
         return text
     if not text.startswith("/"):
         refuse(
-            "is no absolute path (not shown, in case it is the key itself)",
-            "a key never stands in the configuration, the environment or a command line",
+            "is not an absolute path (not shown, in case it is the key itself)",
+            "a key must never appear in the configuration, the environment or a command line",
             "write the path of a file made by `quorumdog key gen`, or credential:NAME",
         )
     return text
@@ -272,11 +274,11 @@ def read_command(value: object) -> tuple[str, ...]:
     why = "it is started without a shell, so nothing splits or expands a string"
     if isinstance(value, str):
         if " " in value or "\t" in value:
-            hint = 'write path and arguments apart: ["/path", "argument"]'
+            hint = 'write path and arguments separately: ["/path", "argument"]'
             if value.startswith("/") and not SHELL_SIGNS.intersection(value):
                 parts = ", ".join(f'"{part}"' for part in value.split())
-                hint = f"write path and arguments apart: [{parts}]"
-            refuse(f"has blanks: {value!r}", why, hint)
+                hint = f"write path and arguments separately: [{parts}]"
+            refuse(f"contains spaces: {value!r}", why, hint)
         return (read_path(value),)
     if not isinstance(value, list) or not value:
         refuse(

@@ -1,8 +1,8 @@
-"""The feed: the socketpair on which a child of the guardian gets the plan of each reload.
+"""The plan feed: a socketpair over which the guardian sends a child each reloaded plan.
 
-To the child goes a JSON object. If it announces a plan, the first descriptor with it is that plan,
-in sealed memory. The node process also gets the outcome of each reload. To the guardian go only
-fixed packets: which plan the child uses, and the requests of the node process for a reload.
+The guardian sends JSON objects. A new plan is attached as the first descriptor, a sealed memfd. The
+node process also receives the outcome of each reload. Children send only fixed-size packets: the
+number of the plan they use, and reload requests from the node process.
 """
 
 import contextlib
@@ -17,9 +17,9 @@ from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
 
 MESSAGE_SIZE_MAX: Final = 128 * 1024
 DESCRIPTORS_MAX: Final = 253
-"""Linux passes no more with one message."""
+"""The most descriptors that Linux passes in one message (SCM_MAX_FD)."""
 PACKET: Final = struct.Struct(">BQ")
-"""To the guardian: one of the next three kinds, and a number."""
+"""A packet to the guardian: its kind (TAKEN, RELOAD or DRY_RUN) and a number."""
 TAKEN: Final = 1
 """The child uses the plan with this number."""
 RELOAD: Final = 2
@@ -28,11 +28,11 @@ DRY_RUN: Final = 3
 
 
 class PlanUpdate(NamedTuple):
-    """A new plan, with what the child could not open or read itself."""
+    """A reloaded plan, with the descriptors and the key that the child cannot obtain itself."""
 
     plan: Plan
     opened: Mapping[str, list[int]]
-    """For lifecheck: descriptors, by the name of the option that they have at its start."""
+    """For lifecheck: privileged descriptors, keyed by the name of their command-line option."""
     ipc_key: str | None
     """The key of the control socket, so that the node process need not wait for a disk."""
 
@@ -44,11 +44,11 @@ class Readers(Protocol):
         """Call `callback` whenever `fd` is readable."""
 
     def remove_reader(self, fd: int, /) -> bool:
-        """Stop that."""
+        """Stop watching `fd`."""
 
 
 def send(feed: socket.socket, message: Mapping[str, object], fds: Sequence[int] = ()) -> bool:
-    """Send a message to a child, without waiting. False if it has ended or does not read."""
+    """Send a message to a child, without waiting. Return False if the send fails."""
     rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack(f"{len(fds)}i", *fds))]
     flags = socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL
     try:
@@ -59,7 +59,7 @@ def send(feed: socket.socket, message: Mapping[str, object], fds: Sequence[int] 
 
 
 class PlanFeed:
-    """The end of a child. `number`: that of the plan with which the child has started."""
+    """The child's end of the plan feed. `number` identifies the plan it started with."""
 
     def __init__(self, descriptor: int, number: int) -> None:
         os.set_inheritable(descriptor, False)
@@ -74,12 +74,11 @@ class PlanFeed:
         self.notify(TAKEN, self._number)
 
     def notify(self, kind: int, number: int) -> None:
-        """Send a packet. If it is lost, the reload ends at its time limit."""
+        """Send a packet to the guardian. If it is lost, the reload times out."""
         with contextlib.suppress(OSError):
             self._socket.send(PACKET.pack(kind, number), socket.MSG_NOSIGNAL)
 
     def close(self) -> None:
-        """Close this end."""
         self._socket.close()
 
     def _receive(self, loop: Readers, apply: Callable[[PlanUpdate], None]) -> None:
@@ -108,5 +107,5 @@ class PlanFeed:
 
 
 def feed_of(descriptor: int | None, plan: Plan) -> PlanFeed | None:
-    """The feed of `--reload-fd`. A guardian from before an upgrade passes none."""
+    """Return the feed on `--reload-fd`; None if an older guardian did not pass one."""
     return None if descriptor is None else PlanFeed(descriptor, plan.node.number)

@@ -110,7 +110,7 @@ def test_only_the_command_shows_the_value_of_a_faulty_option(three: SystemCluste
         edit(three, name, tables='[check.db]\ncommand = "mysql -pSECRET"')
         assert "SECRET" in quorumdog(three, name, "reload").stderr
         for shown in (json.dumps(three.status(name)), told.log(name)):
-            assert "has a fault; see `quorumdog reload --dry-run`" in shown
+            assert "has an error; see `quorumdog reload --dry-run`" in shown
             assert "SECRET" not in shown
         reload(three, name)
 

@@ -53,7 +53,7 @@ def test_all_faults_are_reported_at_once_with_their_lines(yard: Yard) -> None:
     for number in numbers.values():
         assert f"{file}:{number}:" in text, text
     assert "did you mean `port`?" in text
-    assert "5 faults" in text
+    assert "5 errors" in text
 
 
 def test_timing_that_breaks_an_inequality_is_refused_with_the_numbers(yard: Yard) -> None:

@@ -96,7 +96,7 @@ KEYS: Final[dict[str, tuple[Callable[[Path], object], tuple[str, ...]]]] = {
     "open to others": (lambda p: p.chmod(0o644), ("mode 0644", "chmod 600")),
     "short": (lambda p: p.write_bytes(secrets.token_bytes(31)), ("31 bytes", "32", "key gen")),
     "text": (lambda p: p.write_bytes(b"correct horse battery staple, twice over"), ("text",)),
-    "directory": (make_folder, ("no regular file", "key gen")),
+    "directory": (make_folder, ("not a regular file", "key gen")),
     "another owner": (lambda p: os.chown(p, NOBODY, NOBODY), (f"user id {NOBODY}", "chown root")),
 }
 
@@ -169,7 +169,7 @@ def test_a_user_without_the_right_to_add_addresses_is_refused(yard: Yard) -> Non
     at = command.index(sys.executable)
     result = Yard.ended([*command[:at], *user, *rights, "--", *command[at:]])
     expect(
-        result, 2, "[vip.v0] needs the right to add addresses", "CAP_NET_ADMIN", "run it as root"
+        result, 2, "[vip.v0] needs permission to add addresses", "CAP_NET_ADMIN", "run it as root"
     )
     key.unlink()
 

@@ -46,7 +46,7 @@ def refuse(error: ConfigError) -> NoReturn:
     for fault in error.errors:
         click.echo(str(fault), err=True)
     count = len(error.errors)
-    click.echo(f"{count} fault{'s' if count != 1 else ''}; nothing was done", err=True)
+    click.echo(f"{count} error{'s' if count != 1 else ''}; nothing was done", err=True)
     sys.exit(error.exit_code)
 
 

@@ -1,6 +1,6 @@
 """Creates the plan for `run` from the command line, or reports everything that prevents a start.
 
-Rule: whatever can be found out before the guardian starts is refused here, with exit code 2.
+Every error that can be detected before the guardian starts is reported here, with exit code 2.
 """
 
 import os
@@ -41,7 +41,7 @@ def plan_or_exit(
 ) -> tuple[dict[str, Any], str | None]:
     """Return the plan, and an alarm text if it uses other members than the file.
 
-    Warnings go to stderr.  The caller must store the members' addresses
+    Warnings go to stderr. The caller must store the members' addresses
     (`membership.write_addresses`) once the data directory exists.
     """
     loaded = loaded_or_exit(file, settings)
@@ -63,9 +63,7 @@ def plan_or_exit(
         plan["node_process"]["hook_marks"] = hook_marks(loaded.config)
         if plan["postgresql"] is not None:
             plan["postgresql"]["uid"] = owner_of(plan["postgresql"]["data"])
-        memory = read_stored_state(
-            plan
-        )  # other faults of the record are handled by the node process
+        memory = read_stored_state(plan)  # the node process handles a damaged state file
         plan["node_process"]["stored_term"] = memory.term
         plan["node_process"]["stored_list"] = version_of(memory.listed)
         if is_accepted(plan, memory.members, memory.term, memory.listed):
@@ -77,7 +75,7 @@ def plan_or_exit(
 
 
 def source_of(loaded: LoadedConfig, settings: Iterable[str]) -> dict[str, Any]:
-    """Return what a reload needs to read the file again, and to name the differences."""
+    """Return what a reload needs to read the file again, and to report the differences."""
     options = options_of(loaded.config)
     if (key := socket_key(loaded.config, os.environ)) is not None:
         options["ipc.authkey_file (contents)"] = {"digest": digest_of(key.hex())}

@@ -1,6 +1,6 @@
-"""`quorumdog reload`: asks the daemon on this machine to read its file again.
+"""`quorumdog reload`: asks the local daemon to reload its configuration file.
 
-The daemon reads and tests the file itself. This command needs the file only to find the control
+The daemon reads and validates the file itself. This command needs the file only to find the control
 socket, and must find it also if the last edit has broken the file or changed its port.
 """
 
@@ -52,12 +52,13 @@ def command(
     dry_run: bool,
     as_json: bool,
 ) -> None:
-    """Let the daemon on this machine read its file again. Run it on each node.
+    """Reload the configuration file of the local daemon. Run this on each node.
 
-    With one fault in the file nothing changes. Options that need a restart keep their values and
-    are named. The --set and --node options of `run` still count. All changes of `check set` end.
+    If the file has any error, nothing changes. Options that need a restart keep their values and
+    are listed. The --set and --node options of `run` still apply. Overrides from `check set` are
+    cleared.
 
-    Exit code: 0 done, 1 refused (the reason is printed), 2 the file has faults, 3 the file cannot
+    Exit code: 0 done, 1 refused (the reason is printed), 2 the file has errors, 3 the file cannot
     be read or the daemon is unreachable.
     """
     socket = socket or _socket_of(pid)
@@ -69,7 +70,7 @@ def command(
     if "code" not in body:  # the daemon knows its file by another name, and has done nothing
         if os.path.realpath(config) != os.path.realpath(body["file"]):
             what = f"the daemon at {daemon.socket} reads {printable(body['file'])}, not {config}"
-            fail(REFUSED_CODE, what, "put the changes into that file, and name it with --config")
+            fail(REFUSED_CODE, what, "put the changes into that file, and pass it with --config")
         body = _ask(daemon, fields)
     if as_json:
         click.echo(json.dumps(body, indent=2))
@@ -80,11 +81,11 @@ def command(
 
 
 def lines(body: Mapping[str, Any], unit: str) -> Iterator[str]:
-    """Yield the text for the outcome of a reload."""
+    """Yield the output lines for the outcome of a reload."""
     if not body["ok"]:
         yield from body["faults"]
         count = len(body["faults"])
-        yield f"{count} fault{'s' if count != 1 else ''}; nothing was changed"
+        yield f"{count} error{'s' if count != 1 else ''}; nothing was changed"
         return
     did = "would reload" if body["dry_run"] else "has reloaded"
     none = "" if body["changes"] or body["restart"] else " no option has changed"
@@ -109,13 +110,13 @@ def _ask(daemon: DaemonSocket, fields: dict[str, object]) -> dict[str, Any]:
         daemon.give_up(error)
     except client.RefusedError as error:
         if legacy.is_unknown_request(error.message):
-            what = "the daemon is of an earlier version, which cannot reload; nothing was changed"
+            what = "the daemon runs an earlier version, which cannot reload; nothing was changed"
             fail(REFUSED_CODE, what, "restart it, one node after the other, standbys first")
         fail(REFUSED_CODE, f"reload refused: {printable(error.message)}")
 
 
 def _wait_for(socket: Path) -> None:
-    """Wait a moment: for systemd the daemon has started before it has its control socket."""
+    """Wait for the control socket: systemd considers the daemon started before it exists."""
     for _ in range(START_POLLS):
         if os.access(socket, os.F_OK):
             return
@@ -123,7 +124,7 @@ def _wait_for(socket: Path) -> None:
 
 
 def _socket_of(pid: int | None) -> str | None:
-    """Return the control socket in the plan of a guardian; None if we may not look at that."""
+    """Return the control socket path from a guardian's plan; None if that is not readable."""
     if pid is None:
         return None
     try:
@@ -134,8 +135,8 @@ def _socket_of(pid: int | None) -> str | None:
     except (PermissionError, FileNotFoundError):
         return None
     except (OSError, ValueError, LookupError):
-        advice = "`systemctl show -p MainPID quorumdog` has the right one"
-        fail(local.UNREACHABLE_CODE, f"process {pid} is no running quorumdog", advice)
+        advice = "`systemctl show -p MainPID quorumdog` prints the correct PID"
+        fail(local.UNREACHABLE_CODE, f"process {pid} is not a running quorumdog daemon", advice)
 
 
 def _find(config: str, settings: tuple[str, ...], socket: str | None) -> DaemonSocket:
@@ -155,7 +156,7 @@ def _find(config: str, settings: tuple[str, ...], socket: str | None) -> DaemonS
 
 
 def _tables(config: str) -> dict[str, Any]:
-    """Return the tables of the file; of a broken one, what leads to the control socket."""
+    """Parse the configuration file. If it is invalid, salvage `run_dir` and `port`."""
     try:
         text = decode(Path(config).read_bytes())
     except (OSError, ValueError):

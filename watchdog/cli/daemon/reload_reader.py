@@ -1,8 +1,8 @@
 """The process that validates the configuration for a reload. Only the guardian starts it.
 
-It has the guardian's rights and environment, and may wait for a disk. It reads the file with the
-options of `run`, tests it as `check` does, and applies nothing. Descriptor 3 is the running plan.
-The next plan goes to descriptor 4, unless there is a fault, and a report to descriptor 5.
+It has the guardian's privileges and environment, and may block on disk I/O. It reads the file with
+the options of `run`, validates it as `check` does, and applies nothing. Descriptor 3 is the running
+plan. The next plan goes to descriptor 4, unless there is an error, and a report to descriptor 5.
 """
 
 import contextlib
@@ -39,7 +39,7 @@ from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
 
 RUNNING_FD, NEXT_FD, REPORT_FD = 3, 4, 5
 LIST_SIZE_MAX: Final = 16_000
-"""Bytes of one list of the report, so that the whole fits into one message."""
+"""Maximum size in bytes of each list in the report, which must fit into one message."""
 EXIT_REFUSED: Final = 1
 SIOCGIFFLAGS: Final = 0x8913
 IFF_RUNNING: Final = 0x40
@@ -48,7 +48,7 @@ FIRST_FREE_PORT: Final = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 
 
 def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str, Any]]:
-    """Return the next plan, or None if the file has a fault, and the report."""
+    """Return the next plan, or None if the file has an error, and the report."""
     try:
         checked = _checked(running)
         result = _next(running, checked)
@@ -69,11 +69,11 @@ def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str,
 
 
 def _refusal(error: ConfigError) -> dict[str, Any]:
-    """A fault may quote a password, and the health port shows status and history to everyone."""
+    """Build the failure report. Errors may quote passwords, so the public version omits them."""
     report = {"code": error.exit_code, "faults": _lines(error.errors)}
     if error.exit_code == EXIT_INVALID:
         first = error.errors[0].where
-        report["public_faults"] = [f"{first}: has a fault; see `quorumdog reload --dry-run`"]
+        report["public_faults"] = [f"{first}: has an error; see `quorumdog reload --dry-run`"]
     return report
 
 
@@ -152,7 +152,7 @@ def _is_dead(interface: str) -> bool:
 def _bad_ports(
     old: Mapping[str, Any] | None, new: Mapping[str, Any] | None
 ) -> Iterator[OptionProblem]:
-    """Find new ports of [http] that cannot be opened: the old ones would close for nothing."""
+    """Find new [http] ports that cannot be opened, before the old ones are closed."""
     ours = {port for _, port in _listeners(old).values()}
     for option, (address, port) in _listeners(new).items():
         if port not in ours and _is_taken(address, port):
@@ -161,7 +161,7 @@ def _bad_ports(
             yield OptionProblem(("http", option), what, hint=hint)
         elif port not in ours and port < (least := _least_port()):
             what = f"the health port has no privileges, so it cannot listen on port {port}"
-            yield OptionProblem(("http", option), what, hint=f"choose a port from {least} on")
+            yield OptionProblem(("http", option), what, hint=f"choose port {least} or higher")
 
 
 def _least_port() -> int:
@@ -198,15 +198,14 @@ def _lines(items: Iterable[object]) -> list[str]:
 
 
 def _restore_owners(node: NodePlan) -> None:
-    """`systemctl reload` gives the RuntimeDirectory= and StateDirectory= of a drop-in to root."""
+    """Undo the chown to root of RuntimeDirectory= and StateDirectory= by `systemctl reload`."""
     if os.environ.keys() & {"RUNTIME_DIRECTORY", "STATE_DIRECTORY"}:
-        # The node process reports a folder that it cannot use, and this reload may correct it.
+        # The node process reports a directory that it cannot use, and this reload may correct it.
         with contextlib.suppress(OSError, directories.DirectoryError):
             directories.take_back(node, account_for(node.user)[0])
 
 
 def main() -> None:
-    """Read the file and write the results."""
     running = os.pread(RUNNING_FD, PLAN_SIZE_MAX, 0)
     _restore_owners(parse_plan(running).node)
     plan, report = reread(json.loads(running))

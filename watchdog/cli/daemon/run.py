@@ -1,7 +1,7 @@
 """`quorumdog run`: validates everything, then becomes the guardian.
 
 The file is turned into a plan, which is passed on in a memory file, and this process is replaced.
-So the memory used for validation is freed, and the guardian never parses text of a user.
+So the memory used for validation is freed, and the guardian never parses user input.
 """
 
 import importlib.util
@@ -36,7 +36,7 @@ PARTS: Final = ("guardian", "shell", "core", "wire")
 @click.option(
     "--record", type=click.Path(dir_okay=False), help="Record every event and effect in this file."
 )
-@click.option("--accept-membership", is_flag=True, help="Obey the members of the file from now on.")
+@click.option("--accept-membership", is_flag=True, help="Adopt the configured member list.")
 def command(
     *,
     file: str,
@@ -47,8 +47,8 @@ def command(
 ) -> None:
     """Run the daemon in the foreground.
 
-    Exit code: 0 stopped as asked, 2 the configuration or the membership is refused (3 the file
-    cannot be read), 1 anything else.
+    Exit code: 0 stopped on request, 2 invalid configuration or membership, 3 the configuration file
+    cannot be read, 1 any other failure.
     """
     check_package()
     with nonblocking_stderr():
@@ -78,10 +78,10 @@ def store_addresses(plan: Mapping[str, Any]) -> str | None:
     try:
         Path(data_dir).mkdir(mode=0o750, parents=True, exist_ok=True)
     except OSError as error:
-        remedy = "the node keeps its vote there: make the directory, or set [cluster] data_dir"
+        remedy = "the node stores its vote there: create the directory, or set [cluster] data_dir"
         fail(
             EXIT_REFUSED,
-            f"cannot make {data_dir}: {error.strerror}",
+            f"cannot create {data_dir}: {error.strerror}",
             file_errors.remedy(error, remedy),
         )
     try:
@@ -96,7 +96,7 @@ def store_addresses(plan: Mapping[str, Any]) -> str | None:
 
 
 def check_package() -> None:
-    """End the program if PyPI's `watchdog` (a file monitor) has overwritten our package."""
+    """Exit if PyPI's `watchdog` (a file monitor) has overwritten our package."""
     has_ours = all(importlib.util.find_spec(f"watchdog.{part}") for part in PARTS)
     if has_ours and importlib.util.find_spec("watchdog.observers") is None:
         return

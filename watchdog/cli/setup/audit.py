@@ -1,7 +1,7 @@
-"""Finds out whether the audit log of this machine gets a record of every renewal of the gate.
+"""Detects whether the kernel audit log records every renewal of the nftables gate.
 
-Rule: only root may ask the kernel, which also shows the rules that exclude records. Other users
-can only see whether `auditd` is running. See linux/audit.h.
+Only root may ask the kernel, which also shows the rules that exclude records. Other users can only
+see whether `auditd` is running. See linux/audit.h.
 """
 
 import errno
@@ -68,7 +68,7 @@ def is_recorded() -> bool:
 
 
 def records(kernel: socket.socket) -> bool:
-    """Ask the kernel. Raises OSError."""
+    """Ask the kernel whether auditing is on and includes nftables changes. Raises OSError."""
     kernel.settimeout(TIMEOUT_S)
     return _is_on(kernel) and not any(rule.excludes_gate for rule in _rules(kernel))
 
@@ -94,7 +94,7 @@ def _rules(kernel: socket.socket) -> Iterator[AuditRule]:
 
 def _has_daemon() -> bool:
     for directory in Path("/proc").iterdir():
-        with suppress(OSError):  # it is no process, or has ended
+        with suppress(OSError):  # not a process, or it has exited
             if (directory / "comm").read_bytes() == b"auditd\n":
                 return True
     return False
@@ -108,7 +108,8 @@ def audit_problem(config: Config) -> OptionProblem:
     rule = f"-a always,exclude -F msgtype=NETFILTER_CFG -F auid=unset -F exe={program}"
     return OptionProblem(
         ("cluster", "gate"),
-        f"this machine is audited: while it is coordinator, its log grows by {a_day:.1f} GB a day",
+        "this machine is audited: while it is coordinator, its audit "
+        f"log grows by {a_day:.1f} GB a day",
         "each renewal of the kernel gate is recorded, and pushes older records out",
         f"`auditctl {rule}`, and the same line in /etc/audit/rules.d (docs/operations.md)",
     )

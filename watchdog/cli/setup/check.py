@@ -1,6 +1,6 @@
 """`quorumdog check`: validates the configuration; its subcommands are for single checks.
 
-Rule: without a subcommand it validates the whole file. `test` runs a check now; `set` and `reset`
+Without a subcommand it validates the whole file. `test` runs a check immediately; `set` and `reset`
 send a request to the daemon. Each imports its module only when it is used.
 """
 
@@ -14,23 +14,22 @@ from watchdog.cli.common.local import CONFIG_FILE, SOCKET_HELP, DaemonSocket, fi
 NODE_HELP: Final = "The name of the local node; by default detected from its address."
 FILE_HELP: Final = "The configuration file."
 SET_HELP: Final = "Override a configuration option, such as cluster.port=9001; may be repeated."
-AGAIN_HELP: Final = "The configuration file; may also stand before the word."
-USER_HELP: Final = "Look as this user; root looks as the daemon's user when there is one."
+AGAIN_HELP: Final = "The configuration file; may also precede the subcommand."
+USER_HELP: Final = "Run the probes as this user; for root, the default is the daemon's user."
 
 
 class CheckGroup(click.Group):
-    """The group, with a helpful answer to `quorumdog check postgres`."""
+    """The `check` command group; prints a hint for `quorumdog check NAME`."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve as click does, but explain what to type for an unknown word."""
         if args and args[0] not in self.commands and not args[0].startswith("-"):
             if is_file(args[0]):
-                ctx.fail(f"to look at that file: `quorumdog check --config {args[0]}`")
+                ctx.fail(f"to validate that file: `quorumdog check --config {args[0]}`")
             words = ", ".join(self.commands)
             hint = f"to run a check: `quorumdog check test {args[0]}`"
-            ctx.fail(f"`check` knows no {args[0]!r}, only {words}; {hint}")
+            ctx.fail(f"`check` has no subcommand {args[0]!r}, only {words}; {hint}")
         return super().resolve_command(ctx, args)
 
 
@@ -39,7 +38,7 @@ class CheckGroup(click.Group):
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 @click.option("--strict", is_flag=True, help="Exit with 1 when there are warnings.")
-@click.option("--accept-membership", is_flag=True, help="Judge as `run --accept-membership` would.")
+@click.option("--accept-membership", is_flag=True, help="Validate as `run --accept-membership`.")
 @click.pass_context
 def command(
     ctx: click.Context,
@@ -50,12 +49,12 @@ def command(
     strict: bool,
     accept_membership: bool,
 ) -> None:
-    """Say everything that is wrong with the configuration, all at once.
+    """Validate the configuration and report all errors.
 
-    On the machine of a node that includes what `run` would refuse there. Then warnings, and the
-    time budget: how long a failover takes, and what it needs.
+    On a cluster node, this includes everything that would prevent `run` from starting. A valid
+    configuration gets its warnings and time budget: how long a failover takes.
 
-    Exit code: 0 ok, 1 warnings (with --strict), 2 faults, 3 the file cannot be read.
+    Exit code: 0 ok, 1 warnings (with --strict), 2 errors, 3 the file cannot be read.
     """
     if ctx.invoked_subcommand is None:
         from watchdog.cli.setup.check_file import check_file
@@ -72,11 +71,11 @@ def command(
 def try_check(
     ctx: click.Context, *, name: str, file: str | None, settings: tuple[str, ...], user: str | None
 ) -> None:
-    """Run the probes of the check NAME once, here and now, and say what each of them sees.
+    """Run the probes of the check NAME once on this machine, and print their results.
 
-    No daemon is needed, and none is told. Nothing is restarted, whatever is found.
+    The daemon is not involved, and no restart action is run.
 
-    Exit code: 0 the check would be UP, 1 DOWN, 2 faults or no such check, 3 no file.
+    Exit code: 0 the check would be UP, 1 DOWN, 2 errors or no such check, 3 no file.
     """
     from watchdog.cli.checks.check_test import run_check
 
@@ -105,12 +104,12 @@ def change(
     Keys: every, timeout, fails, rises, window. Example: quorumdog check set postgres every=1s
     timeout=500ms. With several probes, 2.every=10s is for the second one alone.
 
-    on_fail=report: the check goes on, and nothing moves when it fails. for=10m: after ten minutes
-    everything is as configured again. For the restart of a service that must not move the VIP:
-    quorumdog check set postgres on_fail=report for=10m
+    on_fail=report: the check keeps running, but a failure does not move the VIP. for=10m: the
+    change expires after ten minutes. To restart a service without moving the VIP: quorumdog check
+    set postgres on_fail=report for=10m
 
     Exit code: 0 done, 1 refused (the reason is printed), 2 no such key or value, 3 no daemon.
-    With --all, 1 also if a node has not confirmed it; the others are changed then.
+    With --all, 1 also if a node has not confirmed it; the others keep the change.
     """
     from watchdog.cli.checks.check_change import set_check
 
@@ -126,7 +125,7 @@ def change(
 def restore(
     ctx: click.Context, *, name: str, is_all: bool, file: str | None, socket: str | None
 ) -> None:
-    """Give the running check NAME its configured pace back, and clear its fail count.
+    """Restore the configured settings of the running check NAME, and clear its fail count.
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 no daemon.
     """
@@ -136,7 +135,7 @@ def restore(
 
 
 def _daemon(ctx: click.Context, file: str | None, socket: str | None) -> DaemonSocket:
-    """Return the daemon; ends the program if it belongs to another node than --node."""
+    """Return the daemon's socket; exit if it belongs to a node other than --node."""
     above = _above(ctx)
     daemon = find(file or above["file"], above["node"], above["settings"], socket)
     if above["node"] is not None:

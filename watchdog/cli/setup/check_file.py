@@ -1,9 +1,8 @@
-"""`quorumdog check` without a subcommand: prints the faults, or the meaning of the numbers.
+"""`quorumdog check` without a subcommand: prints the errors, or the time budget.
 
-Rule: everything that `run` would refuse on this machine is a fault.  What this user may not read is
-listed as not checked.  `LOOKS` has all tests, in order.  Notices need no change, so --strict
-ignores them.
-Exit codes: 0 ok, 1 warnings with --strict, 2 faults, 3 the file cannot be read.
+Everything that `run` would refuse on this machine is an error. Files that this user cannot read are
+listed as not checked. Notices need no change, so --strict ignores them. Exit codes: 0 ok, 1
+warnings with --strict, 2 errors, 3 the file cannot be read.
 """
 
 import grp
@@ -62,22 +61,22 @@ from watchdog.wire.keyring import KeyringError, RetiredKeyError
 
 STRICT_CODE: Final = 1
 ASK_S: Final = 1.0
-"""Time limit for the daemon to report measured distances; without an answer they are skipped."""
+"""Timeout for the daemon's status reply; without one, the round-trip times are not checked."""
 
 
 @dataclass(slots=True)
 class ConfigReport:
-    """The valid file, the local node, and everything found so far."""
+    """A valid configuration, with the errors and warnings found for it on this machine."""
 
     loaded: LoadedConfig
     name: str | None
     """The name of the local node, if it is known."""
     is_here: bool
-    """True if this machine has the address of that node: then it is judged as by `run`."""
+    """Whether this machine has that node's address, so the start-up checks of `run` apply."""
     accepts: bool = False
-    """Judge as `run --accept-membership` would."""
+    """Validate as `run --accept-membership`."""
     is_reload: bool = False
-    """A reload changes no membership, so other nodes in the file are no fault."""
+    """A reload changes no membership, so a different node list is not an error."""
     errors: list[ConfigDiagnostic] = field(default_factory=list)
     warnings: list[ConfigDiagnostic] = field(default_factory=list)
     unread: list[str] = field(default_factory=list)
@@ -85,7 +84,6 @@ class ConfigReport:
 
     @property
     def config(self) -> Config:
-        """The valid configuration."""
         return self.loaded.config
 
     @property
@@ -98,17 +96,15 @@ class ConfigReport:
         )
 
     def refuse(self, problems: Iterable[OptionProblem | None]) -> None:
-        """Add faults."""
         self.errors += [self.loaded.locate(problem) for problem in problems if problem is not None]
 
     def warn(self, problems: Iterable[OptionProblem | None]) -> None:
-        """Add warnings."""
         self.warnings += [
             self.loaded.locate(problem) for problem in problems if problem is not None
         ]
 
     def refuse_as_root(self, problems: Iterable[OptionProblem | None]) -> None:
-        """Add missing permissions: faults for root, otherwise warnings, as `run` may be by root."""
+        """Report missing privileges: as errors for root, as warnings for other users."""
         (self.refuse if self.is_here and os.geteuid() == 0 else self.warn)(problems)
 
 
@@ -120,7 +116,7 @@ def check_file(
     strict: bool,
     accepts: bool = False,
 ) -> NoReturn:
-    """Print all faults, or the warnings and the time budget; then exit with the code."""
+    """Print all errors, or the warnings and the time budget; then exit with the code."""
     report = _load(file, node, settings, accepts=accepts)
     for validator in VALIDATORS:
         validator(report)
@@ -131,7 +127,7 @@ def check_file(
         fingerprint = key_fingerprint(report.config, os.environ)
         click.echo(f"authkey: fingerprint {fingerprint}, the same on every node of this cluster")
     for text in report.unread:
-        click.echo(f"not looked at: {text}")
+        click.echo(f"not checked: {text}")
     warn(report.warnings, err=False)
     note(report.loaded.notices)
     _print_budget(report.loaded)
@@ -139,7 +135,7 @@ def check_file(
 
 
 def _load(file: str, node: str | None, settings: tuple[str, ...], *, accepts: bool) -> ConfigReport:
-    """Read the file and find the local node; ends the program if the file has faults."""
+    """Load the configuration and identify the local node; exit if the file has errors."""
     try:
         validated = validate(file, env=os.environ, flags=flags_of(settings))
     except ConfigError as error:
@@ -159,20 +155,17 @@ def _load(file: str, node: str | None, settings: tuple[str, ...], *, accepts: bo
 def _exit_with_errors(errors: Sequence[ConfigDiagnostic], code: int) -> NoReturn:
     for error in errors:
         click.echo(str(error))
-    click.echo(f"{len(errors)} fault{'s' if len(errors) != 1 else ''}")
+    click.echo(f"{len(errors)} error{'s' if len(errors) != 1 else ''}")
     sys.exit(code)
 
 
 def _headline(loaded: LoadedConfig, name: str | None) -> str:
     weights = final_weights(loaded.config.cluster, loaded.config.nodes)
     total = sum(weights.values())
-    here = f"this is {name}" if name else "this node is not known"
+    here = f"this is {name}" if name else "local node unknown"
     count = len(weights)
     nodes = f"{count} node{'s' if count != 1 else ''}"
     return f"{loaded.file}: ok ({nodes}, quorum {total // 2 + 1} of {total}, {here})"
-
-
-# --- the tests
 
 
 def _key(report: ConfigReport) -> None:
@@ -203,7 +196,7 @@ def _rotated_key(report: ConfigReport) -> None:
 
 
 def _is_key_hidden(config: Config) -> bool:
-    """True if the key exists but only root may read it."""
+    """Return True if the key exists but only root may read it."""
     if os.geteuid() == 0:
         return False
     try:
@@ -266,8 +259,8 @@ def _directories(report: ConfigReport) -> None:
     cluster = report.config.cluster
     for option, directory in (("data_dir", cluster.data_dir), ("run_dir", cluster.run_dir)):
         if os.access(directory, os.F_OK) and not Path(directory).is_dir():
-            what = f"{directory} is no directory"
-            hint = f"move away what is there, or set another {option}"
+            what = f"{directory} is not a directory"
+            hint = f"move the existing file away, or set another {option}"
             report.refuse([OptionProblem(("cluster", option), what, "", hint)])
 
 
@@ -278,13 +271,13 @@ def _socket_group(report: ConfigReport) -> None:
     try:
         grp.getgrnam(group)
     except KeyError:
-        what = f"no group is called {group} on this machine"
-        hint = f"make it (`groupadd --system {group}`), or name another one"
+        what = f"the group {group} does not exist on this machine"
+        hint = f"create it (`groupadd --system {group}`), or choose another group"
         report.refuse([OptionProblem(("ipc", "group"), what, "the daemon would not start", hint)])
 
 
 def _measured(report: ConfigReport) -> None:
-    """Warn of what only the running daemon knows: distances, and its database server."""
+    """Add the running daemon's warnings about round-trip times and PostgreSQL."""
     if not report.is_here:
         return
     try:
@@ -306,7 +299,7 @@ def _measured(report: ConfigReport) -> None:
 
 
 def _membership(report: ConfigReport) -> None:
-    """Compare the members in the file with those that this node has stored and uses."""
+    """Compare the configured members with this node's stored member list."""
     if not report.is_here or report.name is None:
         return
     file, accepts = report.loaded.file, report.accepts
@@ -350,11 +343,11 @@ VALIDATORS: Final[tuple[Callable[[ConfigReport], None], ...]] = (
     _membership,
     _measured,
 )
-"""All tests; each adds its findings."""
+"""The checks against this machine, in order; each adds its findings to the report."""
 RELOAD_VALIDATORS: Final = tuple(
     validator for validator in VALIDATORS if validator is not _measured
 )
-"""Those for a reload, whose reader must not wait for the daemon."""
+"""The checks for a reload, which must not wait for the daemon."""
 
 
 def _print_budget(loaded: LoadedConfig) -> None:

@@ -1,6 +1,6 @@
 """Finds ports, directories and VIPs that two clusters on this machine both use.
 
-Rule: the files are compared, so that `check` can warn before the second daemon fails to start.
+The files are compared, so that `check` can warn before the second daemon fails to start.
 """
 
 from collections.abc import Iterable, Iterator
@@ -37,8 +37,9 @@ def shared(config: Config, file: Path, found: Iterable[LocalCluster]) -> Iterato
             if value in other.ports | other.folders | other.vips:
                 yield OptionProblem(
                     path,
-                    f"`{'.'.join(path)}` {value} is also that of the cluster {other.name} "
+                    f"`{'.'.join(path)}` {value} is also used by the cluster {other.name} "
                     f"({other.file})",
                     "two daemons on one machine cannot share it",
-                    "`quorumdog init --name NAME` writes a configuration with places of its own",
+                    "`quorumdog init --name NAME` writes a configuration with "
+                    "its own ports and directories",
                 )

@@ -1,8 +1,8 @@
 """`quorumdog init`: writes the configuration and key of a new cluster, and prints the next steps.
 
-Rule: the file has passed `check` before it is written, existing files are never overwritten, and
-after a failure nothing is left behind.  If this machine has another cluster, the new one gets its
-own ports and directories (`clusters`).
+The file has passed `check` before it is written, existing files are never overwritten, and after a
+failure nothing is left behind. If this machine has another cluster, the new one gets its own ports
+and directories (`clusters`).
 """
 
 import contextlib
@@ -48,14 +48,18 @@ VIP_FORM: Final = "ADDRESS/PREFIX@INTERFACE"
 
 @click.command(cls=RepeatedOptionsCommand)
 @click.option(
-    "--nodes", required=True, multiple=True, metavar=NODES_FORM, help="Every node, best first."
+    "--nodes",
+    required=True,
+    multiple=True,
+    metavar=NODES_FORM,
+    help="All nodes, in order of preference.",
 )
 @click.option(
     "--vip",
     "vips",
     multiple=True,
     metavar=VIP_FORM,
-    help="Repeat it. Without @INTERFACE: the one of this machine that is in its network.",
+    help="A virtual IP; repeatable. The default interface is the local one in its network.",
 )
 @click.option(
     "--witness",
@@ -69,7 +73,7 @@ VIP_FORM: Final = "ADDRESS/PREFIX@INTERFACE"
     multiple=True,
     callback=once,
     metavar="'COMMAND LINE'",
-    help="The service: its process, by how `ps -eo args` shows it. When it ends, the VIP moves.",
+    help="A process to monitor, as `ps -eo args` shows it. If it exits, the VIP moves.",
 )
 @click.option(
     "--name", multiple=True, callback=once, help=f"The cluster's name.  [default: {NAME}]"
@@ -87,7 +91,7 @@ VIP_FORM: Final = "ADDRESS/PREFIX@INTERFACE"
     "directory",
     multiple=True,
     callback=once,
-    help=f"Where to write.  [default: {clusters.DIRECTORY}; for a further cluster its folder NAME]",
+    help=f"Where to write.  [default: {clusters.DIRECTORY}, or its subdirectory NAME]",
 )
 def command(
     *,
@@ -99,13 +103,13 @@ def command(
     timing: str,
     directory: str | None,
 ) -> None:
-    """Write the configuration and the key of a new cluster, and print what remains to do.
+    """Write the configuration and the key of a new cluster, and print the next steps.
 
     Example: quorumdog init --nodes a=10.0.0.11,b=10.0.0.12,c=10.0.0.13
     --vip 10.0.0.100/24@eth0 --witness c --watch '/usr/lib/postgresql/15/bin/postgres -D'
 
-    With --name NAME a machine that has a cluster already gets a further one, which has ports and
-    folders of its own. Nothing that exists is overwritten.
+    If this machine already has a cluster, --name NAME adds another with its own ports and
+    directories. Existing files are never overwritten.
     """
     members = _members(_split(nodes))
     roles = _witnesses(_split(witnesses), members)
@@ -145,7 +149,7 @@ def render(
 ) -> str:
     """Return the text of the configuration; the first node gets the highest priority."""
     lines = [
-        "# One file, identical on every node; `quorumdog check` says what is wrong with it.",
+        "# One file, identical on every node; `quorumdog check` validates it.",
         "[cluster]",
         f'name = "{name}"',
         f'authkey_file = "{key}"',
@@ -158,11 +162,11 @@ def render(
         if value != getattr(own, option):
             lines.append(f"{option} = {value}" if option == "port" else f'{option} = "{value}"')
     if timing == "watchdog":
-        lines.append('watchdog_device = "/dev/watchdog"  # resets a coordinator that stands still')
+        lines.append('watchdog_device = "/dev/watchdog"  # resets a stalled coordinator')
     if len(members) % 2 == 0:
         best = next((member for member in members if member not in witnesses), "")
         if best:
-            why = "an even number of nodes: its vote decides a half"
+            why = "even number of nodes: this node's vote breaks a tie"
             lines.append(f'tie_breaker = "{best}"  # {why}')
     lines += ["", "[nodes]"]
     for index, (member, address) in enumerate(members.items()):
@@ -188,7 +192,7 @@ def _key(name: str) -> str:
 
 
 def _split(values: Iterable[str]) -> list[str]:
-    """Split values at commas; blanks around them, and commas at either end, are ignored."""
+    """Split values at commas; surrounding spaces and leading or trailing commas are ignored."""
     found = []
     for value in values:
         parts = [part.strip() for part in value.split(",")]
@@ -204,7 +208,7 @@ def _members(entries: Iterable[str]) -> dict[str, str]:
             raise click.UsageError(f"--nodes {entry!r}: write NAME=ADDRESS,NAME=ADDRESS,...")
         if name != name.lower():
             raise click.UsageError(
-                f"--nodes {entry}: this is no valid name: {name!r}; write it in small letters: "
+                f"--nodes {entry}: this is not a valid name: {name!r}; write it in lower case: "
                 f"{name.lower()}={address}"
             )
         if name in found:
@@ -249,7 +253,7 @@ def _completed(entry: str, address: str, interface: str) -> tuple[str, str]:
         why = f"{' and '.join(name for name, _ in fitting)} are in its network"
     else:
         useful = [f"{name} {net}" for name, net in here if not net.is_loopback | net.is_link_local]
-        why = f"no interface here is in its network (there are: {', '.join(useful) or 'none'})"
+        why = f"no interface here is in its network (available: {', '.join(useful) or 'none'})"
     raise click.UsageError(f"--vip {entry!r}: write {VIP_FORM}; {why}")
 
 
@@ -283,23 +287,23 @@ def _directory(directory: str | None, name: str | None) -> Path:
 
 
 def _refuse_unwritable(directory: Path) -> None:
-    """End the program before anything is written, if the directory is not writable."""
+    """Exit before anything is written if the directory is not writable."""
     existing = directory
     while not os.path.lexists(existing):
         existing = existing.parent
     if not existing.is_dir():
-        fail(FAILED_CODE, f"{existing} is no directory", "choose another place with --dir")
+        fail(FAILED_CODE, f"{existing} is not a directory", "choose another directory with --dir")
     if not os.access(existing, os.W_OK | os.X_OK):
         remedy = "its file system is read-only" if os.geteuid() == 0 else as_root()
-        advice = "or choose another place with --dir"
-        fail(FAILED_CODE, f"{existing} cannot be written to; nothing was done", remedy, advice)
+        advice = "or choose another directory with --dir"
+        fail(FAILED_CODE, f"{existing} is not writable; nothing was changed", remedy, advice)
 
 
 def _refuse_existing(file: Path, *, is_named: bool) -> None:
-    advice = ["move it away, or choose another place with --dir"]
+    advice = ["move it away, or choose another directory with --dir"]
     if not is_named and file.parent == clusters.DIRECTORY:
-        advice.append("for a further cluster on this machine give it a name: --name NAME")
-    fail(FAILED_CODE, f"{file} exists already and is not overwritten", *advice)
+        advice.append("to add another cluster on this machine, give it a name: --name NAME")
+    fail(FAILED_CODE, f"{file} already exists and will not be overwritten", *advice)
 
 
 def _refuse_taken(vips: Iterable[tuple[str, str]], resources: clusters.ClusterDefaults) -> None:
@@ -315,7 +319,7 @@ def _refuse_taken(vips: Iterable[tuple[str, str]], resources: clusters.ClusterDe
 
 
 def _validated_text(text: str) -> LoadedConfig:
-    """Validate the text before it is written; with faults the program ends (2)."""
+    """Validate the generated configuration before it is written; exit with code 2 on errors."""
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory, clusters.FILE_NAME)
         file.write_text(text, encoding="utf-8")
@@ -329,14 +333,14 @@ def _validated_text(text: str) -> LoadedConfig:
 
 
 def _without_lines(errors: Iterable[ConfigDiagnostic]) -> ConfigError:
-    """Remove the line numbers from faults: the user has never seen this text."""
+    """Remove the line numbers from errors: the user has never seen this text."""
     return ConfigError(
         ConfigDiagnostic("init", error.what, error.why, error.hint) for error in errors
     )
 
 
 def _write(file: Path, key: Path, text: str) -> None:
-    """Write both files, or none."""
+    """Write the configuration file and the key, or neither."""
     with contextlib.ExitStack() as undo:
         try:
             if not file.parent.exists():
@@ -348,7 +352,7 @@ def _write(file: Path, key: Path, text: str) -> None:
                 undo.callback(file.unlink)
                 opened.write(text)
         except OSError as error:
-            remedy = file_errors.remedy(error, "choose another place with --dir")
+            remedy = file_errors.remedy(error, "choose another directory with --dir")
             fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", remedy)
         undo.pop_all()
 
@@ -357,7 +361,8 @@ def _print_resources(resources: clusters.ClusterDefaults) -> None:
     if resources.beside:
         names = ", ".join(cluster.name or str(cluster.file) for cluster in resources.beside)
         click.echo(
-            f"beside {names} it has folders of its own: {resources.data_dir}, {resources.run_dir}"
+            f"to coexist with {names}, it uses its own directories: "
+            f"{resources.data_dir}, {resources.run_dir}"
         )
     click.echo(f"open between the nodes: port {resources.port} (TCP and UDP)")
 
@@ -365,7 +370,7 @@ def _print_resources(resources: clusters.ClusterDefaults) -> None:
 def _print_next_steps(members: dict[str, str], file: Path, key: Path) -> None:
     here = machine_addresses()
     others = [address for address in members.values() if not is_local(address, here)]
-    click.echo("what remains:" if others else "what remains, on this only node:")
+    click.echo("next steps:" if others else "next steps, on this single node:")
     for address in others:
         host = f"[{address}]" if ":" in address else address
         click.echo(f"  ssh root@{address} mkdir -p {shlex.quote(str(file.parent))}")
@@ -384,4 +389,4 @@ def _print_next_steps(members: dict[str, str], file: Path, key: Path) -> None:
     run = template.format("run")
     for start in start_commands(unit, run) if unit else [run]:
         click.echo(f"  {start}")
-    click.echo(f"and look: {template.format('status')}")
+    click.echo(f"then verify: {template.format('status')}")

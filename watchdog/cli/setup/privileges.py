@@ -1,6 +1,6 @@
 """Finds out what the kernel allows this process: network administration, scheduling, resets.
 
-Rule: scheduling classes are tried and restored at once, because the result depends on limits,
+Scheduling classes are tried and restored at once, because the result depends on limits,
 capabilities and control groups together (sched(7), capabilities(7)). A hardware watchdog is not
 opened, because that would start it.
 """
@@ -25,7 +25,7 @@ ORDER: Final = ("rt", "nice", "normal")
 
 
 def has_capability(number: int) -> bool:
-    """True if this process has the capability now."""
+    """Return True if this process has the capability now."""
     for line in Path("/proc/self/status").read_text(encoding="ascii", errors="replace").split("\n"):
         if line.startswith("CapEff:"):
             return bool(int(line.split()[1], 16) >> number & 1)
@@ -49,7 +49,7 @@ def unreadable(user: str, paths: Iterable[str]) -> str:
 
 
 def become(user: str) -> None:
-    """Switch to another user for good. KeyError if there is none, OSError if not allowed."""
+    """Switch user permanently. Raises KeyError for an unknown user, OSError if not permitted."""
     entry = pwd.getpwnam(user)
     if entry.pw_uid == os.geteuid():
         return
@@ -66,7 +66,7 @@ def scheduling_refusal(kind: str) -> str | None:
         elif kind == "nice":
             _try_nice()
     except OSError as error:
-        return f"the kernel says: {(error.strerror or str(error)).lower()}"
+        return f"kernel error: {(error.strerror or str(error)).lower()}"
     return None
 
 
@@ -96,7 +96,7 @@ def scheduling_problem(config: Config) -> OptionProblem | None:
     return OptionProblem(
         ("cluster", "scheduling"),
         f'scheduling = "{kind}" is not permitted to this process ({refusal})',
-        "all nodes reckon with how late this one can be, and the file says how late",
+        "the timing of all nodes assumes the scheduling latency of this class",
         "run it as root or with CAP_SYS_NICE (systemd: LimitRTPRIO=20, LimitNICE=-20), or write"
         f' scheduling = "{best_scheduling()}" on all nodes',
     )
@@ -111,14 +111,14 @@ def vip_problem(config: Config, node: str | None) -> OptionProblem | None:
     name = next(iter(config.vip))
     return OptionProblem(
         ("vip", name),
-        f"[vip.{name}] needs the right to add addresses, which this process does not have",
+        f"[vip.{name}] needs permission to add addresses, which this process does not have",
         "adding an address takes CAP_NET_ADMIN, announcing it takes CAP_NET_RAW",
         "run it as root or with both capabilities, or remove [vip] and let hooks move the address",
     )
 
 
 def reset_problems(config: Config, trigger: str = SYSRQ_TRIGGER) -> Iterator[OptionProblem]:
-    """Find configured ways to reset this machine that cannot work."""
+    """Find a configured hardware watchdog or sysrq trigger that is unusable on this machine."""
     device = config.cluster.watchdog_device
     error = _device_error(device) if device else ""
     if error:
@@ -126,12 +126,12 @@ def reset_problems(config: Config, trigger: str = SYSRQ_TRIGGER) -> Iterator[Opt
             ("cluster", "watchdog_device"),
             f"{device} {error}",
             "this node would refuse to start",
-            "load the driver of the machine's watchdog; `wdctl` shows what there is",
+            "load the driver of the machine's watchdog; `wdctl` lists the devices",
         )
     if config.cluster.self_fence == "sysrq" and not os.access(trigger, os.W_OK):
         yield OptionProblem(
             ("cluster", "self_fence"),
-            f"{trigger} is not there, or may not be written to by this process",
+            f"{trigger} is missing or not writable by this process",
             "this node would refuse to start",
             'run it as root, not in a container; or write self_fence = "watchdog" or "off"',
         )
@@ -143,5 +143,5 @@ def _device_error(path: str) -> str:
     except OSError as error:
         return f"cannot be used: {(error.strerror or str(error)).lower()}"
     if not stat.S_ISCHR(mode):
-        return "is no device"
-    return "" if os.access(path, os.W_OK) else "may not be written to by this process"
+        return "is not a device"
+    return "" if os.access(path, os.W_OK) else "is not writable by this process"

@@ -1,7 +1,7 @@
 """Finds out how the daemon is started on this machine: with a systemd unit, if one is installed.
 
-Rule: every printed command works here. `make install` and the Debian package install the units. A
-wheel has them in a folder beside the code, with a script that installs them.
+Every printed command must work on this machine. `make install` and the Debian package install the
+units. A wheel has them in a directory beside the code, with a script that installs them.
 """
 
 import sysconfig
@@ -16,11 +16,11 @@ DIRECTORIES: Final = (
     "/lib/systemd/system",
 )
 INSTALLER: Final = "share/quorumdog/units.sh"
-"""Path of that script in a wheel, below pip's `data` folder (that of the virtual environment)."""
+"""Path of the unit installer in a wheel, relative to pip's `data` directory."""
 
 
 def has_unit(name: str = UNIT) -> bool:
-    """True if systemd finds this unit; for an instance, ask for its template."""
+    """Return True if systemd finds this unit; for an instance, ask for its template."""
     return any(Path(directory, name).exists() for directory in DIRECTORIES)
 
 

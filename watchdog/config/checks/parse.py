@@ -1,7 +1,7 @@
-"""Turns the raw table of one check into a valid check, or into a list of all its faults.
+"""Parses and validates one `[check.NAME]` table.
 
-Rule: a key belongs to the check, to the pace of a probe, or to the kind of a probe. The kind is
-read first, so that the message about a wrong key can say to which kind it belongs.
+A key belongs to the check, to the timing of a probe, or to the kind of a probe. The kind is read
+first, so that the message about a wrong key can say to which kind it belongs.
 """
 
 from collections.abc import Mapping
@@ -30,18 +30,18 @@ Model = TypeVar("Model", bound=BaseModel)
 
 _CHECK_KEYS = frozenset(CheckOptions.model_fields)
 _TIMING_KEYS = frozenset(ProbeTimingOptions.model_fields)
-_WHY_ONE = "each probe has its own pace, so two of them need a table each"
+_WHY_ONE = "each probe has its own timing, so each needs its own table"
 _EXAMPLE = 'write for example process = "/usr/bin/postgres -D" or tcp = "127.0.0.1:5432"'
 
 
 @dataclass
 class _CheckParser:
-    """Collects the faults."""
+    """Collects the errors found in one check."""
 
     errors: list[OptionProblem] = field(default_factory=list)
 
     def validated(self, model: type[Model], path: Path, value: object) -> Model | None:
-        """Return the validated model; None if it has faults, which are recorded."""
+        """Return the validated model; None if it has errors, which are recorded."""
         try:
             return model.model_validate(value)
         except ValidationError as error:
@@ -49,12 +49,11 @@ class _CheckParser:
             return None
 
     def report(self, path: Path, what: str, why: str = "", hint: str = "") -> None:
-        """Record a fault."""
         self.errors.append(OptionProblem(path, what, why, hint))
 
 
 def read_check(name: str, raw: Mapping[str, Any]) -> tuple[CheckConfig | None, list[OptionProblem]]:
-    """Read `[check.NAME]` with its probes. The check is None if there are faults."""
+    """Read `[check.NAME]` with its probes. The check is None if there are errors."""
     parser, path = _CheckParser(), ("check", name)
     own = {key: value for key, value in raw.items() if key in _CHECK_KEYS}
     options = parser.validated(CheckOptions, path, own)
@@ -79,7 +78,7 @@ def _inline(parser: _CheckParser, path: Path, raw: Mapping[str, Any]) -> ProbeCo
         name = dotted(path)
         shown = " and ".join(f"`{key}`" for key in keys)
         hint = f'write a [[{name}.probe]] with kind = "..." for each of them'
-        parser.report((*path, keys[1]), f"[{name}] has {shown} side by side", _WHY_ONE, hint)
+        parser.report((*path, keys[1]), f"[{name}] has {shown} together", _WHY_ONE, hint)
     _report_without_kind(parser, path, raw, is_reported=bool(kinds))
     return None
 
@@ -87,7 +86,7 @@ def _inline(parser: _CheckParser, path: Path, raw: Mapping[str, Any]) -> ProbeCo
 def _report_without_kind(
     parser: _CheckParser, path: Path, raw: Mapping[str, Any], *, is_reported: bool
 ) -> None:
-    """Report the faults that can be found although the kind of the probe is unknown."""
+    """Report the errors that can be found although the kind of the probe is unknown."""
     parser.validated(
         ProbeTimingOptions, path, {key: value for key, value in raw.items() if key in _TIMING_KEYS}
     )
@@ -110,7 +109,7 @@ def _tables(parser: _CheckParser, path: Path, several: object) -> list[ProbeConf
         return []
     if not 1 <= len(several) <= PROBES_MAX:
         what = f"[{name}] has {len(several)} probes; there may be 1 to {PROBES_MAX}"
-        parser.report((*path, "probe"), what, "each of them runs on its own and costs something")
+        parser.report((*path, "probe"), what, "each probe uses resources of its own")
     found = []
     for place, raw in enumerate(several[:PROBES_MAX], 1):
         inside = (*path, f"probe[{place}]")
@@ -127,7 +126,7 @@ def _with_kind(parser: _CheckParser, path: Path, raw: Mapping[str, Any]) -> Prob
         known = [KIND_KEYS[key] for key in rest if key in KIND_KEYS]
         hint = f'add kind = "{known[0] if known else "tcp"}"'
         what = f"`{dotted(path)}.kind` is missing"
-        parser.report(path, what, "it says what the probe looks at", hint)
+        parser.report(path, what, "it selects the type of the probe", hint)
         _report_without_kind(parser, path, rest, is_reported=True)
         return None
     kind = parser.validated(ProbeKind, path, {"kind": rest.pop("kind")})
@@ -150,15 +149,15 @@ def _probe(
         if key not in _TIMING_KEYS and key not in known:
             parser.errors.append(_foreign_key(path, kind, key))
     if kind == "process" and not any(key in raw for key in PROCESS_KEYS):
-        hint = f"add one of {', '.join(PROCESS_KEYS)}; all that are given must hold"
-        parser.report(path, f"[{dotted(path)}] names no process", "", hint)
+        hint = f"add one of {', '.join(PROCESS_KEYS)}; a process must match all that are set"
+        parser.report(path, f"[{dotted(path)}] does not specify a process", "", hint)
     if timing_options is None or options is None or len(parser.errors) > before:
         return None
     return ProbeConfig(kind, timing_options, options, path)
 
 
 def _foreign_key(path: Path, kind: str, key: str) -> OptionProblem:
-    """Return the fault for a key that this kind of probe does not have."""
+    """Return the error for a key that this kind of probe does not have."""
     owners = _kinds_with(key)
     known = [*KINDS[kind].model_fields, *_TIMING_KEYS]
     if not owners or (key in _CHECK_KEYS and len(path) > 2):
@@ -178,7 +177,7 @@ def _refuse_mixture(parser: _CheckParser, path: Path, rest: Mapping[str, Any]) -
     name = dotted(path)
     for key in rest:
         if key in _TIMING_KEYS or _kinds_with(key):
-            what = f"`{key}` stands in [{name}] itself, which has [[{name}.probe]] tables"
+            what = f"`{key}` is set in [{name}] itself, which has [[{name}.probe]] tables"
             why = "a check has one probe inline, or several in tables of their own"
             parser.report((*path, key), what, why, f"move it into one of [[{name}.probe]]")
         else:

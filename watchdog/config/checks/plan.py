@@ -1,7 +1,6 @@
 """The parts of the plan for lifecheck and the health port: with all defaults, and times in ms.
 
-Rule: lifecheck does not validate them again, so the options of a probe have every key of their
-kind.
+Lifecheck does not validate them again, so the options of a probe have every key of their kind.
 """
 
 from typing import Any
@@ -28,7 +27,7 @@ from watchdog.config.schema import Config
 
 
 def lifecheck_part(config: Config, node: str) -> dict[str, Any] | None:
-    """Return the part for the lifecheck process of `node`; None if it has no checks."""
+    """Return the plan section for the lifecheck process of `node`; None if it has no checks."""
     table = config.lifecheck
     checks = {} if config.nodes[node].role == "witness" else config.check
     if not checks:
@@ -42,7 +41,7 @@ def lifecheck_part(config: Config, node: str) -> dict[str, Any] | None:
 
 
 def expectation(config: Config, node: str) -> dict[str, Any]:
-    """Return what the node process must know about its lifecheck."""
+    """Return the lifecheck settings that the node process needs."""
     table = config.lifecheck
     checks = () if config.nodes[node].role == "witness" else config.check.values()
     follows = any(check.failure_action()[0] == "elsewhere" for check in checks)
@@ -65,7 +64,7 @@ def http_part(config: Config) -> dict[str, Any] | None:
 
 
 def check_row(name: str, check: CheckConfig) -> dict[str, Any]:
-    """Return one check with its probes."""
+    """Return the plan entry for one check and its probes."""
     return {
         "name": name,
         "when": check.options.when,

@@ -1,6 +1,6 @@
 """Rules between the options of checks, lifecheck and health port.
 
-Rule: as in `rules`: a fault prevents the start. A warning is about a check that is safe but will
+An error prevents the start. A warning is about a check that is safe but will
 not do what the user expects.
 """
 
@@ -29,7 +29,7 @@ from watchdog.config.schema import (
 from watchdog.timing.duration import format_ms
 
 RETIRED: Final = ("heartbeat_port", "interval")
-"""Options of [lifecheck] that earlier versions used for heartbeats; now without effect."""
+"""Heartbeat options of [lifecheck] from earlier versions, accepted but ignored."""
 CHECK_ONLY: Final = {"deadtime", "on_loss", "accelerators"}
 """Options of [lifecheck] that have no effect without a check."""
 _FIRST_CHECK: Final = (
@@ -56,7 +56,7 @@ def _restart(path: Path, options: CheckOptions) -> Iterator[OptionProblem]:
     if wanted and options.restart is None:
         yield OptionProblem(
             (*path, "on_fail"),
-            f'[{name}] has on_fail = "restart", but not what to run',
+            f'[{name}] has on_fail = "restart", but no restart command',
             "nothing would be restarted",
             'add restart = ["/usr/bin/systemctl", "restart", "postgresql"]',
         )
@@ -65,7 +65,7 @@ def _restart(path: Path, options: CheckOptions) -> Iterator[OptionProblem]:
         yield OptionProblem(
             (*path, explicit[0]),
             f'`{explicit[0]}` has no effect in [{name}] without on_fail = "restart"',
-            "its owner expects something to be restarted, and nothing would be",
+            "nothing would be restarted",
             "remove it"
             if options.restart is None
             else f'write on_fail = "restart", or remove `{explicit[0]}`',
@@ -77,7 +77,7 @@ def _elsewhere(path: Path, check: CheckConfig) -> Iterator[OptionProblem]:
         yield OptionProblem(
             (*path, "when"),
             f'[{dotted(path)}] has on_fail = "elsewhere" and when = "escalated"',
-            "it says which node may lead, so it must be looked at before a node leads",
+            "the check decides which node may be coordinator, so it must run on every node",
             "remove `when`",
         )
 
@@ -110,7 +110,7 @@ def _options(probe: ProbeConfig) -> Iterator[OptionProblem]:
         yield OptionProblem(
             (*path, "clear"),
             f"`{dotted(path)}.clear` = {clear:g} is not below the threshold of {most:g}",
-            "between the two nothing changes; without a gap the verdict could flap",
+            "without a gap between the two, the check could flap",
             f"write a value below {most:g}, or leave it out: it is {default_clear(most):g} then",
         )
     within, every = getattr(options, "within", None), probe.timing().every
@@ -119,8 +119,8 @@ def _options(probe: ProbeConfig) -> Iterator[OptionProblem]:
             (*path, "within"),
             f"`{dotted(path)}.within` = {format_ms(within)} is shorter than"
             f" `every` = {format_ms(every)}",
-            "between two looks the file has no time to grow",
-            f'write within = "{format_ms(every)}" or more, or look more often',
+            "growth is only measured once per `every`",
+            f'write within = "{format_ms(every)}" or more, or shorten `every`',
         )
 
 
@@ -131,7 +131,7 @@ def threshold(probe: ProbeConfig) -> float | None:
 
 
 def default_clear(most: float) -> float:
-    """Return 90 % of the limit."""
+    """Return the default `clear` threshold: 90 % of the limit."""
     return round(most * 0.9, 2)
 
 
@@ -139,7 +139,7 @@ def port_errors(cluster: ClusterConfig, http: HttpConfig | None) -> Iterator[Opt
     """Find a port that is used twice."""
     if http is None:
         return
-    taken = {cluster.port: "the nodes' own (`cluster.port`)"}
+    taken = {cluster.port: "the cluster port (`cluster.port`)"}
     for key, listen, usual in _http_ports(http):
         if listen.port in taken:
             free = next(port for port in range(usual, usual + 3) if port not in taken)
@@ -149,7 +149,7 @@ def port_errors(cluster: ClusterConfig, http: HttpConfig | None) -> Iterator[Opt
                 "only one of the two could listen there",
                 f'write {key} = "{_with_port(listen.host, free)}"',
             )
-        taken[listen.port] = f"that of the health port (`http.{key}`)"
+        taken[listen.port] = f"the health port (`http.{key}`)"
 
 
 def _http_ports(http: HttpConfig) -> Iterator[tuple[str, HostPort, int]]:
@@ -181,7 +181,7 @@ def lifecheck_warnings(
 def lifecheck_notices(
     lifecheck: LifecheckConfig, checks: Mapping[str, CheckConfig], *, is_watched: bool
 ) -> Iterator[OptionProblem]:
-    """Find options without effect that earlier versions had, and a missing check."""
+    """Report obsolete [lifecheck] options, and a cluster that monitors no service."""
     idle = set(RETIRED)
     if lifecheck.on_loss == "ignore":
         idle.add("deadtime")
@@ -194,15 +194,15 @@ def lifecheck_notices(
         yield OptionProblem(
             ("lifecheck", keys[0]),
             f"{names} in [lifecheck] {'has' if len(keys) == 1 else 'have'} no effect",
-            "the nodes hear each other by what the election sends, and only on_loss of a lifecheck "
-            "with checks waits for `deadtime`",
-            "nothing; leave them out when the files of all nodes are edited next",
+            "election messages have replaced heartbeats, and `deadtime` applies only to "
+            'on_loss = "release" with at least one check',
+            "nothing now; remove them the next time you edit the configuration on all nodes",
         )
     if not is_watched and lifecheck.method != "external":
         yield OptionProblem(
             (),
             "there is no [check.NAME], so nothing watches the service",
-            "the VIP moves when its node is lost, and not when only the service there ends",
+            "the VIP moves when its node fails, but not when only the service stops",
             _FIRST_CHECK,
         )
 
@@ -227,7 +227,7 @@ def http_warnings(http: HttpConfig | None) -> Iterator[OptionProblem]:
 def check_warnings(
     checks: Mapping[str, CheckConfig], hooks: HooksConfig, nodes: Mapping[str, NodeConfig]
 ) -> Iterator[OptionProblem]:
-    """Find checks that will not do what the user expects, in a draft without faults."""
+    """Find checks that will not do what the user expects, in a configuration without errors."""
     for name, check in checks.items():
         yield from _escalated(("check", name), check, hooks)
         yield from _priority_penalty(("check", name), check, nodes)
@@ -241,14 +241,14 @@ def _escalated(path: Path, check: CheckConfig, hooks: HooksConfig) -> Iterator[O
         yield OptionProblem(
             (*path, "when"),
             f'[{dotted(path)}] has when = "escalated", but there is no escalation hook',
-            "it begins to count when the hook has succeeded, so it counts at once",
+            "the check normally waits for that hook; without one it applies immediately",
             "remove it, or add `escalation` to [hooks]: it starts what is checked",
         )
     if check.options.when == "escalated" and check.failure_action()[0] == "priority":
         yield OptionProblem(
             (*path, "on_fail"),
-            f"[{dotted(path)}] lowers the priority only while this node leads",
-            "afterwards the node has its priority back, and may take the place back",
+            f"[{dotted(path)}] lowers the priority only while this node is coordinator",
+            "after stepping down, the node regains its priority and may take the VIPs back",
             'write on_fail = "release"',
         )
 
@@ -266,7 +266,7 @@ def _priority_penalty(
         hint = "give the nodes priorities above 0"
     yield OptionProblem(
         (*path, "on_fail"),
-        f"[{dotted(path)}]: priority:-{by} is too little to move the VIP from the best node",
+        f"[{dotted(path)}]: priority:-{by} is too small to move the VIP from the best node",
         f"the best has {ranks[0]}, the next one {ranks[1]}; equal is not better",
         hint,
     )
@@ -279,7 +279,7 @@ def _host_name(probe: ProbeConfig) -> Iterator[OptionProblem]:
     yield OptionProblem(
         (*probe.path, probe.kind),
         f"`{dotted(probe.path)}.{probe.kind}` names the host {host}, which every run looks up",
-        "a name service that fails would count as a service that fails",
+        "a DNS failure would count as a failure of the service",
         "write its address",
     )
 
@@ -290,8 +290,8 @@ def _link_without_interface(probe: ProbeConfig) -> Iterator[OptionProblem]:
         if "%" not in address and is_ipv6_link_local(address):
             yield OptionProblem(
                 (*probe.path, probe.kind),
-                f"`{dotted(probe.path)}.{probe.kind}` asks {address} without saying where",
-                "each interface may have a router of that address, and the kernel asks one of them",
+                f"`{dotted(probe.path)}.{probe.kind}` pings {address} without an interface",
+                "several links may have a router with that address, and the kernel picks one",
                 f"write it with the interface, such as {address}%eth0",
             )
 

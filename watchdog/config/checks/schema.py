@@ -1,7 +1,7 @@
 """The options of `[check.NAME]` and its probes: names, kinds, ranges and defaults.
 
-Rule: three models read the table of a probe: one for the options of the check, one for the pace
-(the same options for every kind, with different defaults), one for the options of the kind.
+Three models read the table of a probe: one for the options of the check, one for the timing (the
+same options for every kind, with different defaults), one for the options of the kind.
 """
 
 from dataclasses import dataclass
@@ -57,7 +57,7 @@ class ProbeTimingOptions(BaseModel):
 
 
 class ProcessOptions(BaseModel):
-    """Processes are running. They must match all options that are given."""
+    """Options of a `process` probe. A process must match all criteria that are set."""
 
     model_config = STRICT
     process: Prefixes | None = None
@@ -69,7 +69,7 @@ class ProcessOptions(BaseModel):
 
 
 class TcpOptions(BaseModel):
-    """A port accepts connections and, if `expect` is given, sends that text."""
+    """Options of a `tcp` probe: a port accepts connections, and its reply matches `expect`."""
 
     model_config = STRICT
     tcp: Endpoints
@@ -78,7 +78,7 @@ class TcpOptions(BaseModel):
 
 
 class HttpProbeOptions(BaseModel):
-    """A page has the expected status and text."""
+    """Options of an `http` probe: a URL returns the expected status and body."""
 
     model_config = STRICT
     http: Url
@@ -87,7 +87,7 @@ class HttpProbeOptions(BaseModel):
 
 
 class CommandOptions(BaseModel):
-    """A program ends with success."""
+    """Options of a `command` probe: a program exits successfully."""
 
     model_config = STRICT
     command: Command
@@ -96,7 +96,7 @@ class CommandOptions(BaseModel):
 
 
 class LogGrowthOptions(BaseModel):
-    """A file grows."""
+    """Options of a `log_growth` probe: a file keeps growing."""
 
     model_config = STRICT
     log_growth: FilePath
@@ -104,7 +104,7 @@ class LogGrowthOptions(BaseModel):
 
 
 class LogMatchOptions(BaseModel):
-    """A pattern does not appear in a log."""
+    """Options of a `log_match` probe: a pattern does not appear in a log."""
 
     model_config = STRICT
     log_match: FilePath
@@ -113,7 +113,7 @@ class LogMatchOptions(BaseModel):
 
 
 class FileOptions(BaseModel):
-    """A file exists and, with `age_max`, was written to recently."""
+    """Options of a `file` probe: a file exists and, with `age_max`, was modified recently."""
 
     model_config = STRICT
     file: FilePath
@@ -121,14 +121,14 @@ class FileOptions(BaseModel):
 
 
 class PingOptions(BaseModel):
-    """At least one of several addresses answers."""
+    """Options of a `ping` probe: at least one of the addresses replies."""
 
     model_config = STRICT
     ping: Targets
 
 
 class LoadOptions(BaseModel):
-    """The load average of one minute is below a limit."""
+    """Options of a `load` probe: the one-minute load average is below a limit."""
 
     model_config = STRICT
     load: Load
@@ -136,7 +136,7 @@ class LoadOptions(BaseModel):
 
 
 class MemoryOptions(BaseModel):
-    """The used memory is below a limit."""
+    """Options of a `memory` probe: memory usage is below a limit."""
 
     model_config = STRICT
     memory: Percent
@@ -144,7 +144,7 @@ class MemoryOptions(BaseModel):
 
 
 class DiskOptions(BaseModel):
-    """The used space of a file system is below a limit."""
+    """Options of a `disk` probe: a file system's usage is below a limit."""
 
     model_config = STRICT
     disk: FilePath
@@ -185,7 +185,7 @@ class ProbeKind(BaseModel):
 
 @dataclass(frozen=True, slots=True)
 class ProbeTiming:
-    """The resulting pace of a probe, in ms."""
+    """The effective timing of a probe, with durations in ms."""
 
     every: int
     timeout: int
@@ -201,7 +201,7 @@ DEFAULT_TIMINGS: Final[dict[str, ProbeTiming]] = {
     "ping": ProbeTiming(every=1_000, timeout=1_000, fails=2, rises=2),
     **dict.fromkeys(("load", "memory", "disk"), ProbeTiming(10_000, 2_000, 3, 2)),
 }
-"""The default pace of each kind; a default timeout is never longer than `every`."""
+"""The default timing of each probe kind; a default timeout is never longer than `every`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,7 +214,7 @@ class ProbeConfig:
     path: Path
 
     def timing(self) -> ProbeTiming:
-        """Return the configured pace, completed with the defaults of the kind."""
+        """Return the configured timing, completed with the defaults of the kind."""
         default, explicit = DEFAULT_TIMINGS[self.kind], self.timing_options
         every = default.every if explicit.every is None else explicit.every
         return ProbeTiming(
@@ -233,7 +233,7 @@ class CheckConfig:
     probes: tuple[ProbeConfig, ...]
 
     def failure_action(self) -> tuple[str, int]:
-        """Return (kind, by); `by` is N of `priority:-N`. The default depends on the probes."""
+        """Return `on_fail` as (kind, N of `priority:-N`). The default depends on the probes."""
         if self.options.on_fail is not None:
             return self.options.on_fail
         only_pings = all(probe.kind == "ping" for probe in self.probes)

@@ -1,6 +1,6 @@
-"""Types of values for checks and the health port: endpoints, patterns, limits, reactions.
+"""Types of values for checks and the health port: endpoints, patterns, limits, actions.
 
-Rule: as in `values`: a function returns the value for the plan, or raises an error with hints.
+Each parser returns the value for the plan, or raises an error with a hint.
 """
 
 import ipaddress
@@ -46,7 +46,7 @@ _ACTIONS: Final = ("release", "elsewhere", "veto", "restart", "report")
 
 
 class HostPort(NamedTuple):
-    """Where to connect or to listen."""
+    """A host and TCP port to connect to or listen on."""
 
     host: str
     port: int
@@ -64,23 +64,23 @@ def read_endpoint(value: object) -> HostPort:
     text = need_text(value)
     match = _endpoint(text)
     if match is None:
-        refuse(f"is no host:port: {text!r}", *_about_endpoint(text))
+        refuse(f"is not in the form host:port: {text!r}", *_about_endpoint(text))
     host, port = match[1] or match[2], int(match[3])
     if not 1 <= port <= PORT_MAX:
-        refuse(f"has no port between 1 and {PORT_MAX}: {text!r}")
+        refuse(f"needs a port between 1 and {PORT_MAX}: {text!r}")
     return HostPort(_host(host, text, in_brackets=match[1] is not None), port)
 
 
 def _about_endpoint(text: str) -> tuple[str, str]:
-    """Return why the text is wrong, and what to type instead."""
+    """Return the reason and the hint for an invalid `host:port`."""
     if text.count(":") > 1 and not text.startswith("["):
         head, _, last = text.rpartition(":")
         why = "the colons of an IPv6 address would hide the port"
-        return why, f"write [{head}]:{last}, or whatever is address and port"
+        return why, f"write [{head}]:{last}, with the actual address and port"
     if ":" not in text or text.endswith("]"):
-        why = "nobody could guess the port"
+        why = "there is no default port"
         if _endpoint(f"{text}:5432") and (_is_host(text) or text.startswith("[")):
-            return why, f"write {text}:5432, or whatever the port is"
+            return why, f"write {text}:5432, with the actual port"
     return "", "write for example 127.0.0.1:5432 or [::1]:5432"
 
 
@@ -91,7 +91,7 @@ def _host(host: str, text: str, *, in_brackets: bool) -> str:
         address = None
     if address is None and (in_brackets or not _is_host(host) or _looks_like_ipv4(host)):
         hint = "write an address or a host name: 127.0.0.1:5432, [::1]:5432, db.example.org:5432"
-        refuse(f"names no host: {text!r}", "", hint)
+        refuse(f"has no valid host: {text!r}", "", hint)
     return host if address is None else address.compressed
 
 
@@ -104,7 +104,7 @@ def read_listen(value: object, usual: int = HTTP_PORT) -> HostPort:
     if isinstance(value, int) or (isinstance(value, str) and ":" not in value):
         port, host = (value, "127.0.0.1") if str(value).isdigit() else (usual, value)
         hint = f'write "{host or "127.0.0.1"}:{port}"'
-        refuse(f"is no address:port: {value!r}", "it needs both", hint)
+        refuse(f"is not in the form address:port: {value!r}", "it needs both", hint)
     endpoint = read_endpoint(value)
     return HostPort(read_address(endpoint.host), endpoint.port)
 
@@ -119,24 +119,28 @@ def read_url(value: object) -> str:
     text = need_text(value)
     hint = "write for example http://127.0.0.1:8008/health"
     if len(text) > TEXT_SIZE_MAX or not text.isascii() or " " in text or "\\" in text:
-        refuse("is no URL: it has blanks, letters beyond ASCII, or is far too long", "", hint)
+        refuse("is not a URL: it is too long, or has spaces or non-ASCII characters", "", hint)
     try:
         url = urlsplit(text)
         port, host = url.port, url.hostname
     except ValueError as error:
-        refuse(f"is no URL: {text!r}: {error}", "", hint)
+        refuse(f"is not a URL: {text!r}: {error}", "", hint)
     if url.scheme not in {"http", "https"}:
-        refuse(f"is no http or https URL: {text!r}", "only these two are spoken", hint)
+        refuse(f"is not an http or https URL: {text!r}", "other schemes are not supported", hint)
     if url.username is not None or url.password is not None:
         refuse(
             "has a user name in it (not shown, in case there is a password)",
-            "secrets never stand in the configuration",
-            "ask a page that needs no password, or use a `command` probe",
+            "secrets must not appear in the configuration",
+            "use a URL that needs no password, or use a `command` probe",
         )
     if url.fragment or "#" in text:
-        refuse(f"has a part that no server ever sees: {text!r}", "", "remove # and what follows")
+        refuse(
+            f"has a fragment, which is never sent to the server: {text!r}",
+            "",
+            "remove # and what follows",
+        )
     if not host or port == 0:
-        refuse(f"names no host: {text!r}", "", hint)
+        refuse(f"has no valid host: {text!r}", "", hint)
     return text
 
 
@@ -145,17 +149,17 @@ def read_regex(value: object) -> str:
     if not isinstance(value, str):
         refuse(f"needs a regular expression, found {shown(value)}", "", 'write it in quotes: "^OK"')
     if not value:
-        refuse("is empty", "an empty expression is found everywhere", 'write for example "^OK"')
+        refuse("is empty", "an empty expression matches everything", 'write for example "^OK"')
     if len(value) > PATTERN_SIZE_MAX:
-        refuse(f"has {len(value)} characters; at most {PATTERN_SIZE_MAX} are searched for")
+        refuse(f"has {len(value)} characters; at most {PATTERN_SIZE_MAX} are allowed")
     try:
         re.compile(value, re.MULTILINE)
     except (re.error, OverflowError, RecursionError) as error:
-        hint = r"in single quotes a backslash is only a backslash: '^\d+ rows'"
+        hint = r"in single quotes a backslash is literal: '^\d+ rows'"
         if "\\" not in value and "'" not in value:
             literal = re.sub(r"([.^$*+?{}\[\]|()])", r"\\\1", value)
-            hint = f"to find these very characters, write '{literal}'"
-        refuse(f"is no regular expression: {value!r}: {error}", "", hint)
+            hint = f"to match the text literally, write '{literal}'"
+        refuse(f"is not a regular expression: {value!r}: {error}", "", hint)
     return value
 
 
@@ -169,12 +173,12 @@ def read_send(value: object) -> str:
 
 
 def read_prefixes(value: object) -> tuple[str, ...]:
-    """Read one or several beginnings of command lines."""
-    found = tuple(need_text(item) for item in _items(value, "a command line's beginning"))
+    """Read one or more command-line prefixes."""
+    found = tuple(need_text(item) for item in _items(value, "a command-line prefix"))
     if any(not item.strip() for item in found):
         refuse(
-            "has a blank text in it",
-            "every process of the machine begins with nothing",
+            "contains an empty string",
+            "an empty prefix matches every process",
             "write the path of the program, as `ps -eo args` shows it",
         )
     if any(len(item) > TEXT_SIZE_MAX for item in found):
@@ -199,7 +203,7 @@ def _read_ping_target(value: object) -> str:
 
 
 def is_ipv6_link_local(address: str) -> bool:
-    """True if an address is usable only together with an interface."""
+    """Return True if an address is usable only together with an interface."""
     return ":" in address and ipaddress.ip_address(address).is_link_local
 
 
@@ -212,7 +216,11 @@ def read_statuses(value: object) -> tuple[int, ...]:
         refuse(f"needs a status code or an array of them, found {shown(value)}", "", hint)
     for item in found:
         if not isinstance(item, int) or isinstance(item, bool) or not 100 <= item <= 599:
-            refuse(f"has no status code of HTTP: {shown(item)}", "", "write for example [200, 204]")
+            refuse(
+                f"contains an invalid HTTP status code: {shown(item)}",
+                "",
+                "write for example [200, 204]",
+            )
     return tuple(found)
 
 
@@ -232,7 +240,7 @@ def read_percent(value: object) -> float:
         refuse(f"has no percent sign: {value}", "0.9 could mean 90 %", f'write "{share:g}%"')
     match = _percent(need_text(value).strip())
     if match is None or not 0 < float(match[1]) <= 100:
-        refuse(f"is no percentage: {value!r}", "", 'write for example "90%"')
+        refuse(f"is not a percentage: {value!r}", "", 'write for example "90%"')
     return float(match[1])
 
 
@@ -241,7 +249,7 @@ def read_load(value: object) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float):
         refuse(f"needs a number, found {shown(value)}", "", "write for example 8.0")
     if not math.isfinite(value) or not 0 < value <= 1_000_000:
-        refuse(f"is no load average: {value}", "", "write for example 8.0")
+        refuse(f"is not a load average: {value}", "", "write for example 8.0")
     return float(value)
 
 
@@ -252,7 +260,7 @@ def read_unit(value: object) -> str:
         bare = bool(text) and _is_unit(f"{text}.service") and "." not in text
         hint = f"write {text}.service" if bare else "see `systemctl list-units`"
         refuse(
-            f"is no unit with processes: {text!r}", "it ends in .service, .scope or .slice", hint
+            f"is not a unit with processes: {text!r}", "it ends in .service, .scope or .slice", hint
         )
     return text
 
@@ -267,7 +275,7 @@ def read_failure_action(value: object) -> FailureAction:
         hint = f"choose one of {', '.join(_ACTIONS)}, priority:-N"
         if text.startswith("priority"):
             hint = f"write for example priority:-2; N is 1 to {PENALTY_MAX}"
-        refuse(f"is nothing that a check can do: {text!r}", "", hint)
+        refuse(f"is not a known action: {text!r}", "", hint)
     return FailureAction("priority", int(match[1]))
 
 
@@ -277,7 +285,7 @@ def read_accelerators(value: object) -> tuple[str, ...]:
         refuse(f"needs an array, found {shown(value)}", "", "write [] for none of them")
     for item in value:
         if item not in ACCELERATORS:
-            refuse(f"has {shown(item)} in it", "", f"there are: {', '.join(ACCELERATORS)}")
+            refuse(f"has {shown(item)} in it", "", f"choose from: {', '.join(ACCELERATORS)}")
     return tuple(name for name in ACCELERATORS if name in value)
 
 
@@ -315,11 +323,11 @@ Every = Annotated[
     int,
     ValueKind("duration"),
     BeforeValidator(read_duration),
-    AfterValidator(_at_least(EVERY_MIN_MS, "a check must not become the machine's load itself")),
+    AfterValidator(_at_least(EVERY_MIN_MS, "such a short interval would overload the machine")),
 ]
 Bound = Annotated[
     int,
     ValueKind("duration"),
     BeforeValidator(read_duration),
-    AfterValidator(_at_least(BOUND_MIN_MS, "nothing could ever answer within it")),
+    AfterValidator(_at_least(BOUND_MIN_MS, "nothing can respond that quickly")),
 ]

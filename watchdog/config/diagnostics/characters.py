@@ -1,7 +1,7 @@
 """Finds characters that are invisible or look like others, as copied from web pages or documents.
 
-Rule: `plain` returns the text as a keyboard would have produced it. If nothing changes, the text
-has no such characters.
+`plain` returns the text as a keyboard would have produced it. If nothing changes, the text has no
+such characters.
 """
 
 import re
@@ -45,14 +45,14 @@ def visible(text: str) -> str:
 
 
 class SuspiciousCharacter(NamedTuple):
-    """One odd character: its name and position, and how to correct it."""
+    """An invisible or look-alike character: its name and position, and how to correct it."""
 
     what: str
     hint: str
 
 
 def first_odd(text: str, corrected: str) -> SuspiciousCharacter | None:
-    """Return the first character that `plain` or `visible` changed in `mended`, or None."""
+    """Return the first character that `plain` or `visible` changed in `corrected`, or None."""
     for place, char in enumerate(text):
         if not char.isascii() and not corrected.startswith(text[: place + 1]):
             what = f"{named(char)} as character {place + 1}"
@@ -65,7 +65,7 @@ def first_odd(text: str, corrected: str) -> SuspiciousCharacter | None:
 
 
 def named(char: str) -> str:
-    """For example `an en dash \u2013 (U+2013)`; an invisible character itself is left out."""
+    """Describe a character, such as `an en dash \u2013 (U+2013)`, omitting it if invisible."""
     name = unicodedata.name(char, "character without a name").lower()
     article = "an" if name[0] in "aeiou" else "a"
     shown = f" {char}" if _seen(char) == char else ""

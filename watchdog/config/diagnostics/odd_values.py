@@ -1,7 +1,7 @@
 """Finds valid values with a character that was probably typed by mistake.
 
-Rule: these are only warnings, because a real name may contain such a character. But a process
-check with one in its command line finds no process, and stays DOWN.
+These are only warnings, because a real name may contain such a character. But a process check with
+one in its command line finds no process, and stays DOWN.
 """
 
 import re
@@ -15,11 +15,11 @@ from watchdog.config.options import PROSE, lookup
 SHELL_WORDS: Final = frozenset({"&&", "||", "|", ";", "&", ">", ">>", "<", "2>&1", "2>", "&>"})
 _is_variable: Final = re.compile(r"\$(\w+|\{\w+\})").fullmatch
 TRIMMED: Final = ("path", "device", "string", "command")
-"""Types of values in which a blank at either end is a mistake."""
+"""Value types in which leading or trailing whitespace is a mistake."""
 
 
 def odd_values(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
-    """Find values with an invisible or look-alike character, or with a blank at either end."""
+    """Find values with an invisible or look-alike character, or with surrounding whitespace."""
     yield from _shell_words(data)
     for path, text, is_first in _texts(data, ()):
         if {"params", "fence_params"}.intersection(path[1:-1]):
@@ -28,11 +28,11 @@ def odd_values(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
         kind = option.kind if option else ""
         corrected = characters.visible(text) if kind in PROSE else characters.plain(text)
         if odd := characters.first_odd(text, corrected):
-            why = "it cannot be seen or looks like another, and is taken as it is"
+            why = "the character is invisible or resembles another, and is used literally"
             yield OptionProblem(path, f"`{dotted(path)}` has {odd.what}", why, odd.hint)
         elif kind in TRIMMED and is_first and text != text.strip():
-            what = f"`{dotted(path)}` begins or ends with a blank"
-            yield OptionProblem(path, what, "the blank is a part of the name", "remove it")
+            what = f"`{dotted(path)}` begins or ends with a space"
+            yield OptionProblem(path, what, "the space becomes part of the name", "remove it")
 
 
 def _shell_words(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
@@ -41,7 +41,7 @@ def _shell_words(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
         option = lookup(path)
         if option and option.kind == "command" and (text in SHELL_WORDS or _is_variable(text)):
             what = f"`{dotted(path)}` has {text} as an argument"
-            why = "no shell reads it, so the program gets it as a word"
+            why = "no shell is involved, so the program receives it literally"
             yield OptionProblem(path, what, why, f'write ["/bin/sh", "-c", "... {text} ..."]')
 
 

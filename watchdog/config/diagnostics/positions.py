@@ -1,9 +1,9 @@
 """Finds the line of each key in a TOML text, because `tomllib` does not report it.
 
-Rule: the text must have been accepted by `tomllib`, so this module need not check the syntax. It
-goes through the statements (table headers and `key = value`), skips values, and notes lines.
-Keys in an inline table get the line of the statement, because TOML 1.0 has them on one line.
-The second table of `[[check.db.probe]]` is `probe[2]` in a path.
+The text must have been accepted by `tomllib`, so this module need not check the syntax. It goes
+through the statements (table headers and `key = value`), skips values, and notes lines. Keys in an
+inline table get the line of the statement, because TOML 1.0 has them on one line. The second table
+of `[[check.db.probe]]` is `probe[2]` in a path.
 """
 
 import re
@@ -25,7 +25,7 @@ _CLOSING: Final = "]}"
 
 @dataclass
 class KeyPositions:
-    """Lines by key."""
+    """The line number of each key and table in a TOML document."""
 
     lines: dict[Path, int] = field(default_factory=dict)
     last: Path = ()
@@ -46,7 +46,7 @@ def _whole(path: Path) -> Path:
 
 
 def positions(text: str) -> KeyPositions:
-    """Go through a valid TOML text once."""
+    """Scan a valid TOML document and return the line of each key."""
     found = KeyPositions()
     table: Path = ()
     counts: dict[Path, int] = {}

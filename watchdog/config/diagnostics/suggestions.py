@@ -1,7 +1,7 @@
 """Suggests what a user most likely meant by a refused value.
 
-Rule: every suggestion is tested with the option first. It is shown only if the option accepts it,
-so that following a hint never leads to the next error.
+Every suggestion is tested with the option first. It is shown only if the option accepts it, so that
+following a hint never leads to the next error.
 """
 
 import contextlib
@@ -70,7 +70,7 @@ _home: Final = re.compile(r"(^|\s)~|\$\{?(HOME|USER|PWD)\b").search
 def with_suggestions(
     found: list[OptionProblem], model: type[BaseModel], prefix: Path, raw: object
 ) -> list[OptionProblem]:
-    """Add suggestions to the faults of the table `raw`, where there are any."""
+    """Add suggestions to the errors of the table `raw`, where there are any."""
     return [_with_suggestion(problem, model, prefix, raw) for problem in found]
 
 
@@ -120,7 +120,7 @@ def written(value: object) -> str:
 
 
 def guesses(kind: str, value: object) -> Iterator[object]:
-    """Yield what the user may have meant, most likely first."""
+    """Yield candidate corrections for a rejected value, most likely first."""
     if isinstance(value, list) and len(value) == 1 and not isinstance(value[0], list):
         yield value[0]
         yield from guesses(kind, value[0])
@@ -161,7 +161,7 @@ def _of_one(kind: str, value: object) -> Iterator[object]:
 
 
 def _with_units(kind: str, value: object) -> tuple[str, ...]:
-    """Return both readings of a number without a unit: milliseconds and seconds."""
+    """Return both interpretations of a number without a unit: milliseconds and seconds."""
     text = "" if isinstance(value, bool) else str(value).strip()
     is_number = re.fullmatch(r"\d+(\.\d+)?", text) is not None
     return (f"{text}ms", f"{text}s") if kind == "duration" and is_number else ()
@@ -201,7 +201,7 @@ def _duration(text: str) -> Iterator[str]:
 
 
 def _address(text: str) -> Iterator[str]:
-    """Yield an address without things that do not belong to it: prefix, port, brackets, zeros."""
+    """Yield the address stripped of prefix length, port, brackets and leading zeros."""
     if "://" in text:
         text = urlsplit(text).netloc
     word = _without_zeros(text.split(maxsplit=1)[0]) if text and "%" not in text else ""
@@ -271,7 +271,7 @@ def _command(text: str) -> Iterator[list[str]]:
 
 
 def _program(words: list[str]) -> Iterator[list[str]]:
-    """Yield the words with the full path of the program. Nothing with `~`: hooks have no home."""
+    """Yield the command with its program's full path, unless it refers to a home directory."""
     if words and not _home(" ".join(words)):
         program = words[0] if "/" in words[0] else shutil.which(words[0], path=PROGRAMS)
         if program:

@@ -1,7 +1,7 @@
-"""Explains why a text is not valid TOML, in words that help the person who typed it.
+"""Explains TOML syntax errors, and suggests corrections.
 
-Rule: a cause is reported only if the text parses further once it is corrected: each correction is
-tried first. No value is shown, because it may be a secret that was put in the wrong place.
+A cause is reported only if the text parses further once it is corrected: each correction is tried
+first. No value is shown, because it may be a secret that was put in the wrong place.
 """
 
 import re
@@ -18,11 +18,11 @@ SIZE_MAX: Final = 64 << 10
 LINE_SIZE_MAX: Final = 1000
 FIXES_MAX: Final = 4
 INLINE_LINES_MAX: Final = 40
-GENERAL: Final = "a line is a [table], a key = value or a # comment, and texts stand in quotes"
+GENERAL: Final = "a line is a [table], a key = value or a # comment, and strings need quotes"
 BY_MESSAGE: Final = {
     "Unclosed array": "write ] after the last value",
     "Unclosed inline table": "write } after the last value, on the same line",
-    "Illegal character": "remove the character: it cannot be seen",
+    "Illegal character": "remove the invisible character",
     "Duplicate inline table key": "remove one of the two",
 }
 
@@ -32,15 +32,15 @@ FOREIGN_FORMATS: Final = (
     (
         r"(?ms)(?!.*^\s*\[\w)(.*\n)?\s*(vrrp_\w+|global_defs|virtual_ipaddress)\b[^=\n]*\{",
         "the text is a configuration of keepalived",
-        "`quorumdog init` writes a new file; docs/migrate.md has the options one by one",
+        "`quorumdog init` writes a new file; docs/migrate.md lists the equivalent options",
     ),
     (
         r"(?ms)(?!.*^\s*\[\w)(.*\n)?\s*(use_watchdog|wd_\w+|delegate_ip|backend_\w+)\s*=",
         "the text is a configuration of pgpool-II",
-        "`quorumdog init` writes a new file; docs/migrate.md has the options one by one",
+        "`quorumdog init` writes a new file; docs/migrate.md lists the equivalent options",
     ),
 )
-"""Typical content of files of other programs, and what to say about them."""
+"""Patterns that identify other file formats, each with its message and hint."""
 
 _is_odd_header: Final = re.compile(r"\s*\[+[\w-]+[\s:/]+[^\s\]]").match
 """Matches `[nodes:alpha]`; `tomllib` reads `[nodes]` there before it reports the colon."""
@@ -70,7 +70,7 @@ class SyntaxFix(NamedTuple):
 
 
 def explain(text: str, message: str) -> SyntaxDiagnosis:
-    """Return the cause of the error `message` that `tomllib` raised for the text."""
+    """Diagnose the error `message` that `tomllib` raised for `text`."""
     text = text.replace("\r\n", "\n")
     position = _position(text, message)
     is_odd_header = _is_odd_header(text.split("\n")[position.line - 1])
@@ -107,7 +107,7 @@ def _twice(text: str, position: TextPosition, message: str) -> SyntaxDiagnosis:
         path = walked.last[:size]
         first = walked.lines[path]
         if first < position.line:
-            what = f"`{dotted(path)}` is there already, in line {first}"
+            what = f"`{dotted(path)}` is already defined in line {first}"
             return SyntaxDiagnosis(
                 position.line, what, "give one of the two another name, or remove it"
             )
@@ -189,62 +189,62 @@ FIXES: Final = (
     SyntaxFix(_line(r"^\s*(```|~~~).*", ""), "a line of Markdown", "remove the line"),
     SyntaxFix(
         _line(r"^(<{7}|={7}|>{7}|\|{7}).*", ""),
-        "a mark of a merge that was not finished",
+        "a merge conflict marker",
         "keep one of the two versions, and remove the lines with <<<<<<<, ======= and >>>>>>>",
     ),
     SyntaxFix(
         _line(r"^(\s*)(;|//|--|/\*|%|'|!)", r"\1#"),
-        "a comment with another sign than #",
+        "a comment that does not start with #",
         "begin the comment with #",
     ),
     SyntaxFix(
         _line(r"""^(\s*\[+[\w-]+)[\s:/.]+["']?([\w.-]+)["']?\s*(\]+)""", r"\1.\2\3"),
-        "a table's name with blanks or quotes in it",
+        "a table name with spaces or quotes in it",
         "write it with a dot between the two parts, as in [vip.db]",
     ),
     SyntaxFix(
         _line(r"^(\s*\[+)[\w.-]+( +[\w.-]+)+\s*(\]+)", r"\1x\3"),
-        "a table's name with a blank in it",
-        "write - instead of the blank",
+        "a table name with a space in it",
+        "write - instead of the space",
     ),
     SyntaxFix(
         _line(r"^(\s*\[+[^\]#]+\]+)\s*[^\s#\]].*", r"\1"),
-        "more than the table's name",
+        "text after the table name",
         "write each option on a line of its own",
     ),
     SyntaxFix(
         _line(r"^(\s*\[[^\]#]*?)" + _REST, r"\1]"),
-        "a table's name without the bracket at its end",
+        "a table name without its closing bracket",
         "write ] after the name",
     ),
     SyntaxFix(
         _line(r"^\s*([\w.-]+)\s*(:|\{)" + _REST, r"[\1]"),
-        "a table's name without brackets",
-        "write the table's name in brackets, as in [cluster]",
+        "a table name without brackets",
+        "write the table name in brackets, as in [cluster]",
     ),
     SyntaxFix(
         _line(_KEY + r"\s*(:=|==|=>|:)\s*(?=\S)", r"\1 = "),
-        "another sign than = after the key",
+        "a separator other than = after the key",
         "write = between a key and its value",
     ),
     SyntaxFix(
         _line(r"^\s*([+>|*$@\u2022]|-(?=\s)|\d+[:\s])\s*(?=[\[\w#])", ""),
-        "a sign or a number before its text, as lists, mails, patches and listings have it",
+        "a leading bullet, quote marker, diff marker or line number",
         "remove it",
     ),
     SyntaxFix(
         _line(r"^\s*([\w-]+[ \t]+)+([\w-]+\s*=)", r"\2"),
-        "a key with a blank in it",
-        "write the key as one word, with _ or - instead of the blank",
+        "a key with a space in it",
+        "write the key as one word, with _ or - instead of the space",
     ),
     SyntaxFix(
         _line(r"^\s*[\w.@~-]+" + _REST, ""),
-        "a word alone",
+        "a single word",
         "write key = value, or remove the line",
     ),
     SyntaxFix(
         _line(_KEY + r"\s*=\s*(\{[{%]|<%|\$\{).*", r"\1 = ''"),
-        "a placeholder of a template",
+        "a template placeholder",
         "write the value itself, or let the template be filled in first",
     ),
     SyntaxFix(
@@ -259,13 +259,13 @@ FIXES: Final = (
     ),
     SyntaxFix(
         _line(r"\s(//|;|--|\u2013)\s.*", ""),
-        "a comment with another sign than #",
+        "a comment that does not start with #",
         "begin the comment with #",
     ),
     SyntaxFix(_line(r",(\s*\})", r"\1"), "a comma before }", "remove the comma before }"),
     SyntaxFix(
         _line(_KEY + r"\s*=\s*[\[(]\s*([\w-]+\s*=[^#]*?)\s*[\])]" + _REST, r"\1 = { \2 }"),
-        "other brackets than { } around options",
+        "brackets other than { } around options",
         "write { } around them",
     ),
     SyntaxFix(
@@ -275,8 +275,8 @@ FIXES: Final = (
     ),
     SyntaxFix(
         _line(r"^\s*[(<]([\w.-]+)[)>]" + _REST, r"[\1]"),
-        "a table's name without [ ]",
-        "write the table's name in brackets, as in [cluster]",
+        "a table name without [ ]",
+        "write the table name in brackets, as in [cluster]",
     ),
     SyntaxFix(
         _line(r"(=\s*\{[^#]*?)\s*;", r"\1,"),
@@ -291,11 +291,11 @@ FIXES: Final = (
     SyntaxFix(
         _line(r"([{,]\s*[\w-]+\s*=\s*)0+(?=\d+\s*[,}])", r"\1"),
         "a number that begins with 0",
-        "leave out the 0 at the beginning",
+        "remove the leading 0",
     ),
     SyntaxFix(
         _line(r"""([{,]\s*(?:[\w-]+|"[^"]*"|'[^']*')\s*)(:|=>|==)\s*""", r"\1= "),
-        "another sign than = after the key",
+        "a separator other than = after the key",
         "write = between a key and its value",
     ),
     SyntaxFix(
@@ -309,24 +309,24 @@ FIXES: Final = (
     ),
     SyntaxFix(
         _line(r"""([{,]\s*[\w-]+\s*=)\s*[^\s"'{}\[\],#=][^"'{}\[\],#=]*(?=[,}])""", r"\1 ''"),
-        "a text without quotes",
+        "a string without quotes",
         'write the value in double quotes: "..."',
     ),
     SyntaxFix(
         _line(r"\s*[;,]+" + _REST, r" \1"),
         "a comma or semicolon at the end",
-        "remove the sign at the end of the line",
+        "remove the last character of the line",
     ),
     SyntaxFix(_joined, "an inline table { } of several lines", "write all of it on one line"),
     SyntaxFix(
         _line(r"(=\s*)0+(\d+)" + _REST, r"\1\2 \3"),
         "a number that begins with 0",
-        "leave out the 0 at the beginning",
+        "remove the leading 0",
     ),
     SyntaxFix(
         _line(r'(=\s*"[^"\']*\\[^"\']*")' + _REST, "= ''"),
         "a backslash in double quotes",
-        "write the value in single quotes: there a backslash is only a backslash",
+        "write the value in single quotes: they keep backslashes literal",
     ),
     SyntaxFix(
         _line(_KEY + r"""\s*=\s*("[^"]*"|'[^']*')(\s+("[^"]*"|'[^']*'))+""" + _REST, r"\1 = []"),
@@ -355,18 +355,18 @@ FIXES: Final = (
     ),
     SyntaxFix(
         _line(_KEY + r"""\s*=\s*("[^"]*|'[^']*)$""", r"\1 = ''"),
-        "a value without the quote at its end",
+        "a value without its closing quote",
         "write the same quote at both ends of the value",
     ),
     SyntaxFix(
         _line(_KEY + r"""\s*=\s*[^"'\[{#\s][^#]*\\[^#]*?""" + _REST, r"\1 = ''"),
-        "a text without quotes",
+        "a string without quotes",
         "write the value in single quotes: '...'",
     ),
     SyntaxFix(
         _line(_KEY + r"""\s*=\s*[^"'\[{#\s][^#]*?""" + _REST, r"\1 = ''"),
-        "a text without quotes",
+        "a string without quotes",
         'write the value in double quotes: "..."',
     ),
 )
-"""Most likely first. An empty value stands for any value while the rest is tested."""
+"""Corrections, most likely first. Some substitute an empty value, which only has to parse."""

@@ -1,7 +1,7 @@
-"""Turns errors of pydantic into our own messages.
+"""Translates pydantic validation errors into configuration messages.
 
-Rule: a message says what is wrong, why that matters and what to type. It never shows the value of
-an unknown key, which may be a secret in the wrong place.
+A message says what is wrong, why that matters and what to type. It never shows the value of an
+unknown key, which may be a secret in the wrong place.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,7 @@ _WANTED: Final = {
     "model_type": "a table",
     "model_attributes_type": "a table",
 }
-UNKNOWN_WHY: Final = "a misspelt key would silently leave the default in force"
+UNKNOWN_WHY: Final = "a misspelled key would otherwise be ignored silently"
 
 
 def problems(error: ValidationError, prefix: Path) -> list[OptionProblem]:

@@ -1,7 +1,7 @@
 """Finds the addresses of this machine, and from them the name of the local node.
 
-Rule: addresses are read with rtnetlink (RTM_GETADDR, see rtnetlink(7)). A test with bind is not
-enough: with `ip_nonlocal_bind`, which services behind a VIP often need, every bind succeeds.
+Addresses are read with rtnetlink (RTM_GETADDR, see rtnetlink(7)). A test with bind is not enough:
+with `ip_nonlocal_bind`, which services behind a VIP often need, every bind succeeds.
 """
 
 import ipaddress
@@ -43,7 +43,7 @@ class InterfaceAddress(NamedTuple):
 
     @property
     def network(self) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
-        """The network that the interface treats as its own because of this address."""
+        """The directly connected network of this address."""
         return ipaddress.ip_interface(f"{self.peer}/{self.prefix}").network
 
 
@@ -100,7 +100,7 @@ def broadcasts(held: Iterable[InterfaceAddress]) -> dict[str, str]:
 
 
 def is_local(address: str, machine: Iterable[str]) -> bool:
-    """True if packets to `address` stay on this machine; all of 127.0.0.0/8 do."""
+    """Return True if packets to `address` stay on this machine; all of 127.0.0.0/8 do."""
     if ipaddress.ip_address(address).is_loopback:
         return any(ipaddress.ip_address(own).is_loopback for own in machine)
     return address in machine
@@ -109,7 +109,7 @@ def is_local(address: str, machine: Iterable[str]) -> bool:
 def find_node(
     nodes: Mapping[str, NodeConfig], wanted: str | None, machine: frozenset[str]
 ) -> tuple[str | None, OptionProblem | None]:
-    """Return the local node's name or a problem; with --node possibly both: then a warning."""
+    """Return the local node's name or an error. If both are set, the problem is a warning."""
     if wanted is not None:
         return _named(nodes, wanted, machine)
     here = [name for name, node in nodes.items() if is_local(node.address, machine)]
@@ -120,15 +120,15 @@ def find_node(
         return None, OptionProblem(
             ("nodes",),
             f"several nodes have addresses of this machine: {', '.join(here)}",
-            "the local node is found by its address",
-            f"say which one this is: --node {here[0]}",
+            "the local node is identified by its address",
+            f"specify which one this is: --node {here[0]}",
         )
     have = ", ".join(sorted(a for a in machine if not ipaddress.ip_address(a).is_link_local))
     return None, OptionProblem(
         ("nodes",),
         f"no node has an address of this machine ({listed}; this machine has {have})",
-        "the local node is found by its address",
-        "correct the address, bring the interface up, or say which node this is: --node NAME",
+        "the local node is identified by its address",
+        "correct the address, bring the interface up, or specify this node: --node NAME",
     )
 
 
@@ -136,7 +136,7 @@ def _named(
     nodes: Mapping[str, NodeConfig], wanted: str, machine: frozenset[str]
 ) -> tuple[str | None, OptionProblem | None]:
     if wanted not in nodes:
-        hint = did_you_mean(wanted, nodes) or f"there are: {', '.join(nodes)}"
+        hint = did_you_mean(wanted, nodes) or f"choose from: {', '.join(nodes)}"
         return None, OptionProblem(("nodes",), f"there is no node `{wanted}` (--node)", "", hint)
     address = nodes[wanted].address
     if is_local(address, machine):
@@ -144,5 +144,5 @@ def _named(
     return wanted, OptionProblem(
         ("nodes", wanted, "address"),
         f"`{wanted}` has the address {address}, which this machine does not have now",
-        "the node stays in IN_NW_TROUBLE until the address is there",
+        "the node stays in IN_NW_TROUBLE until the address is assigned",
     )

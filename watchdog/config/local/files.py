@@ -1,6 +1,6 @@
 """Checks the files that the configuration names, on this machine: keys, certificates and hooks.
 
-Rule: a key that others can read or guess is a fault. A program that cannot run is only a warning,
+A key that others can read or guess is an error. A program that cannot run is only a warning,
 because the guardian checks it again before it runs it. The bytes of a key are not kept.
 """
 
@@ -31,8 +31,8 @@ USER: Final = "quorumdog"
 HOOKS: Final = ("escalation", "de_escalation", "state_change")
 CREDENTIAL: Final = "credential:"
 CREDENTIALS_ENV: Final = "CREDENTIALS_DIRECTORY"
-_MAKE_KEY: Final = "`quorumdog key gen FILE` makes one; copy it to every node"
-_GUESSES: Final = "a stranger who connects once can try keys offline, so it must be beyond guessing"
+_MAKE_KEY: Final = "`quorumdog key gen FILE` creates one; copy it to every node"
+_GUESSES: Final = "anyone who can connect can test keys offline, so the key must be unguessable"
 
 
 def key_file(value: str, env: Mapping[str, str]) -> str:
@@ -43,13 +43,13 @@ def key_file(value: str, env: Mapping[str, str]) -> str:
 
 
 def key_problems(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
-    """Find what makes the authkey unusable."""
+    """Find errors that make the cluster key or the control socket key unusable."""
     path: Path = ("cluster", "authkey_file")
     value = config.cluster.authkey_file
     if value.startswith(CREDENTIAL) and not env.get(CREDENTIALS_ENV):
         yield OptionProblem(
             path,
-            f"`cluster.authkey_file` is {value}, but systemd has handed over no credentials",
+            f"`cluster.authkey_file` is {value}, but systemd passed no credentials",
             f"{CREDENTIALS_ENV} is not set",
             "add LoadCredential= to the unit, or name a file",
         )
@@ -65,24 +65,26 @@ def _key_file_problems(path: Path, file: str, loose: int) -> Iterator[OptionProb
         found = os.stat(file)  # noqa: PTH116 the message needs the errno
     except OSError as error:
         what = f"the authkey {file} cannot be read: {error.strerror}"
-        yield OptionProblem(path, what, "nodes know each other by this key alone", _MAKE_KEY)
+        yield OptionProblem(
+            path, what, "the nodes authenticate each other with this key", _MAKE_KEY
+        )
         return
     if not stat.S_ISREG(found.st_mode):
-        yield OptionProblem(path, f"the authkey {file} is no regular file", "", _MAKE_KEY)
+        yield OptionProblem(path, f"the authkey {file} is not a regular file", "", _MAKE_KEY)
         return
     mode = stat.S_IMODE(found.st_mode)
     if mode & loose:
         yield OptionProblem(
             path,
             f"the authkey {file} has mode {mode:04o}, which lets others read or replace it",
-            "whoever has the key is a node of the cluster",
+            "anyone with the key can act as a cluster member",
             f"chmod 600 {shlex.quote(file)}",
         )
     if found.st_uid not in {0, os.geteuid()}:
         yield OptionProblem(
             path,
             f"the authkey {file} belongs to user id {found.st_uid}",
-            "its owner could exchange it",
+            "its owner could replace it",
             f"chown root {shlex.quote(file)}",
         )
     yield from _key_content(path, file)
@@ -102,7 +104,7 @@ def _key_content(path: Path, file: str) -> Iterator[OptionProblem]:
 
 
 def key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
-    """Find keys that work but have a weakness; call it after `key_problems`."""
+    """Warn of usable but weak keys. Call `key_problems` first."""
     yield from socket_key_warnings(config, env)
     file = key_file(config.cluster.authkey_file, env)
     notice = authkey.read(_key_bytes(file)).notice
@@ -112,13 +114,13 @@ def key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[OptionProbl
             ("cluster", "authkey_file"), f"the authkey {file} {notice}", _GUESSES, hint
         )
     elif notice:
-        why = "a node whose copy of the file lacks it has another key, and stays out"
+        why = "a node whose copy of the file lacks it has a different key and cannot join"
         hint = "copy the file to the nodes as it is, and compare the fingerprints of `check`"
         yield OptionProblem(("cluster", "authkey_file"), f"the authkey {file} {notice}", why, hint)
 
 
 def key_fingerprint(config: Config, env: Mapping[str, str]) -> str:
-    """Return the fingerprint of the authkey; call it after `key_problems`."""
+    """Return the fingerprint of the authkey. Call `key_problems` first."""
     content = _key_bytes(key_file(config.cluster.authkey_file, env))
     return authkey.fingerprint(authkey.of(content))
 
@@ -133,17 +135,17 @@ def _socket_key_problems(config: Config, env: Mapping[str, str]) -> Iterator[Opt
     except OSError as error:
         what = f"the key {file} of the control socket cannot be read: {error.strerror}"
         hint = f"{_make_socket_key(file)}; or remove the option"
-        yield OptionProblem(("ipc", "authkey_file"), what, "every request must hold it", hint)
+        yield OptionProblem(("ipc", "authkey_file"), what, "every request must include it", hint)
 
 
 def socket_key(config: Config, env: Mapping[str, str]) -> bytes | None:
-    """Return the key of the control socket, if it has one; call it after `key_problems`."""
+    """Return the key of the control socket, if it has one. Call `key_problems` first."""
     file = config.ipc.authkey_file
     return None if file is None else clean(_key_bytes(key_file(file, env)))
 
 
 def socket_key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
-    """Warn of a key of the control socket that clients cannot send."""
+    """Warn of a control socket key that the daemon cannot read or clients cannot send."""
     if config.ipc.authkey_file is None:
         return
     file = key_file(config.ipc.authkey_file, env)
@@ -155,15 +157,18 @@ def socket_key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[Opti
     try:
         error = "" if clean(_key_bytes(file)).decode() else "is empty"
     except UnicodeDecodeError:
-        error = "is no text"
+        error = "is not text"
     if error:
         what = f"the key {file} of the control socket {error}"
-        why = "a request holds the key as text, so `quorumdog status` and all others are refused"
+        why = "requests carry the key as text, so every client would be refused"
         yield OptionProblem(("ipc", "authkey_file"), what, why, _make_socket_key(file))
 
 
 def _make_socket_key(file: str) -> str:
-    return f"`openssl rand -hex 32 > {shlex.quote(file)}`, and let the daemon's user alone read it"
+    return (
+        f"`openssl rand -hex 32 > {shlex.quote(file)}`, and make it "
+        "readable only by the daemon's user"
+    )
 
 
 def _key_bytes(file: str) -> bytes:
@@ -189,12 +194,15 @@ def pki_problems(config: Config) -> Iterator[OptionProblem]:
         if name == "key" and mode & 0o077:
             what = f"the private key {file} has mode {mode:04o}, which lets others use it"
             yield OptionProblem(
-                path, what, "whoever has it is this node", f"chmod 600 {shlex.quote(file)}"
+                path,
+                what,
+                "anyone with it can impersonate this node",
+                f"chmod 600 {shlex.quote(file)}",
             )
 
 
 def pki_warnings(config: Config) -> Iterator[OptionProblem]:
-    """Find certificate files that the node process cannot read; call it after `pki_problems`."""
+    """Find certificate files that the node process cannot read, after `pki_problems`."""
     account = users.find(USER) if os.geteuid() == 0 else None
     if config.cluster.pki is None or account is None:
         return
@@ -208,7 +216,7 @@ def pki_warnings(config: Config) -> Iterator[OptionProblem]:
 
 
 def hook_marks(config: Config) -> dict[str, str]:
-    """Return a digest of each hook's file, for the node process, which may not read all of them."""
+    """Return a digest of each hook's file; the unprivileged node process cannot read them all."""
     hooks = {name: getattr(config.hooks, name) for name in HOOKS}
     marks = {name: executables.mark(argv) for name, argv in hooks.items() if argv is not None}
     return {name: mark.hex() for name, mark in marks.items() if mark}
@@ -241,9 +249,9 @@ def check_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
 def program_problems(
     config: Config, name: str, account: users.Account | None, *, only_fatal: bool
 ) -> Iterator[OptionProblem]:
-    """Find faults in the programs of one check, whose probes run as `account`.
+    """Find errors in the programs of one check, whose probes run as `account`.
 
-    `only_fatal`: only the faults with which a program cannot start.
+    With `only_fatal`, report only errors that prevent a program from starting.
     """
     check = config.check[name]
     if check.options.restart is not None:
@@ -272,13 +280,13 @@ def _missing_files(probe: ProbeConfig) -> Iterator[OptionProblem]:
     try:
         mode = FilePath(place).stat().st_mode
     except OSError as error:
-        why = "the probe fails on this machine until it is there"
-        hint = "correct the path, or make it before the daemon starts"
+        why = "the probe fails on this machine until the path exists"
+        hint = "correct the path, or create it before the daemon starts"
         yield OptionProblem(path, f"{what}: {error.strerror}", why, hint)
         return
     if probe.kind == "disk" and stat.S_ISBLK(mode):
-        why = "the file system in which it is would be looked at, which is that of /dev"
-        hint = f"write where it is mounted: `findmnt {shlex.quote(place)}`"
+        why = "the probe would measure the file system of /dev"
+        hint = f"write its mount point: `findmnt {shlex.quote(place)}`"
         yield OptionProblem(path, f"{what} is a device", why, hint)
 
 
@@ -297,7 +305,7 @@ def _run_by_guardian(
         return
     owners = {0, os.geteuid()} | ({account.uid} if account else set())
     if refusal := hook_files.refusal(argv, owners, account):
-        why = "the guardian refuses to run it, so this node could not lead"
+        why = "the guardian refuses to run it, so this node could not become coordinator"
         yield OptionProblem(path, f"{what}: {refusal.what}", why, refusal.command or refusal.advice)
         return
     yield from _program_flaws(path, what, argv, through_shell=True, only_fatal=only_fatal)
@@ -331,7 +339,7 @@ def _program_flaws(
         return
     if not FilePath(script).is_file():
         yield OptionProblem(
-            path, f"{what}: its script {script} is not there", "", "correct the path"
+            path, f"{what}: its script {script} does not exist", "", "correct the path"
         )
     elif not only_fatal and (
         flaw := executables.flaw(script, through_shell=True, size=executables.WHOLE_SIZE)
@@ -347,19 +355,19 @@ def _program(path: Path, what: str, file: str, *, as_root: bool) -> Iterator[Opt
         hint = "correct the path"
         if rest and FilePath(program).is_file():
             words = ", ".join(f'"{word}"' for word in (program, *rest))
-            hint = f"write each word by itself: [{words}, ...]"
+            hint = f"write each argument separately: [{words}, ...]"
         yield OptionProblem(path, f"{what} cannot be run: {error.strerror}", "", hint)
         return
     if not stat.S_ISREG(found.st_mode):
-        yield OptionProblem(path, f"{what} is no regular file", "", "name an executable file")
+        yield OptionProblem(path, f"{what} is not a regular file", "", "name an executable file")
     elif not found.st_mode & 0o111:
         yield OptionProblem(path, f"{what} is not executable", "", f"chmod 755 {shlex.quote(file)}")
     writable = _writable(FilePath(file)) if as_root else None
     if writable is not None:
         yield OptionProblem(
             path,
-            f"{what}: {writable} can be written by every user",
-            "the guardian runs it as root, so it refuses to",
+            f"{what}: {writable} is world-writable",
+            "it would run as root, so the daemon refuses to run it",
             f"chmod go-w {shlex.quote(str(writable))}",
         )
 

@@ -1,7 +1,7 @@
 """Finds problems of VIPs with the interfaces of this machine, before an election needs them.
 
-Rule: interfaces are looked up in the same way as by the guardian, so alternative names work too.
-All results are warnings, because an interface can be corrected while the daemon runs.
+Interfaces are looked up in the same way as by the guardian, so alternative names work too. All
+results are warnings, because an interface can be corrected while the daemon runs.
 """
 
 import contextlib
@@ -70,7 +70,7 @@ def _router(vip: str, address: str) -> OptionProblem:
     return OptionProblem(
         ("vip", vip, "address"),
         f"{address} is the gateway of a route of this machine",
-        "if a router has that address, no node may take it; if not, the node that leads would "
+        "if a router has that address, no node may take it; if not, the coordinator would "
         "send to itself",
         "choose an address that no machine has, or another gateway for the nodes",
     )
@@ -82,7 +82,7 @@ def _missing(vip: str, name: str, node: str) -> OptionProblem:
         ("vip", vip, "interface"),
         f"this machine has no interface {name}",
         f"{node} could not hold the VIP when it is elected",
-        f"see `ip link`; there are: {', '.join(there)}. Where the nodes have different names: "
+        f"see `ip link`; available: {', '.join(there)}. If the name differs between nodes: "
         f'interface = {{ {node} = "{there[0]}", ... }}',
     )
 
@@ -91,20 +91,20 @@ def _without_ipv6(vip: str, name: str, address: str, error: str) -> OptionProble
     return OptionProblem(
         ("vip", vip, "interface"),
         f"{name} has no IPv6: {error}",
-        f"{address} cannot be there; this node could hold the other VIPs only",
-        f"change that, also in the files that set it at boot, or remove [vip.{vip}]",
+        f"{address} cannot be added; this node could hold the other VIPs only",
+        f"enable IPv6, also in the boot-time settings, or remove [vip.{vip}]",
     )
 
 
 def _port(vip: str, name: str) -> Iterator[OptionProblem]:
-    """Warn of a port of a bridge or bond: the bridge gets its traffic, so the VIP would not."""
+    """Warn if the VIP's interface is a bridge or bond port, whose traffic goes to the master."""
     for link in (LINKS / name).glob("upper_*"):
         upper = link.name.removeprefix("upper_")
         if any((LINKS / upper / kind).is_dir() for kind in ("bridge", "bonding")):
             yield OptionProblem(
                 ("vip", vip, "interface"),
                 f"{name} is a port of {upper}",
-                f"what comes in at {name} goes to {upper}, so nobody would reach the VIP",
+                f"traffic arriving on {name} goes to {upper}, so the VIP would be unreachable",
                 f'write interface = "{upper}"',
             )
 
@@ -126,16 +126,17 @@ def _network(
     if around:
         yield OptionProblem(
             path,
-            f"{wanted} has another prefix length than the network of {name}, {there}",
-            "while it is here, this machine would speak to a part of that network as the VIP",
+            f"{wanted} has a different prefix length from the network of {name}, {there}",
+            "while holding it, this machine would use the VIP as source for part of that network",
             f"write {wanted.ip}/{around[0].prefixlen}",
         )
         return
     yield OptionProblem(
         path,
-        f"{wanted} is in no network that {name} has here ({there})",
-        "machines there ask for it only if they have an address of its network, too",
-        f"if that is a slip, correct the address or the interface; if a router sends its traffic "
+        f"{wanted} is not in any network of {name} on this machine ({there})",
+        "other machines reach it directly only if they have an address in its network",
+        "if that is a mistake, correct the address or the "
+        "interface; if a router sends its traffic "
         f"to this machine, write {wanted.ip}/{wanted.max_prefixlen}",
     )
 
@@ -145,15 +146,15 @@ def _static_address(
     wanted: ipaddress.IPv4Interface | ipaddress.IPv6Interface,
     held: Sequence[InterfaceAddress],
 ) -> Iterator[OptionProblem]:
-    """Warn if the address is here already and was not added by quorumdog."""
+    """Warn if the VIP is already assigned to this machine, but not by quorumdog."""
     if wanted.ip.is_link_local:
         return  # the same link-local address may exist on other interfaces
     for at in held:
         if at.address == wanted.ip.compressed and at.is_permanent:
             yield OptionProblem(
                 ("vip", vip, "address"),
-                f"{wanted.ip} is on this machine already, and not by quorumdog",
-                "the daemon removes it when it starts, and each time that it comes back",
+                f"{wanted.ip} is already on this machine, and quorumdog did not add it",
+                "the daemon removes it when it starts, and whenever it reappears",
                 "if it is the machine's own address, choose another VIP; otherwise remove it from "
-                "what puts it there (/etc/network/interfaces, netplan, keepalived)",
+                "whatever configures it (/etc/network/interfaces, netplan, keepalived)",
             )

@@ -1,11 +1,11 @@
-"""Compares the members in the file with the list that this node has stored and uses.
+"""Compares the configured members with the member list that this node has stored.
 
-The stored list counts, not the file: nodes with different lists can have two separate quorums, for
-example {a,b} of 3 and {c,d,e} of 5 while a file is copied from node to node.
-Rule: if the file still has every stored member at its address, the node keeps the stored list and
-raises an alarm. Any other change needs `quorumdog accept` before the start, or
-`run --accept-membership`. After a `quorumdog node` command the record has the whole list with its
-addresses (`listed`). Then the node starts with that list, whichever members the file has.
+The stored list takes precedence: nodes with different lists can have two separate quorums, for
+example {a,b} of 3 and {c,d,e} of 5 while a file is copied from node to node. If the file still has
+every stored member at its address, the node keeps the stored list and raises an alarm. Any other
+change needs `quorumdog accept` before the start, or `run --accept-membership`. After a `quorumdog
+node` command the record has the whole list with its addresses (`listed`). Then the node starts with
+that list, whichever members the file has.
 """
 
 import contextlib
@@ -33,14 +33,14 @@ HOW_TO_CHANGE: Final = (
     "`quorumdog run --accept-membership`)"
 )
 IF_MISSED: Final = (
-    "if this node was off during a `quorumdog node` command, start it once with the old file: it "
+    "if this node was down during a `quorumdog node` command, start it once with the old file: it "
     "learns the new members from the others"
 )
 HOW_TO_CORRECT: Final = (
     "correct the file, then `quorumdog reload`; only `quorumdog node` changes the members"
 )
 ACCEPTED_FILE: Final = "accepted.json"
-_WHY: Final = "nodes that obey different lists can elect two coordinators"
+_WHY: Final = "nodes that use different member lists can elect two coordinators"
 ADDRESSES_FILE: Final = "addresses.json"
 ADDRESSES_SIZE_MAX: Final = 65_536
 
@@ -56,10 +56,9 @@ class MembershipDiff:
     reweighed: tuple[tuple[str, int, int], ...]
     """(name, stored weight, weight in the file)"""
     others: tuple[str, ...] = ()
-    """Sentences about roles and the port, which only a whole list has."""
+    """Differences in roles or the port, which only a full stored `Membership` records."""
 
     def __bool__(self) -> bool:
-        """True if there is a difference."""
         return bool(self.added or self.dropped or self.moved or self.reweighed or self.others)
 
     def lines(self) -> list[str]:
@@ -70,7 +69,7 @@ class MembershipDiff:
             *(
                 f"{name} is stored with weight {was}, the file gives {now}"
                 if was
-                else f"{name} has no vote, because it was left out when it was off"
+                else f"{name} has no vote, because it was left out while it was down"
                 for name, was, now in self.reweighed
             ),
             *(f"{name} is in the file, but not stored" for name in self.added),
@@ -101,7 +100,7 @@ def compare(
 
 
 def compare_list(members: Sequence[Mapping[str, Any]], listed: Membership) -> MembershipDiff:
-    """Compare the members of the plan with a whole stored list."""
+    """Compare the plan's members with a full stored list, including roles and the port."""
     seats = {seat.name: seat for seat in listed.seats}
     weights = [(name, seat.weight) for name, seat in seats.items()]
     found = compare(members, weights, {name: seat.address for name, seat in seats.items()})
@@ -116,7 +115,7 @@ def compare_list(members: Sequence[Mapping[str, Any]], listed: Membership) -> Me
 
 
 def version_of(listed: Membership | None) -> list[int]:
-    """What tells a stored list from all later ones. An election alone does not change it."""
+    """Return the version (era, number) of a stored member list. Elections do not change it."""
     return [] if listed is None else [listed.era, listed.number]
 
 
@@ -144,7 +143,9 @@ def reconcile(
     if not difference:
         return result, None
     if difference.dropped or difference.moved:
-        what = "the file's membership is not the stored one: " + "; ".join(difference.lines())
+        what = "the configured membership differs from the stored one: " + "; ".join(
+            difference.lines()
+        )
         raise ConfigError(
             [
                 ConfigDiagnostic(
@@ -158,7 +159,7 @@ def reconcile(
 
 
 def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -> str | None:
-    """Return the warning about a file that differs. The node process puts the list in force."""
+    """Return a warning if the file differs from the stored list, which the node will use."""
     part, file = plan["node_process"], str(plan["config_file"])
     difference = compare_list(part["members"], listed)
     if not difference:
@@ -168,7 +169,7 @@ def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -
             what = "a `quorumdog node` command is not finished here, so no other change can begin"
             remedy = (
                 "start without --accept-membership: the nodes finish the change; if its quorum is "
-                "lost for good, `quorumdog form --without` ends it"
+                "permanently lost, `quorumdog form --without` cancels it"
             )
             raise ConfigError([ConfigDiagnostic(file, what, _WHY, remedy)])
         _refuse_too_many_dropped(plan, stored)
@@ -184,17 +185,17 @@ def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -
 def _refuse_too_many_dropped(plan: Mapping[str, Any], stored: Stored) -> None:
     """Raise ConfigError if the file drops so many members that the change could never complete.
 
-    The new list counts once the old members that have not accepted it are no quorum of the old
-    list. Dropped members never accept, so they must not be such a quorum.
+    The new list takes effect once the old members that have not accepted it no longer form a quorum
+    of the old list. Dropped members never accept, so they must not be such a quorum.
     """
     weights = dict(stored)
     kept = {member["name"] for member in plan["node_process"]["members"]}
     dropped = sorted(name for name in weights if name not in kept)
     if 2 * sum(weights[name] for name in dropped) > sum(weights.values()):
         what = f"the file drops {', '.join(dropped)} at once, a quorum of the stored members"
-        why = "a new membership counts only when the rest of the old one is no quorum any more"
+        why = "a new membership takes effect only once the remaining old members have no quorum"
         remedy = (
-            "when they run: change it in steps, so that each drops fewer. When they are off for "
+            "if they are running: remove them in several smaller steps. If they are gone for "
             "good: keep them in the file, start the daemon, and "
             f"`quorumdog form --without {','.join(dropped)}`; after that this file is accepted"
         )
@@ -219,7 +220,7 @@ def _digest(plan: Mapping[str, Any], stored: Iterable[tuple[str, int]]) -> str:
 def accept(
     plan: Mapping[str, Any], stored: Stored, term: int, listed: Membership | None = None
 ) -> None:
-    """Make the next start accept exactly this change. OSError if the file cannot be written."""
+    """Record that the next start may accept exactly this membership change. Raises OSError."""
     text = json.dumps({**_change(plan, stored, listed), "term": term})
     _replace_file(Path(plan["data_dir"], ACCEPTED_FILE), text)
 
@@ -227,7 +228,7 @@ def accept(
 def is_accepted(
     plan: Mapping[str, Any], stored: Stored | None, term: int, listed: Membership | None = None
 ) -> bool:
-    """True if an operator accepted exactly this change, and no node was left out since then."""
+    """Return True if this membership change was accepted, and no node was left out since."""
     try:
         text = Path(plan["data_dir"], ACCEPTED_FILE).read_text(encoding="utf-8")
         accepted = json.loads(text)

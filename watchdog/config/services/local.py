@@ -1,7 +1,7 @@
-"""`[service.NAME]` and `fence` on this machine: their faults, and their part of the plan.
+"""`[service.NAME]` and `fence` on this machine: validation, and their plan sections.
 
-Rule: an agent runs as root, so its file is judged like a hook's before it is asked for its
-meta-data.  A user's own program is never run here.  A witness needs no agents.
+An agent runs as root, so its file permissions are checked like a hook's before its `meta-data`
+action is called. Plain programs are never run here. A witness needs no agents.
 """
 
 import asyncio
@@ -28,12 +28,12 @@ from watchdog.system import executables
 
 ACTION_MS: Final = 60_000
 UNIT_ACTION_MS: Final = 100_000
-"""More than the 90 s after which systemd itself gives up."""
+"""Default timeout for unit actions; longer than systemd's own default of 90 s."""
 MONITOR: Final = MonitorPlan(0, 10_000, 20_000)
 NO_META_DATA: Final = AgentMetadata({}, {}, {})
 FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
 LIBRARY_PARAMETERS: Final = ("trace_ra", "trace_file")
-"""The shell library of the OCF agents reads them; no agent lists them."""
+"""Parameters of the OCF shell library, which no agent lists in its meta-data."""
 NEED_PACEMAKER: Final = frozenset(
     {"db2", "galera", "mariadb", "mysql", "pgsql", "pgsqlms", "rabbitmq-server-ha"}
 )
@@ -47,7 +47,7 @@ def services_part(config: Config, node: str) -> list[dict[str, Any]]:
 
 
 def fence_part(config: Config) -> dict[str, Any] | None:
-    """Return how nodes are fenced, or None. A witness needs it to remember the last holder."""
+    """Return the plan's `fence` section. A witness needs it to record the last VIP holder."""
     cluster, tables = config.cluster, config.cluster.fence_params or {}
     if cluster.fence is None:
         return None
@@ -59,7 +59,7 @@ def fence_part(config: Config) -> dict[str, Any] | None:
 
 
 def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
-    """Return the plan: values of the file, else those of the meta-data, else the defaults."""
+    """Resolve one service. Precedence: configuration file, agent meta-data, defaults."""
     agent = service.agent
     found = _describe(name, agent)
     meta = found if isinstance(found, AgentMetadata) else NO_META_DATA
@@ -100,14 +100,14 @@ def service_problems(config: Config, node: str | None) -> Iterator[OptionProblem
 
 
 def cgroup_problem(config: Config, node: str | None) -> OptionProblem | None:
-    """Return why this process could not kill the services of `node`."""
+    """Return an error if the cgroups needed to kill the services of `node` are unavailable."""
     error = service_groups.problem() if config.service and not _is_witness(config, node) else ""
     what, _, hint = error.partition("; ")
     return OptionProblem(("service",), what, "", hint) if error else None
 
 
 def agent_problems(name: str, service: ServiceConfig) -> Iterator[OptionProblem]:
-    """Find the faults of one service on this machine."""
+    """Find the errors of one service on this machine."""
     agent, path = service.agent, ("service", name, "params")
     meta = _describe(name, agent)
     if isinstance(meta, OptionProblem):
@@ -137,7 +137,7 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
         yield OptionProblem(
             ("cluster", "fence"),
             f"{file} gets the same arguments for every node",
-            "it may switch off the wrong machine, and report a success",
+            "it may power off the wrong machine and report success",
             "write {node} in an argument, or use `fence_params` with a table for each node",
         )
     has_fencing = config.cluster.fence is not None or bool(config.cluster.watchdog_device)
@@ -187,7 +187,7 @@ def _monitors(service: ServiceConfig, meta: AgentMetadata) -> Iterator[MonitorPl
 
 
 def _is_usable(level: int, service: ServiceConfig, meta: AgentMetadata) -> bool:
-    """True if the level has an interval, and needs no preparation.
+    """Return True if a monitor level has an interval and needs no parameter that is unset.
 
     Level 10 of nginx has parameters such as `status10url`, and fails without a status page.
     That of proftpd fails without a `test_user`.
@@ -225,7 +225,7 @@ def _describe(name: str, agent: AgentName) -> AgentMetadata | OptionProblem:
 
 @functools.lru_cache(maxsize=64)
 def _ask(name: str, file: str, _changed_ns: int) -> results.CallExit:
-    """Ask each version of an agent once, so that the plan has what was checked."""
+    """Run `meta-data` once per agent version, so the plan uses the output that was validated."""
     return asyncio.run(running.run(calls.meta_data_call(name, file)))
 
 
@@ -243,7 +243,7 @@ def _where_to_get(agent: AgentName) -> str:
 
 
 def _similar(word: str, known: Collection[str], cutoff: float = 0.6) -> str:
-    """Like `did_you_mean`, for names with capitals."""
+    """Like `did_you_mean`, but ignoring the case of the known names."""
     spelled = {name.lower(): name for name in known}
     close = difflib.get_close_matches(word.lower(), spelled, n=1, cutoff=cutoff)
     return f"did you mean `{spelled[close[0]]}`? " if close else ""

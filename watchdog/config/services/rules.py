@@ -1,6 +1,6 @@
 """Rules between services: their order, and fencing for shared storage.
 
-They need only the file.  What depends on the agents of this machine is in `services`.
+They need only the configuration file. Checks of the installed agents are in `local`.
 """
 
 import graphlib
@@ -43,7 +43,7 @@ def service_errors(
         circle = error.args[1][::-1]
         yield OptionProblem(
             ("service", circle[0], "after"),
-            f"`after` makes a circle: {' after '.join(circle)}",
+            f"`after` forms a cycle: {' after '.join(circle)}",
             "none of these services could start first",
             "remove one of the names from its `after`",
         )
@@ -109,7 +109,7 @@ def fence_errors(
 
 
 def is_on_shared_storage(service: ServiceConfig) -> bool:
-    """True if the file says so, or if the agent attaches a disk to one node at a time."""
+    """Return `shared_storage` if set; otherwise whether the agent attaches a shared disk."""
     if service.shared_storage is not None:
         return service.shared_storage
     _, kind, target = service.agent
@@ -138,7 +138,7 @@ def _options(name: str, service: ServiceConfig) -> Iterator[OptionProblem]:
         yield OptionProblem(("service", name), what, "messages have a bounded size", "shorten it")
     _, kind, target = service.agent
     if kind == "systemd" and target.endswith(INDIRECT_UNITS) and service.where != "everywhere":
-        why = "the units that it starts would go on running after a lost lease"
+        why = "the units that it starts would keep running after this node loses the VIPs"
         hint = "write a [service.NAME] for each .service unit behind it"
         yield OptionProblem(
             ("service", name, "agent"), f"{target} has no processes of its own", why, hint

@@ -1,7 +1,7 @@
 """The options of `[service.NAME]`, and the types of their values.
 
-Rule: no message shows the value of a parameter, which may be a password.  A default of `None`
-means that the agent's meta-data gives the value.
+No message shows the value of a parameter, which may be a password. A default of `None` means that
+the agent's meta-data gives the value.
 """
 
 import re
@@ -35,7 +35,7 @@ _is_parameter: Final = re.compile(r"[A-Za-z_][\w.-]*", re.ASCII).fullmatch
 
 
 class AgentName(NamedTuple):
-    """An agent as it is written, its kind, and its file or unit."""
+    """A parsed `agent` option: its original text, its kind, and its file or unit."""
 
     text: str
     kind: AgentKind
@@ -57,7 +57,7 @@ def read_agent(value: object) -> AgentName:
     if kind == "systemd" and re.fullmatch(r"\w[\w:.@\\-]*", rest):
         return AgentName(text, "systemd", rest if rest.endswith(UNIT_TYPES) else f"{rest}.service")
     forms = '"ocf:heartbeat:nginx", "lsb:nginx", "systemd:nginx.service" or "/path/of/program"'
-    return refuse(f"names no agent: {text!r}", hint=f"write one of the forms {forms}")
+    return refuse(f"is not a valid agent: {text!r}", hint=f"write one of the forms {forms}")
 
 
 def read_params(value: object) -> dict[str, str]:
@@ -89,7 +89,11 @@ def read_fence_params(value: object) -> dict[str, dict[str, str]]:
         if "\n" in text or "\r" in text:
             refuse(f"has a line break in `{name}`", "each parameter is one line", "remove it")
         if name == "action" and text not in {"off", "reboot"}:
-            refuse(f"has the action {text!r}", "it fences nothing", 'write "off" or "reboot"')
+            refuse(
+                f"has the action {text!r}",
+                "that action does not fence the node",
+                'write "off" or "reboot"',
+            )
     return tables
 
 
@@ -102,7 +106,7 @@ def read_names(value: object) -> tuple[str, ...]:
 
 
 def read_levels(value: object) -> tuple[MonitorPlan, ...]:
-    """Read `[0, { level = 10, every = "1m" }]`; a time that is not given is 0."""
+    """Read `[0, { level = 10, every = "1m" }]`; omitted durations are 0."""
     hint = 'write [0, 10], or [0, { level = 10, every = "1m", timeout = "30s" }]'
     if not isinstance(value, list) or not 0 < len(value) <= LEVELS_MAX:
         refuse(f"needs an array of 1 to {LEVELS_MAX} levels, found {shown(value)}", hint=hint)
@@ -122,7 +126,6 @@ def read_levels(value: object) -> tuple[MonitorPlan, ...]:
 
 
 def read_flag(value: object) -> bool:
-    """Read `true` or `false`."""
     if not isinstance(value, bool):
         refuse(f"needs a boolean, found {shown(value)}", hint="write true or false, without quotes")
     return value

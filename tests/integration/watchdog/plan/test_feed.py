@@ -13,7 +13,7 @@ from watchdog.plan.feed import PACKET, TAKEN, PlanFeed, PlanUpdate, send
 
 
 def test_a_plan_arrives_with_descriptors_that_no_command_inherits(tmp_path: Path) -> None:
-    """They are raw sockets. A child that has ended is no fault of the sender."""
+    """The descriptors are raw sockets. Sending to a child that has exited does not raise."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     feed = PlanFeed(theirs.detach(), 0)
     sealed = sealed_memory.sealed(

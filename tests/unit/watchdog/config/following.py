@@ -14,7 +14,7 @@ MISSING = object()
 
 
 def problems(data: dict) -> list[OptionProblem]:
-    """Return all faults of the tables."""
+    """Return all errors of the tables."""
     made = validate_tables(data)
     return [*made.errors, *rules.errors(made)]
 

@@ -36,6 +36,6 @@ def loaded(folder: Path, text: str = GOOD, env: dict[str, str] | None = None) ->
 
 
 def errors(folder: Path, text: str) -> list[str]:
-    """Return all faults of `text` as `line: text`, without the name of the file."""
+    """Return all errors of `text` as `line: text`, without the name of the file."""
     found = validated(folder, text)
     return [str(fault).removeprefix(f"{folder}/quorumdog.conf:") for fault in found.errors]

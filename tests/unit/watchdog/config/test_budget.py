@@ -14,16 +14,14 @@ WATCHED = f'timing = "watchdog"\n{DEVICE}'
 
 
 def test_budget_says_how_long_a_failover_takes(tmp_path: Path) -> None:
-    """The values of the table for the configured profile."""
     text = "\n".join(budget(loaded(tmp_path).config))
     assert "timing default, scheduling rt" in text
     assert "1.05 s at best, 1.18 s typically, 1.35 s at worst" in text
     assert "tolerated silence: 0.70 s" in text
-    assert "no time is kept" in text
+    assert "no time is reserved" in text
 
 
 def test_budget_says_what_the_hook_costs(tmp_path: Path) -> None:
-    """This is the part that users can shorten."""
     text = "\n".join(budget(loaded(tmp_path, f'{GOOD}[hooks]\nde_escalation = "/x"\n').config))
     assert "1.76 s at worst" in text
     assert "killed after 0.50 s, which is 28 % of the worst case" in text
@@ -57,16 +55,28 @@ def test_every_profile_has_the_outage_of_the_table(
 @pytest.mark.parametrize(
     ("cluster", "sentence"),
     [
-        ("", "kernel gate: counted, where it works; a round may open it for 0.20 s (ticket)"),
+        (
+            "",
+            (
+                "kernel gate: counted, where it works; a lease renewal may "
+                "open it within 0.20 s (ticket)"
+            ),
+        ),
         ('gate = "nft"', "kernel gate: counted, on every node, or it refuses to start; "),
-        ('gate = "none"', "kernel gate: none; a frozen machine's VIP may answer beyond hard"),
-        (NORMAL, "a round may open it for 0.49 s (ticket)"),
+        (
+            'gate = "none"',
+            "kernel gate: none; a frozen machine may still answer for the VIP after `hard`",
+        ),
+        (NORMAL, "a lease renewal may open it within 0.49 s (ticket)"),
         ("", "hardware watchdog: none"),
-        (WATCHED, "hardware watchdog: /dev/watchdog resets a coordinator that has stood still"),
-        ('self_fence = "sysrq"', "hardware watchdog: none; sysrq resets a node that cannot go off"),
+        (WATCHED, "hardware watchdog: /dev/watchdog resets a coordinator that has stalled"),
+        (
+            'self_fence = "sysrq"',
+            "hardware watchdog: none; sysrq resets a node that cannot release the VIPs",
+        ),
         (
             f'self_fence = "watchdog"\n{WATCHED}',
-            "has stood still for 2 s; it also resets a node that cannot go off",
+            "has stalled for 2 s; it also resets a node that cannot release the VIPs",
         ),
     ],
 )
@@ -78,8 +88,7 @@ def test_budget_names_the_protection_below_the_daemon(
     assert any(sentence in line for line in budget(loaded(tmp_path, text).config))
 
 
-def test_budget_of_own_numbers_is_not_called_a_profile(tmp_path: Path) -> None:
-    """Users who compare the values with the table must know that."""
+def test_budget_of_custom_timing_is_not_called_a_profile(tmp_path: Path) -> None:
     text = "\n".join(budget(loaded(tmp_path, f'{GOOD}[timing]\nsoft = "1s"\n').config))
     assert text.startswith("timing own, ")
     assert "1.45 s at worst" in text

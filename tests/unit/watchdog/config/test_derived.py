@@ -69,7 +69,6 @@ def test_given_numbers_replace_the_profiles(tmp_path: Path) -> None:
 
 
 def test_timing_of_a_plain_file_is_its_profile(tmp_path: Path) -> None:
-    """It does not depend on the machine."""
     config = loaded(tmp_path).config
     timing = timing_of(config.cluster, config.hooks, config.timing)
     assert timing == timing_for("default", hook=False)

@@ -12,7 +12,6 @@ from watchdog.config.load import load
 
 
 def test_good_file_is_loaded_with_its_defaults(tmp_path: Path) -> None:
-    """All optional values have a default."""
     config = loaded(tmp_path).config
     assert config.cluster.name == "pg-prod"
     assert config.cluster.authkey_file == "/etc/quorumdog/authkey"
@@ -21,15 +20,15 @@ def test_good_file_is_loaded_with_its_defaults(tmp_path: Path) -> None:
     assert config.hooks.escalation is None
 
 
-def test_load_raises_all_faults_with_exit_code_2(tmp_path: Path) -> None:
-    """`run` prints the same faults as `check`."""
+def test_load_raises_all_errors_with_exit_code_2(tmp_path: Path) -> None:
+    """`run` prints the same errors as `check`."""
     with pytest.raises(ConfigError) as caught:
         load(written(tmp_path, GOOD.replace("name", "nmae").replace("interface", "intreface")))
     assert caught.value.exit_code == 2
     assert len(caught.value.errors) == 4
 
 
-def test_faults_come_in_the_order_of_the_file(tmp_path: Path) -> None:
+def test_errors_come_in_the_order_of_the_file(tmp_path: Path) -> None:
     """Users correct them from top to bottom."""
     text = GOOD.replace("pg-prod", "PG").replace("priority", "prio").replace("eth0", "e t h")
     lines = [int(fault.where.rpartition(":")[2]) for fault in validated(tmp_path, text).errors]
@@ -54,7 +53,6 @@ def test_commented_defaults_of_the_sample_are_the_defaults(tmp_path: Path) -> No
 
 
 def test_examples_in_the_sample_are_valid_and_warn_of_nothing(tmp_path: Path) -> None:
-    """Examples must work as they are."""
     sample = (REPOSITORY / "sample.conf").read_text(encoding="utf-8")
     found = loaded(tmp_path, re.sub(r"^#(?=[\[\w])", "", sample, flags=re.MULTILINE))
     assert set(found.config.check) == {"postgres", "upstream"}
@@ -63,8 +61,7 @@ def test_examples_in_the_sample_are_valid_and_warn_of_nothing(tmp_path: Path) ->
     assert found.warnings == ()
 
 
-def test_problem_without_a_place_names_the_file(tmp_path: Path) -> None:
-    """A problem of the whole file has no line."""
+def test_problem_without_a_path_names_the_file(tmp_path: Path) -> None:
     found = loaded(tmp_path)
     assert found.locate(OptionProblem((), "x")).where == found.file
     assert found.locate(OptionProblem(("vip", "db"), "x")).where == f"{found.file}:7"

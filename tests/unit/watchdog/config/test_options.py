@@ -39,7 +39,6 @@ def test_option_is_documented_with_its_kind_and_default(option: Option) -> None:
 
 
 def test_page_documents_no_option_that_does_not_exist() -> None:
-    """The page must not have more options than the code."""
     assert sorted(documented()) == sorted(row_of(option) for option in OPTIONS.values())
 
 
@@ -59,7 +58,6 @@ def test_documented_profile_equals_the_code(row: str) -> None:
 
 
 def test_every_profile_is_documented() -> None:
-    """The page has all profiles."""
     assert {name.removesuffix("-H") for name in profile_rows()} - {"profile"} == set(PROFILES)
 
 
@@ -76,19 +74,19 @@ def test_timing_options_are_the_numbers_of_the_table() -> None:
     [
         (("nodes", "a", "prioritty"), "did you mean `priority`?"),
         (("cluster", "pki", "certs"), "did you mean `cert`?"),
-        (("cluster", "zzzzz"), "there are: name, authkey_file"),
+        (("cluster", "zzzzz"), "choose from: name, authkey_file"),
         (("cluster", "wd_port"), "it is `port` in [cluster]"),
         (("check", "pg", "heartbeat_port"), "`heartbeat_port` belongs to [lifecheck]"),
         (("nodes", "a", "on_fail"), "`on_fail` belongs to [check.*]"),
         (("cluster", "log_match"), "`log_match` belongs to [check.*]"),
         (("http", "port"), 'write listen = "127.0.0.1:8780"'),
         (("http", "agent_port"), 'write agent_check = "0.0.0.0:8781"'),
-        (("cluster", "wd_heartbeat_port"), "it is not needed: the nodes hear"),
+        (("cluster", "wd_heartbeat_port"), "it is not needed: the nodes communicate"),
         (("check", "pg", "probe[1]", "knd"), "did you mean `kind`?"),
         (("hooks", "tie_breaker"), "`tie_breaker` belongs to [cluster]"),
         (
             ("zzzzz",),
-            "there are: cluster, hooks, timing, ipc, lifecheck, http, postgresql, nodes, vip",
+            "choose from: cluster, hooks, timing, ipc, lifecheck, http, postgresql, nodes, vip",
         ),
     ],
 )

@@ -1,4 +1,4 @@
-"""A fault in one table hides no fault in another."""
+"""An error in one table hides no error in another."""
 
 from pathlib import Path
 
@@ -9,7 +9,6 @@ from watchdog.config.partial import validate_tables
 
 
 def test_valid_tables_are_kept_beside_invalid_ones() -> None:
-    """They can still be checked together."""
     made = validate_tables(
         {"cluster": {"name": "X"}, "nodes": {"a": {"address": "10.0.0.1"}}, "vip": 5}
     )
@@ -29,7 +28,7 @@ def test_one_wrong_node_makes_the_membership_unknown() -> None:
 
 
 @pytest.mark.parametrize("table", ["cluster", "hooks", "timing", "ipc", "nodes", "vip"])
-def test_rules_between_tables_still_run_beside_other_faults(table: str, tmp_path: Path) -> None:
+def test_rules_between_tables_still_run_beside_other_errors(table: str, tmp_path: Path) -> None:
     """A duplicate address is reported together with a wrong key in another table."""
     text = GOOD.replace("10.0.0.100/24", "10.0.0.11/24")
     entry = {"nodes": "[nodes.d]\naddress = 5", "vip": "[vip.x]\naddress = 5"}

@@ -82,7 +82,6 @@ def test_plan_has_the_settings_that_can_reset_the_machine(tmp_path: Path) -> Non
 
 
 def test_plan_without_a_hook_reserves_no_time_for_one(tmp_path: Path) -> None:
-    """`deesc` is 0 without a hook."""
     plan = resolve(loaded(tmp_path), "alpha")
     assert plan["timing_ms"]["deesc"] == 0
     assert plan["timing_ms"]["hard"] == 1200
@@ -110,7 +109,7 @@ def test_membership_is_the_same_on_every_node(tmp_path: Path) -> None:
 def test_listening_at_all_addresses_uses_the_family_of_the_peers(
     wanted: str, own: str, listen: str, tmp_path: Path
 ) -> None:
-    """An IPv6 socket reports 10.0.0.12 as `::ffff:10.0.0.12`, which is no member's address."""
+    """An IPv6 socket reports 10.0.0.12 as `::ffff:10.0.0.12`, which matches no member."""
     text = GOOD.replace("[nodes]", f'listen = "{wanted}"\n[nodes]').replace("10.0.0.11", own)
     assert resolve(loaded(tmp_path, text), "alpha")["node_process"]["listen"] == listen
 
@@ -129,7 +128,7 @@ def changed(folder: Path, old: str, new: str) -> set[str]:
     return {group for group in before if before[group] != after[group]}
 
 
-def test_a_difference_between_files_changes_the_digest_of_its_group(tmp_path: Path) -> None:
+def test_a_difference_between_files_changes_the_digest_of_its_table(tmp_path: Path) -> None:
     """So `status` can tell which part of the file differs."""
     assert changed(tmp_path, "priority = 3", "priority = 4") == {"nodes"}
     assert changed(tmp_path, "10.0.0.100/24", "10.0.0.101/24") == {"vip"}

@@ -22,13 +22,12 @@ def with_server(data: object, more: str = 'failover = "off"') -> str:
 
 
 def test_without_the_table_there_is_no_keeper(tmp_path: Path) -> None:
-    """Nothing of this is switched on by itself."""
     plan = resolve(loaded(tmp_path), "alpha")
     assert parse_plan(json.dumps(plan)).node.postgresql is None
 
 
 def test_every_node_has_a_keeper_and_a_witness_has_no_server(tmp_path: Path) -> None:
-    """The witness remembers which node wrote last."""
+    """The witness records which node was the last primary."""
     file = loaded(tmp_path, with_server("/srv/pg"))
     plans = [parse_plan(json.dumps(resolve(file, name))).node for name in ("alpha", "gamma")]
     assert [plan.postgresql for plan in plans] == [
@@ -48,14 +47,13 @@ def test_the_data_directory_alone_gives_the_whole_feature(
     assert server == PostgresqlPlan("/srv/pg", None, takes_over=True, lag_max_mib=limit)
 
 
-def test_a_table_without_data_is_a_fault(tmp_path: Path) -> None:
-    """No server may be guessed."""
+def test_a_table_without_data_is_an_error(tmp_path: Path) -> None:
     (fault,) = errors(tmp_path, f"{GOOD}[postgresql]\n")
     assert "postgresql.data" in fault
 
 
 def test_nodes_notice_that_one_of_them_has_no_such_table(tmp_path: Path) -> None:
-    """That node would lead with any server."""
+    """A node without the table would take the VIPs regardless of its server's role."""
     without = table_digests(loaded(tmp_path).config)["postgresql"]
     assert table_digests(loaded(tmp_path, with_server("/srv/pg")).config)["postgresql"] != without
 
@@ -69,7 +67,7 @@ def test_the_owner_of_a_missing_directory_is_unknown(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("version", "sentence"),
     [
-        (None, "no file PG_VERSION"),
+        (None, "PG_VERSION is missing"),
         ("12", "13 is the oldest"),
         ("9.6", "13 is the oldest"),
         ("15\n", ""),
@@ -82,7 +80,7 @@ def test_the_owner_of_a_missing_directory_is_unknown(tmp_path: Path) -> None:
 def test_a_directory_without_a_suitable_server_is_a_warning(
     version: str | None, sentence: str, tmp_path: Path
 ) -> None:
-    """The node could not lead, and its owner would look for the reason elsewhere."""
+    """Otherwise the node would be ineligible for no obvious reason."""
     if version is not None:
         (tmp_path / "PG_VERSION").write_text(version, encoding="ascii")
     config = loaded(tmp_path, with_server(tmp_path)).config
@@ -93,7 +91,6 @@ def test_a_directory_without_a_suitable_server_is_a_warning(
 
 
 def test_a_file_in_place_of_the_directory_is_a_warning(tmp_path: Path) -> None:
-    """With the words of the kernel."""
     file = tmp_path / "file"
     file.touch()
     config = loaded(tmp_path, with_server(file)).config
@@ -119,15 +116,15 @@ def takeover(data: Path, rejoin: str = "copy") -> str:
     [
         ("copy", 1, False, []),
         ("copy", 0, False, ["neither checksums nor wal_log_hints"]),
-        ("copy", 1, True, ["cannot be copied anew: it has tablespaces"]),
+        ("copy", 1, True, ["cannot be re-cloned: it has tablespaces"]),
         ("rewind", 0, False, ["neither checksums nor wal_log_hints"]),
         ("off", 0, True, []),
     ],
 )
-def test_what_would_keep_an_old_primary_out_is_a_warning(
+def test_what_would_prevent_a_rejoin_is_a_warning(
     rejoin: str, sums: int, has_tablespace: bool, sentences: list[str], tmp_path: Path
 ) -> None:
-    """Before the first failure it can still be changed."""
+    """The settings can still be corrected before the first failure."""
     data = tmp_path / "pg"
     (data / "global").mkdir(parents=True)
     (data / "pg_tblspc").mkdir()
@@ -142,10 +139,10 @@ def test_what_would_keep_an_old_primary_out_is_a_warning(
     assert all(sentence in what for sentence, what in zip(sentences, told, strict=True))
 
 
-def test_debians_start_at_the_boot_is_named(
+def test_debians_start_at_the_boot_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nothing is changed on a machine without a word."""
+    """quorumdog never changes `start.conf` silently."""
     data, folder = tmp_path / "pg", tmp_path / "etc/15/main"
     data.mkdir()
     folder.mkdir(parents=True)
@@ -160,7 +157,6 @@ def test_debians_start_at_the_boot_is_named(
 
 
 def test_the_table_is_a_check_of_the_service(tmp_path: Path) -> None:
-    """So nobody is asked to add one."""
     assert "nothing watches" in str(loaded(tmp_path).notices)
     assert loaded(tmp_path, with_server("/srv/pg")).notices == ()
 

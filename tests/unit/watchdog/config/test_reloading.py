@@ -50,7 +50,7 @@ def cluster(line: str) -> str:
     ],
 )
 def test_a_reload_gives_the_plan_of_a_restart(tmp_path: Path, text: str, line: str) -> None:
-    """With the digests, so that a reloaded and a restarted node agree."""
+    """That includes the digests, so that a reloaded and a restarted node agree."""
     wanted = started(tmp_path, text)
     wanted["source"]["number"] = 1
     assert after(tmp_path, text) == (wanted, [line], [])
@@ -70,7 +70,7 @@ def test_a_reload_gives_the_plan_of_a_restart(tmp_path: Path, text: str, line: s
     ],
 )
 def test_other_options_wait_for_a_restart(tmp_path: Path, old: str, new: str, name: str) -> None:
-    """Each reload names them again, and the digests stay those of what runs."""
+    """Each reload reports them again, and the digests describe the running configuration."""
     running = started(tmp_path, old)
     second = after(tmp_path, new, after(tmp_path, new, running).plan)
     assert [line.partition(":")[0] for line in second.restart] == [name]
@@ -79,7 +79,7 @@ def test_other_options_wait_for_a_restart(tmp_path: Path, old: str, new: str, na
 
 
 def test_other_nodes_in_the_file_do_not_become_members(tmp_path: Path) -> None:
-    """The node process gets them as the list of the file."""
+    """The node process receives them as `file_members`."""
     old = started(tmp_path)["node_process"]
     new = after(tmp_path, GOOD.replace("beta", "delta")).plan["node_process"]
     assert (new["members"], new["digest"]) == (old["members"], old["digest"])

@@ -1,4 +1,4 @@
-"""Rules between options: faults and warnings."""
+"""Rules between options: errors and warnings."""
 
 from pathlib import Path
 
@@ -37,11 +37,16 @@ BETWEEN = [
     ("[vip.db]", '[timing]\nmin_left = "100ms"\n[vip.db]', "I10: beacon + rtt_max = 200 + 4", 8),
     ("[vip.db]", '[timing]\nretry = ["2s", "1s"]\n[vip.db]', "retry = 2000-1000 ms", 8),
     ("[vip.db]", '[timing]\nbeacon = "0ms"\n[vip.db]', "beacon = 0 ms, must be between", 8),
-    ("[vip.db]", HOOK.format("0s"), "kills the hook before it has begun", 9),
+    ("[vip.db]", HOOK.format("0s"), "kills the hook before it can run", 9),
     ("[vip.db]", HOOK.format("1h"), "must be between", 9),
     ("[vip.db]", '[hooks]\n\nescalation_timeout = "0s"\n[vip.db]', "must be between 1", 9),
     ('"eth0"', '{ alpha = "eth0" }', "[vip.db] has no interface for `beta`", 9),
-    ('"eth0"', '{ alpha = "a", beta = "b", c = "c" }', "[vip.db] names no node: 'c'", 9),
+    (
+        '"eth0"',
+        '{ alpha = "a", beta = "b", c = "c" }',
+        "[vip.db] refers to an unknown node: 'c'",
+        9,
+    ),
 ]
 
 
@@ -85,25 +90,28 @@ w = { address = "10.0.0.9", role = "witness" }
 x = { address = "10.0.0.8", role = "witness" }"""
 DISAPPOINTING = [
     (nodes(1), ["there is only one node", "nothing can take over"]),
-    (nodes(2), ["when either one dies, nobody holds the VIP", "2 of 2", 'tie_breaker = "n0"']),
+    (nodes(2), ["when either one dies, no node holds the VIP", "2 of 2", 'tie_breaker = "n0"']),
     (nodes(2, cluster='tie_breaker = "n1"'), ["no failover from n1", "3 of 5, and n1 alone"]),
     (nodes(4), ["is even (4) and there is no tie_breaker", "3 of 4"]),
     (
         nodes(2, 'w = { address = "10.0.0.9", weight = 3 }'),
-        ["`w` alone is a quorum (3 of 5)", "the others can never elect anybody"],
+        ["`w` alone is a quorum (3 of 5)", "the others can never elect a coordinator"],
     ),
-    (nodes(1, WITNESSES), ["only one node is no witness"]),
+    (nodes(1, WITNESSES), ["only one node is not a witness"]),
     (nodes(3).partition("[vip")[0], ["neither a [vip.NAME] nor an escalation hook"]),
     (nodes(3) + '[hooks]\nde_escalation_timeout = "1s"\n', ["has no effect without"]),
     (nodes(3, cluster='timing = "watchdog"'), ["and there is none", "2.6 s instead of 1.4 s"]),
     (nodes(3, cluster='watchdog_timeout = "5s"'), ["has no effect without `watchdog_device`"]),
-    (nodes(2, 'w = { address = "fd00::9" }'), ["these two cannot talk", "the IPv4 address of `w`"]),
-    (nodes(3, cluster='listen = "fd00::1"'), ["the nodes dial addresses of IPv4"]),
+    (
+        nodes(2, 'w = { address = "fd00::9" }'),
+        ["these two cannot communicate", "the IPv4 address of `w`"],
+    ),
+    (nodes(3, cluster='listen = "fd00::1"'), ["the nodes have IPv4 addresses"]),
 ]
 
 
 @pytest.mark.parametrize(("text", "sentences"), DISAPPOINTING)
-def test_cluster_that_will_disappoint_is_warned_about(
+def test_cluster_that_is_probably_misconfigured_is_warned_about(
     text: str, sentences: list[str], tmp_path: Path
 ) -> None:
     """The cluster is safe, so it may run, but the user should know before the first failure."""
@@ -126,7 +134,6 @@ def test_cluster_that_will_disappoint_is_warned_about(
     ids=["three", "five", "four with tie-breaker", "with a device", "sysrq", "extreme", "listen"],
 )
 def test_good_cluster_gives_no_warning(text: str, tmp_path: Path) -> None:
-    """There must be no false warnings."""
     assert warnings(tmp_path, text) == ""
 
 
@@ -146,17 +153,17 @@ def test_a_link_local_vip_may_be_on_several_networks(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("address", ["10.0.0.99/2", "fd00::99/6"])
-def test_a_vip_with_a_slip_in_its_prefix_length_is_warned_about(
+def test_a_vip_with_a_mistake_in_its_prefix_length_is_warned_about(
     address: str, tmp_path: Path
 ) -> None:
     """The kernel would search a quarter of the Internet on that interface."""
     found = warnings(tmp_path, nodes(3).replace("10.0.0.99/24", address))
-    assert "a network as large as a continent" in found
+    assert "an implausibly short prefix length" in found
 
 
 def test_names_that_a_state_record_cannot_hold_are_refused(tmp_path: Path) -> None:
     """Otherwise the node would fail when it stores its first record."""
     rows = [f'{"n" * 60}{n:02} = {{ address = "10.0.0.{n + 1}" }}' for n in range(31)]
     text = '[cluster]\nname = "c"\nauthkey_file = "/k"\n[nodes]\n' + "\n".join(rows)
-    (found,) = [fault for fault in errors(tmp_path, text) if "altogether" in fault]
+    (found,) = [fault for fault in errors(tmp_path, text) if "too long in total" in fault]
     assert "use names of at most 49 characters" in found

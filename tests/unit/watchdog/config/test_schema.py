@@ -151,7 +151,9 @@ def test_wrong_value_is_refused_at_its_line(
 
 
 @pytest.mark.parametrize("path", [path for path in OPTIONS if "pki" not in path], ids=str)
-def test_misspelt_key_is_refused_with_the_right_one(path: tuple[str, ...], tmp_path: Path) -> None:
+def test_misspelled_key_is_refused_with_the_right_one(
+    path: tuple[str, ...], tmp_path: Path
+) -> None:
     """If the key were ignored, the default would apply without a message."""
     wrong = f"{path[-1]}x"
     text = with_option((*path[:-1], wrong), '"x"')
@@ -164,7 +166,7 @@ def test_misspelt_key_is_refused_with_the_right_one(path: tuple[str, ...], tmp_p
 @pytest.mark.parametrize(
     "path", [path for path, option in OPTIONS.items() if option.required], ids=str
 )
-def test_required_key_that_is_missing_is_named(path: tuple[str, ...], tmp_path: Path) -> None:
+def test_required_key_that_is_missing_is_reported(path: tuple[str, ...], tmp_path: Path) -> None:
     """The name and the addresses of a cluster have no defaults."""
     texts = {
         "cluster": '[cluster]\npki = {}\n[nodes]\na = { address = "10.0.0.1" }\n',
@@ -186,24 +188,24 @@ SENTENCES = [
     ("failback_delay = 60", 'write "60ms" or "60s"'),
     ('timing = "quick"', "choose one of default, fast, extreme, wan, watchdog"),
     ('gate = "pf"', '`cluster.gate` must be one of "auto", "nft", "none"'),
-    ('watchdog_device = "watchdog0"', "`cluster.watchdog_device` is no absolute path"),
+    ('watchdog_device = "watchdog0"', "`cluster.watchdog_device` is not an absolute path"),
     ('watchdog_timeout = "1500ms"', "must be whole seconds from 1s to 5m: 1500ms"),
     ('watchdog_timeout = "0s"', "must be whole seconds from 1s to 5m: 0ms"),
-    ('watchdog_timeout = "301s"', "the least that the device can do (`wdctl` shows it)"),
+    ('watchdog_timeout = "301s"', "the minimum of the device (`wdctl` shows it)"),
     ('self_fence = "stonith"', 'must be one of "off", "watchdog", "sysrq"'),
     ('pki = "x"', "`cluster.pki` needs a table, found the string 'x'"),
-    ('pki = { ca = "/a", cert = "b", key = "/c" }', "`cluster.pki.cert` is no absolute path"),
+    ('pki = { ca = "/a", cert = "b", key = "/c" }', "`cluster.pki.cert` is not an absolute path"),
     ('pki = { ca = "/a", cert = "/b", kay = "/c" }', "did you mean `key`?"),
     ('pki.ca = "/a"', "`cluster.pki.cert` is missing"),
     ("deesc = 5", "`de_escalation_timeout` in [hooks]"),
     ("priority = 5", "`priority` belongs to [nodes.*]"),
-    ('authkey_file = "credential:../x"', "is no valid name: '../x'"),
+    ('authkey_file = "credential:../x"', "is not a valid name: '../x'"),
     ('delegate_ip = "10.0.0.9"', "a virtual address is a [vip.NAME] table"),
 ]  # fmt: skip
 
 
 @pytest.mark.parametrize(("line", "sentence"), SENTENCES, ids=str)
-def test_fault_says_what_to_type_instead(line: str, sentence: str, tmp_path: Path) -> None:
+def test_error_says_what_to_type_instead(line: str, sentence: str, tmp_path: Path) -> None:
     """Without a hint, users would have to read the source code."""
     found = errors(tmp_path, CLUSTER.format(line=line))
     assert any(sentence in fault for fault in found), found
@@ -226,7 +228,7 @@ def test_fault_says_what_to_type_instead(line: str, sentence: str, tmp_path: Pat
         ("[hooks]\nwd_escalation_command = '/x'", "it is `escalation` in [hooks]"),
         ("[hooks]\nnotify_fault = '/x'", "it is a hook in [hooks]"),
         ("[check]\nweb = '127.0.0.1:80'", 'write `web = { tcp = "127.0.0.1:5432" }`'),
-        ("[check.x]\ntype = 'tcp'", "the key says it"),
+        ("[check.x]\ntype = 'tcp'", "the key selects the probe"),
         ("[timing]\nsitout = '1s'", "it always equals `promise`"),
         ("[timing]\nfailback_delay = '1s'", "`failback_delay` belongs to [cluster]"),
     ],
@@ -238,7 +240,6 @@ def test_wrong_table_is_refused(table: str, sentence: str, tmp_path: Path) -> No
 
 
 def test_optional_protections_may_be_switched_off_explicitly(tmp_path: Path) -> None:
-    """Optional values may also be written explicitly."""
     text = GOOD.replace(
         "[nodes]", 'gate = "none"\nself_fence = "off"\nwatchdog_device = ""\n[nodes]'
     )
@@ -260,23 +261,23 @@ def test_optional_protections_may_be_switched_off_explicitly(tmp_path: Path) -> 
         ('[[nodes]]\nname = "a"', "write a table for each, with its name: [nodes.alpha]"),
         ('vip = "10.0.0.9/24"', "write a table for each, with its name: [vip.db]"),
         ('[vip]\ndb = "10.0.0.9/24"', '`db = { address = "10.0.0.9/24", interface = "eth0" }`'),
-        ("", "has no options in it"),
-        ("port = 9000", "`port` stands before the first [table]"),
-        ('[nodes]\nA = { address = "10.0.0.1" }', "the name of [nodes.A] is no valid name"),
+        ("", "contains no options"),
+        ("port = 9000", "`port` appears before the first [table]"),
+        ('[nodes]\nA = { address = "10.0.0.1" }', "the name of [nodes.A] is not a valid name"),
         ('[nodes]\na.b = { address = "10.0.0.1" }', "unknown key `b` in [nodes.a]"),
-        ('[nodes]\na = { address = "0.0.0.0" }', "`nodes.a.address` is no address of one machine"),
+        ('[nodes]\na = { address = "0.0.0.0" }', "`nodes.a.address` is not a unicast address"),
         ('[nodes]\na = { address = "::ffff:10.0.0.11" }', "write 10.0.0.11"),
-        ('[nodes]\na = { address = "fe80::11" }', "`nodes.a.address` is an address of one link"),
+        ('[nodes]\na = { address = "fe80::11" }', "`nodes.a.address` is a link-local address"),
         ('[vip.v]\naddress = "::ffff:10.0.0.100/120"', "write 10.0.0.100/24"),
     ],
 )
 def test_wrong_shape_is_refused(text: str, sentence: str, tmp_path: Path) -> None:
-    """Any content must give a fault, never an exception."""
+    """Any content must give an error, never an exception."""
     assert any(sentence in fault for fault in errors(tmp_path, text))
 
 
-def test_all_faults_are_reported_at_once(tmp_path: Path) -> None:
-    """Otherwise users would have to run `check` once for each fault."""
+def test_all_errors_are_reported_at_once(tmp_path: Path) -> None:
+    """Otherwise users would have to run `check` once for each error."""
     text = '[cluster]\nname = "X"\nport = "a"\nfoo = 1\n[nodes]\na = { address = "x", b = 1 }\n[x]'
     assert len(errors(tmp_path, text)) == 6
 
@@ -292,12 +293,12 @@ def test_more_nodes_than_a_message_holds_are_refused(tmp_path: Path) -> None:
 def test_secret_in_the_file_is_refused_and_never_shown(key: str, tmp_path: Path) -> None:
     """Error messages end up in terminal histories and tickets."""
     found = errors(tmp_path, CLUSTER.format(line=f'{key} = "hunter2hunter2"'))
-    assert "`authkey_file` names one" in found[0]
+    assert "set `authkey_file` to a file" in found[0]
     assert "hunter2" not in "".join(found)
 
 
 def test_key_written_into_authkey_file_is_never_shown(tmp_path: Path) -> None:
     """Some users write the key itself into this option."""
     found = errors(tmp_path, CLUSTER.format(line='authkey_file = "hunter2hunter2"'))
-    assert "is no absolute path" in found[0]
+    assert "is not an absolute path" in found[0]
     assert "hunter2" not in "".join(found)

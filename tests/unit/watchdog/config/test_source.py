@@ -11,7 +11,7 @@ from watchdog.config.source import FILE_SIZE_MAX
 
 
 def test_flag_beats_environment_beats_file_beats_default(tmp_path: Path) -> None:
-    """A value that is easier to change goes first."""
+    """The source that is easier to change takes precedence."""
     port_9001 = GOOD.replace("[nodes]", "port = 9001\n[nodes]")
     env = {"QUORUMDOG__CLUSTER__PORT": "9002"}
     assert loaded(tmp_path).config.cluster.port == 9000
@@ -53,13 +53,15 @@ def test_variable_reaches_a_named_table(tmp_path: Path) -> None:
         ("CLUSTER__PORT", "x", "needs an integer, found the string 'x'"),
         ("CLUSTER__PORT", "1\nx = 2", "needs an integer"),
         ("CLUSTER__PROT", "1", "did you mean `port`?"),
-        ("CLUSTER__AUTHKEY", "hunter2", "`authkey_file` names one"),
+        ("CLUSTER__AUTHKEY", "hunter2", "set `authkey_file` to a file"),
         ("CLUSTR__PORT", "1", "did you mean `cluster`?"),
         ("NODES__DELTA__PRIORITY", "1", "`nodes.delta.address` is missing"),
     ],
 )
-def test_wrong_variable_is_named(variable: str, value: str, sentence: str, tmp_path: Path) -> None:
-    """A fault in a variable has no line, so it has the name of the variable."""
+def test_wrong_variable_is_reported(
+    variable: str, value: str, sentence: str, tmp_path: Path
+) -> None:
+    """An error in a variable has no line, so it has the name of the variable."""
     (fault,) = validated(tmp_path, GOOD, {f"QUORUMDOG__{variable}": value}).errors
     assert sentence in str(fault)
     assert fault.where.startswith(f"environment QUORUMDOG__{variable}")
@@ -77,8 +79,8 @@ def test_wrong_variable_is_named(variable: str, value: str, sentence: str, tmp_p
         ("QUORUMDOG_OLD_COORDINATOR", ""),
     ],
 )
-def test_a_misspelt_variable_is_reported(variable: str, right: str, tmp_path: Path) -> None:
-    """Otherwise it would be ignored without a message. Variables of hooks are no options."""
+def test_a_misspelled_variable_is_reported(variable: str, right: str, tmp_path: Path) -> None:
+    """Otherwise it would be ignored silently. Hook variables are not options."""
     found = loaded(tmp_path, env={variable: "9001"})
     assert found.config.cluster.port == 9000
     assert [fault.hint for fault in found.warnings] == [f"write {right}"] * bool(right)
@@ -99,8 +101,8 @@ def test_variable_finds_a_node_whose_name_no_variable_can_have(tmp_path: Path) -
     assert loaded(tmp_path, text, env).config.nodes["node-1"].priority == 7
 
 
-def test_quotes_and_blanks_around_a_value_are_ignored(tmp_path: Path) -> None:
-    """Env files keep quotes, and people write blanks around `=`."""
+def test_quotes_and_spaces_around_a_value_are_ignored(tmp_path: Path) -> None:
+    """Env files keep quotes, and people write spaces around `=`."""
     env = {"QUORUMDOG__CLUSTER__PORT": '"9001"', "QUORUMDOG__CLUSTER__NAME": "'shop'"}
     flags = {"cluster.data_dir ": " /data"}
     config = load(written(tmp_path, GOOD), env=env, flags=flags).config
@@ -116,7 +118,6 @@ def test_file_is_read_as_windows_saves_it(tmp_path: Path) -> None:
 
 
 def test_odd_character_in_a_valid_value_is_a_warning(tmp_path: Path) -> None:
-    """The warning has the right line."""
     text = f'{GOOD}[check.c]\nprocess = "sleep\u00a07200"\n'
     (warning,) = loaded(tmp_path, text).warnings
     assert warning.where.endswith(":11")
@@ -124,7 +125,7 @@ def test_odd_character_in_a_valid_value_is_a_warning(tmp_path: Path) -> None:
 
 
 def test_variable_below_a_single_value_is_refused(tmp_path: Path) -> None:
-    """`cluster.name` is no table, so it cannot contain `x`."""
+    """`cluster.name` is not a table, so it cannot contain `x`."""
     with pytest.raises(ConfigError, match="`name` is a single value"):
         validated(tmp_path, GOOD, {"QUORUMDOG__CLUSTER__NAME__X": "1"})
 
@@ -132,14 +133,14 @@ def test_variable_below_a_single_value_is_refused(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "line", "sentence"),
     [
-        ("[cluster\n", 1, "is no valid TOML"),
-        ('[cluster]\nname = "x\n', 2, "is no valid TOML"),
-        ("[a]\n[b]\n[a]\n", 3, "is no valid TOML"),
-        ("[a]\nx = 1\nx = 2\n", 3, "is no valid TOML"),
-        ("x = 2020-13-01\n", 1, "is no valid TOML"),
+        ("[cluster\n", 1, "is not valid TOML"),
+        ('[cluster]\nname = "x\n', 2, "is not valid TOML"),
+        ("[a]\n[b]\n[a]\n", 3, "is not valid TOML"),
+        ("[a]\nx = 1\nx = 2\n", 3, "is not valid TOML"),
+        ("x = 2020-13-01\n", 1, "is not valid TOML"),
     ],
 )
-def test_broken_toml_is_a_fault_at_its_line(
+def test_broken_toml_is_an_error_at_its_line(
     text: str, line: int, sentence: str, tmp_path: Path
 ) -> None:
     """The exit code is 2, because the file was readable."""
@@ -153,11 +154,11 @@ def test_broken_toml_is_a_fault_at_its_line(
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ("x = " + "[" * 5000, "has hundreds of brackets inside each other"),
-        ("x = " + "1" * 5000, "has a value that cannot be: Exceeds the limit"),
+        ("x = " + "[" * 5000, "has too many nested brackets"),
+        ("x = " + "1" * 5000, "has an invalid value: Exceeds the limit"),
     ],
 )
-def test_toml_that_the_library_chokes_on_is_a_fault_as_well(
+def test_toml_that_the_library_chokes_on_is_an_error_as_well(
     text: str, sentence: str, tmp_path: Path
 ) -> None:
     """For these texts `tomllib` raises other exceptions than its own."""
@@ -165,9 +166,9 @@ def test_toml_that_the_library_chokes_on_is_a_fault_as_well(
         validated(tmp_path, text)
 
 
-def test_variable_that_is_no_text_or_too_deep_is_a_fault(tmp_path: Path) -> None:
+def test_variable_that_is_not_text_or_too_deep_is_an_error(tmp_path: Path) -> None:
     """The environment may contain any bytes."""
-    with pytest.raises(ConfigError, match="environment QUORUMDOG__HOOKS__ESCALATION: is no UTF-8"):
+    with pytest.raises(ConfigError, match="environment QUORUMDOG__HOOKS__ESCALATION: is not UTF-8"):
         validated(tmp_path, GOOD, {"QUORUMDOG__HOOKS__ESCALATION": "\udcff"})
     for value in ("[" * 5000, "[" + "1" * 5000 + "]"):
         (fault,) = validated(tmp_path, GOOD, {"QUORUMDOG__HOOKS__ESCALATION": value}).errors
@@ -182,7 +183,7 @@ def test_file_that_is_missing_a_directory_or_binary_cannot_be_read(tmp_path: Pat
     for name, sentence in [
         ("missing", "cannot be read: No such file"),
         (".", "cannot be read: Is a directory"),
-        ("binary", "binary:2: is no UTF-8 text"),
+        ("binary", "binary:2: is not UTF-8 text"),
         ("large", "a configuration has at most"),
     ]:
         with pytest.raises(ConfigError, match=sentence) as caught:

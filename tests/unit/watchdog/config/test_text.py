@@ -18,8 +18,8 @@ def test_a_text_with_a_byte_order_mark_is_read(encoding: str) -> None:
 @pytest.mark.parametrize(
     ("raw", "line", "sentence"),
     [
-        (TEXT.encode("cp1252"), 2, "of another encoding, such as Windows-1252"),
-        (TEXT.encode("utf-16-le"), 2, "is no UTF-8 text"),
+        (TEXT.encode("cp1252"), 2, "its encoding may be Windows-1252"),
+        (TEXT.encode("utf-16-le"), 2, "is not UTF-8 text"),
         ("[cluster]\n".encode("utf-16-le"), 1, "UTF-16 without a byte-order mark"),
         (b"\x7fELF\x02\x80\x81", 1, "is this the right file?"),
     ],

@@ -83,7 +83,7 @@ def test_outage_is_the_tables_within_its_rounding(row: tuple[str, bool, str]) ->
     ],
 )
 def test_gate_raises_the_ticket_without_rt(profile: str, scheduling: str, ticket: int) -> None:
-    """I6: a ticket must last for a round trip and two late wake-ups; I2 then raises `hard`."""
+    """I6: a ticket must cover a round trip and two scheduling delays; I2 then raises `hard`."""
     found = timing.timing_for(profile, hook=False, scheduling=scheduling, gate=True)
     ms = timing.in_ms(found)
     assert ms["ticket"] == ticket
@@ -134,7 +134,7 @@ BROKEN = [
 
 
 @pytest.mark.parametrize(("given", "scheduling", "text"), BROKEN, ids=str)
-def test_broken_inequality_is_named_with_its_numbers(
+def test_broken_inequality_is_reported_with_its_numbers(
     given: dict[str, int], scheduling: str, text: str
 ) -> None:
     """The message alone must be enough to correct the file."""
@@ -201,7 +201,7 @@ def test_slow_scheduling_with_a_gate_breaks_no_inequality(profile: str, scheduli
     ("profile", "scheduling"), [("fast", "normal"), ("extreme", "nice"), ("extreme", "normal")]
 )
 def test_profile_too_quick_for_its_scheduling_is_refused(profile: str, scheduling: str) -> None:
-    """Three lost beacons and one late wake-up must fit; fast needs rt or nice, extreme needs rt."""
+    """Three lost beacons and one scheduling delay must fit into `soft`."""
     numbers = timing.timing_for(profile, hook=False, scheduling=scheduling)
     found = timing.violations(numbers, scheduling=scheduling, gate=False)
     assert found[0].startswith("I1: ")
@@ -218,7 +218,7 @@ def test_profile_too_quick_for_its_scheduling_is_refused(profile: str, schedulin
 def test_unknown_name_is_refused(
     profile: str, scheduling: str, given: dict[str, int], text: str
 ) -> None:
-    """If a misspelt name were ignored, the profile's number would apply without a message."""
+    """If a misspelled name were ignored, the profile's number would apply without a message."""
     with pytest.raises(ValueError, match="unknown") as caught:
         timing.timing_for(profile, hook=False, scheduling=scheduling, overrides_ms=given)
     assert text in str(caught.value)

@@ -75,7 +75,7 @@ def test_command_is_a_path_or_an_array() -> None:
     assert values.read_command(["/bin/x", "a b", ""]) == ("/bin/x", "a b", "")
 
 
-def test_command_with_blanks_is_refused_with_the_array() -> None:
+def test_command_with_spaces_is_refused_with_the_array() -> None:
     """The hint can be copied into the file."""
     with pytest.raises(PydanticCustomError) as caught:
         values.read_command("/bin/x -y z")

@@ -18,7 +18,7 @@ def parsed(**changes: Any) -> Plan:
     return parse_plan(json.dumps(plan_json("alpha", NAMES, 9000) | changes))
 
 
-def test_timing_is_taken_number_by_number() -> None:
+def test_timing_is_decoded_field_by_field() -> None:
     """A number that lands in another field would be a lease of another length."""
     timing = parsed().timing
     retry = TIMING_MS["retry"]
@@ -30,14 +30,13 @@ def test_timing_is_taken_number_by_number() -> None:
 
 
 def test_peers_are_the_members_without_this_node() -> None:
-    """A node does not connect to itself."""
     node = plan_for("beta", NAMES, 9000).node
     assert [peer.name for peer in node.peers] == ["alpha", "gamma"]
     assert (node.listen, node.port) == ("127.0.0.2", 9000)
 
 
 def test_vips_and_hooks_are_read() -> None:
-    """The guardian runs what is here, never what a packet says."""
+    """The guardian runs only commands from the plan, never from a packet."""
     hooks = {
         "escalation": ["/etc/hook", "a b"],
         "de_escalation": None,
@@ -54,7 +53,7 @@ def test_vips_and_hooks_are_read() -> None:
 
 
 def test_a_witness_shows_the_vips_and_holds_none() -> None:
-    """Its guardian needs no privileges; `status` names them on every node."""
+    """A witness's guardian needs no privileges; `status` lists the VIPs on every node."""
     plan = parsed(witness=True)
     assert plan.vips
     assert plan.held_vips == ()
@@ -80,7 +79,7 @@ def test_optional_parts_are_read_when_they_are_there() -> None:
 
 
 def test_the_control_socket_and_the_members_ports_are_read() -> None:
-    """The control socket answers with both; its key is a file, whose contents are in no plan."""
+    """The plan has the path of the socket's key file, never its contents."""
     table = plan_json("alpha", NAMES, 9000)
     table["node_process"]["ipc"]["authkey_file"] = "/etc/q/key"
     table["node_process"]["ipc"]["group"] = "ops"
@@ -90,15 +89,14 @@ def test_the_control_socket_and_the_members_ports_are_read() -> None:
     assert [member.pgpool_port for member in node.members] == [9999, 9999, 9999]
 
 
-def test_a_plan_of_another_schema_is_refused_with_the_way_out() -> None:
+def test_a_plan_of_another_schema_is_refused_with_a_remedy() -> None:
     """After an upgrade in place the guardian may still be the old one, and its plan too."""
     with pytest.raises(ValueError, match=r"plan schema 2 is not 1: restart the service"):
         parsed(schema=2)
 
 
 @pytest.mark.parametrize("name", ["vips", "timing_ms", "node_process"])
-def test_a_plan_without_a_part_is_our_own_bug(name: str) -> None:
-    """Nothing is filled in."""
+def test_a_plan_without_a_required_key_raises(name: str) -> None:
     table = plan_json("alpha", NAMES, 9000)
     del table[name]
     with pytest.raises(KeyError, match=name):

@@ -116,7 +116,7 @@ def test_all_faults_of_the_file_are_reported(tmp_path: Path) -> None:
     """As with every command that reads the whole file."""
     found = tried(tmp_path, "[check.c]\nload = 0\nevery = 5")
     assert found.exit_code == 2
-    assert "2 faults; nothing was done" in found.output
+    assert "2 errors; nothing was done" in found.output
 
 
 @pytest.mark.parametrize("user", ["no-such-user", "nobody"])

@@ -18,7 +18,7 @@ def broken(folder: Path, name: str = "file") -> str:
 
 
 def test_a_daemon_of_an_earlier_version_needs_a_restart(tmp_path: Path) -> None:
-    """It gets nothing but the one request."""
+    """The old daemon receives only the reload request."""
     with ScriptedDaemon(tmp_path / SOCKET, lambda _: bad("unknown verb; known: status")) as daemon:
         found = run("reload", "--config", broken(tmp_path))
     assert (found.exit_code, len(daemon.heard)) == (1, 1)
@@ -27,7 +27,7 @@ def test_a_daemon_of_an_earlier_version_needs_a_restart(tmp_path: Path) -> None:
 
 
 def test_only_the_file_of_the_daemon_can_be_reloaded(tmp_path: Path) -> None:
-    """A link to it is that file; an edited copy is not."""
+    """A symlink to the daemon's file is accepted; an edited copy is not."""
     own = broken(tmp_path)
     (tmp_path / "link").symlink_to(own)
 
@@ -43,7 +43,6 @@ def test_only_the_file_of_the_daemon_can_be_reloaded(tmp_path: Path) -> None:
 
 
 def test_a_pid_of_another_program_is_refused(tmp_path: Path) -> None:
-    """No other daemon is reloaded in its place."""
     found = run("reload", "--config", broken(tmp_path), "--pid", str(os.getpid()))
     assert found.exit_code == 3
-    assert "is no running quorumdog" in found.stderr
+    assert "is not a running quorumdog daemon" in found.stderr

@@ -21,7 +21,7 @@ def started(folder: Path, more: str = "", *settings: str) -> dict[str, Any]:
 def test_flags_and_variables_of_the_start_still_count(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise the first reload would take them back."""
+    """Otherwise the first reload would revert them."""
     monkeypatch.setenv("QUORUMDOG__CLUSTER__FAILBACK", "auto")
     plan, report = reread(started(tmp_path, "", "cluster.log_format=json"))
     assert (plan["node"], plan["log_json"], plan["node_process"]["failback"]) == ("b", True, True)
@@ -31,15 +31,15 @@ def test_flags_and_variables_of_the_start_still_count(
 @pytest.mark.parametrize(
     ("more", "code", "words"),
     [
-        ('[ipc]\ngroup = "no-such-group"', 2, "no group is called"),
+        ('[ipc]\ngroup = "no-such-group"', 2, "the group no-such-group does not exist"),
         ('[ipc]\nauthkey_file = "/dev/null"', 2, "is empty"),
         ('de_escalation = "/bin/true"', 1, "standbys first"),
         ("".join(f"unknown{n} = 1\n" for n in range(1500)), 2, " more"),
     ],
     ids=["group", "key", "hook", "many"],
 )
-def test_a_fault_gives_no_plan(tmp_path: Path, more: str, code: int, words: str) -> None:
-    """The report fits into one message, however many faults there are."""
+def test_an_error_gives_no_plan(tmp_path: Path, more: str, code: int, words: str) -> None:
+    """The report fits into one message, however many errors there are."""
     running = started(tmp_path)
     configured(tmp_path, more)
     plan, report = reread(running)
@@ -48,7 +48,7 @@ def test_a_fault_gives_no_plan(tmp_path: Path, more: str, code: int, words: str)
     assert len(json.dumps(report)) < MESSAGE_SIZE_MAX // 4
 
 
-def test_a_file_without_this_node_or_no_file_is_refused(tmp_path: Path) -> None:
+def test_a_file_without_this_node_or_not_a_file_is_refused(tmp_path: Path) -> None:
     """The exit codes are those of `check`."""
     running, file = started(tmp_path), tmp_path / "quorumdog.conf"
     file.write_text(file.read_text().replace("b = {", "c = {"))
@@ -58,7 +58,7 @@ def test_a_file_without_this_node_or_no_file_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_port_of_another_program_is_refused(tmp_path: Path) -> None:
-    """The port that the daemon has already is no such port."""
+    """The daemon's own current port does not count as taken."""
     with socket.create_server(("127.0.0.1", 0)) as taken:
         without = started(tmp_path)
         serving = started(tmp_path, f'[http]\nlisten = "127.0.0.1:{taken.getsockname()[1]}"')
@@ -78,7 +78,7 @@ def test_a_port_of_another_program_is_refused(tmp_path: Path) -> None:
 def test_a_new_or_changed_check_without_its_program_is_refused(
     tmp_path: Path, options: str
 ) -> None:
-    """It could move the VIPs. An unchanged one must not prevent other changes."""
+    """A broken check could move the VIPs. An unchanged one must not block other changes."""
     without = started(tmp_path)
     working = started(tmp_path, '[check.web]\ncommand = ["/bin/true"]')
     unchanged = started(tmp_path, f"[check.web]\n{options}")
@@ -89,7 +89,7 @@ def test_a_new_or_changed_check_without_its_program_is_refused(
     assert any("/no/such" in line for line in reread(unchanged)[1]["warnings"])
 
 
-def test_a_doubt_about_a_program_that_starts_is_only_a_warning(tmp_path: Path) -> None:
+def test_a_flaw_in_a_program_that_can_start_is_only_a_warning(tmp_path: Path) -> None:
     """The script may work as it is."""
     running, script = started(tmp_path), tmp_path / "script"
     script.write_bytes(b"#!/bin/sh\n# a comment\r\ntrue\n")

@@ -48,8 +48,7 @@ def test_the_audit_rules_show_whether_the_gate_is_recorded(
         assert audit.records(ours) == expected
 
 
-def test_a_user_without_the_right_to_ask_gets_no_answer() -> None:
-    """Then the caller looks for the daemon."""
+def test_a_user_without_privileges_gets_no_answer() -> None:
     ours, kernel = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
     with ours, kernel:
         kernel.send(netlink.request(netlink.NLMSG_ERROR, 0, 1, struct.pack("=i", -1)))
@@ -58,14 +57,13 @@ def test_a_user_without_the_right_to_ask_gets_no_answer() -> None:
 
 
 def test_asking_this_machine_never_fails() -> None:
-    """For any user, and in a container."""
     assert audit.is_recorded() in {True, False}
 
 
 def test_the_warning_has_the_amount_and_the_remedy(tmp_path: Path) -> None:
-    """The rule only excludes records of this program, none of people who have logged in."""
+    """The suggested rule excludes only this program's records, not those of logged-in users."""
     problem = audit.audit_problem(load(configured(tmp_path)).config)
-    assert "its log grows by 0.5 GB a day" in problem.what
+    assert "its audit log grows by 0.5 GB a day" in problem.what
     assert (
         "auditctl -a always,exclude -F msgtype=NETFILTER_CFG -F auid=unset -F exe=/" in problem.hint
     )

@@ -20,7 +20,7 @@ NODES = [{"name": name, "rtt_ms": rtt_ms} for name, rtt_ms in ROUND_TRIPS.items(
         ("default", bad("not for you"), False),
     ],
 )
-def test_distances_that_a_timing_does_not_bear_are_a_warning(
+def test_round_trips_too_long_for_the_timing_are_a_warning(
     timing: str, answer: bytes, is_said: bool, tmp_path: Path
 ) -> None:
     """The file alone does not show how far apart the nodes are."""

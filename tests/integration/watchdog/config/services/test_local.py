@@ -30,15 +30,14 @@ def test_the_meta_data_gives_what_the_file_does_not(tmp_path) -> None:
     assert app.monitors == ((0, 5000, 30_000), (10, 60_000, 40_000))
 
 
-def test_the_file_comes_before_the_meta_data(tmp_path) -> None:
-    """Its times are only advice."""
+def test_the_file_overrides_the_meta_data(tmp_path) -> None:
     lines = 'where="coordinator"\nstop_timeout="3s"\nevery="1s"\nlevels=[0,{level=20,timeout="2s"}]'
     (app,) = planned(with_agent(tmp_path, lines)).services
     assert (app.where, app.stop_timeout_ms) == ("coordinator", 3000)
     assert app.monitors == ((0, 1000, 30_000), (20, 120_000, 2000))
 
 
-def test_a_misspelt_parameter_is_shown_with_those_that_exist(tmp_path) -> None:
+def test_a_misspelled_parameter_is_shown_with_those_that_exist(tmp_path) -> None:
     """The agent would ignore it."""
     wrong, missing = service_problems(with_agent(tmp_path, "params.devise = 1").config, "alpha")
     assert wrong.hint == "did you mean `device`? its parameters are: device, pidfile, test20url"
@@ -49,8 +48,8 @@ def test_a_misspelt_parameter_is_shown_with_those_that_exist(tmp_path) -> None:
     ("mode", "said"),
     [(0o644, "not executable"), (0o777, "writable by others"), (0o755, "cannot be read")],
 )
-def test_an_agent_that_cannot_be_used_is_a_fault(mode, said, tmp_path) -> None:
-    """Otherwise it would show at the first failover."""
+def test_an_agent_that_cannot_be_used_is_an_error(mode, said, tmp_path) -> None:
+    """Otherwise the error would only appear at the first failover."""
     file = with_agent(tmp_path, xml="usage")
     (tmp_path / "agent").chmod(mode)
     (problem,) = service_problems(file.config, "alpha")
@@ -58,7 +57,6 @@ def test_an_agent_that_cannot_be_used_is_a_fault(mode, said, tmp_path) -> None:
 
 
 def test_only_a_witness_needs_no_agent(tmp_path) -> None:
-    """It runs no services."""
     file = loaded(tmp_path, f'{GOOD}[service.app]\nagent = "ocf:heartbeat:Nothing"')
     (problem,) = service_problems(file.config, "alpha")
     assert problem.what.startswith("unknown agent ocf:heartbeat:Nothing")
@@ -67,7 +65,7 @@ def test_only_a_witness_needs_no_agent(tmp_path) -> None:
 
 
 def test_each_node_is_fenced_with_the_common_parameters_and_its_own(tmp_path) -> None:
-    """They are in no digest, which other nodes could compare with guessed passwords."""
+    """Parameters are in no digest, which other nodes could compare with guessed passwords."""
     lines = 'fence = "/f"\nfence_params = { password = "x", beta = { plug = 2 } }\n[nodes]'
     file = loaded(tmp_path, GOOD.replace("[nodes]", lines))
     assert planned(file).fence.params["beta"] == {"password": "x", "plug": "2"}
@@ -76,7 +74,7 @@ def test_each_node_is_fenced_with_the_common_parameters_and_its_own(tmp_path) ->
 
 @pytest.mark.parametrize(("plug", "count"), [("1", 1), ("{node}", 0)])
 def test_a_fence_agent_with_arguments_must_be_told_its_target(plug, count, tmp_path) -> None:
-    """It does not read its standard input then."""
+    """A fence agent with arguments does not read its standard input."""
     lines = f'fence = ["/usr/sbin/fence_apc", "--plug={plug}"]\n[nodes]'
     config = loaded(tmp_path, GOOD.replace("[nodes]", lines)).config
     assert len(list(service_warnings(config, "alpha"))) == count
@@ -85,8 +83,8 @@ def test_a_fence_agent_with_arguments_must_be_told_its_target(plug, count, tmp_p
 @pytest.mark.parametrize(
     ("agent", "what"), [("podman", "a container"), ("Xen", "a virtual machine")]
 )
-def test_an_agent_whose_work_no_kill_ends_is_a_warning(agent, what, tmp_path) -> None:
-    """After a lost lease it would run on two nodes."""
+def test_an_agent_whose_resource_survives_a_kill_is_a_warning(agent, what, tmp_path) -> None:
+    """After a lost lease the resource would run on two nodes."""
     config = loaded(tmp_path, f'{GOOD}[service.app]\nagent = "ocf:{tmp_path}/{agent}"').config
     (warning,) = service_warnings(config, "alpha")
     assert "[service.app] can run on two nodes" in warning.what
@@ -104,7 +102,9 @@ def test_an_agent_whose_work_no_kill_ends_is_a_warning(agent, what, tmp_path) ->
     ],
     ids=["fence", "watchdog", "everywhere", "processes"],
 )
-def test_no_fencing_is_asked_for_where_none_is_missing(cluster, service, tmp_path) -> None:
-    """A warning that cannot be ended is soon ignored."""
+def test_no_fencing_warning_where_fencing_is_unnecessary_or_configured(
+    cluster, service, tmp_path
+) -> None:
+    """A warning that cannot be resolved is soon ignored."""
     text = GOOD.replace("[nodes]", f"{cluster}\n[nodes]") + f"[service.app]\n{service}"
     assert not list(service_warnings(loaded(tmp_path, text).config, "alpha"))

@@ -36,7 +36,7 @@ def test_faults_go_to_stderr_and_end_the_program(
     printed = capsys.readouterr()
     assert printed.out == ""
     assert "quorumdog.conf:12: " in printed.err
-    assert printed.err.endswith("1 fault; nothing was done\n")
+    assert printed.err.endswith("1 error; nothing was done\n")
 
 
 def test_good_file_is_returned(tmp_path: Path) -> None:

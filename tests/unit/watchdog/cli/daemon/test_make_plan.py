@@ -38,7 +38,7 @@ def test_node_must_be_known(
 def test_weak_key_and_missing_certificates_are_reported_together(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """All faults are reported at once here too."""
+    """All errors are reported at once here too."""
     file = configured(tmp_path, key=b"x" * 40)
     text = Path(file).read_text()
     pki = 'pki = { ca = "/nowhere/ca", cert = "/nowhere/cert", key = "/nowhere/key" }'
@@ -51,7 +51,7 @@ def test_weak_key_and_missing_certificates_are_reported_together(
 def test_dropped_member_is_refused_and_an_added_one_is_an_alarm(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The stored members count until the operator accepts the change."""
+    """The stored members apply until the operator accepts the change."""
     file = configured(tmp_path)
     write_state(tmp_path)
     text = Path(file).read_text()

@@ -9,15 +9,14 @@ import watchdog
 from watchdog.cli.daemon.run import check_package, store_addresses
 
 
-def test_package_of_our_own_passes() -> None:
-    """The installed package is complete."""
+def test_an_intact_package_passes() -> None:
     check_package()
 
 
-def test_another_project_of_our_name_is_refused_with_the_way_out(
+def test_the_pypi_watchdog_package_is_refused_with_a_remedy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """PyPI's `watchdog` installs its modules into the same folder."""
+    """PyPI's `watchdog` installs its modules into the same directory."""
     (tmp_path / "observers.py").touch()
     monkeypatch.setattr(watchdog, "__path__", [*watchdog.__path__, str(tmp_path)])
     with pytest.raises(SystemExit) as caught:
@@ -28,7 +27,7 @@ def test_another_project_of_our_name_is_refused_with_the_way_out(
     assert "make install" in said
 
 
-def test_data_directory_is_made_and_the_members_addresses_kept(tmp_path: Path) -> None:
+def test_data_directory_is_created_and_member_addresses_are_stored(tmp_path: Path) -> None:
     """So the next start can notice a member that has moved."""
     plan = {
         "data_dir": str(tmp_path / "deep" / "data"),
@@ -40,8 +39,8 @@ def test_data_directory_is_made_and_the_members_addresses_kept(tmp_path: Path) -
     assert kept["members"] == {"alpha": "10.0.0.11"}
 
 
-def test_members_addresses_that_cannot_be_kept_are_a_warning(tmp_path: Path) -> None:
-    """A full disk must not stop one node after the other at their restarts."""
+def test_members_addresses_that_cannot_be_stored_are_a_warning(tmp_path: Path) -> None:
+    """A full disk must not prevent each node in turn from restarting."""
     (tmp_path / "addresses.json").mkdir()
     plan = {
         "data_dir": str(tmp_path),
@@ -53,7 +52,7 @@ def test_members_addresses_that_cannot_be_kept_are_a_warning(tmp_path: Path) -> 
     assert warning.startswith(f"cannot write to {tmp_path}: Is a directory; ")
 
 
-def test_data_directory_that_cannot_be_made_is_exit_2(
+def test_data_directory_that_cannot_be_created_is_exit_2(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A node that cannot store its vote must not start."""

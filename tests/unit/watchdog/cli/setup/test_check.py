@@ -15,7 +15,6 @@ file = "/"
 
 
 def test_without_a_subcommand_the_whole_file_is_checked(tmp_path: Path) -> None:
-    """As in all earlier versions."""
     result = run("check", "--config", configured(tmp_path, CHECKS), "--node", "a")
     assert result.exit_code == 0
     assert "ok (3 nodes, quorum 2 of 3, this is a)" in result.output
@@ -42,15 +41,13 @@ def test_a_check_may_have_the_name_of_a_subcommand(name: str, place: str, tmp_pa
 
 
 def test_a_name_without_a_subcommand_gets_a_hint() -> None:
-    """This is what people type first."""
     result = run("check", "postgres")
     assert result.exit_code == 2
     assert "`quorumdog check test postgres`" in result.output
     assert "only test, set, reset" in result.output
 
 
-def test_help_explains_the_words() -> None:
-    """The help shows the exit codes of each one."""
+def test_help_explains_the_subcommands() -> None:
     for word in ("test", "set", "reset"):
         assert f"\n  {word} " in run("check", "--help").output
         assert "Exit code: 0" in run("check", word, "--help").output

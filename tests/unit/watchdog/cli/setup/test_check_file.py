@@ -1,4 +1,4 @@
-"""`check`: faults, warnings, the time budget, and four exit codes."""
+"""`check`: errors, warnings, the time budget, and four exit codes."""
 
 import os
 from pathlib import Path
@@ -28,8 +28,7 @@ def test_good_file_is_ok_and_gets_its_time_budget(tmp_path: Path) -> None:
     assert "warning" not in output
 
 
-def test_all_faults_are_printed_with_their_lines(tmp_path: Path) -> None:
-    """The exit code is 2."""
+def test_all_errors_are_printed_with_their_lines(tmp_path: Path) -> None:
     code, output = check(configured(tmp_path, 'order = "both"\nuser = 5\n[nodez]\n'))
     assert code == 2
     for line, text in [
@@ -39,7 +38,7 @@ def test_all_faults_are_printed_with_their_lines(tmp_path: Path) -> None:
     ]:
         assert f"quorumdog.conf:{line}: " in output
         assert text in output
-    assert output.endswith("3 faults\n")
+    assert output.endswith("3 errors\n")
     assert "time budget" not in output
 
 
@@ -60,7 +59,7 @@ def test_warnings_count_only_when_asked(tmp_path: Path) -> None:
     assert check(configured(tmp_path), "--strict")[0] == 0
 
 
-def test_weak_key_is_a_fault(tmp_path: Path) -> None:
+def test_weak_key_is_an_error(tmp_path: Path) -> None:
     """`run` would refuse it, so `check` must do so too."""
     code, output = check(configured(tmp_path, key=b"x" * 40))
     assert code == 2
@@ -75,8 +74,7 @@ def test_fingerprint_of_the_key_is_printed_to_be_compared(tmp_path: Path) -> Non
     assert "e1d7-6462" in check(configured(tmp_path, key=KEY.hex().encode() + b"\r\n"))[1]
 
 
-def test_guessable_key_that_was_always_taken_is_a_warning(tmp_path: Path) -> None:
-    """The cluster still works with it."""
+def test_guessable_key_that_earlier_versions_accepted_is_a_warning(tmp_path: Path) -> None:
     code, output = check(configured(tmp_path, key="passwort passwort grün 1234567890".encode()))
     assert code == 0
     assert "is text, which can be guessed" in output
@@ -90,8 +88,7 @@ def test_hook_that_cannot_run_is_a_warning(tmp_path: Path) -> None:
     assert "the de_escalation hook /nowhere/x cannot be run" in output
 
 
-def test_flag_replaces_an_option_and_is_named_in_faults(tmp_path: Path) -> None:
-    """So a change can be tried without an edit."""
+def test_flag_replaces_an_option_and_is_reported_in_errors(tmp_path: Path) -> None:
     file = configured(tmp_path)
     assert "0.92 s at worst" not in check(file)[1]
     code, output = check(file, "--set", "cluster.port=0")
@@ -100,12 +97,12 @@ def test_flag_replaces_an_option_and_is_named_in_faults(tmp_path: Path) -> None:
     assert check(file, "--set", "cluster.port")[0] == 2
 
 
-def test_machine_that_is_no_node_can_still_check(tmp_path: Path) -> None:
-    """Files are often written on another machine; only a misspelt --node is a fault."""
+def test_machine_that_is_not_a_node_can_still_check(tmp_path: Path) -> None:
+    """Files are often written on another machine; only a misspelled --node is an error."""
     file = configured(tmp_path)
     result = run("check", "--config", file)
     assert result.exit_code == 0
-    assert "this node is not known" in result.output
+    assert "local node unknown" in result.output
     assert "several nodes have addresses of this machine: a, b, w" in result.output
     wrong = run("check", "--config", file, "--node", "aa")
     assert wrong.exit_code == 2
@@ -137,8 +134,8 @@ def test_member_that_is_not_stored_yet_is_a_warning(tmp_path: Path) -> None:
     assert "run --accept-membership" in output
 
 
-def test_membership_that_run_refuses_is_a_fault(tmp_path: Path) -> None:
-    """The fault is found before a restart of each node has destroyed the quorum."""
+def test_membership_that_run_refuses_is_an_error(tmp_path: Path) -> None:
+    """The error is found before a restart of each node has destroyed the quorum."""
     file = edited(tmp_path, "b = {", "c = {")
     code, output = check(file)
     assert code == 2
@@ -148,7 +145,7 @@ def test_membership_that_run_refuses_is_a_fault(tmp_path: Path) -> None:
     assert check(file, "--accept-membership")[0] == 0, "the next step of the change is right"
 
 
-def test_state_of_another_node_is_a_fault(tmp_path: Path) -> None:
+def test_state_of_another_node_is_an_error(tmp_path: Path) -> None:
     """A renamed node or a copied disk would not start."""
     file = edited(tmp_path, "a = {", "alpha = {")
     result = run("check", "--config", file, "--node", "alpha")
@@ -156,15 +153,15 @@ def test_state_of_another_node_is_a_fault(tmp_path: Path) -> None:
     assert "state is not this node's: written by node a of cluster" in result.output
 
 
-def test_a_run_dir_that_is_a_file_and_a_missing_group_are_faults(tmp_path: Path) -> None:
+def test_a_run_dir_that_is_a_file_and_a_missing_group_are_errors(tmp_path: Path) -> None:
     """Otherwise only the daemon would notice them, at its start."""
     file = configured(tmp_path, '[ipc]\ngroup = "no-such-group-here"\n')
     run_dir = tmp_path / "f"  # a short name, because the path of a socket is limited
     run_dir.touch()
     code, output = check(file, "--set", f"cluster.run_dir={run_dir}")
     assert code == 2
-    assert f"{run_dir} is no directory" in output
-    assert "no group is called no-such-group-here on this machine" in output
+    assert f"{run_dir} is not a directory" in output
+    assert "the group no-such-group-here does not exist on this machine" in output
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="becomes another user for a moment")
@@ -182,8 +179,8 @@ def test_a_normal_user_sees_which_parts_were_not_checked() -> None:
         finally:
             os.seteuid(0)
     assert code == 0
-    assert "not looked at: the authkey, which this user may not read; run it as root" in output
-    assert f"not looked at: the stored membership: uid 65534 may not read {place}/data" in output
+    assert "not checked: the authkey, which this user may not read; run it as root" in output
+    assert f"not checked: the stored membership: uid 65534 may not read {place}/data" in output
 
 
 def test_interface_that_this_machine_lacks_is_a_warning(tmp_path: Path) -> None:
@@ -193,7 +190,7 @@ def test_interface_that_this_machine_lacks_is_a_warning(tmp_path: Path) -> None:
     code, output = check(file, "--strict")
     assert code == 1
     assert f"warning: {file}:14: this machine has no interface nosuch0" in output
-    assert "there are: " in output
+    assert "available: " in output
     assert "nosuch0" not in check(configured(tmp_path, vip.replace("nosuch0", "lo")))[1]
     assert (
         "nosuch0" not in run("check", "--config", configured(tmp_path, vip), "--node", "w").output
@@ -210,7 +207,6 @@ def test_device_that_this_machine_lacks_is_a_warning(tmp_path: Path) -> None:
 
 
 def test_program_of_a_check_that_cannot_run_is_a_warning(tmp_path: Path) -> None:
-    """The budget shows how soon the check would be DOWN."""
     code, output = check(configured(tmp_path, '[check.x]\ncommand = "/nowhere/x"\n'))
     assert code == 0
     assert "[check.x] command /nowhere/x cannot be run" in output
@@ -220,7 +216,7 @@ def test_program_of_a_check_that_cannot_run_is_a_warning(tmp_path: Path) -> None
 def test_what_the_running_keeper_warns_of_is_a_warning(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A standby is the usual reason not to lead, and no fault."""
+    """Being a standby is the usual reason for ineligibility, so it is not reported."""
     two = "PostgreSQL: two primaries run, on b and on a, which leads"
     node = {"name": "b", "rtt_ms": None, "reason": "PostgreSQL: a standby of a"}
     body = {"nodes": [node], "warnings": [two, "another one"], "postgresql": None}

@@ -14,7 +14,7 @@ interface = "eth0"
 """
 
 
-def test_each_place_that_two_clusters_share_is_named(tmp_path: Path) -> None:
+def test_each_port_or_directory_that_two_clusters_share_is_reported(tmp_path: Path) -> None:
     """After copying a file and changing only the name, both clusters would have the same VIP."""
     file = Path(configured(tmp_path, VIP))
     config = load(str(file)).config
@@ -24,10 +24,10 @@ def test_each_place_that_two_clusters_share_is_named(tmp_path: Path) -> None:
     found = [problem.path[-1] for problem in shared(config, file, known(tmp_path))]
     assert found == ["port", "data_dir", "run_dir", "address"]
     [first, *_] = shared(config, file, known(tmp_path))
-    assert "`cluster.port` 9000 is also that of the cluster db" in first.what
+    assert "`cluster.port` 9000 is also used by the cluster db" in first.what
 
 
-def test_a_copy_of_the_same_cluster_is_no_neighbour(tmp_path: Path) -> None:
+def test_a_copy_of_the_same_cluster_is_not_a_conflict(tmp_path: Path) -> None:
     """People keep a copy of the file before a change."""
     file = Path(configured(tmp_path))
     config = load(str(file)).config

@@ -12,8 +12,7 @@ from tests.unit.watchdog.cli.runs import run
 from watchdog.cli import VERBS
 
 
-def test_help_lists_every_verb_with_a_sentence() -> None:
-    """The order is the one in which people need them."""
+def test_help_lists_every_command_with_a_sentence() -> None:
     text = run("--help").output
     positions = [text.index(f"\n  {verb} ") for verb in VERBS]
     assert positions == sorted(positions)
@@ -21,20 +20,17 @@ def test_help_lists_every_verb_with_a_sentence() -> None:
 
 
 @pytest.mark.parametrize("verb", VERBS)
-def test_every_verb_has_a_help_of_its_own(verb: str) -> None:
-    """Each help shows its usage."""
+def test_every_command_has_a_help_of_its_own(verb: str) -> None:
     result = run(verb, "--help")
     assert result.exit_code == 0
     assert f"{verb} [OPTIONS]" in result.output
 
 
 def test_version_is_printed() -> None:
-    """People who help others ask for the version first."""
     assert run("--version").output.startswith("quorumdog 0.")
 
 
-def test_misspelt_verb_gets_a_suggestion() -> None:
-    """The exit code shows the mistake too."""
+def test_misspelled_command_gets_a_suggestion() -> None:
     result = run("statsu")
     assert result.exit_code == 2
     assert "unknown command `statsu`; did you mean `status`?" in result.output
@@ -53,7 +49,7 @@ def test_init_writes_a_file_that_check_accepts(tmp_path: Path) -> None:
     """Other users cannot read the key."""
     code, output = init(tmp_path / "new", "--vip", "10.0.0.100/24@eth0", "--witness", "c")
     assert code == 0
-    assert "what remains:" in output
+    assert "next steps:" in output
     file, key = tmp_path / "new/quorumdog.conf", tmp_path / "new/authkey"
     assert run("check", "--config", str(file), "--node", "a").exit_code == 0
     assert len(key.read_bytes()) == 32
@@ -64,8 +60,7 @@ def test_init_writes_a_file_that_check_accepts(tmp_path: Path) -> None:
     assert data["vip"]["vip1"] == {"address": "10.0.0.100/24", "interface": "eth0"}
 
 
-def test_init_prints_the_commands_that_remain(tmp_path: Path) -> None:
-    """They can be copied as they are."""
+def test_init_prints_the_next_steps(tmp_path: Path) -> None:
     _, output = init(tmp_path)
     assert f"scp -p {tmp_path}/quorumdog.conf {tmp_path}/authkey root@10.0.0.12:" in output
     assert f"quorumdog check --config {tmp_path}/quorumdog.conf" in output
@@ -77,13 +72,13 @@ def test_init_overwrites_nothing(existing: str, tmp_path: Path) -> None:
     (tmp_path / existing).write_text("precious")
     code, output = init(tmp_path)
     assert code == 1
-    assert f"{existing} exists already and is not overwritten" in output
+    assert f"{existing} already exists and will not be overwritten" in output
     assert (tmp_path / existing).read_text() == "precious"
     assert len(list(tmp_path.iterdir())) == 1
 
 
 def test_init_of_two_nodes_warns_and_names_a_tie_breaker(tmp_path: Path) -> None:
-    """Without a tie-breaker the loss of either node would end the service."""
+    """Without a tie-breaker the loss of either node would stop the service."""
     code, output = init(tmp_path, "--nodes", "a=10.0.0.11,b=10.0.0.12")
     assert code == 0
     assert "there is no failover from a" in output
@@ -105,16 +100,16 @@ def test_init_writes_the_device_that_the_profile_is_made_for(tmp_path: Path) -> 
         (["--nodes", "a"], "write NAME=ADDRESS"),
         (["--nodes", "a=10.0.0.1,,b=10.0.0.2"], "write NAME=ADDRESS"),
         (["--nodes", "a=10.0.0.1,a=10.0.0.2"], "names a twice"),
-        (["--nodes", "a=x"], "is no IP address: 'x'"),
-        (["--nodes", "A=10.0.0.1"], "is no valid name: 'A'"),
+        (["--nodes", "a=x"], "is not an IP address: 'x'"),
+        (["--nodes", "A=10.0.0.1"], "is not a valid name: 'A'"),
         (["--witness", "z"], "it must be one of --nodes: a, b, c"),
         (["--vip", "10.0.0.9/24"], "write ADDRESS/PREFIX@INTERFACE"),
         (["--vip", "10.0.0.9@eth0"], "has no prefix length"),
         (["--vip", "10.0.0.11/24@eth0"], "is already the address of [nodes.a]"),
-        (["--name", 'a"b'], "is no valid TOML"),
+        (["--name", 'a"b'], "is not valid TOML"),
         (["--timing", "fast", "--timing", "wan"], "given as fast and as wan"),
         (["--nodes", "a=10.0.0.1", "b=10.0.0.1"], "is already the address of [nodes.a]"),
-        (["--nodes", "A=10.0.0.1"], "write it in small letters: a=10.0.0.1"),
+        (["--nodes", "A=10.0.0.1"], "write it in lower case: a=10.0.0.1"),
         (["--nodes", " , "], "names no node"),
         (["--vip", "10.0.0.9"], "write ADDRESS/PREFIX@INTERFACE; no interface here is in its"),
         (["--timing", "quick"], "is not one of 'default', 'fast', 'extreme'"),
@@ -124,7 +119,6 @@ def test_init_writes_the_device_that_the_profile_is_made_for(tmp_path: Path) -> 
 def test_init_writes_nothing_when_something_is_wrong(
     words: list[str], sentence: str, tmp_path: Path
 ) -> None:
-    """No incomplete configuration is left behind."""
     code, output = init(tmp_path / "new", *words)
     assert code == 2
     assert sentence in output
@@ -138,7 +132,7 @@ def test_init_keeps_a_dot_in_a_name(tmp_path: Path) -> None:
     assert "db.two" in tomllib.loads((tmp_path / "quorumdog.conf").read_text())["nodes"]
 
 
-def test_hints_that_init_writes_work_as_they_stand(tmp_path: Path) -> None:
+def test_hints_that_init_writes_work_unchanged(tmp_path: Path) -> None:
     """Without the comment signs they are a valid check and a valid health port."""
     init(tmp_path)
     file = tmp_path / "quorumdog.conf"
@@ -182,7 +176,7 @@ def test_a_vip_without_an_interface_gets_the_one_in_its_network(tmp_path: Path) 
     assert {vip["interface"] for vip in vips.values()} == {"lo"}
 
 
-def test_a_second_cluster_gets_ports_and_folders_of_its_own(tmp_path: Path) -> None:
+def test_a_second_cluster_gets_ports_and_directories_of_its_own(tmp_path: Path) -> None:
     """Two daemons cannot share any of them."""
     own = []
     for name in ("one", "two", "three"):
@@ -216,7 +210,6 @@ def test_init_writes_a_first_check(command: str, name: str, tmp_path: Path) -> N
 
 
 def test_init_without_a_check_prints_a_notice(tmp_path: Path) -> None:
-    """One notice says so, and how to add a check."""
     _, output = init(tmp_path)
     assert output.count("notice:") == 1
     assert "nothing watches the service" in output
@@ -228,7 +221,7 @@ def test_a_failed_init_leaves_no_files(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     code, output = init(tmp_path / "file" / "new")
     assert code == 1
-    assert f"{tmp_path}/file is no directory" in output
+    assert f"{tmp_path}/file is not a directory" in output
 
 
 @contextmanager
@@ -243,13 +236,12 @@ def somebody() -> Iterator[None]:
         os.setresuid(0, 0, 0)
 
 
-def test_a_user_without_rights_gets_the_command_for_root(tmp_path: Path) -> None:
-    """The output has no traceback."""
-    init(tmp_path / "first")  # imports all modules first: they may be in a home folder
+def test_a_user_without_privileges_gets_the_command_for_root(tmp_path: Path) -> None:
+    init(tmp_path / "first")  # imports all modules first: they may be in a home directory
     (tmp_path / "first" / "quorumdog.conf").unlink()
     with somebody():
         code, output = init(tmp_path / "new")
     assert code == 1, output
-    assert "cannot be written to; nothing was done" in output
+    assert "is not writable; nothing was changed" in output
     assert "sudo " in output or "as root: " in output
     assert not (tmp_path / "new").exists()

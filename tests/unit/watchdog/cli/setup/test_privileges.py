@@ -53,7 +53,7 @@ def test_the_message_for_a_refused_class_has_both_solutions(
     assert scheduling_problem(config) is None
 
 
-def test_vip_without_the_right_to_add_addresses_is_a_problem(
+def test_vip_without_permission_to_add_addresses_is_a_problem(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A witness adds no addresses, and hooks alone need no capability."""
@@ -70,7 +70,7 @@ def test_vip_without_the_right_to_add_addresses_is_a_problem(
     assert vip_problem(config, "alpha") is None
 
 
-def test_capability_no_kernel_has_is_not_there() -> None:
+def test_an_unknown_capability_is_absent() -> None:
     """The mask in /proc/self/status is really evaluated."""
     assert not has_capability(63)
     assert resource.RLIMIT_RTPRIO >= 0
@@ -85,7 +85,7 @@ def test_an_unusable_device_is_a_problem(tmp_path: Path) -> None:
     """Devices are not opened, because that would start the watchdog."""
     for path, sentence in (
         (tmp_path / "none", "cannot be used: no such file or directory"),
-        (tmp_path, "is no device"),
+        (tmp_path, "is not a device"),
     ):
         text = f'timing = "watchdog"\nwatchdog_device = "{path}"'
         (problem,) = reset_problems(with_cluster(tmp_path, text))
@@ -95,7 +95,7 @@ def test_an_unusable_device_is_a_problem(tmp_path: Path) -> None:
     assert list(reset_problems(with_cluster(tmp_path, text))) == []
 
 
-def test_reset_that_cannot_be_asked_for_is_a_problem(tmp_path: Path) -> None:
+def test_an_unwritable_sysrq_trigger_is_a_problem(tmp_path: Path) -> None:
     """For example without sysrq in the kernel, or in a container. Nothing is written to test it."""
     config = with_cluster(tmp_path, 'self_fence = "sysrq"')
     trigger = tmp_path / "trigger"

@@ -26,7 +26,7 @@ def test_without_a_unit_systemctl_is_not_mentioned(monkeypatch) -> None:
 
 
 def test_a_wheel_installs_its_unit_first(tmp_path: Path, monkeypatch) -> None:
-    """pip cannot write to the folders of systemd, so a script in the wheel does."""
+    """pip cannot write to the directories of systemd, so a script in the wheel does."""
     script = tmp_path / unit.INSTALLER
     script.parent.mkdir(parents=True)
     script.touch()

@@ -1,4 +1,4 @@
-"""The keys of one check are assigned, and all its faults are reported at once."""
+"""The keys of one check are assigned, and all its errors are reported at once."""
 
 import json
 from pathlib import Path
@@ -24,7 +24,6 @@ def check_of(folder: Path, text: str) -> CheckConfig:
 
 
 def test_inline_probe_takes_its_kind_from_its_key(tmp_path: Path) -> None:
-    """This is the short form, used for most checks."""
     check = check_of(tmp_path, '[check.pg]\ntcp = "127.0.0.1:5432"\nevery = "1s"\n')
     (probe,) = check.probes
     assert (probe.kind, probe.path) == ("tcp", ("check", "pg"))
@@ -69,7 +68,7 @@ WRONG = [
     (PG, "[check.pg] has no probe", 0),
     (PG + 'every = "1s"\n', "[check.pg] has no probe", 0),
     (PG + 'tpc = "127.0.0.1:1"\n', "did you mean `tcp`?", 1),
-    (PG + TCP + 'http = "http://a/"\n', "has `tcp` and `http` side by side", 2),
+    (PG + TCP + 'http = "http://a/"\n', "has `tcp` and `http` together", 2),
     (PG + TCP + 'http = "http://a/"\n', "write a [[check.pg.probe]] with kind", 2),
     (PG + TCP + 'body = "x"\n', "`body` does not belong to the tcp probe", 2),
     (PG + TCP + 'body = "x"\n', "it belongs to http probes", 2),
@@ -87,9 +86,9 @@ WRONG = [
     (PROBE + "kind = 'tpc'\n" + TCP, "did you mean `tcp`?", 1),
     (PROBE + "kind = 'http'\n" + TCP, "`tcp` does not belong to the http probe", 2),
     (PROBE + "kind = 'http'\n" + TCP, "`check.pg.probe[1].http` is missing", 0),
-    (PROBE + "kind = 'process'\n", "[check.pg.probe[1]] names no process", 0),
+    (PROBE + "kind = 'process'\n", "[check.pg.probe[1]] does not specify a process", 0),
     (PROBE + f"kind = 'tcp'\non_fail = 'veto'\n{TCP}", "`on_fail` belongs to [check.*]", 2),
-    (PG + TCP + PROBE + "kind = 'tcp'\n" + TCP, "`tcp` stands in [check.pg] itself", 1),
+    (PG + TCP + PROBE + "kind = 'tcp'\n" + TCP, "`tcp` is set in [check.pg] itself", 1),
     (PG + "evry = 1\n" + PROBE + "kind = 'tcp'\n" + TCP, "did you mean `every`?", 1),
     (PROBE + f"kind = 'tcp'\n{TCP}" + PROBE + f"kind = 'tcp'\n{TCP}fails = 0\n", "fails", 6),
     (PG + TCP + "fails = 0\nrises = 0\n", "`check.pg.fails` must be greater than", 2),
@@ -105,7 +104,7 @@ def test_a_wrong_key_is_reported_at_its_line(
     assert int(fault.partition(":")[0]) == FIRST + line, fault
 
 
-def test_faults_of_all_checks_are_reported_at_once(tmp_path: Path) -> None:
+def test_errors_of_all_checks_are_reported_at_once(tmp_path: Path) -> None:
     """This also works if the kind of one check is unknown."""
     text = """[check.a]
 tcp = "127.0.0.1:1"
@@ -161,8 +160,8 @@ TABLES = st.one_of(
 
 
 @given(TABLES)
-def test_any_content_of_a_check_gives_a_check_or_faults(table: dict[str, object]) -> None:
-    """The result is a valid check with a row in the plan, or faults, never an exception."""
+def test_any_content_of_a_check_gives_a_check_or_errors(table: dict[str, object]) -> None:
+    """The result is a valid check with a row in the plan, or errors, never an exception."""
     nodes = {"a": {"address": "10.0.0.1"}}
     made = validate_tables({"cluster": {"name": "c"}, "nodes": nodes, "check": {"x": table}})
     found = [*made.errors, *rules.errors(made)]
@@ -172,7 +171,6 @@ def test_any_content_of_a_check_gives_a_check_or_faults(table: dict[str, object]
 
 
 def test_environment_can_replace_a_key_of_a_check(tmp_path: Path) -> None:
-    """This works as for all other options."""
     env = {"QUORUMDOG__CHECK__PG__FAILS": "7", "QUORUMDOG__CHECK__PG__EXPECT": "^OK"}
     text = GOOD + '[check.pg]\ntcp = "127.0.0.1:5432"\n'
     (probe,) = loaded(tmp_path, text, env).config.check["pg"].probes

@@ -154,7 +154,7 @@ CHECK = '[check.c]\ntcp = "127.0.0.1:1"\n'
 def test_lifecheck_runs_only_where_it_has_something_to_do(
     method: str, check: str, node: str, runs: bool, tmp_path: Path
 ) -> None:
-    """A witness never leads, so it has no checks."""
+    """A witness never becomes coordinator, so it has no checks."""
     text = f'[lifecheck]\nmethod = "{method}"\non_loss = "release"\n{check}'
     document = resolve(loaded(tmp_path, GOOD + text), node)
     assert (document["lifecheck"] is not None) == runs

@@ -1,4 +1,4 @@
-"""Rules between the options of a check: faults and warnings."""
+"""Rules between the options of a check: errors and warnings."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ from watchdog.config.errors import ConfigError
 FIRST = GOOD.count("\n") + 1
 PG = '[check.pg]\ntcp = "127.0.0.1:1"\n'
 WRONG = [
-    (PG + 'on_fail = "restart"\n', "not what to run", 2),
+    (PG + 'on_fail = "restart"\n', "no restart command", 2),
     (PG + 'restart = ["/bin/x"]\n', 'has no effect in [check.pg] without on_fail = "restart"', 2),
     (PG + 'on_fail = "report"\nrestarts = 4\n', "`restarts` has no effect", 3),
     (PG + 'every = "1s"\ntimeout = "2s"\n', "timeout` = 2s is longer than `every` = 1s", 3),
@@ -27,7 +27,7 @@ WRONG = [
     ("[http]\nagent_check = 8781\n", 'write "127.0.0.1:8781"', 1),
     ('[http]\nagent_check = "0.0.0.0"\n', 'write "0.0.0.0:8781"', 1),
     ('[http]\nagent_check = "alpha:8781"\n', "alpha", 1),
-    ('[http]\nagent_check = "0.0.0.0:8780"\n', "which is that of the health port", 1),
+    ('[http]\nagent_check = "0.0.0.0:8780"\n', "which is the health port", 1),
     ('[http]\nagent_check = "0.0.0.0:9000"\n', 'write agent_check = "0.0.0.0:8781"', 1),
     ('[http]\nlisten = "[::]:8781"\nagent_check = "[::]:8781"\n', "[::]:8782", 2),
 ]
@@ -61,7 +61,7 @@ RIGHT = [
 
 
 @pytest.mark.parametrize("text", RIGHT)
-def test_plain_check_gives_neither_fault_nor_warning(text: str, tmp_path: Path) -> None:
+def test_plain_check_gives_neither_error_nor_warning(text: str, tmp_path: Path) -> None:
     """Users ignore warnings that appear every time."""
     assert loaded(tmp_path, GOOD + text).warnings == ()
 
@@ -70,7 +70,7 @@ def test_a_check_that_chooses_the_coordinator_runs_on_all_nodes(tmp_path: Path) 
     """A check that counts only on the coordinator cannot choose the coordinator."""
     text = GOOD + PG + 'on_fail = "elsewhere"\n'
     assert loaded(tmp_path, text).warnings == ()
-    with pytest.raises(ConfigError, match="must be looked at before a node leads"):
+    with pytest.raises(ConfigError, match="must run on every node"):
         loaded(tmp_path, text + 'when = "escalated"\n[hooks]\nescalation = "/x"\n')
 
 
@@ -78,9 +78,9 @@ DISAPPOINTING = [
     (PG + 'when = "escalated"\n', "but there is no escalation hook"),
     (
         PG + 'when = "escalated"\non_fail = "priority:-5"\n[hooks]\nescalation = "/x"\n',
-        "may take the place back",
+        "may take the VIPs back",
     ),
-    (PG + 'on_fail = "priority:-2"\n', "is too little to move the VIP from the best node"),
+    (PG + 'on_fail = "priority:-2"\n', "is too small to move the VIP from the best node"),
     (PG + 'on_fail = "priority:-2"\n', 'write on_fail = "priority:-3" or more'),
     ('[lifecheck]\nmethod = "none"\non_loss = "release"\n', "there is no [check.NAME]"),
     ('[http]\nlisten = "10.0.0.11:8780"\n', 'write listen = "0.0.0.0:8780"'),
@@ -93,7 +93,7 @@ DISAPPOINTING = [
 
 
 @pytest.mark.parametrize(("text", "sentence"), DISAPPOINTING)
-def test_check_that_will_disappoint_is_warned_about(
+def test_check_that_is_probably_misconfigured_is_warned_about(
     text: str, sentence: str, tmp_path: Path
 ) -> None:
     """The check is safe, so it may run, but the user should know before the first failure."""
@@ -120,7 +120,7 @@ RELEASE = 'on_loss = "release"\n'
     ],
     ids=str,
 )
-def test_keys_of_earlier_versions_are_noticed_and_no_fault(
+def test_keys_of_earlier_versions_are_noticed_and_no_error(
     text: str, keys: str | None, tmp_path: Path
 ) -> None:
     """A file that was right for an earlier version still passes `check --strict`."""
@@ -130,7 +130,6 @@ def test_keys_of_earlier_versions_are_noticed_and_no_fault(
 
 
 def test_without_a_check_one_notice_explains_how_to_add_one(tmp_path: Path) -> None:
-    """With an external lifecheck there is no such notice."""
     (notice,) = loaded(tmp_path, GOOD).notices
     assert "nothing watches the service" in str(notice)
     assert "add [check.postgres]" in str(notice)

@@ -67,15 +67,13 @@ def test_password_in_a_url_is_never_shown() -> None:
 
 
 def test_one_value_stands_for_an_array_of_one() -> None:
-    """Most checks need only one value."""
     assert values.read_prefixes("/bin/x -d") == ("/bin/x -d",)
     assert values.read_prefixes(["/bin/x", "/bin/y"]) == ("/bin/x", "/bin/y")
     assert values.read_addresses("fd00::0:1") == ("fd00::1",)
     assert values.read_statuses(204) == (204,)
 
 
-def test_reaction_has_its_number() -> None:
-    """Only `priority` has a number."""
+def test_priority_action_carries_its_penalty() -> None:
     assert values.read_failure_action("priority:-12") == ("priority", 12)
     assert values.read_failure_action("veto") == ("veto", 0)
 

@@ -36,7 +36,7 @@ def test_any_text_has_a_plain_form_that_stays(text: str) -> None:
     assert odd is None or (odd.what and odd.hint)
 
 
-def test_an_odd_character_is_named_with_its_place_and_the_right_one() -> None:
+def test_an_odd_character_is_reported_with_its_place_and_the_right_one() -> None:
     """Visible characters are shown too."""
     for text, what, hint in [
         ("a\u00a0b", "a no-break space (U+00A0) as character 2", "type an ordinary space there"),

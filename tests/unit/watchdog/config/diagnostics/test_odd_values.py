@@ -17,12 +17,12 @@ ODD = [
     ),
     (("check", "*", "process"), '["/bin/a", "/bin/b\u200b"]', "a zero width space"),
     (("check", "*", "command"), '["/bin/ls", "\u2013l"]', "an en dash"),
-    (("check", "*", "file"), '"/etc/hostname "', "begins or ends with a blank"),
+    (("check", "*", "file"), '"/etc/hostname "', "begins or ends with a space"),
     (("check", "*", "file"), '"/etc/hostname\u00a0"', "a no-break space"),
     (("hooks", "escalation"), '"/etc/up "', ""),
     (("hooks", "escalation"), '["/etc/up", "&&", "touch"]', "has && as an argument"),
     (("hooks", "escalation"), '["/etc/up", "$HOME"]', "has $HOME as an argument"),
-    (("hooks", "user"), '"postgres "', "begins or ends with a blank"),
+    (("hooks", "user"), '"postgres "', "begins or ends with a space"),
     (("check", "*", "tcp", "expect"), '"\u00a0OK"', "a no-break space"),
 ]
 
@@ -41,7 +41,7 @@ def test_a_character_typed_by_mistake_is_reported(path, value, sentence) -> None
 
 
 def test_unusual_but_intended_values_are_not_reported() -> None:
-    """Umlauts in a path, quotes in a pattern, a blank at the end of an argument."""
+    """Umlauts in a path, quotes in a pattern, a trailing space in an argument."""
     text = """
 [hooks]
 escalation = ["/opt/Büro/up", "zwei Worte ", "a|b"]

@@ -60,7 +60,7 @@ def test_key_is_found_on_its_line(path: tuple[str, ...], line: int) -> None:
     assert positions(TEXT).line(path) == line
 
 
-def test_value_in_a_string_is_no_key() -> None:
+def test_value_in_a_string_is_not_a_key() -> None:
     """A string of several lines may look like a table."""
     assert ("nodes", "not") not in positions(TEXT).lines
     assert ("cluster", "not") not in positions(TEXT).lines

@@ -18,7 +18,7 @@ SPELT = [
     ("hooks.escalation", "/bin/true", ""),
     ("hooks.escalation", "sh -c true", '["/usr/bin/sh", "-c", "true"]'),
     ("hooks.escalation", ["sh", "/x"], '["/usr/bin/sh", "/x"]'),
-    ("hooks.escalation", "~/bin/x", "write the whole path"),
+    ("hooks.escalation", "~/bin/x", "write the full path"),
     ("hooks.escalation", "$HOME/x y", '["/path", "argument"]'),
     ("hooks.escalation", "/bin/x 'a b' c", '["/bin/x", "a b", "c"]'),
     ("check.c.command", "/usr/bin/pg_isready -q || exit 1", '"-c", "/usr/bin/pg_isready -q ||'),
@@ -108,7 +108,7 @@ def test_a_hint_that_is_followed_gives_a_value_that_the_option_takes(path, value
 
 
 @pytest.mark.parametrize("name", BETWEEN, ids=lambda name: name[:60])
-def test_a_hint_between_options_that_is_followed_leaves_no_fault(name) -> None:
+def test_a_hint_between_options_that_is_followed_leaves_no_error(name) -> None:
     """The same for rules between several options."""
     data = tomllib.loads(BETWEEN[name])
     (problem, *_) = problems(data)
@@ -131,8 +131,8 @@ def test_a_value_in_another_spelling_gets_the_right_one(path, value, hint) -> No
         assert problems(changed) == []
 
 
-def test_a_file_with_blanks_in_its_name_is_one_word(tmp_path) -> None:
-    """If it were split at the blanks, the file would not exist."""
+def test_a_file_with_spaces_in_its_name_is_one_word(tmp_path) -> None:
+    """If it were split at the spaces, the file would not exist."""
     hook = tmp_path / "my hooks" / "up now.sh"
     hook.parent.mkdir()
     hook.touch()

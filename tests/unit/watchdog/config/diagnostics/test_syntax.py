@@ -12,77 +12,85 @@ CAUSES = [
     ("name = “shop”", "left double quotation mark “", 'type " there'),
     ("\u00a0port = 9000", "a no-break space (U+00A0) as character 1", "an ordinary space"),
     ("po\u200brt = 9000", "a zero width space", "remove it"),
-    ("port = 9000;", "a comma or semicolon at the end", "remove the sign"),
-    ("port = 9000,", "a comma or semicolon at the end", "remove the sign"),
-    ('name: "x"', "another sign than = after the key", "write = between"),
-    ("name: shop", "another sign than = after the key and a text without quotes", "; write the"),
-    ("name := 1", "another sign than = after the key", "write = between"),
+    ("port = 9000;", "a comma or semicolon at the end", "remove the last character"),
+    ("port = 9000,", "a comma or semicolon at the end", "remove the last character"),
+    ('name: "x"', "a separator other than = after the key", "write = between"),
+    (
+        "name: shop",
+        "a separator other than = after the key and a string without quotes",
+        "; write the",
+    ),
+    ("name := 1", "a separator other than = after the key", "write = between"),
     ("port 9000", "no = after the key", "write = between"),
-    ("cluster:\n  port = 1", "a table's name without brackets", "[cluster]"),
-    ("cluster {\n", "a table's name without brackets", "[cluster]"),
-    ("// a comment", "a comment with another sign than #", "with #"),
-    ("; a comment", "a comment with another sign than #", "with #"),
-    ("x = 1 // a comment", "a comment with another sign than #", "with #"),
+    ("cluster:\n  port = 1", "a table name without brackets", "[cluster]"),
+    ("cluster {\n", "a table name without brackets", "[cluster]"),
+    ("// a comment", "a comment that does not start with #", "with #"),
+    ("; a comment", "a comment that does not start with #", "with #"),
+    ("x = 1 // a comment", "a comment that does not start with #", "with #"),
     ("```toml\nx = 1\n", "a line of Markdown", "remove the line"),
-    ('[vip "db"]', "a table's name with blanks or quotes", "[vip.db]"),
-    ("[vip db]", "a table's name with blanks or quotes", "[vip.db]"),
-    ("[vip.db\nx = 1", "without the bracket at its end", "write ]"),
+    ('[vip "db"]', "a table name with spaces or quotes", "[vip.db]"),
+    ("[vip db]", "a table name with spaces or quotes", "[vip.db]"),
+    ("[vip.db\nx = 1", "without its closing bracket", "write ]"),
     ("b = {\n x = 1,\n y = 2\n}", "an inline table { } of several lines", "on one line"),
     ("b = { x = 1, }", "a comma before }", "remove the comma"),
-    ("name = shop", "a text without quotes", "in double quotes"),
-    ("address = 10.0.0.1 # here", "a text without quotes", "in double quotes"),
-    ("every = 2s", "a text without quotes", "in double quotes"),
-    (r"x = C:\dir", "a text without quotes", "in single quotes"),
+    ("name = shop", "a string without quotes", "in double quotes"),
+    ("address = 10.0.0.1 # here", "a string without quotes", "in double quotes"),
+    ("every = 2s", "a string without quotes", "in double quotes"),
+    (r"x = C:\dir", "a string without quotes", "in single quotes"),
     (r'x = "\d+"', "a backslash in double quotes", "in single quotes"),
-    ('name = "shop', "without the quote at its end", "at both ends"),
+    ('name = "shop', "without its closing quote", "at both ends"),
     ("x = 'it's'", "a single quote inside of single quotes", "in double quotes"),
     ('x = "say "hi" now"', "quote", "quotes"),
-    ("port = 09000", "a number that begins with 0", "leave out the 0"),
+    ("port = 09000", "a number that begins with 0", "remove the leading 0"),
     ("port =", "no value", "remove the line"),
     ('x = "/bin/x" "y"', "several values", '["/path", "argument"]'),
     ('x = ["/bin/x" "y"]', "two values without a comma", "a comma between"),
     ("x = 1 y = 2", "two options", "a line of its own"),
-    ("! a comment", "a comment with another sign than #", "with #"),
-    ("<" * 7 + " HEAD\nx = 1\n", "a mark of a merge", "one of the two versions"),
-    ("[vip.Db Main]", "a table's name with a blank", "- instead"),
-    ("[vip.db] port = 1", "more than the table's name", "a line of its own"),
-    ('authkey file = "/x"', "a key with a blank", "as one word"),
-    ("> x = 1\n> y = 2", "a sign or a number before its text", "remove it"),
-    ("+x = 1\n+y = 2", "a sign or a number before its text", "remove it"),
-    ("7 [cluster]", "a sign or a number before its text", "remove it"),
-    ('a = { "address": "10.0.0.1", "priority": 3 }', "another sign than =", "write ="),
-    ("a = { x: b, y: 3 }", "another sign than = after the key and a text without quotes", "; "),
-    ('a = [ address = "10.0.0.1", priority = 3 ]', "other brackets than { }", "write { }"),
-    ('a = ( address = "10.0.0.1" )', "other brackets than { }", "write { }"),
+    ("! a comment", "a comment that does not start with #", "with #"),
+    ("<" * 7 + " HEAD\nx = 1\n", "a merge conflict marker", "one of the two versions"),
+    ("[vip.Db Main]", "a table name with a space", "- instead"),
+    ("[vip.db] port = 1", "text after the table name", "a line of its own"),
+    ('authkey file = "/x"', "a key with a space", "as one word"),
+    ("> x = 1\n> y = 2", "a leading bullet, quote marker", "remove it"),
+    ("+x = 1\n+y = 2", "a leading bullet, quote marker", "remove it"),
+    ("7 [cluster]", "a leading bullet, quote marker", "remove it"),
+    ('a = { "address": "10.0.0.1", "priority": 3 }', "a separator other than =", "write ="),
+    (
+        "a = { x: b, y: 3 }",
+        "a separator other than = after the key and a string without quotes",
+        "; ",
+    ),
+    ('a = [ address = "10.0.0.1", priority = 3 ]', "brackets other than { }", "write { }"),
+    ('a = ( address = "10.0.0.1" )', "brackets other than { }", "write { }"),
     ('a = { "10.0.0.1", 3 }', "a value without its key", "address ="),
-    ("(vip.db)", "a table's name without [ ]", "[cluster]"),
+    ("(vip.db)", "a table name without [ ]", "[cluster]"),
     ("x = null", "no value", "remove the line"),
-    ("[nodes]\n[nodes:alpha]\nx = 1", "a table's name with blanks or quotes", "with a dot"),
-    ("- x = 1", "a sign or a number before its text", "remove it"),
-    ("* x = 1", "a sign or a number before its text", "remove it"),
+    ("[nodes]\n[nodes:alpha]\nx = 1", "a table name with spaces or quotes", "with a dot"),
+    ("- x = 1", "a leading bullet, quote marker", "remove it"),
+    ("* x = 1", "a leading bullet, quote marker", "remove it"),
     ('a = { x = 10.0.0.1", y = 3 }', "a quote at one end only", "at both ends"),
     ('a = { x = "10.0.0.1, y = 3 }', "a quote at one end only", "at both ends"),
     ("b = { x = 1, # one\n y = 2 }", "an inline table { } of several lines", "on one line"),
-    ("EOF", "a word alone", "or remove the line"),
-    ("name = {{ cluster }}", "a placeholder of a template", "filled in first"),
-    ("x = \"fast'", "without the quote at its end", "at both ends"),
-    ("a = { address = 10.0.0.1, priority = 3 }", "a text without quotes", "in double quotes"),
-    ("a = { priority = 3, address = 10.0.0.1 }", "a text without quotes", "in double quotes"),
-    ("a = { address: '10.0.0.1' }", "another sign than = after the key", "write = between"),
+    ("EOF", "a single word", "or remove the line"),
+    ("name = {{ cluster }}", "a template placeholder", "filled in first"),
+    ("x = \"fast'", "without its closing quote", "at both ends"),
+    ("a = { address = 10.0.0.1, priority = 3 }", "a string without quotes", "in double quotes"),
+    ("a = { priority = 3, address = 10.0.0.1 }", "a string without quotes", "in double quotes"),
+    ("a = { address: '10.0.0.1' }", "a separator other than = after the key", "write = between"),
     ("a = { address = '10.0.0.1'; priority = 3 }", "a semicolon between", "a comma"),
     ("a = { address = '10.0.0.1' priority = 3 }", "without a comma between", "a comma"),
-    ("a = { priority = 03 }", "a number that begins with 0", "leave out"),
+    ("a = { priority = 03 }", "a number that begins with 0", "remove the leading 0"),
     ("x = [1, 2", "Unclosed array at column", "write ]"),
-    ("[nodes]\na = 1\na = 2", "`nodes.a` is there already, in line 2", "another name"),
-    ("[nodes]\na = { x = 1 }\n\na = { x = 2 }\n[b]", "`nodes.a` is there already, in line 2", ""),
-    ("[vip.db]\n[vip.db]", "`vip.db` is there already, in line 1", "another name"),
-    ("[a]\nb = { x = 1 }\n[a.b]", "`a.b` is there already, in line 2", "another name"),
+    ("[nodes]\na = 1\na = 2", "`nodes.a` is already defined in line 2", "another name"),
+    ("[nodes]\na = { x = 1 }\n\na = { x = 2 }\n[b]", "`nodes.a` is already defined in line 2", ""),
+    ("[vip.db]\n[vip.db]", "`vip.db` is already defined in line 1", "another name"),
+    ("[a]\nb = { x = 1 }\n[a.b]", "`a.b` is already defined in line 2", "another name"),
     ("a = { x = 1, x = 2 }", "Duplicate inline table key 'x'", "remove one"),
 ]
 
 
 @pytest.mark.parametrize(("text", "what", "hint"), CAUSES, ids=str)
-def test_a_mistake_is_named_with_its_correction(text: str, what: str, hint: str) -> None:
+def test_a_mistake_is_reported_with_its_correction(text: str, what: str, hint: str) -> None:
     """Each is the first error of its text, with or without lines before it."""
     for before in ("", "[first]\r\nfine = true\r\n"):
         with pytest.raises(tomllib.TOMLDecodeError) as refused:
@@ -100,10 +108,10 @@ def test_a_mistake_is_named_with_its_correction(text: str, what: str, hint: str)
         ("<?xml version='1.0'?>", "begins like HTML or XML", "the right file?"),
         ("! x\nvrrp_instance VI_1 {\n", "of keepalived", "migrate.md"),
         ("# x\nuse_watchdog = on", "of pgpool-II", "migrate.md"),
-        ("[cluster]\nwd_port = 9000\nname = x", "a text without quotes", "in double quotes"),
+        ("[cluster]\nwd_port = 9000\nname = x", "a string without quotes", "in double quotes"),
     ],
 )
-def test_a_file_of_another_program_is_named(text: str, what: str, hint: str) -> None:
+def test_a_file_of_another_program_is_reported(text: str, what: str, hint: str) -> None:
     """Such a file needs no list of mistakes; but our own file may contain similar keys."""
     with pytest.raises(tomllib.TOMLDecodeError) as refused:
         tomllib.loads(text)
@@ -121,8 +129,7 @@ def test_no_value_is_shown() -> None:
 
 
 @given(st.text(alphabet="ab=[]{}\"'#.\n ,1\\:;\u00a0“", max_size=40))
-def test_every_text_that_is_no_toml_gets_an_answer(text: str) -> None:
-    """It has at least the line."""
+def test_every_text_that_is_not_toml_gets_a_diagnosis(text: str) -> None:
     try:
         tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
@@ -132,7 +139,7 @@ def test_every_text_that_is_no_toml_gets_an_answer(text: str) -> None:
         assert cause.hint
 
 
-def test_long_texts_and_lines_get_the_place_alone() -> None:
+def test_long_texts_and_lines_get_only_the_position() -> None:
     """Searching for the cause reads the text many times."""
     for text in (f"{'#' * SIZE_MAX}\nname = shop", f"name = {'s' * LINE_SIZE_MAX}"):
         with pytest.raises(tomllib.TOMLDecodeError) as refused:

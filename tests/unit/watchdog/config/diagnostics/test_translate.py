@@ -21,11 +21,9 @@ def test_no_message_of_pydantic_reaches_the_user() -> None:
 
 
 def test_unknown_table_is_not_called_a_key() -> None:
-    """Tables are shown in brackets."""
     assert unknown(("clutser",)).what == "unknown table [clutser]"
     assert unknown(("clutser",)).hint == "did you mean `cluster`?"
 
 
 def test_tables_are_not_printed() -> None:
-    """They may be very long."""
     assert wrong_type(("nodes",), "a table", [1, 2]).what == "`nodes` needs a table, found an array"

@@ -31,7 +31,7 @@ def test_node_is_found_by_its_address(machine: set[str], name: str) -> None:
 
 
 def test_no_match_names_both_sides() -> None:
-    """Usually an address is misspelt or not up yet; the two lists show which."""
+    """Usually an address is misspelled or not up yet; the two lists show which."""
     name, problem = find_node(NODES, None, frozenset({"127.0.0.1", "192.0.2.7", "fe80::1"}))
     assert name is None
     assert problem is not None

@@ -42,7 +42,6 @@ def key_file(folder: Path, content: bytes, mode: int = 0o600) -> str:
 def test_random_key_that_only_its_owner_reads_is_accepted(
     content: bytes, mode: int, tmp_path: Path
 ) -> None:
-    """It must have at least 32 bytes."""
     assert problems_of_key(tmp_path, key_file(tmp_path, content, mode)) == []
 
 
@@ -68,22 +67,22 @@ def test_key_that_can_be_guessed_is_refused(content: bytes, sentence: str, tmp_p
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o644, 0o660, 0o601, 0o777])
-def test_key_that_others_can_touch_is_refused(mode: int, tmp_path: Path) -> None:
+def test_key_that_others_can_access_is_refused(mode: int, tmp_path: Path) -> None:
     """Everyone who has the key can act as a node."""
     (problem,) = problems_of_key(tmp_path, key_file(tmp_path, RANDOM, mode))
     assert f"has mode {mode:04o}" in problem.what
     assert problem.hint.startswith("chmod 600 ")
 
 
-def test_key_that_is_missing_or_no_file_is_refused(tmp_path: Path) -> None:
+def test_key_that_is_missing_or_not_a_file_is_refused(tmp_path: Path) -> None:
     """The message has the command that creates a key."""
     (missing,) = problems_of_key(tmp_path, f"{tmp_path}/none")
     assert "cannot be read: No such file" in missing.what
     (folder,) = problems_of_key(tmp_path, str(tmp_path))
-    assert "is no regular file" in folder.what
+    assert "is not a regular file" in folder.what
     os.mkfifo(tmp_path / "fifo")
     (fifo,) = problems_of_key(tmp_path, f"{tmp_path}/fifo")
-    assert "is no regular file" in fifo.what
+    assert "is not a regular file" in fifo.what
 
 
 def test_key_may_be_a_credential_of_systemd(tmp_path: Path) -> None:
@@ -92,7 +91,7 @@ def test_key_may_be_a_credential_of_systemd(tmp_path: Path) -> None:
     env = {"CREDENTIALS_DIRECTORY": str(tmp_path)}
     assert problems_of_key(tmp_path, "credential:authkey", env) == []
     (problem,) = problems_of_key(tmp_path, "credential:authkey")
-    assert "systemd has handed over no credentials" in problem.what
+    assert "systemd passed no credentials" in problem.what
 
 
 def test_key_of_the_control_socket_must_be_there(tmp_path: Path) -> None:
@@ -106,7 +105,7 @@ def test_key_of_the_control_socket_must_be_there(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("content", "sentence"),
-    [(b"\xef\xbb\xbfgrun\r\n", None), (b" \n", "is empty"), (RANDOM, "is no text")],
+    [(b"\xef\xbb\xbfgrun\r\n", None), (b" \n", "is empty"), (RANDOM, "is not text")],
     ids=range(3),
 )
 def test_key_that_no_client_can_send_is_a_warning(
@@ -136,7 +135,6 @@ def test_private_key_that_others_can_read_is_refused(tmp_path: Path) -> None:
 
 
 def test_without_pki_there_is_nothing_to_find(tmp_path: Path) -> None:
-    """This is the normal case."""
     assert list(pki_problems(loaded(tmp_path).config)) == []
 
 
@@ -146,14 +144,13 @@ def test_without_pki_there_is_nothing_to_find(tmp_path: Path) -> None:
         (0o755, 0o755, None),
         (0o700, 0o1777, None),
         (0o644, 0o755, "is not executable"),
-        (0o757, 0o755, "can be written by every user"),
-        (0o755, 0o777, "can be written by every user"),
+        (0o757, 0o755, "is world-writable"),
+        (0o755, 0o777, "is world-writable"),
     ],
 )
 def test_hook_that_will_not_run_is_a_warning(
     mode: int, folder_mode: int, sentence: str | None, tmp_path: Path
 ) -> None:
-    """It is found before the first failover."""
     place = tmp_path / "hooks"
     place.mkdir()
     (place / "go").write_text("#!/bin/sh\n")
@@ -170,11 +167,11 @@ def test_missing_hook_is_a_warning(tmp_path: Path) -> None:
     text = f'{GOOD}[hooks]\nescalation = "/nowhere/x"\nstate_change = ["{tmp_path}", "a"]\n'
     first, second = [problem.what for problem in hook_warnings(loaded(tmp_path, text).config)]
     assert "escalation hook /nowhere/x cannot be run: No such file" in first
-    assert "is no regular file" in second
+    assert "is not a regular file" in second
 
 
 def test_a_missing_file_of_a_probe_is_a_warning(tmp_path: Path) -> None:
-    """With a misspelt path the check would fail; but for a `file` probe that may be intended."""
+    """With a misspelled path the check would fail; but for a `file` probe that may be intended."""
     wrong = 'disk = "/nowhere/d"\n', 'log_growth = "/nowhere/g"\n', 'file = "/nowhere/f"\n'
     match = f'[check.m]\nlog_match = "{tmp_path}/x"\npattern = "x"\n'
     text = "".join(f"[check.{name}]\n{line}" for name, line in zip("dgf", wrong, strict=True))
@@ -190,7 +187,7 @@ def test_a_missing_file_of_a_probe_is_a_warning(tmp_path: Path) -> None:
 
 
 def programs(folder: Path, node: str | None = "alpha") -> list[OptionProblem]:
-    """Return the warnings about a check's program and a restart action in `folder`."""
+    """Return the warnings about a check's program and a restart action in `directory`."""
     text = f"""{GOOD}
 [check.a]
 command = ["{folder}/look", "x"]
@@ -204,7 +201,7 @@ command = "{folder}/look"
     return list(check_warnings(loaded(folder, text).config, node))
 
 
-def test_a_device_is_no_place_in_its_own_file_system(
+def test_a_device_as_the_path_of_a_disk_probe_is_a_warning(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The probe would measure the file system of /dev, which is always empty."""
@@ -219,7 +216,7 @@ def test_program_and_arguments_in_one_word_get_a_hint(tmp_path: Path) -> None:
     """The first element of an array is only the program."""
     config = loaded(tmp_path, GOOD + '[check.d]\ncommand = ["/bin/sh -c", "exit 0"]\n').config
     (problem,) = check_warnings(config, None)
-    assert problem.hint == 'write each word by itself: ["/bin/sh", "-c", ...]'
+    assert problem.hint == 'write each argument separately: ["/bin/sh", "-c", ...]'
 
 
 def test_program_of_a_check_that_will_not_run_is_a_warning(tmp_path: Path) -> None:
@@ -237,18 +234,18 @@ def test_program_of_a_check_that_will_not_run_is_a_warning(tmp_path: Path) -> No
     assert programs(tmp_path) == []
 
 
-def test_restart_that_others_could_exchange_is_a_warning(tmp_path: Path) -> None:
+def test_restart_that_others_could_replace_is_a_warning(tmp_path: Path) -> None:
     """The guardian runs restart actions as root; programs of probes run as the daemon's user."""
     for name in ("look", "again"):
         (tmp_path / name).write_text("#!/bin/sh\n")
         (tmp_path / name).chmod(0o757)
     (problem,) = programs(tmp_path)
     assert "[check.b] restart" in problem.what
-    assert "can be written by every user" in problem.what
+    assert "is world-writable" in problem.what
 
 
 def test_witness_runs_no_program_of_a_check(tmp_path: Path) -> None:
-    """So it may lack the programs. On a machine that is no node they are checked."""
+    """A witness may lack the programs. They are checked on a machine that is not a node."""
     assert programs(tmp_path, "gamma") == []
     assert len(programs(tmp_path, None)) == 3
 
@@ -291,11 +288,11 @@ def test_check_warns_of_every_hook_that_the_guardian_would_refuse(
     [
         ('["{script}"]', "Windows line ends, so its interpreter is not found"),
         ('["/bin/sh", "{script}"]', "Windows line ends"),
-        ('["/bin/sh", "/nowhere/x"]', "its script /nowhere/x is not there"),
+        ('["/bin/sh", "/nowhere/x"]', "its script /nowhere/x does not exist"),
         ('["{bare}"]', "has no #! line"),
     ],
 )
-def test_command_of_a_check_is_judged_as_it_is_started(
+def test_command_of_a_check_is_checked_as_it_is_started(
     argv: str, sentence: str, tmp_path: Path
 ) -> None:
     """Without a shell, and including the script for an interpreter."""
@@ -337,8 +334,8 @@ def test_a_witness_is_not_warned_about_hooks_that_it_never_runs(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("name", [name for name in HURT if name not in {"missing", "interpreter"}])
-def test_the_command_that_a_message_names_mends_the_hook(name: str, tmp_path: Path) -> None:
-    """It works when copied, even with blanks in the path."""
+def test_the_command_that_a_message_suggests_fixes_the_hook(name: str, tmp_path: Path) -> None:
+    """The command works when copied, even with spaces in the path."""
     folder = tmp_path / "my hooks"
     folder.mkdir(mode=0o755)
     file = folder / "it's up"

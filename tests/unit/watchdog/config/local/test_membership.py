@@ -38,13 +38,11 @@ def plan(folder: Path, text: str = GOOD, *, accept: bool = False) -> dict[str, A
 
 
 def test_same_membership_runs_as_it_is(tmp_path: Path) -> None:
-    """The normal start."""
     made = plan(tmp_path)
     assert reconcile(made, STORED, ADDRESSES) == (made, None)
 
 
 def test_fresh_node_takes_the_membership_of_the_file(tmp_path: Path) -> None:
-    """It has no stored members yet."""
     made = plan(tmp_path)
     assert reconcile(made, None, {}) == (made, None)
 
@@ -62,7 +60,7 @@ def test_file_that_only_adds_runs_with_the_stored_membership(tmp_path: Path) -> 
     assert "run --accept-membership" in alarm
 
 
-def test_file_that_only_reweighs_runs_with_the_stored_weights(tmp_path: Path) -> None:
+def test_file_that_only_changes_weights_runs_with_the_stored_weights(tmp_path: Path) -> None:
     """A tie-breaker changes the weights."""
     made = plan(tmp_path, GOOD.replace("[nodes]", 'tie_breaker = "beta"\n[nodes]'))
     found, alarm = reconcile(made, STORED, ADDRESSES)
@@ -99,7 +97,7 @@ def test_accepting_takes_the_file_as_it_is(tmp_path: Path) -> None:
 
 
 def test_accepting_may_not_drop_a_quorum_of_the_old_members(tmp_path: Path) -> None:
-    """They would never accept, and this node would wait for ever."""
+    """The dropped members would never accept, and this node would wait forever."""
     text = GOOD.replace(BETA, DELTA).replace(GAMMA, GAMMA.replace("gamma", "epsilon"))
     with pytest.raises(ConfigError, match="drops beta, gamma at once, a quorum of the stored"):
         reconcile(plan(tmp_path, text, accept=True), STORED, ADDRESSES)
@@ -107,7 +105,7 @@ def test_accepting_may_not_drop_a_quorum_of_the_old_members(tmp_path: Path) -> N
     assert reconcile(fewer, STORED, ADDRESSES) == (fewer, None)
 
 
-def test_a_change_is_accepted_before_the_start_and_for_itself_alone(tmp_path: Path) -> None:
+def test_a_change_is_accepted_before_the_start_and_only_that_change(tmp_path: Path) -> None:
     """It must not allow later edits, or give votes back that an operator has removed since."""
     made = {**plan(tmp_path, GOOD.replace(GAMMA, GAMMA + DELTA)), "data_dir": str(tmp_path)}
     assert not is_accepted(made, STORED, 7)
@@ -123,11 +121,11 @@ def test_a_change_is_accepted_before_the_start_and_for_itself_alone(tmp_path: Pa
 
 
 def test_node_without_a_vote_runs_with_the_stored_membership(tmp_path: Path) -> None:
-    """Its vote was removed while it was off for good, but the file still has it."""
+    """The node's vote was removed while it was permanently down, but it is still configured."""
     found, alarm = reconcile(plan(tmp_path), (("alpha", 1), ("beta", 0), ("gamma", 0)), ADDRESSES)
     assert [member["weight"] for member in found["node_process"]["members"]] == [1, 0, 0]
     assert alarm is not None
-    assert "beta has no vote, because it was left out when it was off" in alarm
+    assert "beta has no vote, because it was left out while it was down" in alarm
     assert "`quorumdog accept`" in alarm
 
 
@@ -138,7 +136,6 @@ def test_move_goes_unnoticed_only_when_no_address_is_remembered(tmp_path: Path) 
 
 
 def test_difference_lists_everything(tmp_path: Path) -> None:
-    """Each line is one difference."""
     made = plan(tmp_path, GOOD.replace(GAMMA, GAMMA + DELTA).replace("10.0.0.11", "10.0.0.21"))
     stored = (("alpha", 2), ("omega", 1))
     difference = compare(made["node_process"]["members"], stored, ADDRESSES)
@@ -153,7 +150,6 @@ def test_difference_lists_everything(tmp_path: Path) -> None:
 
 
 def test_addresses_are_remembered_until_the_next_start(tmp_path: Path) -> None:
-    """They are in a file beside the state."""
     made = {**plan(tmp_path), "data_dir": str(tmp_path)}
     write_addresses(made)
     assert read_addresses(str(tmp_path), made["cluster_id"]) == ADDRESSES
@@ -191,14 +187,13 @@ def limited_files() -> Iterator[None]:
 @pytest.mark.parametrize(
     "text", ["", "{", "[]", '{"cluster_id": "x"}', "\xff", "9" * 70_000], ids=range(6)
 )
-def test_damaged_memory_of_addresses_counts_as_none(text: str, tmp_path: Path) -> None:
+def test_a_damaged_address_file_counts_as_empty(text: str, tmp_path: Path) -> None:
     """The file is optional, so it must never prevent a start."""
     (tmp_path / "addresses.json").write_text(text, encoding="latin-1")
     assert read_addresses(str(tmp_path), "x") == {}
 
 
-def test_address_that_is_no_text_is_passed_over(tmp_path: Path) -> None:
-    """The other addresses may still be right."""
+def test_address_that_is_not_a_string_is_ignored(tmp_path: Path) -> None:
     text = json.dumps({"cluster_id": "x", "members": {"a": 5, "b": "10.0.0.1"}})
     (tmp_path / "addresses.json").write_text(text, encoding="utf-8")
     assert read_addresses(str(tmp_path), "x") == {"b": "10.0.0.1"}
@@ -218,14 +213,16 @@ LISTED = Membership(0, 7, 3, SEATS)
         (GOOD.replace(', role = "witness"', ""), "gamma is a witness only in the stored list"),
     ],
 )
-def test_with_a_whole_list_another_file_starts(tmp_path: Path, text: str, words: str) -> None:
+def test_with_a_full_stored_list_a_differing_file_still_starts(
+    tmp_path: Path, text: str, words: str
+) -> None:
     """The list has all addresses, so the node needs none from the file."""
     assert reconcile(plan(tmp_path), STORED, {"beta": "10.0.0.99"}, LISTED)[1] is None
     assert words in reconcile(plan(tmp_path, text), STORED, {}, LISTED)[1]
 
 
 def test_another_port_needs_an_acceptance(tmp_path: Path) -> None:
-    """Without it every node would start, and be no member."""
+    """Without `quorumdog accept`, every node would start but reach no member."""
     text = GOOD.replace("[cluster]", "[cluster]\nport = 9001")
     with pytest.raises(ConfigError, match="stored with port 9000"):
         reconcile(plan(tmp_path, text), STORED, {}, LISTED)

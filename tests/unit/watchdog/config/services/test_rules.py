@@ -23,7 +23,7 @@ def in_cluster(lines: str) -> str:
     ("text", "said"),
     [
         (services(a='after=["b"]', b='after=["c"]', c='after=["a"]'), "a after b after c after a"),
-        (services(a='after = ["a"]'), "circle: a after a"),
+        (services(a='after = ["a"]'), "cycle: a after a"),
         (services(a='after = ["dta"]', data=""), "did you mean `data`?"),
         (services(a='after = ["b"]', b="restarts = -1"), "restarts"),
         (services(a='after = ["b"]\nbefore_vip = true', b=""), "which waits for them"),
@@ -43,13 +43,13 @@ def in_cluster(lines: str) -> str:
         (GOOD + '[service.a]\nagent = "systemd:a.target"', "no processes of its own"),
         (GOOD + DISK, "has no fencing"),
         (in_cluster('fence = "/f"\nfence_params.alpa.plug = 1'), "did you mean `alpha`?"),
-        (in_cluster('fence = "/f"\nfence_params.action = "status"'), "fences nothing"),
+        (in_cluster('fence = "/f"\nfence_params.action = "status"'), "does not fence"),
         (in_cluster("fence_params.plug = 1"), "needs `cluster.fence`"),
     ],
     ids=lambda text: text[-24:],
 )
-def test_a_contradiction_is_one_fault(text, said, tmp_path) -> None:
-    """Its consequences are not reported as further faults."""
+def test_a_contradiction_is_one_error(text, said, tmp_path) -> None:
+    """Its consequences are not reported as further errors."""
     (fault,) = errors(tmp_path, text)
     assert said in fault
 
@@ -64,7 +64,6 @@ def test_a_contradiction_is_one_fault(text, said, tmp_path) -> None:
     ids=["fence", "watchdog", "own disk"],
 )
 def test_a_disk_is_accepted_with_fencing_or_if_it_is_not_shared(text, tmp_path) -> None:
-    """These are the ways that the fault offers."""
     assert not errors(tmp_path, text)
 
 
@@ -74,8 +73,8 @@ def test_services_start_in_the_order_of_the_file_unless_it_says_otherwise(tmp_pa
     assert start_order(loaded(tmp_path, text).config.service) == ["w", "y", "z", "x"]
 
 
-def test_a_service_needs_no_check_beside_it(tmp_path) -> None:
-    """Its agent watches it, so no notice asks for one."""
+def test_a_service_needs_no_separate_check(tmp_path) -> None:
+    """The agent monitors the service, so no notice asks for a check."""
     assert loaded(tmp_path, services(app="")).notices == ()
 
 

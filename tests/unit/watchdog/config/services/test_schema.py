@@ -16,7 +16,6 @@ from watchdog.config.services.schema import read_agent, read_params
     ],
 )
 def test_an_agent_is_written_as_in_pacemaker(text, kind, target) -> None:
-    """Its users copy their configuration."""
     assert read_agent(text) == (text, kind, target)
 
 
@@ -26,7 +25,7 @@ def test_numbers_and_booleans_become_text() -> None:
 
 
 @pytest.mark.parametrize("value", ['"password=hunter2"', '{ password = ["hunter2"] }'])
-def test_a_fault_does_not_show_a_parameter(value, tmp_path) -> None:
-    """Faults go to the journal."""
+def test_an_error_does_not_show_a_parameter(value, tmp_path) -> None:
+    """Errors go to the journal."""
     (fault,) = errors(tmp_path, f'{GOOD}[service.a]\nagent = "/a"\nparams = {value}')
     assert "hunter2" not in fault
