@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path as FilePath
 from typing import Any, Final
-from urllib.parse import urlsplit
 
 from pydantic import BaseModel, ValidationError
 
@@ -203,7 +202,7 @@ def _duration(text: str) -> Iterator[str]:
 def _address(text: str) -> Iterator[str]:
     """Yield the address stripped of prefix length, port, brackets and leading zeros."""
     if "://" in text:
-        text = urlsplit(text).netloc
+        text = _authority(text)
     word = _without_zeros(text.split(maxsplit=1)[0]) if text and "%" not in text else ""
     with contextlib.suppress(ValueError):
         interface = ipaddress.ip_interface(word)
@@ -224,6 +223,11 @@ def _vip(text: str) -> Iterator[str]:
         yield from (f"{word}/{mask}" for mask in words[1:2] if "/" not in word)
 
 
+def _authority(url: str) -> str:
+    """Return the `host:port` part of a URL. Unlike `urlsplit`, accept unbalanced brackets."""
+    return re.split("[/?#]", url.partition("://")[2])[0]
+
+
 def _without_zeros(text: str) -> str:
     return re.sub(r"(?<![\w.:])0+(?=\d+\.)|(?<=\.)0+(?=\d)", "", text)
 
@@ -231,7 +235,7 @@ def _without_zeros(text: str) -> str:
 def _endpoint(text: str) -> Iterator[str]:
     host, _, port = text.rpartition(":")
     if "://" in text:
-        yield urlsplit(text).netloc
+        yield _authority(text)
     elif host.count(":") > 1 and "[" not in host:
         yield f"[{host}]:{port}"
     elif port.isdigit() and host in {"", "*"}:

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tests.unit.watchdog.config.samples import GOOD, errors, loaded, validated
@@ -160,6 +160,8 @@ TABLES = st.one_of(
 
 
 @given(TABLES)
+@example({"tcp": "http://["})
+@example({"ping": "http://["})
 def test_any_content_of_a_check_gives_a_check_or_errors(table: dict[str, object]) -> None:
     """The result is a valid check with a row in the plan, or errors, never an exception."""
     nodes = {"a": {"address": "10.0.0.1"}}
