@@ -35,9 +35,9 @@ from watchdog.plan.model import parse_plan
 from watchdog.resources.postgresql.admin.state import AdoptionFile
 from watchdog.resources.postgresql.state_file import KeeperStateFile
 from watchdog.resources.services.rules import payload
+from watchdog.status.parse import parse
 from watchdog.system import slot_format
 from watchdog.web import metrics
-from watchdog.web.status import parse
 from watchdog.wire import keyring
 from watchdog.wire.maintenance import unpack_commands, unpack_work
 from watchdog.wire.record import unpack_record

@@ -186,7 +186,7 @@ PURE = (
     "watchdog.web.markup",
     "watchdog.web.overview",
     "watchdog.web.series",
-    "watchdog.web.status",
+    "watchdog.status.parse",
     "watchdog.web.connection_limiter",
     "lifecheck.check",
     "lifecheck.detector",

@@ -19,6 +19,8 @@ UNIONS = (
 )
 ARMS_OF_A_UNION = 4
 PARENTS_ALLOWED = {
+    "watchdog/status/reply.py": "TypedDicts share fields",
+    "watchdog/core/status.py": "TypedDicts share fields",
     "watchdog/config/schema.py": "pydantic models share the settings of one strict base",
 }
 

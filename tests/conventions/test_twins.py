@@ -26,9 +26,8 @@ from watchdog.guardian.rules import helper_supervisor, node_supervisor
 from watchdog.plan.model import check_from
 from watchdog.shell import __main__ as node_process
 from watchdog.shell.views import pgpool
-from watchdog.shell.views import status as status_view
 from watchdog.web import __main__ as web
-from watchdog.web import metrics, status
+from watchdog.web import metrics
 
 SAMPLES: Final[dict[str, dict[str, Any]]] = {
     "process": {"process": "/usr/bin/x"},
@@ -58,7 +57,6 @@ SAMPLES: Final[dict[str, dict[str, Any]]] = {
         (lifecheck.EXIT_REFUSED, helper_supervisor.EXIT_REFUSED),
         (node_link.NAME, events.LIFECHECK),
         (cli_status.LIFECHECK, events.LIFECHECK),
-        (status.SCHEMA, status_view.SCHEMA),
         (set(metrics.STATES), {state.value for state in State}),
         (set(pgpool.NUMBERS), {state.value for state in State}),
         ({name: numbers[0] for name, numbers in wait.STATES.items()}, pgpool.NUMBERS),

@@ -35,6 +35,7 @@ from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError, pids
 from watchdog.cli.demo.processes import RunningNode
 from watchdog.cli.monitoring.status import exit_code
+from watchdog.status.parse import normalize
 
 CLIENT: Final = "client"
 JUDGE: Final = "judge"
@@ -258,7 +259,7 @@ def is_healthy(body: dict[str, Any]) -> bool:
     """True if the node reports no problem. Alarms of past faults do not count."""
     for row in body["nodes"]:
         row["alarms"] = [alarm for alarm in row["alarms"] if alarm not in REMEMBERED]
-    return exit_code(body) == 0 and all(
+    return exit_code(normalize(body)) == 0 and all(
         row["state"] in {"STANDBY", "COORDINATOR"} for row in body["nodes"]
     )
 

@@ -29,9 +29,7 @@ class PlannedWorkIsObeyed:
     @staticmethod
     def _has(process: NodeProcess, kind: str) -> bool:
         rows = process.node.status()["planned_work"]
-        return any(
-            row["kind"] == kind and (kind != DRAIN or row["node"] == process.name) for row in rows
-        )
+        return any(row.kind == kind and (kind != DRAIN or row.node == process.name) for row in rows)
 
     def saw_claim(self, process: NodeProcess, _: int) -> None:
         """A node has sent ESCALATE."""

@@ -295,7 +295,7 @@ class World:
     def _knows_drain(machine: Machine) -> bool:
         if machine.node is None:
             return False
-        return any(row["kind"] == DRAIN for row in machine.node.node.status()["planned_work"])
+        return any(row.kind == DRAIN for row in machine.node.node.status()["planned_work"])
 
     def _wait_for_holder(self, bound: int) -> int:
         start = self.heap.now

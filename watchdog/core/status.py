@@ -1,10 +1,10 @@
 """`Node.status()`: what a node knows, as plain data for `quorumdog status`. Changes nothing."""
 
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple, TypedDict, cast
 
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.leadership import LeadershipPhase
-from watchdog.core.maintenance import DRAIN, FOREVER_MS, has_entries
+from watchdog.core.maintenance import DRAIN, has_entries
 from watchdog.core.members.membership import FILE_OUTDATED, votes_of
 from watchdog.core.members.roster import LostReason
 from watchdog.core.messages import MaintenanceEntry
@@ -13,9 +13,9 @@ from watchdog.core.states import State
 from watchdog.resources.api import RUNNER, ClusterView, PeerView
 from watchdog.status import legacy
 from watchdog.status.reasons import ELSEWHERE_CODES, NO_REASON, Reason, ReasonCode
+from watchdog.status.reply import AlarmStatus, ElectionStatus, MembershipStatus, MemberStatus
 from watchdog.timing.instant import MS, Instant
 
-Report = dict[str, Any]
 LOST_CODES: Final = {
     LostReason.NEVER_SEEN: ReasonCode.NEVER_SEEN,
     LostReason.SILENT: ReasonCode.SILENT,
@@ -25,6 +25,44 @@ LOST_CODES: Final = {
     LostReason.OTHER_PROTOCOL: ReasonCode.OTHER_PROTOCOL,
     LostReason.GONE: ReasonCode.STOPPED,
 }
+
+
+class CoreNodeStatus(TypedDict):
+    """One member, as the core sees it. `verdicts` lists the members that it reports as dead."""
+
+    name: str
+    state: str | None
+    role: str
+    priority: int
+    weight: int
+    eligible: bool
+    heir: bool
+    healthy: bool | None
+    elsewhere: bool
+    drained: bool
+    reachable: bool
+    last_heard_ms: int | None
+    term: int | None
+    reason: str
+    reason_code: ReasonCode
+    verdicts: list[str]
+    vetoed: bool
+    alarms: list[str]
+    config_differs: list[str]
+
+
+class CoreStatus(ElectionStatus):
+    """The result of `Node.status()`. Times are relative, because the core has no wall clock."""
+
+    armed_epoch: int
+    hook_runs_ms: int | None
+    last_end: tuple[str, Reason] | None
+    membership: MembershipStatus
+    planned_work: list[MaintenanceEntry]
+    alarms: list[list[str]]
+    past_alarms: list[tuple[AlarmStatus, int, int]]
+    """Each cleared alarm, how many milliseconds ago it was last raised, and how often."""
+    nodes: list[CoreNodeStatus]
 
 
 class StatusSummary(NamedTuple):
@@ -133,12 +171,12 @@ def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
     return 0 if lead.on_since_ns is None else (now.boot_ns - lead.on_since_ns) // MS
 
 
-def report(parts: NodeComponents, uplink_why: str, now: Instant) -> Report:
+def report(parts: NodeComponents, uplink_why: str, now: Instant) -> CoreStatus:
     """The cluster as this node sees it at `now`."""
     lead, roster = parts.lead, parts.roster
     have = roster.reachable_weight(now)
     lease_left_ns = max(0, lead.lease.left_ns(now)) if lead else 0
-    unfit, end = parts.fitness.unfit_reason(now) or NO_REASON, parts.last_end
+    unfit = parts.fitness.unfit_reason(now) or NO_REASON
     return {
         "state": parts.state.now.value,
         "phase": _phase(parts),
@@ -161,28 +199,23 @@ def report(parts: NodeComponents, uplink_why: str, now: Instant) -> Report:
         "armed_epoch": _armed_epoch(parts),
         "coordinator_ready": _is_ready(parts),
         "hook_runs_ms": _hook_runs_ms(parts, now),
-        "last_end": end and {"node": end[0], "why": end[1].text, "code": end[1].code},
+        "last_end": parts.last_end,
         "called_dead": parts.sources.called_dead(),
         "unfit": unfit.text,
         "unfit_code": unfit.code,
         "uplink": "" if parts.fitness.has_uplink else uplink_why,
         "membership": _membership(parts, now),
-        "planned_work": [_work(work) for work in parts.planned.valid(now)],
+        "planned_work": list(parts.planned.valid(now)),
         "alarms": [[name, text] for name, text in sorted(parts.out.alarms.items())],
         "past_alarms": [
-            {
-                "name": name,
-                "text": past.text,
-                "ago_ms": (now.boot_ns - past.last_ns) // MS,
-                "times": past.times,
-            }
+            ({"name": name, "text": past.text}, (now.boot_ns - past.last_ns) // MS, past.times)
             for name, past in parts.out.all_alarms.past()
         ],
         "nodes": [_own(parts, now), *(_peer(parts, name, now) for name in roster.peers)],
     }
 
 
-def _membership(parts: NodeComponents, now: Instant) -> Report:
+def _membership(parts: NodeComponents, now: Instant) -> MembershipStatus:
     roster, membership = parts.roster, parts.roster.membership
     alarms = {name: peer.hello.alarms for name, peer in roster.peers.items() if peer.hello}
     alarms[parts.ctx.me] = tuple(parts.out.alarms)
@@ -191,23 +224,9 @@ def _membership(parts: NodeComponents, now: Instant) -> Report:
         "number": membership.number,
         "changing": bool(membership.before),
         "standing": roster.standing.value,
-        "seats": [seat._asdict() for seat in membership.seats],
+        "seats": [cast("MemberStatus", seat._asdict()) for seat in membership.seats],
         "earlier_version": roster.earlier_versions(now),
         "file_differs": sorted(name for name, names in alarms.items() if FILE_OUTDATED in names),
-    }
-
-
-def _work(work: MaintenanceEntry) -> Report:
-    """An order of an operator. `left_ms` is None if it has no end."""
-    is_open = work.for_ms >= FOREVER_MS
-    return {
-        "kind": work.kind,
-        "node": work.node,
-        "by": work.by,
-        "on": work.author,
-        "reason": work.reason,
-        "age_ms": work.age_ms,
-        "left_ms": None if is_open else max(0, work.for_ms - work.age_ms),
     }
 
 
@@ -226,7 +245,7 @@ def _phase(parts: NodeComponents) -> str:
     return "following" if parts.voter.follows() else "leaderless"
 
 
-def _own(parts: NodeComponents, now: Instant) -> Report:
+def _own(parts: NodeComponents, now: Instant) -> CoreNodeStatus:
     me, reason = parts.roster.me, parts.fitness.unfit_reason(now) or NO_REASON
     return {
         "name": me.name,
@@ -247,10 +266,11 @@ def _own(parts: NodeComponents, now: Instant) -> Report:
         "verdicts": sorted(parts.verdicts.dead),
         "vetoed": parts.fitness.is_vetoed,
         "alarms": sorted(parts.out.alarms),
+        "config_differs": [],
     }
 
 
-def _peer(parts: NodeComponents, name: str, now: Instant) -> Report:
+def _peer(parts: NodeComponents, name: str, now: Instant) -> CoreNodeStatus:
     peer = parts.roster.peers[name]
     hello = peer.hello
     lost = parts.roster.lost_reason(name, now)

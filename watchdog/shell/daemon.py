@@ -33,7 +33,7 @@ from watchdog.core.events import (
 )
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import INC_SIZE, Beacon
-from watchdog.core.status import StatusSummary
+from watchdog.core.status import CoreStatus, StatusSummary
 from watchdog.history.recording import RecordedStart
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanFeed, PlanUpdate
@@ -323,9 +323,9 @@ class NodeDaemon:
             warnings=[*self._warnings(), *self._lifecheck.warnings(), *keys.warnings(key)],
             last_reload=self._reloads.last,
         )
-        return view(self._plan, self._core_status(), around, self._moves.last)
+        return dict(view(self._plan, self._core_status(), around, self._moves.last))
 
-    def _core_status(self) -> dict[str, object]:
+    def _core_status(self) -> CoreStatus:
         status = self._election.node.status(clock.now())
         return status | {"gate": "nft"} if self._reloads.has_gate else status
 

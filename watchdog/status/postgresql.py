@@ -7,13 +7,13 @@ Notes and status replies may come from another version: malformed values count a
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
+
+from watchdog.status.reply import StatusReply
 
 KEY: Final = "problems"
 """The key among a keeper's published values, and in its report to the node process."""
-FIELD: Final = "postgresql_problems"
-"""The field of a status reply."""
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
 ROWS_MAX: Final = 256
@@ -72,9 +72,9 @@ def replace_in_note(note: str, problems: Iterable[NodeProblem]) -> str:
     return f"{head.rstrip() or NO_RECORD} {json.dumps(values)}"
 
 
-def in_status(body: Mapping[str, Any]) -> list[NodeProblem]:
+def in_status(body: StatusReply) -> list[NodeProblem]:
     """Return the problems of a status reply."""
-    return decode(body.get(FIELD))
+    return decode(body["postgresql_problems"])
 
 
 def _split(note: str) -> tuple[str, dict[str, Any]]:

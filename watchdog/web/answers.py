@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from watchdog.status import services
-from watchdog.web.status import HealthStatus, rows
+from watchdog.status.reply import NodeStatus, StatusReply
 
 
 class HealthAnswer(NamedTuple):
@@ -19,94 +19,98 @@ class HealthAnswer(NamedTuple):
     why: str
 
 
-def leader(status: HealthStatus, age_s: float) -> HealthAnswer:
+def leader(status: StatusReply, age_s: float) -> HealthAnswer:
     """True if this node is the coordinator, has the VIPs, and its lease is valid."""
-    me = status.local
-    if status.state != "COORDINATOR":
-        led_by = status.coordinator or "none that this node knows"
-        return HealthAnswer(False, f"{me} is {status.state}; the coordinator is {led_by}")
-    if not status.is_on:
+    me = status["local"]
+    if status["state"] != "COORDINATOR":
+        led_by = status["coordinator"] or "none that this node knows"
+        return HealthAnswer(False, f"{me} is {status['state']}; the coordinator is {led_by}")
+    if not status["escalated"]:
         return HealthAnswer(
-            False, f"{me} is the coordinator, but its VIPs are not up ({status.phase})"
+            False, f"{me} is the coordinator, but its VIPs are not up ({status['phase']})"
         )
-    if status.phase == "resigning":
+    if status["phase"] == "resigning":
         return HealthAnswer(False, f"{me} is giving up the VIPs")
-    left_s = status.lease_left_s - age_s
+    left_s = status["lease_left_ms"] / 1000 - age_s
     if left_s <= 0:
         return HealthAnswer(False, f"{me} is the coordinator, but its lease has run out")
     return HealthAnswer(
-        True, f"{me} is the coordinator, epoch {status.epoch}, lease {left_s:.3f} s"
+        True, f"{me} is the coordinator, epoch {status['epoch']}, lease {left_s:.3f} s"
     )
 
 
-def serving(status: HealthStatus, age_s: float) -> HealthAnswer:
+def serving(status: StatusReply, age_s: float) -> HealthAnswer:
     """Like `leader`, and the escalation hook has succeeded."""
     found = leader(status, age_s)
-    if found.is_yes and status.body.get("hook_runs_s") is not None:
-        is_starting = services.waiting(status.body)
+    if found.is_yes and status.get("hook_runs_s") is not None:
+        is_starting = services.waiting(status)
         what = "its services do not run yet" if is_starting else "its escalation hook runs"
-        return HealthAnswer(False, f"{status.local} is the coordinator, but {what}")
+        return HealthAnswer(False, f"{status['local']} is the coordinator, but {what}")
     return found
 
 
-def standby(status: HealthStatus, age_s: float) -> HealthAnswer:
+def standby(status: StatusReply, age_s: float) -> HealthAnswer:
     """True if this node is a standby that may take over."""
     del age_s
-    if status.state != "STANDBY":
-        return HealthAnswer(False, f"{status.local} is {status.state}")
-    if status.unfit:
-        return HealthAnswer(False, f"{status.local} is STANDBY, but may not lead: {status.unfit}")
-    return HealthAnswer(True, f"{status.local} is STANDBY and may lead")
+    if status["state"] != "STANDBY":
+        return HealthAnswer(False, f"{status['local']} is {status['state']}")
+    if status["unfit"]:
+        return HealthAnswer(
+            False, f"{status['local']} is STANDBY, but may not lead: {status['unfit']}"
+        )
+    return HealthAnswer(True, f"{status['local']} is STANDBY and may lead")
 
 
-def quorum(status: HealthStatus, age_s: float) -> HealthAnswer:
+def quorum(status: StatusReply, age_s: float) -> HealthAnswer:
     """True if this node receives messages of a quorum; its own weight counts."""
     del age_s
-    weights = f"{status.weight_have}, needed {status.weight_need}"
-    if not status.has_quorum:
-        return HealthAnswer(False, f"{status.local} hears no quorum: weight {weights}")
-    return HealthAnswer(True, f"{status.local} hears a quorum: weight {weights}")
+    weights = f"{status['quorum']['have']}, needed {status['quorum']['need']}"
+    if not status["quorum"]["ok"]:
+        return HealthAnswer(False, f"{status['local']} hears no quorum: weight {weights}")
+    return HealthAnswer(True, f"{status['local']} hears a quorum: weight {weights}")
 
 
-def healthy(status: HealthStatus, age_s: float) -> HealthAnswer:
+def healthy(status: StatusReply, age_s: float) -> HealthAnswer:
     """True if this node has no problem, whichever node leads."""
     del age_s
-    me = status.local
-    if not status.is_healthy:
+    me = status["local"]
+    if not local_node(status)["healthy"]:
         return HealthAnswer(
-            False, f"{me} is unhealthy: {status.unfit or 'the lifecheck says DEAD'}"
+            False, f"{me} is unhealthy: {status['unfit'] or 'the lifecheck says DEAD'}"
         )
-    if status.uplink or status.state == "IN_NW_TROUBLE":
+    if status["uplink"] or status["state"] == "IN_NW_TROUBLE":
         return HealthAnswer(
-            False, f"{me} has no usable network: {status.uplink or 'until it is stable'}"
+            False, f"{me} has no usable network: {status['uplink'] or 'until it is stable'}"
         )
-    if status.memory != "intact":
-        return HealthAnswer(False, f"{me} does not vote: its state is {status.memory}")
-    return HealthAnswer(True, f"{me} is healthy ({status.state})")
+    if status["memory"] != "intact":
+        return HealthAnswer(False, f"{me} does not vote: its state is {status['memory']}")
+    return HealthAnswer(True, f"{me} is healthy ({status['state']})")
 
 
-def ready(status: HealthStatus, age_s: float) -> HealthAnswer:
+def ready(status: StatusReply, age_s: float) -> HealthAnswer:
     """True if the node process answers."""
-    return HealthAnswer(True, f"{status.local} answers ({status.state}), asked {age_s:.3f} s ago")
+    return HealthAnswer(
+        True, f"{status['local']} answers ({status['state']}), asked {age_s:.3f} s ago"
+    )
 
 
-def agent(status: HealthStatus, age_s: float) -> str:
+def agent(status: StatusReply, age_s: float) -> str:
     """Return the words for HAProxy's agent check; after `#` it shows a reason to its users.
 
     A drained node gets no new connections, and those that it has may end by themselves.
     """
-    if _is_drained(status):
+    if local_node(status)["drained"]:
         return "drain"
     found = serving(status, age_s)
     return "up ready" if found.is_yes else f"down #{found.why}"
 
 
-def _is_drained(status: HealthStatus) -> bool:
-    nodes = rows(status.body.get("nodes"))
-    return any(row.get("drained") is True for row in nodes if row.get("name") == status.local)
+def local_node(status: StatusReply) -> NodeStatus:
+    """Return the entry of the node that sent `status`. `parse` has verified that it exists."""
+    return next(row for row in status["nodes"] if row["name"] == status["local"])
 
 
-CHECKS: Final[Mapping[str, Callable[[HealthStatus, float], HealthAnswer]]] = {
+CHECKS: Final[Mapping[str, Callable[[StatusReply, float], HealthAnswer]]] = {
     "/leader": leader,
     "/standby": standby,
     "/quorum": quorum,

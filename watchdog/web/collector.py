@@ -10,13 +10,13 @@ from typing import Final
 
 from watchdog.history.causes import Explanation, explain
 from watchdog.history.moves import NodeHistory, find
+from watchdog.status.reply import StatusReply
 from watchdog.timing import clock
 from watchdog.web.history import HistoryClient
 from watchdog.web.node_client import NodeClient
 from watchdog.web.other_nodes import OtherNodes
 from watchdog.web.overview import NodeReport, overview
 from watchdog.web.page import render
-from watchdog.web.status import HealthStatus
 
 FRESH_S: Final = 1.0
 HISTORY_S: Final = 30.0
@@ -61,7 +61,7 @@ class PageCollector:
 
     async def _make(self) -> bytes:
         latest = await self._node.latest()
-        if latest.status is not None and latest.status.local == self._local:
+        if latest.status is not None and latest.status["local"] == self._local:
             self._names = self._others.follow(latest.status)
         async with asyncio.TaskGroup() as tasks:
             asked = tasks.create_task(self._others.latest())
@@ -75,8 +75,8 @@ class PageCollector:
         )
         return render(seen)
 
-    async def _read_history(self, status: HealthStatus) -> None:
-        present = status.body.get("term"), status.coordinator
+    async def _read_history(self, status: StatusReply) -> None:
+        present = status["term"], status["coordinator"]
         if present == self._moves_of and self._now_s() < self._moves_until_s:
             return
         self._moves_of, self._moves_until_s = present, self._now_s() + HISTORY_S

@@ -8,15 +8,16 @@ Units are seconds and ratios; booleans are 0 or 1; labels are names, never free 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from watchdog import __version__
 from watchdog.status import postgresql, services
+from watchdog.status.reply import CheckStatus, HeartbeatStatus, StatusReply
+from watchdog.web.answers import local_node
 from watchdog.web.series import SERIES
-from watchdog.web.status import ROWS_MAX, HealthStatus, amount, rows, text
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 STATES: Final = ("LOADING", "STANDBY", "COORDINATOR", "WAITING_FOR_QUORUM", "IN_NW_TROUBLE")
@@ -29,7 +30,7 @@ class Sample(NamedTuple):
 
     name: str
     labels: tuple[str, ...]
-    value: object
+    value: float | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,12 +46,12 @@ class WebCounters:
     questions: int
 
 
-def page(status: HealthStatus | None, age_s: float, counts: WebCounters) -> bytes:
+def page(status: StatusReply | None, age_s: float, counts: WebCounters) -> bytes:
     """Return the page; without a status it has `quorumdog_up 0` and the port's own counters."""
     found = list(_own(status is not None, counts))
     if status is not None:
-        found += [*_node(status, age_s), *_peers(status), *_lifecheck(status.body)]
-        found += _server(status.body)
+        found += [*_node(status, age_s), *_peers(status), *_lifecheck(status)]
+        found += _server(status)
         found += _services(status)
     registry = CollectorRegistry(auto_describe=False)
     registry.register(_Page(found))
@@ -63,10 +64,9 @@ class _Page:
     def __init__(self, samples: Iterable[Sample]) -> None:
         self._values: dict[str, dict[tuple[str, ...], float]] = {}
         for sample in samples:
-            value = amount(sample.value)
-            if value is not None:
+            if sample.value is not None:
                 labels = tuple(label[:LABEL_SIZE_MAX] for label in sample.labels)
-                self._values.setdefault(sample.name, {})[labels] = value
+                self._values.setdefault(sample.name, {})[labels] = float(sample.value)
 
     def collect(self) -> Iterator[Metric]:
         """Yield each metric that has a sample, in the order of SERIES."""
@@ -91,176 +91,162 @@ def _own(is_up: bool, counts: WebCounters) -> Iterator[Sample]:
     yield Sample("http_questions_total", (), counts.questions)
 
 
-def _node(status: HealthStatus, age_s: float) -> Iterator[Sample]:
-    body = status.body
-    yield Sample("node_info", (text(body.get("cluster")), status.local), 1)
-    for state in dict.fromkeys((*STATES, status.state)):
-        yield Sample("state", (state,), state == status.state)
+def _node(status: StatusReply, age_s: float) -> Iterator[Sample]:
+    yield Sample("node_info", (status["cluster"], status["local"]), 1)
+    for state in dict.fromkeys((*STATES, status["state"])):
+        yield Sample("state", (state,), state == status["state"])
     yield Sample("status_age_seconds", (), age_s)
-    yield Sample("is_coordinator", (), status.state == "COORDINATOR")
-    yield Sample("escalated", (), status.is_on)
-    if "hook_runs_s" in body:
-        yield Sample("escalation_hook_running", (), body["hook_runs_s"] is not None)
-    yield Sample("lease_left_seconds", (), max(0.0, status.lease_left_s - age_s))
-    yield Sample("coordinator_known", (), status.coordinator is not None)
-    if status.coordinator is not None:
-        yield Sample("coordinator_info", (status.coordinator,), 1)
-    yield Sample("term", (), body.get("term"))
-    yield Sample("epoch", (), status.epoch)
-    yield Sample("quorum_ok", (), status.has_quorum)
-    yield Sample("quorum_have_weight", (), status.weight_have)
-    yield Sample("quorum_need_weight", (), status.weight_need)
-    yield Sample("healthy", (), status.is_healthy)
-    yield Sample("fit", (), not status.unfit)
-    yield Sample("uplink_ok", (), not status.uplink)
-    yield Sample("memory_intact", (), status.memory == "intact")
-    yield Sample("sitout_left_seconds", (), _scaled(body.get("sitout_left_ms"), 0.001))
-    yield from _told(body)
+    yield Sample("is_coordinator", (), status["state"] == "COORDINATOR")
+    yield Sample("escalated", (), status["escalated"])
+    if "hook_runs_s" in status:
+        yield Sample("escalation_hook_running", (), status["hook_runs_s"] is not None)
+    yield Sample("lease_left_seconds", (), max(0.0, status["lease_left_ms"] / 1000 - age_s))
+    yield Sample("coordinator_known", (), status["coordinator"] is not None)
+    if status["coordinator"] is not None:
+        yield Sample("coordinator_info", (status["coordinator"],), 1)
+    yield Sample("term", (), status["term"])
+    yield Sample("epoch", (), status["epoch"])
+    yield Sample("quorum_ok", (), status["quorum"]["ok"])
+    yield Sample("quorum_have_weight", (), status["quorum"]["have"])
+    yield Sample("quorum_need_weight", (), status["quorum"]["need"])
+    yield Sample("healthy", (), local_node(status)["healthy"])
+    yield Sample("fit", (), not status["unfit"])
+    yield Sample("uplink_ok", (), not status["uplink"])
+    yield Sample("memory_intact", (), status["memory"] == "intact")
+    yield Sample("sitout_left_seconds", (), _scaled(status["sitout_left_ms"], 0.001))
+    yield from _told(status)
 
 
-def _told(body: Mapping[str, Any]) -> Iterator[Sample]:
-    for vip in rows(body.get("vips")):
-        yield Sample("vip_held", (text(vip.get("name")), text(vip.get("address"))), vip.get("held"))
-    alarms = rows(body.get("alarms"))
+def _told(body: StatusReply) -> Iterator[Sample]:
+    for vip in body["vips"]:
+        yield Sample("vip_held", (vip["name"], vip["address"]), vip["held"])
+    alarms = body["alarms"]
     for alarm in alarms:
-        yield Sample("alarm", (text(alarm.get("name")),), 1)
+        yield Sample("alarm", (alarm["name"],), 1)
     yield Sample("alarms", (), len(alarms))
-    warnings = body.get("warnings")
-    yield Sample("warnings", (), len(warnings) if isinstance(warnings, list) else None)
-    for row in rows(body.get("planned_work")):
-        labels = (text(row.get("kind")), text(row.get("node")))
-        yield Sample("planned_work_age_seconds", labels, row.get("age_s"))
-        yield Sample("planned_work_left_seconds", labels, row.get("left_s"))
-    for membership in rows([body.get("membership")]):
-        for seat in rows(membership.get("seats")):
-            weight = 0 if seat.get("joining") else seat.get("weight")
-            yield Sample("member_weight", (text(seat.get("name")),), weight)
-    move = body.get("last_move")
-    if isinstance(move, dict):
-        yield Sample("last_move_timestamp_seconds", (), _moment(move.get("at")))
-        yield Sample("last_move_info", (text(move.get("from")), text(move.get("to"))), 1)
-    last = body.get("last_reload")
-    if isinstance(last, dict):
-        yield Sample("last_reload_timestamp_seconds", (), _moment(last.get("at")))
-        yield Sample("last_reload_successful", (), last.get("ok"))
-        yield Sample("restart_needed", (), bool(last.get("restart")))
-    stalls = body.get("stalls")
-    if isinstance(stalls, dict):
-        yield Sample("stalls_total", (), stalls.get("count"))
-        yield Sample("stall_worst_seconds", (), _scaled(stalls.get("worst_ms"), 0.001))
-        yield Sample("stall_stolen_seconds_total", (), _scaled(stalls.get("stolen_ms"), 0.001))
-    refusals = body.get("refusals")
-    for kind, row in list(refusals.items())[:ROWS_MAX] if isinstance(refusals, dict) else []:
-        if isinstance(row, dict):
-            yield Sample("refused_total", (kind,), row.get("count"))
+    yield Sample("warnings", (), len(body["warnings"]))
+    for row in body["planned_work"]:
+        labels = (row["kind"], row["node"] or "")
+        yield Sample("planned_work_age_seconds", labels, row["age_s"])
+        yield Sample("planned_work_left_seconds", labels, row["left_s"])
+    for member in body["membership"]["seats"] if body["membership"] else ():
+        weight = 0 if member["joining"] else member["weight"]
+        yield Sample("member_weight", (member["name"],), weight)
+    if move := body["last_move"]:
+        yield Sample("last_move_timestamp_seconds", (), _moment(move["at"]))
+        yield Sample("last_move_info", (move["from"] or "", move["to"]), 1)
+    if last := body["last_reload"]:
+        yield Sample("last_reload_timestamp_seconds", (), _moment(last["at"]))
+        yield Sample("last_reload_successful", (), last["ok"])
+        yield Sample("restart_needed", (), bool(last["restart"]))
+    stalls = body["stalls"]
+    yield Sample("stalls_total", (), stalls.get("count"))
+    yield Sample("stall_worst_seconds", (), _scaled(stalls.get("worst_ms"), 0.001))
+    yield Sample("stall_stolen_seconds_total", (), _scaled(stalls.get("stolen_ms"), 0.001))
+    for kind, refused in body["refusals"].items():
+        yield Sample("refused_total", (kind,), refused["count"])
 
 
-def _server(body: Mapping[str, Any]) -> Iterator[Sample]:
+def _server(body: StatusReply) -> Iterator[Sample]:
     """The database server of this node, and the problems of all servers."""
-    if isinstance(body.get(postgresql.FIELD), list):
+    if body["postgresql_problems"] is not None:
         problems = postgresql.in_status(body)
         yield Sample("postgresql_problems", (), len(problems))
         yield from (Sample("postgresql_problem", (one.node, one.code), 1) for one in problems)
-    found = body.get("postgresql")
-    if not isinstance(found, dict):
+    found = body["postgresql"]
+    if found is None:
         return
-    yield Sample("postgresql_is_primary", (), found.get("role") == "primary")
-    yield Sample("postgresql_loss_bytes", (), found.get("loss_bytes"))
-    yield Sample("postgresql_loss_seconds", (), found.get("loss_s"))
-    for row in rows(found.get("standbys")):
-        standby = (text(row.get("node")),)
-        yield Sample("postgresql_standby_behind_bytes", standby, row.get("behind_bytes"))
-        yield Sample("postgresql_standby_behind_seconds", standby, row.get("behind_s"))
-        backlog = row.get("replay_behind_bytes")
+    yield Sample("postgresql_is_primary", (), found["role"] == "primary")
+    yield Sample("postgresql_loss_bytes", (), found["loss_bytes"])
+    yield Sample("postgresql_loss_seconds", (), found["loss_s"])
+    for row in found["standbys"]:
+        standby = (row["node"],)
+        yield Sample("postgresql_standby_behind_bytes", standby, row["behind_bytes"])
+        yield Sample("postgresql_standby_behind_seconds", standby, row["behind_s"])
+        backlog = row["replay_behind_bytes"]
         yield Sample("postgresql_standby_replay_behind_bytes", standby, backlog)
 
 
-def _services(status: HealthStatus) -> Iterator[Sample]:
-    for service in services.services(status.body):
-        name = (service.name,)
-        yield Sample("service_up", name, service.is_up)
-        yield Sample("service_stopped_by_operator", name, service.stop is not None)
-        yield Sample("service_probe_seconds", name, _scaled(service.probe_ms, 0.001))
+def _services(status: StatusReply) -> Iterator[Sample]:
+    for service in services.services(status):
+        name = (service["name"],)
+        yield Sample("service_up", name, services.is_up(service))
+        yield Sample("service_stopped_by_operator", name, service["stopped"] is not None)
+        yield Sample("service_probe_seconds", name, _scaled(service["probe_ms"], 0.001))
         yield Sample(
-            "service_probe_timeout_seconds", name, _scaled(service.probe_timeout_ms, 0.001)
+            "service_probe_timeout_seconds", name, _scaled(service["probe_timeout_ms"], 0.001)
         )
-        if here := service.places.get(status.local):
-            for state in dict.fromkeys((*services.UP, "stopped", "failed", here.state)):
-                yield Sample("service_state", (*name, state), state == here.state)
-            yield Sample("service_failures", name, here.fail_count)
-            yield Sample("service_barred_seconds", name, here.barred_s or 0)
-            yield Sample("service_starts_total", name, here.starts)
+        if here := service["nodes"].get(status["local"]):
+            for state in dict.fromkeys((*services.UP, "stopped", "failed", here["state"])):
+                yield Sample("service_state", (*name, state), state == here["state"])
+            yield Sample("service_failures", name, here["fail_count"])
+            yield Sample("service_barred_seconds", name, here["barred_s"] or 0)
+            yield Sample("service_starts_total", name, here["starts"])
 
 
-def _peers(status: HealthStatus) -> Iterator[Sample]:
-    for row in rows(status.body.get("nodes")):
-        peer = (text(row.get("name")),)
-        if peer == (status.local,):
-            yield Sample("priority", (), row.get("priority"))
+def _peers(status: StatusReply) -> Iterator[Sample]:
+    for row in status["nodes"]:
+        peer = (row["name"],)
+        if peer == (status["local"],):
+            yield Sample("priority", (), row["priority"])
             continue
-        yield Sample("peer_reachable", peer, row.get("reachable"))
-        yield Sample("peer_rtt_seconds", peer, _scaled(row.get("rtt_ms"), 0.001))
-        yield Sample("peer_last_heard_seconds", peer, row.get("last_heard_s"))
-        yield Sample("peer_healthy", peer, row.get("healthy"))
-        yield Sample("peer_eligible", peer, row.get("eligible"))
-        tables = row.get("config_differs")
-        for table in tables[:ROWS_MAX] if isinstance(tables, list) else []:
-            yield Sample("peer_config_differs", (*peer, text(table)), 1)
-        alarms = row.get("alarms")
-        yield Sample("peer_alarms", peer, len(alarms) if isinstance(alarms, list) else None)
+        yield Sample("peer_reachable", peer, row["reachable"])
+        yield Sample("peer_rtt_seconds", peer, _scaled(row["rtt_ms"], 0.001))
+        yield Sample("peer_last_heard_seconds", peer, row["last_heard_s"])
+        yield Sample("peer_healthy", peer, row["healthy"])
+        yield Sample("peer_eligible", peer, row["eligible"])
+        for table in row["config_differs"]:
+            yield Sample("peer_config_differs", (*peer, table), 1)
+        yield Sample("peer_alarms", peer, len(row["alarms"]))
 
 
-def _lifecheck(body: Mapping[str, Any]) -> Iterator[Sample]:
-    found = body.get("lifecheck")
-    if not isinstance(found, dict):
-        return
-    yield Sample("lifecheck_expected", (), found.get("expected"))
-    yield Sample("lifecheck_running", (), found.get("running"))
-    for row in rows(found.get("checks")):
-        yield from _check(row)
-    for row in rows(found.get("heartbeat")):
+def _lifecheck(body: StatusReply) -> Iterator[Sample]:
+    found = body["lifecheck"]
+    yield Sample("lifecheck_expected", (), found["expected"])
+    yield Sample("lifecheck_running", (), found["running"])
+    for check in found["checks"]:
+        yield from _check(check)
+    for row in found["heartbeat"]:
         yield from _heartbeat(row)
-    accelerators = found.get("accelerators")
-    for name in accelerators[:ROWS_MAX] if isinstance(accelerators, list) else []:
-        yield Sample("accelerator_in_use", (text(name),), 1)
+    for name in found["accelerators"]:
+        yield Sample("accelerator_in_use", (name,), 1)
 
 
-def _check(row: Mapping[str, Any]) -> Iterator[Sample]:
-    check, verdict = (text(row.get("name")),), text(row.get("verdict"))
+def _check(row: CheckStatus) -> Iterator[Sample]:
+    check, verdict = (row["name"],), row["verdict"]
     for state in VERDICTS:
         yield Sample("check_state", (*check, state), state == verdict)
     if verdict in {"up", "down"}:
         yield Sample("check_up", check, verdict == "up")
-    yield Sample("check_fail_points", check, row.get("fail_count"))
-    yield Sample("check_verdict_age_seconds", check, row.get("age_s"))
-    yield Sample("check_look_age_seconds", check, row.get("last_s"))
-    yield Sample("check_overdue", check, row.get("overdue"))
-    changed = row.get("changed")
-    yield Sample("check_changed", check, changed != "" if isinstance(changed, str) else None)
-    for number, probe in enumerate(rows(row.get("probes")), 1):
-        labels = (*check, str(number), text(probe.get("kind")))
-        yield Sample("probe_runs_total", labels, probe.get("runs"))
-        yield Sample("probe_failures_total", labels, probe.get("failures"))
+    yield Sample("check_fail_points", check, row["fail_count"])
+    yield Sample("check_verdict_age_seconds", check, row["age_s"])
+    yield Sample("check_look_age_seconds", check, row["last_s"])
+    yield Sample("check_overdue", check, row["overdue"])
+    changed = row["changed"]
+    yield Sample("check_changed", check, None if changed is None else changed != "")
+    for number, probe in enumerate(row["probes"], 1):
+        labels = (*check, str(number), probe["kind"])
+        yield Sample("probe_runs_total", labels, probe["runs"])
+        yield Sample("probe_failures_total", labels, probe["failures"])
 
 
-def _heartbeat(row: Mapping[str, Any]) -> Iterator[Sample]:
-    peer, verdict = (text(row.get("node")),), text(row.get("verdict"))
+def _heartbeat(row: HeartbeatStatus) -> Iterator[Sample]:
+    peer, verdict = (row["node"],), row["verdict"]
     if verdict in {"alive", "dead"}:
         yield Sample("heartbeat_alive", peer, verdict == "alive")
-    yield Sample("heartbeat_heard_by_peer", peer, row.get("heard_by_it"))
-    yield Sample("heartbeat_last_heard_seconds", peer, row.get("heard_s"))
-    yield Sample("heartbeat_rtt_seconds", peer, _scaled(row.get("rtt_ms"), 0.001))
-    yield Sample("heartbeat_loss_ratio", peer, _scaled(row.get("loss_in_percent"), 0.01))
+    yield Sample("heartbeat_heard_by_peer", peer, row["heard_by_it"])
+    yield Sample("heartbeat_last_heard_seconds", peer, row["heard_s"])
+    yield Sample("heartbeat_rtt_seconds", peer, _scaled(row["rtt_ms"], 0.001))
+    yield Sample("heartbeat_loss_ratio", peer, _scaled(row["loss_in_percent"], 0.01))
 
 
-def _scaled(value: object, factor: float) -> float | None:
-    number = None if isinstance(value, bool) else amount(value)
-    return None if number is None else number * factor
+def _scaled(value: float | None, factor: float) -> float | None:
+    return None if value is None else value * factor
 
 
-def _moment(value: object) -> float | None:
-    """Return a time in RFC 3339 as seconds since 1970; None if it is invalid."""
+def _moment(timestamp: str) -> float | None:
+    """Convert an RFC 3339 timestamp to Unix time; return None if it is invalid."""
     try:
-        return datetime.fromisoformat(value).timestamp() if isinstance(value, str) else None
+        return datetime.fromisoformat(timestamp).timestamp()
     except (ValueError, OverflowError):
         return None

@@ -15,8 +15,9 @@ from typing import Any, Final
 
 from ipc.framing import REPLY_SIZE_MAX, Frame, FrameReader, FramingError, pack_request, parse_body
 from ipc.words import AUTH_KEY_FIELD, NATIVE, OK
+from watchdog.status.parse import TEXT_SIZE_MAX, StatusError, parse
+from watchdog.status.reply import StatusReply
 from watchdog.timing import clock
-from watchdog.web.status import TEXT_SIZE_MAX, HealthStatus, StatusError, parse
 
 FRESH_S: Final = 0.1
 TIMEOUT_S: Final = 1.0
@@ -29,8 +30,10 @@ class StatusResult:
     """The result of one request: a status, or the reason why there is none."""
 
     asked_s: float
-    status: HealthStatus | None
+    status: StatusReply | None
     why: str = ""
+    raw: Mapping[str, Any] | None = None
+    """The reply as received, which `/v1/cluster` passes on."""
 
     def age_s(self, now_s: float) -> float:
         """Return the maximum age of the status: the time since it was requested."""
@@ -82,7 +85,8 @@ class NodeClient:
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 frame = await exchange(self._path, self._request)
-            latest = StatusResult(asked_s, _status_in(frame))
+            body = _body_of(frame)
+            latest = StatusResult(asked_s, parse(body), raw=body)
         except TimeoutError:
             latest = StatusResult(asked_s, None, f"{SILENT} within {TIMEOUT_S:g} s")
         except (FramingError, StatusError) as error:
@@ -106,8 +110,8 @@ async def exchange(path: Path, request: bytes) -> Frame:
     raise FramingError("the connection was closed before a full answer")
 
 
-def _status_in(frame: Frame) -> HealthStatus:
+def _body_of(frame: Frame) -> Mapping[str, Any]:
     body: Mapping[str, Any] = parse_body(frame.data)
     if frame.kind != OK:
         raise StatusError(f"it refused: {str(body.get('MESSAGE', 'no reason'))[:TEXT_SIZE_MAX]}")
-    return parse(body)
+    return body

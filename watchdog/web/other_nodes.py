@@ -14,9 +14,10 @@ from contextlib import suppress
 from typing import Final
 
 from watchdog.plan.model import HttpPlan, MemberPlan
+from watchdog.status.parse import StatusError, parse
+from watchdog.status.reply import StatusReply
 from watchdog.timing import clock
 from watchdog.web.overview import NodeReport
-from watchdog.web.status import HealthStatus, StatusError, parse, rows, text
 
 TIMEOUT_S: Final = 0.5
 PAUSE_S: Final = 5.0
@@ -38,10 +39,10 @@ class OtherNodes:
         self._now_s = now_s
         self._failed: dict[str, tuple[float, NodeReport]] = {}
 
-    def follow(self, status: HealthStatus) -> tuple[str, ...]:
+    def follow(self, status: StatusReply) -> tuple[str, ...]:
         """Ask the members in this node's status from now on. Returns the names of all."""
-        found = {text(r.get("name")): text(r.get("address")) for r in rows(status.body["nodes"])}
-        peers = {name: at for name, at in found.items() if name != status.local}
+        found = {row["name"]: row["address"] for row in status["nodes"]}
+        peers = {name: at for name, at in found.items() if name != status["local"]}
         if peers != self._peers:
             self._peers, self._failed = peers, {}
         return tuple(found)

@@ -319,12 +319,12 @@ def _summary(seen: Overview) -> str:
     if not deaf:
         is_whole = all(link.is_heard for link in seen.links.values())
         return "Every node hears every other one." if is_whole else "Nothing that is known is lost."
-    silent: dict[str, list[str]] = {}
+    silent: dict[tuple[str, ...], list[str]] = {}
     for speaker, listeners in deaf.items():
-        silent.setdefault(_listed(listeners), []).append(speaker)
+        silent.setdefault(tuple(listeners), []).append(speaker)
     return " ".join(
-        f"{listeners} {'do' if ' and ' in listeners else 'does'} not hear {_listed(speakers)}."
-        for listeners, speakers in silent.items()
+        f"{_listed(nodes)} {'do' if nodes[1:] else 'does'} not hear {_listed(speakers)}."
+        for nodes, speakers in silent.items()
     )
 
 

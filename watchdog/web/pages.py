@@ -125,4 +125,4 @@ def _error(why: str) -> tuple[int, str, bytes]:
 def _cluster(latest: StatusResult) -> tuple[int, str, bytes]:
     if latest.status is None:
         return _error(latest.why)
-    return HTTPStatus.OK, JSON, f"{json.dumps(latest.status.body)}\n".encode()
+    return HTTPStatus.OK, JSON, f"{json.dumps(latest.raw)}\n".encode()

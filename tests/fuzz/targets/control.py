@@ -36,12 +36,12 @@ from tests.fuzz.engine import PAST, REFUSED, VALID, Target, brief
 from tests.fuzz.mutate import damaged, pick
 from tests.fuzz.texts import JsonMutator
 from tests.unit.watchdog.web import samples
+from watchdog.status.parse import StatusError, parse
 from watchdog.web import metrics
 from watchdog.web.answers import CHECKS
-from watchdog.web.node_client import _status_in
+from watchdog.web.node_client import _body_of
 from watchdog.web.overview import NodeReport, overview
 from watchdog.web.page import render
-from watchdog.web.status import StatusError
 
 KEY: Final = "open sesame"
 LENGTHS: Final = (-1, 0, 1, 64 * 1024, 64 * 1024 + 1, 2**31 - 1, -(2**31), 2**24)
@@ -179,7 +179,7 @@ def replies() -> Target:
 
 def _read_reply(data: bytes) -> object:
     frame = FrameReader(REPLY_SIZE_MAX).feed(data)
-    return None if frame is None else _status_in(frame)
+    return None if frame is None else parse(_body_of(frame))
 
 
 def _judge_reply(data: bytes) -> int:
@@ -190,7 +190,7 @@ def _judge_reply(data: bytes) -> int:
     if frame is None:
         return REFUSED
     try:
-        status = _status_in(frame)
+        status = parse(_body_of(frame))
     except FramingError:
         return REFUSED
     except StatusError as error:
@@ -202,10 +202,10 @@ def _judge_reply(data: bytes) -> int:
         metrics.page(status, 0.01, metrics.WebCounters({}, 0, {}, 0, 0))
     if len(data) % 16 == 1:
         views = [
-            NodeReport(status.local, status),
+            NodeReport(status["local"], status),
             NodeReport("another", status),
             NodeReport("third", None, "no"),
         ]
-        page = render(overview(status.local, views, (), "", 0))
+        page = render(overview(status["local"], views, (), "", 0))
         assert page.count(b"<script") == 1, "a text became markup"
     return VALID

@@ -21,6 +21,7 @@ from tests.unit.watchdog.web import samples
 from watchdog.history.moves import NodeHistory
 from watchdog.history.reading import MoveDetails
 from watchdog.plan.model import HttpPlan
+from watchdog.status.parse import parse
 from watchdog.web.collector import PageCollector
 from watchdog.web.connection_limiter import ClientConnection, ConnectionLimiter
 from watchdog.web.history import HistoryClient
@@ -30,7 +31,6 @@ from watchdog.web.node_client import NodeClient, StatusResult
 from watchdog.web.other_nodes import OtherNodes
 from watchdog.web.pages import HttpRoutes
 from watchdog.web.server import HttpServer
-from watchdog.web.status import parse
 
 CODES: Final = frozenset({200, 404, 405, 503})
 LOCAL: Final = HttpPlan("127.0.0.1", 8780)
@@ -101,7 +101,7 @@ class FakeNode:
     questions = 0
 
     def __init__(self) -> None:
-        self._look = StatusResult(0.0, parse(samples.body()))
+        self._look = StatusResult(0.0, parse(samples.body()), raw=samples.body())
 
     async def latest(self) -> StatusResult:
         """Return the same status each time."""

@@ -26,6 +26,7 @@ from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.tasks import sampler
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
+from watchdog.status.parse import normalize
 
 pytestmark = pytest.mark.root
 
@@ -249,7 +250,7 @@ def test_every_node_reports_a_problem_until_its_node_is_drained() -> None:
         def all_report(*codes: str) -> bool:
             return all(
                 tuple(row["code"] for row in body["postgresql_problems"]) == codes
-                and exit_code(body) == bool(codes)
+                and exit_code(normalize(body)) == bool(codes)
                 for body in map(cluster.status, cluster.names)
             )
 

@@ -49,7 +49,7 @@ def command(
     daemon = find(config, node, settings, socket)
     is_name = name.islower() and not name.replace(".", "").isdigit() and ":" not in name
     if node is not None or not is_name:
-        name = hints.node(name, daemon.status().get("nodes", ()))
+        name = hints.node(name, daemon.status()["nodes"])
     fields: dict[str, object] = {"node": name, "verdict": verdict.lower(), "message": message}
     body = daemon.ask("inform", fields)
-    click.echo(printable(body.get("MESSAGE") or "taken"))
+    click.echo(printable(body["MESSAGE"] or "taken"))

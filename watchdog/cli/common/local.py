@@ -20,6 +20,8 @@ from ipc.key import clean
 from watchdog.cli.common import clusters
 from watchdog.config.text import decode
 from watchdog.status import legacy
+from watchdog.status.parse import normalize
+from watchdog.status.reply import StatusReply
 
 CONFIG_FILE: Final = "/etc/quorumdog/quorumdog.conf"
 RUN_DIR: Final = "/run/quorumdog"
@@ -132,8 +134,11 @@ class DaemonSocket:
             text = f"the daemon at {self.socket} is {local}, not {self.node}"
             fail(UNREACHABLE_CODE, text, "select the other daemon with --config or --socket")
 
-    def status(self) -> dict[str, Any]:
-        """Return the daemon's status, or exit if the daemon is not the node given with --node."""
+    def status(self) -> StatusReply:
+        return normalize(self.raw_status())
+
+    def raw_status(self) -> dict[str, Any]:
+        """Return the status as received, or exit if the daemon is not the node in --node."""
         body = self.ask("status")
         self._verify_node(body.get("local"))
         return body

@@ -19,6 +19,7 @@ from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.lab import INTERFACE, Lab
 from watchdog.cli.demo.processes import RunningNode, stop_all
 from watchdog.cli.monitoring.status import exit_code
+from watchdog.status.parse import normalize
 
 PORT: Final = 9000
 STATUS_S: Final = 1.0
@@ -154,7 +155,7 @@ class DemoCluster:
         bodies = [self.status(name) for name in self.names]
         return all(
             body is not None
-            and exit_code(body) == 0
+            and exit_code(normalize(body)) == 0
             and all(row["state"] in {"STANDBY", "COORDINATOR"} for row in body["nodes"])
             for body in bodies
         )

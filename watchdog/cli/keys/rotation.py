@@ -7,7 +7,7 @@ command is interrupted.
 import json
 import time
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -24,6 +24,7 @@ from watchdog.cli.common.local import (
     printable,
 )
 from watchdog.cli.common.times import Duration
+from watchdog.status.reply import KeyStatus
 from watchdog.wire import authkey
 
 POLL_S: Final = 0.05
@@ -107,7 +108,7 @@ def retire(
             f"May be locked out: {names}. For a node that stays out,\n{authkey.FETCH}.", err=as_json
         )
 
-    def is_done(key: dict[str, Any]) -> bool:
+    def is_done(key: KeyStatus) -> bool:
         return set(key["waiting_for"]) <= set(locked_out)
 
     key = _poll(daemon, timeout, is_done)
@@ -119,29 +120,29 @@ def retire(
 
 def _require_rotation_support(daemon: DaemonSocket) -> DaemonSocket:
     """Return `daemon`, or exit if its version does not support key rotation."""
-    if "key" not in daemon.status():
+    if daemon.status()["key"] is None:
         advice = "upgrade and restart the nodes one at a time, standbys first"
         fail(REFUSED_CODE, "the daemon is an earlier version without key rotation", advice)
     return daemon
 
 
-def _is_rotated(key: dict[str, Any]) -> bool:
+def _is_rotated(key: KeyStatus) -> bool:
     return not key["new"] and not key["waiting_for"]
 
 
 def _poll(
-    daemon: DaemonSocket, timeout_s: float, is_done: Callable[[dict[str, Any]], bool]
-) -> dict[str, Any]:
+    daemon: DaemonSocket, timeout_s: float, is_done: Callable[[KeyStatus], bool]
+) -> KeyStatus:
     """Poll the `key` section of the status until `is_done` or the timeout, and return it."""
     end_s = time.monotonic() + timeout_s
     while True:
-        key: dict[str, Any] = daemon.status()["key"]
+        key = daemon.status()["key"] or fail(REFUSED_CODE, "the daemon no longer reports its keys")
         if is_done(key) or time.monotonic() >= end_s:
             return key
         time.sleep(POLL_S)
 
 
-def _finish(key: dict[str, Any], *, is_done: bool, as_json: bool) -> None:
+def _finish(key: KeyStatus, *, is_done: bool, as_json: bool) -> None:
     """Print the output shared by `rotate` and `retire`, and exit with 1 if nodes are pending."""
     if as_json:
         click.echo(json.dumps(key, indent=2))

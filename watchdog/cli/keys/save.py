@@ -13,6 +13,7 @@ from watchdog.cli.keys.stored_key import LocalKeys, keys_of
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import LoadedConfig
 from watchdog.config.local.files import CREDENTIAL, CREDENTIALS_ENV, key_problems
+from watchdog.status.parse import normalize
 from watchdog.system import file_errors, private_file
 from watchdog.wire import authkey, keyring
 
@@ -61,10 +62,10 @@ def save(*, file: str | None, config: str, settings: tuple[str, ...]) -> None:
 def _verify_daemon_key(daemon: DaemonSocket, fingerprint: str) -> None:
     """Exit if a running daemon uses a different key from the one found in the files."""
     try:
-        key = client.call(daemon.socket, "status", key=daemon.key).get("key")
+        key = normalize(client.call(daemon.socket, "status", key=daemon.key))["key"]
     except (client.UnreachableError, client.RefusedError):
         return
-    if isinstance(key, dict) and key["used"] != fingerprint:
+    if key and key["used"] != fingerprint:
         fail(
             REFUSED_CODE,
             f"the daemon uses the key {key['used']}, but the stored key is {fingerprint}",

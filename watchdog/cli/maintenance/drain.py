@@ -67,7 +67,7 @@ def command(
         fields = {"reason": reason, **options.lasting(span, forever=forever)}
     daemon = find(config, node, settings, socket)
     status = daemon.status()
-    name = hints.node(name, status.get("nodes", ()))
+    name = hints.node(name, status["nodes"])
     fields |= {"node": name, "by": options.user()}
     click.echo(daemon.order("drain", fields))
     if not off and status["coordinator"] == name:
@@ -77,7 +77,7 @@ def command(
 def _wait(daemon: DaemonSocket, name: str) -> None:
     """Wait until a node other than `name` is the coordinator."""
     body = daemon.status()
-    bound_s = WAIT_S + body.get("handover_timeout_s", 0.0)  # services stop first
+    bound_s = WAIT_S + body["handover_timeout_s"]  # services stop first
     for _ in range(int(bound_s / POLL_S)):
         if body["coordinator"] not in {None, name}:
             click.echo(f"coordinator is {printable(body['coordinator'])}")

@@ -5,13 +5,14 @@ Maintenance always has a duration, unless `--forever` is given.
 
 import os
 import pwd
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from watchdog.cli.common.times import SPAN_FORMS, read_span, short_moment
+from watchdog.status.reply import MaintenanceStatus, StatusReply
 
 REASON_MAX: Final = 200
 FOR_HELP: Final = "How long: 90s, 30m, 2h, 3d."
@@ -63,7 +64,7 @@ def user() -> str:
     return name[:REASON_MAX] if name.isprintable() else f"uid {os.getuid()}"
 
 
-def until(row: Mapping[str, Any], now: datetime | None = None) -> str:
+def until(row: MaintenanceStatus, now: datetime | None = None) -> str:
     """Format the expiry of a maintenance entry in local time, such as `until 14:00`."""
     if row["until"] is None:
         return "without an end"
@@ -71,9 +72,9 @@ def until(row: Mapping[str, Any], now: datetime | None = None) -> str:
     return f"until {short_moment(at, now or datetime.now(UTC))}"
 
 
-def lines(body: Mapping[str, Any], now: datetime | None = None) -> Iterator[str]:
+def lines(body: StatusReply, now: datetime | None = None) -> Iterator[str]:
     """Yield a line for each maintenance entry in a status, with the command that cancels it."""
-    for row in body.get("planned_work", ()):  # earlier versions do not have this field
+    for row in body["planned_work"]:
         by = f"by {row['by']}: {row['reason']}" if row["reason"] else f"by {row['by']}"
         end = f"`{ENDS[row['kind']].format(node=row['node'])}` ends it"
         when = until(row, now)
@@ -92,12 +93,12 @@ def lines(body: Mapping[str, Any], now: datetime | None = None) -> Iterator[str]
         yield nobody
 
 
-def _nobody_left(body: Mapping[str, Any]) -> str:
+def _nobody_left(body: StatusReply) -> str:
     """Return a warning if a drain leaves the cluster without a coordinator, or ""."""
     if body["coordinator"] is not None or not body["quorum"]["ok"]:
         return ""
     reached = [row for row in body["nodes"] if row["reachable"]]
-    drained = [row["name"] for row in reached if row.get("drained")]
+    drained = [row["name"] for row in reached if row["drained"]]
     if not drained or any(row["eligible"] for row in reached):
         return ""
     names = " and ".join(drained)

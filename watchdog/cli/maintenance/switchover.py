@@ -5,7 +5,6 @@ stored on all nodes, and does not need a waiting client.
 """
 
 import time
-from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -28,6 +27,7 @@ from watchdog.cli.common.local import (
 from watchdog.cli.common.times import read_coming, short_moment
 from watchdog.cli.maintenance import options
 from watchdog.status import services
+from watchdog.status.reply import StatusReply
 
 ANSWER_S: Final = 35.0
 POLL_S: Final = 0.05
@@ -100,7 +100,7 @@ def command(
         click.echo(daemon.order("plan_switchover", fields, "switchover --cancel"))
         return
     before, to = status["coordinator"], to or node_to
-    to = to and hints.node(to, status.get("nodes", ()))
+    to = to and hints.node(to, status["nodes"])
     if at_ms is not None and not dry_run:
         _plan(daemon, to, at_ms, options.one_line(reason))
         return
@@ -152,19 +152,19 @@ def wait_for_taker(daemon: DaemonSocket, before: str | None) -> str:
         passed_s = time.monotonic() - started_s
         if passed_s >= SETTLED_S and (why := _failure(body, before)):
             fail(REFUSED_CODE, printable(why), "fix the cause, then try again")
-        bound_s = WAIT_S + body.get("handover_timeout_s", 0.0)
+        bound_s = WAIT_S + body["handover_timeout_s"]
         if passed_s >= bound_s:
             advice = "see `quorumdog status` and the log of the nodes for the reason"
             return fail(REFUSED_CODE, f"no other coordinator within {bound_s:g} s", advice)
         time.sleep(POLL_S)
 
 
-def _failure(body: Mapping[str, Any], before: str | None) -> str:
+def _failure(body: StatusReply, before: str | None) -> str:
     """Return why the handover from `before` failed, or "" if it may still succeed."""
-    rows = [row for row in body.get("nodes", ()) if row["name"] == before]
+    rows = [row for row in body["nodes"] if row["name"] == before]
     if not rows or HANDOVER_FAILED not in rows[0].get("alarms", ()):
         return ""
-    texts = (one["text"] for one in body.get("alarms", ()) if one["name"] == HANDOVER_FAILED)
+    texts = (one["text"] for one in body["alarms"] if one["name"] == HANDOVER_FAILED)
     return next(texts, f"{before} leads on: `quorumdog status` there says why")
 
 
@@ -179,11 +179,11 @@ def wait_for_hook(daemon: DaemonSocket, taker: str) -> None:
         body = daemon.status()
         if body["coordinator"] != taker:
             fail(REFUSED_CODE, printable(f"{taker} gave the place up again{_why(body)}"), advice)
-        if body.get("coordinator_ready", True):
+        if body["coordinator_ready"]:
             return
         if failure := services.failure(body):
             fail(REFUSED_CODE, printable(f"{taker} leads, but {failure}"), advice)
-        bound_s = WAIT_S + body.get("hook_timeout_s", 0.0)
+        bound_s = WAIT_S + body["hook_timeout_s"]
         if time.monotonic() - started_s >= bound_s:
             what = f"the escalation hook of {taker} has not succeeded within {bound_s:g} s"
             if waiting := services.waiting(body):
@@ -192,6 +192,6 @@ def wait_for_hook(daemon: DaemonSocket, taker: str) -> None:
         time.sleep(POLL_S)
 
 
-def _why(body: Mapping[str, Any]) -> str:
-    move = body.get("last_move")
+def _why(body: StatusReply) -> str:
+    move = body["last_move"]
     return f": {move['reason']}" if move and move["to"] == body["coordinator"] else ""

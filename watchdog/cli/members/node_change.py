@@ -14,6 +14,7 @@ from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printabl
 from watchdog.cli.maintenance import options, switchover
 from watchdog.cli.monitoring.status import SETTLED
 from watchdog.status import legacy
+from watchdog.status.reply import MembershipStatus, StatusReply
 
 VERB: Final = "change_members"
 REPLY_TIMEOUT_S: Final = 35.0
@@ -31,11 +32,9 @@ class MemberOperation:
     """
 
     def __init__(
-        self, daemon: DaemonSocket, status: Body, fields: dict[str, Any], timeout_s: float
+        self, daemon: DaemonSocket, status: StatusReply, fields: dict[str, Any], timeout_s: float
     ) -> None:
-        if "membership" not in status:
-            advice = "upgrade and restart the nodes one at a time, standbys first"
-            fail(REFUSED_CODE, "the daemon is an earlier version without `quorumdog node`", advice)
+        _membership(status)
         self._daemon = daemon
         self._before = status
         self._fields = fields
@@ -81,7 +80,7 @@ class MemberOperation:
         fields = {**self._fields, "dry_run": dry_run, "by": options.user()}
         return self._daemon.ask(VERB, fields, timeout_s=REPLY_TIMEOUT_S, typed="the change is")
 
-    def _wait_until(self, condition: Callable[[Body], bool], limit_s: float) -> bool:
+    def _wait_until(self, condition: Callable[[StatusReply], bool], limit_s: float) -> bool:
         end_s = time.monotonic() + limit_s
         while not condition(self._daemon.status()):
             if time.monotonic() >= end_s:
@@ -93,16 +92,16 @@ class MemberOperation:
         """Wait until the nodes in `old` are upgraded and, unless leaving, have rejoined."""
         staying = set(old) - self._leaving().keys()
 
-        def awaited(status: Body) -> list[str]:
+        def awaited(status: StatusReply) -> list[str]:
             settled = [r["name"] for r in status["nodes"] if r["state"] in SETTLED]
-            return sorted({*status["membership"]["earlier_version"], *staying - set(settled)})
+            return sorted({*_membership(status)["earlier_version"], *staying - set(settled)})
 
         _print(
             f"an earlier version runs on {', '.join(old)}, which cannot change its members: "
             f"waiting up to {self._timeout_s:g} s for the upgrade"
         )
         if not self._wait_until(
-            lambda now: now["coordinator"] and not awaited(now), self._timeout_s
+            lambda now: bool(now["coordinator"]) and not awaited(now), self._timeout_s
         ):
             names = ", ".join(awaited(self._daemon.status()) or old)
             advice = "upgrade and restart the nodes one at a time, then run this command again"
@@ -133,7 +132,7 @@ class MemberOperation:
         _print(*(f"{name} has joined and has its vote" for name in self._new if name in awaited))
 
     def _how_to_start(self, name: str) -> str:
-        has_pki = (self._before.get("key") or {}).get("pki")
+        has_pki = self._before["key"] and self._before["key"]["pki"]
         certificate = f"give it a certificate that names {name}, " if has_pki else ""
         return (
             f"{name} gets its vote when it runs: copy that file and the key to {self._new[name]}, "
@@ -144,14 +143,22 @@ class MemberOperation:
     def _leaving(self) -> dict[str, str]:
         """Return the addresses of the machines being removed or replaced, by node name."""
         names = (*self._fields.get("remove", ()), *self._fields.get("replace", ()))
-        was = {entry["name"]: entry["address"] for entry in self._before["membership"]["seats"]}
+        was = {entry["name"]: entry["address"] for entry in _membership(self._before)["seats"]}
         return {n: at for n, at in was.items() if n in names and at != self._new.get(n)}
 
     def _former_machines(self) -> Iterator[str]:
         for name, address in self._leaving().items():
             yield f"{name} at {address} is refused from now on: stop and disable its service"
-            if self._before.get("postgresql"):
+            if self._before["postgresql"]:
                 yield f"stop PostgreSQL at {address} too, so that it confirms no more commits"
+
+
+def _membership(status: StatusReply) -> MembershipStatus:
+    """Return the member list, or exit if the daemon is too old to report one."""
+    if status["membership"] is None:
+        advice = "upgrade and restart the nodes one at a time, standbys first"
+        fail(REFUSED_CODE, "the daemon is an earlier version without `quorumdog node`", advice)
+    return status["membership"]
 
 
 def _print(*lines: str) -> None:
@@ -177,16 +184,16 @@ def _file_lines(reply: Body) -> Iterator[str]:
     yield ""
 
 
-def _is_finished(status: Body) -> bool:
+def _is_finished(status: StatusReply) -> bool:
     """Return whether the change is complete. A leaving node may never learn of the last step."""
-    membership = status["membership"]
+    membership = _membership(status)
     return not membership["changing"] or membership["standing"] in ("leaving", "removed")
 
 
-def _reachable(status: Body) -> set[str]:
+def _reachable(status: StatusReply) -> set[str]:
     return {row["name"] for row in status["nodes"] if row["reachable"]}
 
 
-def _voters(status: Body) -> set[str]:
-    seats = status["membership"]["seats"] if _is_finished(status) else []
+def _voters(status: StatusReply) -> set[str]:
+    seats = _membership(status)["seats"] if _is_finished(status) else []
     return {entry["name"] for entry in seats if entry["weight"] and not entry["joining"]}

@@ -1,25 +1,19 @@
 """The lines of `quorumdog status` about changes of the members. Usually there are none."""
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 
-from watchdog.status import legacy
 from watchdog.status.reasons import ReasonCode
+from watchdog.status.reply import StatusReply
 
 
-def reason_code(row: Mapping[str, Any]) -> ReasonCode:
-    """Return the code of a node's reason."""
-    return legacy.reason(row.get("reason_code", ""), row["reason"]).code
-
-
-def is_outside(body: Mapping[str, Any]) -> bool:
+def is_outside(body: StatusReply) -> bool:
     """True if the node that answers is no member. Earlier versions do not report this."""
-    return bool(body.get("membership") and body["membership"]["standing"] == "removed")
+    return bool(body["membership"] and body["membership"]["standing"] == "removed")
 
 
-def lines(body: Mapping[str, Any]) -> Iterator[str]:
+def lines(body: StatusReply) -> Iterator[str]:
     """Yield what is unfinished, and what the operator can do about it."""
-    membership = body.get("membership")
+    membership = body["membership"]
     if not membership:
         return
     if is_outside(body):
@@ -29,7 +23,7 @@ def lines(body: Mapping[str, Any]) -> Iterator[str]:
         )
         return
     if body["memory"] == "amnesiac" and any(
-        reason_code(row) is ReasonCode.CLOSED_BY_PEER for row in body["nodes"]
+        row["reason_code"] is ReasonCode.CLOSED_BY_PEER for row in body["nodes"]
     ):
         yield (
             "if this machine is new in a running cluster, run `quorumdog node add` or `node "

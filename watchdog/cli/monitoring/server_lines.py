@@ -1,55 +1,57 @@
 """The lines of `status` about the database server of the node that answers."""
 
-from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Iterator
+from typing import Final
+
+from watchdog.status.reply import PostgresqlStatus, StandbyStatus, StatusReply
 
 KIB: Final = 1024
 UNITS: Final = ("B", "kB", "MB", "GB", "TB")
 
 
-def lines(body: Mapping[str, Any]) -> Iterator[str]:
+def lines(body: StatusReply) -> Iterator[str]:
     """Yield nothing without [postgresql], and for daemons of earlier versions."""
-    found = body.get("postgresql")
-    if not found or "role" not in found:
+    found = body["postgresql"]
+    if not found or not found["role"]:
         return
     if found["role"] != "primary":
-        behind = found.get("behind_bytes")
+        behind = found["behind_bytes"]
         place = "it receives nothing" if behind is None else f"{_size(behind)} behind"
-        yield f"PostgreSQL: a standby, {place}{_replay(found)}"
+        paused = "; replay is paused" if found["replay_paused"] else ""
+        yield f"PostgreSQL: a standby, {place}{_replay(found)}{paused}"
         return
     standbys = [f"{row['node']} {_lag(row)}{_replay(row)}" for row in found["standbys"]]
     names = found["synchronous"]
     kind = f"synchronous ({names})" if names else "asynchronous"
-    if names and not found.get("commits_wait", True):
+    if names and found["commits_wait"] is False:
         kind = f"asynchronous (synchronous_commit weakens {names})"
     yield f"PostgreSQL: the primary; {kind}; {', '.join(standbys) or 'no standby is connected'}"
-    if standbys and found.get("failover") == "off":
+    if standbys and found["failover"] == "off":
         yield f"PostgreSQL: failover is off; a manual promotion now would lose {_loss(found)}"
     elif standbys:
         yield f"PostgreSQL: a failover now would lose {_loss(found)}"
 
 
-def _replay(standby: Mapping[str, Any]) -> str:
-    backlog = standby.get("replay_behind_bytes")
-    text = f" (replay lag {_size(backlog)})" if backlog else ""
-    return f"{text}; replay is paused" if standby.get("replay_paused") else text
+def _replay(standby: StandbyStatus | PostgresqlStatus) -> str:
+    backlog = standby["replay_behind_bytes"]
+    return f" (replay lag {_size(backlog)})" if backlog else ""
 
 
-def _loss(found: Mapping[str, Any]) -> str:
+def _loss(found: PostgresqlStatus) -> str:
     if found["loss_bytes"] is None:
         return "an unknown number of commits"
     if not found["loss_bytes"]:
         return "no committed row"
     # PostgreSQL measures the time only when a standby answers, so a frozen one has none.
-    span = f" ({found['loss_s']:.1f} s)" if round(found["loss_s"], 1) else ""
+    span = f" ({found['loss_s']:.1f} s)" if round(found["loss_s"] or 0, 1) else ""
     return f"{_size(found['loss_bytes'])} of changes{span}"
 
 
-def _lag(row: Mapping[str, Any]) -> str:
+def _lag(row: StandbyStatus) -> str:
     how = "" if row["state"] == "streaming" else f" ({row['state']})"
     if not row["behind_bytes"]:
         return f"has everything{how}"
-    return f"is {_size(row['behind_bytes'])} behind ({row['behind_s']:.1f} s){how}"
+    return f"is {_size(row['behind_bytes'])} behind ({row['behind_s'] or 0:.1f} s){how}"
 
 
 def _size(count: float) -> str:

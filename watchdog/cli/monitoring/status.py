@@ -8,8 +8,8 @@ import json
 import sys
 import textwrap
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 import click
 
@@ -29,7 +29,9 @@ from watchdog.cli.maintenance import options
 from watchdog.cli.monitoring import member_lines, server_lines
 from watchdog.cli.services import service_lines
 from watchdog.status import postgresql, services
+from watchdog.status.parse import normalize
 from watchdog.status.reasons import ReasonCode
+from watchdog.status.reply import CheckStatus, LifecheckStatus, NodeStatus, ProbeStatus, StatusReply
 
 WIDTH: Final = 100
 REFRESH_S: Final = 1.0
@@ -59,13 +61,6 @@ ELSEWHERE: Final = "elsewhere"
 LIFECHECK: Final = "lifecheck"
 """Name of the built-in lifecheck as a source of verdicts."""
 NONE: Final = "-"
-UNTOLD: Final[dict[str, Any]] = {
-    "checks": (),
-    "heartbeat": (),
-    "clients": (),
-    "running": False,
-}
-"""Used for daemons of earlier versions, which do not report this."""
 MINUTE_S: Final = 60
 HOUR_S: Final = 60 * MINUTE_S
 DAY_S: Final = 24 * HOUR_S
@@ -93,7 +88,8 @@ def command(
     cannot be written.
     """
     daemon = find(config, node, settings, socket)
-    body = daemon.status()
+    raw = daemon.raw_status()
+    body = normalize(raw)
     try:
         while watch:
             click.echo(CLEAR + _shown(body))
@@ -103,11 +99,11 @@ def command(
             body = daemon.status()
     except KeyboardInterrupt:
         sys.exit(exit_code(body))
-    click.echo(json.dumps(body, indent=2) if as_json else _shown(body))
+    click.echo(json.dumps(raw, indent=2) if as_json else _shown(body))
     sys.exit(exit_code(body))
 
 
-def _shown(body: dict[str, Any]) -> str:
+def _shown(body: StatusReply) -> str:
     """Return the text; on a terminal it begins with what is wrong.
 
     Programs that read the text get it without these lines, as in earlier versions.
@@ -120,13 +116,13 @@ def _shown(body: dict[str, Any]) -> str:
     )
 
 
-def verdict(body: dict[str, Any], width: int = WIDTH) -> list[str]:
+def verdict(body: StatusReply, width: int = WIDTH) -> list[str]:
     """Return one line for each problem; `all is well` if there is none."""
     found = [f"! {problem}" for problem in problems(body)] or ["all is well"]
     return [cut(printable(line), width) for line in found]
 
 
-def exit_code(body: dict[str, Any]) -> int:
+def exit_code(body: StatusReply) -> int:
     """Return 0 if healthy, 2 without quorum, 1 if anything else needs attention.
 
     A drained node may be off, restarting or unhealthy: that is planned.
@@ -136,7 +132,7 @@ def exit_code(body: dict[str, Any]) -> int:
     return 1 if any(problems(body)) else 0
 
 
-def problems(body: Mapping[str, Any]) -> Iterator[str]:
+def problems(body: StatusReply) -> Iterator[str]:
     """Yield each reason for another exit code than 0, the worst first."""
     leader = body["coordinator"]
     if member_lines.is_outside(body):
@@ -146,19 +142,19 @@ def problems(body: Mapping[str, Any]) -> Iterator[str]:
         yield f"{body['local']} hears no quorum"
     if leader is None:
         yield "no coordinator" if body["quorum"]["ok"] else "no coordinator is known here"
-    elif not body.get("coordinator_ready", True) and not services.failure(body):
+    elif not body["coordinator_ready"] and not services.failure(body):
         yield f"{leader} is still taking over"
     for what, why in services.problems(body):
         yield f"{what}: {why}" if why else what
-    working = [row for row in body["nodes"] if not row.get("drained")]
-    for row in sorted(working, key=lambda row: bool(row["reachable"])):  # missing ones first
+    working = [row for row in body["nodes"] if not row["drained"]]
+    for row in sorted(working, key=lambda row: row["reachable"]):  # missing ones first
         yield from _node_problems(row)
     yield from map(str, postgresql.in_status(body))
-    if not any(row.get("drained") for row in body["nodes"] if row["name"] == body["local"]):
+    if not any(row["drained"] for row in body["nodes"] if row["name"] == body["local"]):
         yield from _own_problems(body)
 
 
-def _node_problems(row: Mapping[str, Any]) -> Iterator[str]:
+def _node_problems(row: NodeStatus) -> Iterator[str]:
     name, why = row["name"], f": {row['reason']}" if row["reason"] else ""
     if not row["reachable"]:
         yield f"{name} is not reachable{why}"
@@ -168,32 +164,32 @@ def _node_problems(row: Mapping[str, Any]) -> Iterator[str]:
         yield f"{name} has alarms: {', '.join(row['alarms'])}"
     if row["healthy"] is False:
         yield f"{name} is unhealthy{why if row['reachable'] else ''}"
-    if row.get("called_dead_by"):
+    if row["called_dead_by"]:
         yield f"{name} is called dead by {', '.join(row['called_dead_by'])}"
 
 
-def _own_problems(body: Mapping[str, Any]) -> Iterator[str]:
+def _own_problems(body: StatusReply) -> Iterator[str]:
     """Yield problems of the node that answers. If it is drained, it has no service that matters."""
     if body["memory"] != "intact":
         yield f"the stored state of {body['local']} is not usable: {body['memory']}"
-    lifecheck = body.get("lifecheck", UNTOLD)
-    if lifecheck.get("expected", False) and lifecheck["verdict"] is None:
+    lifecheck = body["lifecheck"]
+    if lifecheck["expected"] and lifecheck["verdict"] is None:
         yield f"the lifecheck of {body['local']} has no result"
     for check in lifecheck["checks"]:
         if _is_bad(check):
-            yield f"the check {_text(check, 'name')} is down on {body['local']}"
+            yield f"the check {check['name'] or NONE} is down on {body['local']}"
 
 
-def _is_bad(check: Mapping[str, Any]) -> bool:
+def _is_bad(check: CheckStatus) -> bool:
     """True if a check is DOWN, or is UP only because `check set` raised its limits."""
-    is_elsewhere = check.get("on_fail") == ELSEWHERE
-    return bool(check.get("overdue")) or (check.get("verdict") == "down" and not is_elsewhere)
+    is_elsewhere = check["on_fail"] == ELSEWHERE
+    return bool(check["overdue"]) or (check["verdict"] == "down" and not is_elsewhere)
 
 
-def render(body: dict[str, Any], width: int = WIDTH) -> str:
+def render(body: StatusReply, width: int = WIDTH) -> str:
     """Return the table, cut to `width`, and the lines below it, wrapped."""
-    edges = body.get("lifecheck", UNTOLD)["heartbeat"]
-    losses = {edge["node"]: edge.get("loss_in_percent") for edge in edges}
+    edges = body["lifecheck"]["heartbeat"]
+    losses = {edge["node"]: edge["loss_in_percent"] for edge in edges}
     rows = [_node_row(row, body, losses.get(row["name"])) for row in body["nodes"]]
     nodes = fitted(HEADINGS, rows, width, SPARE, indent="")
     lines = textwrap.wrap(_headline(body), width, subsequent_indent="    ")
@@ -206,7 +202,7 @@ def render(body: dict[str, Any], width: int = WIDTH) -> str:
     return "\n".join(map(printable, lines))
 
 
-def _headline(body: dict[str, Any]) -> str:
+def _headline(body: StatusReply) -> str:
     who = f"coordinator {body['coordinator']}" if body["coordinator"] else "no coordinator"
     phase = f" ({'starting' if body['state'] == LOADING else body['phase']})"
     return (
@@ -214,7 +210,7 @@ def _headline(body: dict[str, Any]) -> str:
     )
 
 
-def _node_row(row: dict[str, Any], body: dict[str, Any], loss: int | None) -> tuple[str, ...]:
+def _node_row(row: NodeStatus, body: StatusReply, loss: float | None) -> tuple[str, ...]:
     is_local = row["name"] == body["local"]
     is_coordinator = row["name"] == body["coordinator"]
     heard, rtt = row["last_heard_s"], row["rtt_ms"]
@@ -231,33 +227,33 @@ def _node_row(row: dict[str, Any], body: dict[str, Any], loss: int | None) -> tu
     )
 
 
-def _check_table(body: Mapping[str, Any], width: int) -> Iterator[str]:
+def _check_table(body: StatusReply, width: int) -> Iterator[str]:
     """Yield the table of this node's checks; its lines may be cut at the end."""
-    lifecheck = body.get("lifecheck", UNTOLD)
+    lifecheck = body["lifecheck"]
     if lifecheck["checks"]:
         rows = [row for check in lifecheck["checks"] for row in _check_rows(check)]
         yield from fitted(CHECK_HEADINGS, rows, width, CHECK_SPARE, least=SAYS_WIDTH_MIN)
 
 
-def _check_rows(check: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
-    probes = check.get("probes") or []
+def _check_rows(check: CheckStatus) -> Iterator[tuple[str, ...]]:
+    probes = check["probes"]
     is_single = len(probes) <= 1
-    is_elsewhere = check.get("on_fail") == ELSEWHERE and check.get("verdict") == "down"
+    is_elsewhere = check["on_fail"] == ELSEWHERE and check["verdict"] == "down"
     yield (
-        _text(check, "name"),
-        "not here" if is_elsewhere else _text(check, "verdict"),
-        rough_duration(check.get("age_s")),
+        check["name"] or NONE,
+        "not here" if is_elsewhere else check["verdict"] or NONE,
+        rough_duration(check["age_s"]),
         _last_look(check),
-        _count(check.get("fail_count")),
-        _text(check, "on_fail"),
+        _count(check["fail_count"]),
+        check["on_fail"] or NONE,
         _says(check),
     )
     for probe in [] if is_single else probes:
-        failures = _count(probe.get("failures"))
-        says = ": ".join(filter(None, (probe.get("pending"), _text(probe, "reason", ""))))
+        failures = _count(probe["failures"])
+        says = ": ".join(filter(None, (probe["pending"], probe["reason"])))
         yield (
-            f"- {_text(probe, 'kind')}",
-            _text(probe, "verdict"),
+            f"- {probe['kind'] or NONE}",
+            probe["verdict"] or NONE,
             "",
             _last_look(probe),
             failures,
@@ -266,14 +262,14 @@ def _check_rows(check: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
         )
 
 
-def _last_look(row: Mapping[str, Any]) -> str:
-    last = row.get("last_s")
+def _last_look(row: CheckStatus | ProbeStatus) -> str:
+    last = row["last_s"]
     return "never" if last is None else f"{rough_duration(last)} ago"
 
 
-def rough_duration(seconds: object) -> str:
+def rough_duration(seconds: float | None) -> str:
     """Return a duration in one unit, such as `8 min`; the age of a check needs no more."""
-    if not isinstance(seconds, int | float):
+    if seconds is None:
         return NONE
     if seconds < MINUTE_S:
         return f"{seconds:.1f} s"
@@ -283,23 +279,19 @@ def rough_duration(seconds: object) -> str:
     return f"{int(seconds)} s"
 
 
-def _says(check: Mapping[str, Any]) -> str:
+def _says(check: CheckStatus) -> str:
     """Return what was seen last if it does not count yet; otherwise the reason of the verdict."""
-    pending, reason = _text(check, "pending", ""), _text(check, "reason", "")
-    if pending and reason and check.get("verdict") == "down":
+    pending, reason = check["pending"], check["reason"]
+    if pending and reason and check["verdict"] == "down":
         return f"{pending} (down: {reason})"
     return pending or reason
 
 
-def _text(row: Mapping[str, Any], field: str, default: str = NONE) -> str:
-    return str(row.get(field) or default)
+def _count(value: int | None) -> str:
+    return NONE if value is None else str(value)
 
 
-def _count(value: object) -> str:
-    return str(value) if isinstance(value, int) else NONE
-
-
-def _footer(body: dict[str, Any]) -> Iterator[str]:
+def _footer(body: StatusReply) -> Iterator[str]:
     yield from member_lines.lines(body)
     if member_lines.is_outside(body):
         return  # the advice for a member without a quorum would be wrong here
@@ -334,10 +326,10 @@ def _footer(body: dict[str, Any]) -> Iterator[str]:
         giver = move["from"] or "nobody"
         what = f"{giver} -> {move['to']}, seen by {body['local']} at {move['at']}"
         yield f"last move: {what}: {move['reason']}"
-    if last := body.get("last_reload"):
+    if last := body["last_reload"]:
         result = "succeeded" if last["ok"] else "failed"
         yield f"last reload: {result} at {last['at']} (by {last['by']})"
-    for past in body.get("past_alarms", [])[:1]:  # earlier versions do not have this field
+    for past in body["past_alarms"][:1]:
         times = f" ({past['times']} times)" if past["times"] > 1 else ""
         yield f"last alarm, over: {past['name']} at {past['at']}{times}: {past['text']}"
     for kind, refused in body["refusals"].items():
@@ -346,39 +338,39 @@ def _footer(body: dict[str, Any]) -> Iterator[str]:
         yield f"warning: {text}"
 
 
-def _reason(row: dict[str, Any]) -> str:
+def _reason(row: NodeStatus) -> str:
     """Return the reason of a node; after a start it would sound alarming without an explanation."""
     if row["state"] != LOADING:
-        return str(row["reason"])
-    return f"starting: {STARTING.get(member_lines.reason_code(row), row['reason'])}"
+        return row["reason"]
+    return f"starting: {STARTING.get(row['reason_code'], row['reason'])}"
 
 
-def _is_said_elsewhere(row: dict[str, Any], body: dict[str, Any]) -> bool:
+def _is_said_elsewhere(row: NodeStatus, body: StatusReply) -> bool:
     """True if the reason repeats the role of the node, or a line about this node's memory."""
     is_forgetful = row["name"] == body["local"] and body["memory"] != "intact"
     repeated: dict[ReasonCode, bool] = {
         ReasonCode.WITNESS: True,
         ReasonCode.STATE_LOST: is_forgetful,
-        ReasonCode.DRAINED: bool(row.get("drained")),
+        ReasonCode.DRAINED: row["drained"],
     }
-    return repeated.get(member_lines.reason_code(row), False)
+    return repeated.get(row["reason_code"], False)
 
 
-def _hook(body: dict[str, Any]) -> Iterator[str]:
+def _hook(body: StatusReply) -> Iterator[str]:
     """Say that the escalation hook has not finished, although the VIPs are already there."""
     leader, runs_s = body["coordinator"], body.get("hook_runs_s")
     if runs_s is not None:
         yield f"escalation hook running for {runs_s:g} s, at most {body['hook_timeout_s']:g} s"
-    elif leader not in {None, body["local"]} and not body.get("coordinator_ready", True):
+    elif leader not in {None, body["local"]} and not body["coordinator_ready"]:
         yield f"{leader}: its escalation hook has not succeeded yet"
 
 
-def _health(body: Mapping[str, Any]) -> Iterator[str]:
+def _health(body: StatusReply) -> Iterator[str]:
     """Yield sentences about nodes reported as dead, lost connections, and lifechecks."""
     for row in body["nodes"]:
-        if row.get("called_dead_by"):
+        if row["called_dead_by"]:
             yield f"{row['name']}: called dead by {', '.join(row['called_dead_by'])}"
-    for source, words in body.get("called_dead", {}).items():
+    for source, words in body["called_dead"].items():
         for subject, reason in words.items():
             is_own = subject == body["local"]
             if is_own and source == LIFECHECK:
@@ -387,19 +379,19 @@ def _health(body: Mapping[str, Any]) -> Iterator[str]:
             yield f"{body['local']} calls {who} dead: {reason or 'no reason'} (from {source})"
     yield from _missing_service(body)
     yield from _one_way_links(body)
-    yield from _changed_checks(body.get("lifecheck", UNTOLD)["checks"])
+    yield from _changed_checks(body["lifecheck"]["checks"])
     known = [row["reason"] for row in body["nodes"]]
-    yield from _lifecheck(body.get("lifecheck", UNTOLD), known)
+    yield from _lifecheck(body["lifecheck"], known)
 
 
-def _missing_service(body: Mapping[str, Any]) -> Iterator[str]:
+def _missing_service(body: StatusReply) -> Iterator[str]:
     """Report that no reachable node has the service that the VIP follows."""
     reached = [row for row in body["nodes"] if row["reachable"]]
-    if not any(row.get(ELSEWHERE) for row in reached) or not body["quorum"]["ok"]:
+    if not any(row["elsewhere"] for row in reached) or not body["quorum"]["ok"]:
         return
     if body["coordinator"] is not None or any(row["eligible"] for row in reached):
         return
-    if any(member_lines.reason_code(row) is ReasonCode.POSTGRESQL for row in reached):
+    if any(row["reason_code"] is ReasonCode.POSTGRESQL for row in reached):
         yield (
             "no coordinator, because no server that is reached may become the primary: the reason"
             " of each is above"
@@ -411,29 +403,29 @@ def _missing_service(body: Mapping[str, Any]) -> Iterator[str]:
         )
 
 
-def _one_way_links(body: Mapping[str, Any]) -> Iterator[str]:
+def _one_way_links(body: StatusReply) -> Iterator[str]:
     """Report peers whose messages arrive here, but which do not receive ours."""
-    for row in body.get("lifecheck", UNTOLD)["heartbeat"]:
-        if row.get("verdict") == "alive" and row.get("heard_by_it") is False:
+    for row in body["lifecheck"]["heartbeat"]:
+        if row["verdict"] == "alive" and row["heard_by_it"] is False:
             yield f"{row['node']} is heard here, but what this node sends does not arrive there"
 
 
-def _changed_checks(checks: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+def _changed_checks(checks: Sequence[CheckStatus]) -> Iterator[str]:
     """Report checks that were changed by `check set`, because such changes are easily forgotten."""
     for check in checks:
-        if not check.get("changed"):
+        if not check["changed"]:
             continue
-        left = check.get("changed_left_s")
+        left = check["changed_left_s"]
         end = "until it is reset" if left is None else f"for another {rough_duration(left)}"
-        name = _text(check, "name")
+        name = check["name"] or NONE
         yield (
             f"check {name} is changed by hand: {check['changed']}, {end}"
             f" (`quorumdog check reset {name}`)"
         )
 
 
-def _lifecheck(lifecheck: Mapping[str, Any], known: Sequence[str]) -> Iterator[str]:
-    if lifecheck.get("starting"):
+def _lifecheck(lifecheck: LifecheckStatus, known: Sequence[str]) -> Iterator[str]:
+    if lifecheck["starting"]:
         yield "lifecheck: starting; nothing is checked yet"
     elif lifecheck["running"]:
         verdict = lifecheck["verdict"] or "nothing yet"
@@ -451,20 +443,19 @@ def _lifecheck(lifecheck: Mapping[str, Any], known: Sequence[str]) -> Iterator[s
         yield f"other lifechecks: {', '.join(others)}"
 
 
-def _machine(body: dict[str, Any]) -> str:
-    fingerprint = body.get("authkey_fingerprint")  # earlier versions do not have this field
+def _machine(body: StatusReply) -> str:
+    fingerprint = body["authkey_fingerprint"]
     key = f"; authkey {fingerprint}" if fingerprint else ""
     # A witness never holds a VIP, so it has no gate.
-    own = next(row for row in body["nodes"] if row["name"] == body["local"])
-    gate = f"; gate {body['gate']}" if body["vips"] and own["role"] != "witness" else ""
+    is_witness = any(n["name"] == body["local"] and n["role"] == "witness" for n in body["nodes"])
+    gate = f"; gate {body['gate']}" if body["vips"] and not is_witness else ""
     return f"scheduling {body['scheduling']}{gate}{key}"
 
 
-def _way_on(body: dict[str, Any]) -> str:
+def _way_on(body: StatusReply) -> str:
     """Return what the operator can do instead of waiting, if it would have an effect."""
-    is_blank = body["memory"] == "amnesiac"
-    if body.get("may_form", is_blank):
+    if body["may_form"]:
         return " (new cluster: `quorumdog form`; to join: `quorumdog node add`)"
-    if is_blank:
+    if body["memory"] == "amnesiac":
         return ""
     return "; while none of them has accepted the new members, the old file takes the change back"

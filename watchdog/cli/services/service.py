@@ -10,7 +10,6 @@ import json
 import sys
 import textwrap
 import time
-from collections.abc import Mapping
 from typing import Any, Final
 
 import click
@@ -21,7 +20,9 @@ from watchdog.cli.common.table import columns, cut
 from watchdog.cli.maintenance import options as planned
 from watchdog.cli.services import service_lines
 from watchdog.status import services
-from watchdog.status.services import UP, ServiceStatus
+from watchdog.status.parse import normalize
+from watchdog.status.reply import ServiceStatus, StatusReply
+from watchdog.status.services import UP
 
 WIDTH: Final = 100
 POLL_S: Final = 0.05
@@ -63,7 +64,8 @@ def command(ctx: click.Context, /, **options: Any) -> None:
 @command.command("list", params=[JSON, *WHERE])
 def show(*, as_json: bool, **where: Any) -> None:
     """List the services; the same as `service` alone."""
-    body = local.find(**where).status()
+    raw = local.find(**where).raw_status()
+    body = normalize(raw)
     _known(body)
     width = columns(1, WIDTH)
     lines = [cut(line, width) for line in service_lines.table(body, width)]
@@ -72,7 +74,7 @@ def show(*, as_json: bool, **where: Any) -> None:
     if body["coordinator"] is None:
         lines.append("there is no coordinator: `quorumdog status` says why")
     click.echo(
-        json.dumps(body["services"], indent=2) if as_json else "\n".join(map(printable, lines))
+        json.dumps(raw["services"], indent=2) if as_json else "\n".join(map(printable, lines))
     )
     sys.exit(int(body["coordinator"] is None or any(services.problems(body))))
 
@@ -111,7 +113,7 @@ def reset(name: str | None, **where: Any) -> None:
     daemon = local.find(**where)
     body = daemon.status()
     _known(body)
-    click.echo(_order(daemon, "reset", "" if name is None else _named(body, name).name))
+    click.echo(_order(daemon, "reset", "" if name is None else _named(body, name)["name"]))
 
 
 @command.command(params=[click.Argument(["name"], metavar="NODE"), *WHERE])
@@ -139,7 +141,7 @@ def test(name: str, *, force: bool, **where: Any) -> None:
     sys.exit(try_agent(name, force=force, **where))
 
 
-def _known(body: Mapping[str, Any]) -> list[ServiceStatus]:
+def _known(body: StatusReply) -> list[ServiceStatus]:
     """Return the services in a status; exit if there are none."""
     found = services.services(body)
     if not found:
@@ -152,8 +154,8 @@ def _known(body: Mapping[str, Any]) -> list[ServiceStatus]:
     return found
 
 
-def _named(body: Mapping[str, Any], name: str) -> ServiceStatus:
-    known = {service.name: service for service in _known(body)}
+def _named(body: StatusReply, name: str) -> ServiceStatus:
+    known = {service["name"]: service for service in _known(body)}
     if name not in known:
         fail(REFUSED_CODE, f"there is no service {name!r}", f"there are: {', '.join(known)}")
     return known[name]
@@ -171,14 +173,14 @@ def _execute(action: str, *, name: str, reason: str, no_wait: bool, **where: Any
     click.echo(_order(daemon, action, name, reason))
     if no_wait:
         return
-    bound_s = WAIT_S + body.get("handover_timeout_s", 0) + body.get("hook_timeout_s", 0)
+    bound_s = WAIT_S + body["handover_timeout_s"] + body["hook_timeout_s"]
     began, printed = time.monotonic(), {""}
     while (passed_s := time.monotonic() - began) < bound_s:
         body = daemon.status()
         now = _named(body, name)
         if _is_done(action, before, now):
             nodes = service_lines.nodes_of(now)
-            click.echo(printable(f"{name} is {now.state}{f' on {nodes}' if nodes else ''}"))
+            click.echo(printable(f"{name} is {now['state']}{f' on {nodes}' if nodes else ''}"))
             return
         if failure := _failure(action, before, now):
             fail(REFUSED_CODE, printable(failure), "`quorumdog service` shows what happens next")
@@ -198,30 +200,39 @@ def _execute(action: str, *, name: str, reason: str, no_wait: bool, **where: Any
 
 def _is_done(action: str, before: ServiceStatus, now: ServiceStatus) -> bool:
     if action == "stop":
-        return all(place.state in {"stopped", "failed"} for place in now.places.values())
-    starts = {node: place.starts for node, place in before.places.items()}
-    is_new = any(p.state in UP and p.starts != starts.get(node) for node, p in now.places.items())
-    return now.is_up and (action == "start" or is_new)
+        return all(place["state"] in {"stopped", "failed"} for place in now["nodes"].values())
+    starts = {node: place["starts"] for node, place in before["nodes"].items()}
+    is_new = any(
+        p["state"] in UP and p["starts"] != starts.get(node) for node, p in now["nodes"].items()
+    )
+    return services.is_up(now) and (action == "start" or is_new)
 
 
-def _start_blocker(body: Mapping[str, Any], now: ServiceStatus) -> str:
+def _start_blocker(body: StatusReply, now: ServiceStatus) -> str:
     """Return why a service cannot start, if waiting would not help; otherwise ""."""
-    place = now.places.get(body["local" if now.where == "everywhere" else "coordinator"])
+    place = now["nodes"].get(
+        body["local"] if now["where"] == "everywhere" else body["coordinator"] or ""
+    )
     if place is None:
         return "" if body["quorum"]["ok"] else "there is no quorum"
-    if now.state != "stopped":
+    if now["state"] != "stopped":
         return ""
-    if place.barred_s is not None:
-        return f"it has failed before; after the repair, type `quorumdog service reset {now.name}`"
-    stopped = ", ".join(other.name for other in _known(body) if other.stop)
+    if place["barred_s"] is not None:
+        return (
+            f"it has failed before; after the repair, type `quorumdog service reset {now['name']}`"
+        )
+    stopped = ", ".join(other["name"] for other in _known(body) if other["stopped"])
     return f"an operator has stopped {stopped}" if stopped and not services.waiting(body) else ""
 
 
 def _failure(action: str, before: ServiceStatus, now: ServiceStatus) -> str:
     """Return the failure that has occurred since the command; "" if it may still succeed."""
-    for node, place in now.places.items():
-        if place.state == "stop_failed":
-            return f"{now.name} could not be stopped on {node}: {place.why}"
-        if action != "stop" and place.fail_count > before.places.get(node, place).fail_count:
-            return f"{now.name} has failed on {node}: {place.why}"
+    for node, place in now["nodes"].items():
+        if place["state"] == "stop_failed":
+            return f"{now['name']} could not be stopped on {node}: {place['why']}"
+        if (
+            action != "stop"
+            and place["fail_count"] > before["nodes"].get(node, place)["fail_count"]
+        ):
+            return f"{now['name']} has failed on {node}: {place['why']}"
     return ""

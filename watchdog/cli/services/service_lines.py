@@ -1,68 +1,69 @@
 """Formats the service table and the notes below it, for `status` and `service`."""
 
 import math
-from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Iterator
+from typing import Final
 
 from watchdog.cli.common.table import fitted
 from watchdog.status import services
-from watchdog.status.services import UP, ServiceStatus
+from watchdog.status.reply import ServiceStatus, StatusReply
+from watchdog.status.services import UP
 
 HEADINGS: Final = ("SERVICE", "STATE", "NODE", "FAILED", "PROBE HERE", "AGENT")
 SPARE: Final = ("AGENT", "PROBE HERE")
 AGENT_WIDTH_MIN: Final = 24
 
 
-def table(body: Mapping[str, Any], width: int) -> Iterator[str]:
+def table(body: StatusReply, width: int) -> Iterator[str]:
     """Yield the lines of the service table, if any. The caller may truncate them."""
     if rows := [_row(service) for service in services.services(body)]:
         yield from fitted(HEADINGS, rows, width, SPARE, least=AGENT_WIDTH_MIN)
 
 
-def lines(body: Mapping[str, Any]) -> Iterator[str]:
+def lines(body: StatusReply) -> Iterator[str]:
     """Yield the notes on pending starts, operator stops and service failures."""
     if waiting := services.waiting(body):
         yield f"services: {waiting}"
     if checks := ", ".join(services.suspended_checks(body)):
         yield f"these checks do not count while a service is stopped: {checks}"
     for service in services.services(body):
-        name = service.name
-        if service.stop is not None:
-            by = ": ".join(filter(None, service.stop))
+        name = service["name"]
+        if service["stopped"] is not None:
+            by = ": ".join(filter(None, (service["stopped"]["by"], service["stopped"]["reason"])))
             yield f"service {name} is stopped by {by} (`quorumdog service start {name}` ends it)"
-        leader = body.get("coordinator")
-        if service.state == "unknown" and leader and leader not in service.places:
+        leader = body["coordinator"]
+        if service["state"] == "unknown" and leader and leader not in service["nodes"]:
             advice = "if the table is new, restart the daemon there"
             yield f"service {name}: the coordinator {leader} does not report it; {advice}"
-        for node, place in service.places.items():
-            details = [place.why] if place.why else []
-            details += [f"fail count {place.fail_count}"] if place.fail_count else []
-            if place.barred_s is not None:
+        for node, place in service["nodes"].items():
+            details = [place["why"]] if place["why"] else []
+            details += [f"fail count {place['fail_count']}"] if place["fail_count"] else []
+            if place["barred_s"] is not None:
                 end = f"`quorumdog service reset {name}` ends it"
-                details.append(f"it is not started there for {_pause(place.barred_s)} ({end})")
+                details.append(f"it is not started there for {_pause(place['barred_s'])} ({end})")
             if details:
                 yield f"service {name} on {node}: {'; '.join(details)}"
 
 
 def nodes_of(service: ServiceStatus) -> str:
     """Return the nodes on which a service runs; unpromoted instances follow in parentheses."""
-    up = [node for node, place in service.places.items() if place.state in UP]
-    if service.where == "everywhere" or not service.node or service.state == "stopped":
+    up = [node for node, place in service["nodes"].items() if place["state"] in UP]
+    if service["where"] == "everywhere" or not service["node"] or service["state"] == "stopped":
         return ", ".join(up)
-    others = ", ".join(node for node in up if node != service.node)
-    return f"{service.node} (also runs on {others})" if others else service.node
+    others = ", ".join(node for node in up if node != service["node"])
+    return f"{service['node']} (also runs on {others})" if others else service["node"]
 
 
 def _row(service: ServiceStatus) -> tuple[str, ...]:
     probe = "-"
-    if service.probe_ms is not None and service.probe_timeout_ms is not None:
-        probe = f"{service.probe_ms:.0f} ms of {service.probe_timeout_ms / 1000:g} s"
-    state, nodes = service.state.replace("_", " "), nodes_of(service) or "-"
-    return service.name, state, nodes, _failures(service), probe, service.agent
+    if service["probe_ms"] is not None and service["probe_timeout_ms"] is not None:
+        probe = f"{service['probe_ms']:.0f} ms of {service['probe_timeout_ms'] / 1000:g} s"
+    state, nodes = service["state"].replace("_", " "), nodes_of(service) or "-"
+    return service["name"], state, nodes, _failures(service), probe, service["agent"]
 
 
 def _failures(service: ServiceStatus) -> str:
-    counts = ((node, place.fail_count) for node, place in service.places.items())
+    counts = ((node, place["fail_count"]) for node, place in service["nodes"].items())
     return ", ".join(f"{count} on {node}" for node, count in counts if count) or "0"
 
 

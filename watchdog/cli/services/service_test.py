@@ -27,6 +27,7 @@ from watchdog.resources.agents.agent import Agent, unit_of
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.trial import AgentTrial, TrialStep
 from watchdog.status import services
+from watchdog.status.parse import normalize
 from watchdog.timing.duration import format_ms
 
 
@@ -93,14 +94,16 @@ def _refuse_if_in_use(service: ServicePlan, daemon: DaemonSocket, data_dir: str)
         body: dict[str, Any] = call(daemon.socket, "status", key=daemon.key)
     except (UnreachableError, RefusedError):
         body = {}
-    found = next((row for row in services.services(body) if row.name == name), None)
+    found = next((row for row in services.services(normalize(body)) if row["name"] == name), None)
     if not found and (body or locks.is_running(data_dir)):
         fail(
             REFUSED_CODE,
             f"the daemon runs, but does not report {name}, which may run on another node",
             "if the service is new, or is stopped on all nodes, add --force",
         )
-    if found and (not found.stop or any(p.state != "stopped" for p in found.places.values())):
+    if found and (
+        not found["stopped"] or any(p["state"] != "stopped" for p in found["nodes"].values())
+    ):
         fail(
             REFUSED_CODE,
             f"the cluster manages {name}, so the test could make it run twice",

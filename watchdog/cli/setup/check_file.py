@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
 import click
 
@@ -55,6 +55,7 @@ from watchdog.config.postgresql import postgresql_warnings
 from watchdog.config.schema import Config
 from watchdog.config.services.local import cgroup_problem, service_problems, service_warnings
 from watchdog.status import postgresql
+from watchdog.status.parse import normalize
 from watchdog.timing.round_trips import too_long
 from watchdog.wire import authkey
 from watchdog.wire.keyring import KeyringError, RetiredKeyError
@@ -282,16 +283,16 @@ def _measured(report: ConfigReport) -> None:
         return
     try:
         path = Path(socket_path(report.config.cluster))
-        body: dict[str, Any] = call(path, "status", timeout_s=ASK_S)
+        body = normalize(call(path, "status", timeout_s=ASK_S))
     except (UnreachableError, RefusedError):
         return
     measured = {row["name"]: row["rtt_ms"] for row in body["nodes"]}
     what = too_long(measured, timing_ms(report.config)["rtt_max"])
     report.warn([OptionProblem(("cluster", "timing"), what)] if what else [])
-    warnings = (text for text in body.get("warnings", []) if "PostgreSQL" in text)
+    warnings = (text for text in body["warnings"] if "PostgreSQL" in text)
     report.warn(OptionProblem(("postgresql",), text) for text in warnings)
-    server = body.get("postgresql") or {}  # earlier versions do not have this field
-    report.warn(OptionProblem(("postgresql",), text) for text in server.get("advice", []))
+    advice = body["postgresql"]["advice"] if body["postgresql"] else []
+    report.warn(OptionProblem(("postgresql",), text) for text in advice)
     report.warn(
         OptionProblem(("postgresql",), f"PostgreSQL on {one.node}: {one.cause}", "", one.remedy)
         for one in postgresql.in_status(body)

@@ -9,7 +9,7 @@ nothing more.
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, assert_never
+from typing import Final, assert_never
 
 from ipc.messages import (
     Answer,
@@ -48,6 +48,7 @@ from watchdog.core.events import Command, CommandReceived
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.members.membership import MemberChange
 from watchdog.core.messages import MaintenanceEntry
+from watchdog.core.status import CoreStatus
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.shell.handlers import member_request
@@ -81,7 +82,7 @@ class ControlHandler:
         inbox: Inbox,
         log: LogWriter,
         status: Readings,
-        core: Callable[[], Mapping[str, Any]],
+        core: Callable[[], CoreStatus],
         lifecheck: HealthRegistry,
         subscribers: Subscribers,
         checks: Callable[[CheckEverywhere, int], Awaitable[Reply]],

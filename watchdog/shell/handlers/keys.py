@@ -9,15 +9,16 @@ reach the core, so they are in no recording.
 import asyncio
 import hmac
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any, Final, assert_never
+from typing import Final, assert_never
 from weakref import WeakKeyDictionary
 
 from ipc.messages import KeyCommand, Reply, bad, ok
 from watchdog.core import key_rotation
 from watchdog.core.key_rotation import Key, KeyRing
 from watchdog.core.messages import Hello, KeyOffer, KeyState, Message
+from watchdog.core.status import CoreStatus
 from watchdog.log.writer import LogWriter
 from watchdog.shell.storage.key_store import KeyStore
 from watchdog.shell.transport import identity
@@ -27,6 +28,7 @@ from watchdog.shell.transport.peers import Peers
 from watchdog.shell.transport.refusals import RefusalKind
 from watchdog.shell.transport.secret import Secret
 from watchdog.shell.views import keys as key_view
+from watchdog.status.reply import KeyStatus
 from watchdog.wire import keyring
 from watchdog.wire.fields import TEXT_SIZE_MAX
 from watchdog.wire.seal import KEY_SIZE
@@ -55,7 +57,7 @@ class KeyHandler:
         peers: Peers,
         send: Callable[[str, Message], None],
         rekey: Callable[[tuple[Secret, ...]], None],
-        core: Callable[[], Mapping[str, Any]],
+        core: Callable[[], CoreStatus],
         log: LogWriter,
     ) -> None:
         """`rekey` gets the accepted keys for datagrams and wills. `core`: Node.status()."""
@@ -124,7 +126,7 @@ class KeyHandler:
                 assert_never(message)
         self._wake.set()
 
-    def status(self, node: str) -> key_view.KeyStatus:
+    def status(self, node: str) -> KeyStatus:
         """The keys, for `status`. `node` is the name of this node."""
         return key_view.view(
             self._store.ring,

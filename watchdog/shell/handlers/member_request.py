@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from ipc.messages import ChangeMembers
 from watchdog.core.members.membership import MemberChange, MemberEntry, Seats, votes_of
+from watchdog.core.status import CoreStatus
 from watchdog.plan.model import Plan
 from watchdog.quorum import Weights
 from watchdog.shell.handlers.member_edit import EditError, edited, lines, remarks, table_of
@@ -21,7 +22,7 @@ class PreparedChange(NamedTuple):
     body: dict[str, object]
 
 
-def prepare(verb: ChangeMembers, plan: Plan, core: Mapping[str, Any]) -> PreparedChange:
+def prepare(verb: ChangeMembers, plan: Plan, core: CoreStatus) -> PreparedChange:
     """`core` is Node.status(). Raises EditError."""
     membership = core["membership"]
     if membership["standing"] in ("leaving", "removed"):
@@ -43,7 +44,7 @@ def prepare(verb: ChangeMembers, plan: Plan, core: Mapping[str, Any]) -> Prepare
     return PreparedChange(MemberChange(base, table.seats), body)
 
 
-def _need_coordinator(core: Mapping[str, Any]) -> None:
+def _need_coordinator(core: CoreStatus) -> None:
     if not core["quorum"]["ok"]:
         raise EditError(
             "this node has no quorum, and only a quorum can change the members. Run the command on "
@@ -54,7 +55,7 @@ def _need_coordinator(core: Mapping[str, Any]) -> None:
         raise EditError("no coordinator can make the change now: `quorumdog status` says why")
 
 
-def _need_quorum_of(seats: Seats, core: Mapping[str, Any]) -> None:
+def _need_quorum_of(seats: Seats, core: CoreStatus) -> None:
     votes = dict(votes_of(seats))
     reachable = {row["name"] for row in core["nodes"] if row["reachable"]}
     if not Weights(votes).has_quorum(reachable):
@@ -65,7 +66,7 @@ def _need_quorum_of(seats: Seats, core: Mapping[str, Any]) -> None:
         )
 
 
-def _successor(seats: Seats, core: Mapping[str, Any]) -> str | None:
+def _successor(seats: Seats, core: CoreStatus) -> str | None:
     """The node that must take over first; None if the coordinator stays."""
     staying = {seat.name for seat in seats if seat.weight and not (seat.joining or seat.witness)}
     if core["coordinator"] in staying:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from ipc.messages import Client, Reload, Reply, bad, ok
+from watchdog.core.status import CoreStatus
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import DRY_RUN, RELOAD, PlanFeed
 from watchdog.plan.model import Plan
@@ -33,7 +34,7 @@ class ReloadHandler:
         self,
         feed: PlanFeed | None,
         plan: Callable[[], Plan],
-        core: Callable[[], Mapping[str, Any]],
+        core: Callable[[], CoreStatus],
         log: LogWriter,
     ) -> None:
         self._feed = feed

@@ -4,10 +4,10 @@ The core only knows the present. The reason comes with the RELEASE of the node t
 sent none, this node only knows that it was lost.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
 
+from watchdog.core.status import CoreStatus
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 
@@ -29,7 +29,7 @@ class MoveTracker:
         self.coordinator: str | None = None
         self.last: LastMove | None = None
 
-    def look(self, core: Mapping[str, Any], clock: Callable[[], str]) -> LastMove | None:
+    def look(self, core: CoreStatus, clock: Callable[[], str]) -> LastMove | None:
         """The move, if `core` (Node.status()) shows a new coordinator. `clock` returns the time."""
         taker, giver = core["coordinator"], self.coordinator
         if taker is None or taker == giver:
@@ -39,12 +39,12 @@ class MoveTracker:
         return self.last
 
     @staticmethod
-    def _reason(core: Mapping[str, Any], giver: str | None) -> Reason:
+    def _reason(core: CoreStatus, giver: str | None) -> Reason:
         if giver is None:
             return Reason(ReasonCode.FIRST_SEEN, legacy.FIRST_SEEN)
         end = core["last_end"]
-        if end and end["node"] == giver:
-            return Reason(end["code"], end["why"])
+        if end and end[0] == giver:
+            return end[1]
         rows = (row for row in core["nodes"] if row["name"] == giver and not row["reachable"])
         lost = next((row["reason"] for row in rows), "")
         if lost:

@@ -7,8 +7,9 @@ every ten seconds, and only the last address is stored, so a flood costs little.
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
-from typing import Final, TypedDict
+from typing import Final
 
+from watchdog.status.reply import RefusalCount
 from watchdog.timing.instant import SECOND
 
 REPORT_INTERVAL_NS: Final = 10 * SECOND
@@ -34,15 +35,6 @@ class RefusalKind(Enum):
     BAD_ROUND = "bad_round"
     UNKNOWN_ROUND = "unknown_round"
     REPLAYED_ROUND = "replayed_round"
-
-
-class RefusalCount(TypedDict):
-    """The statistics of one kind of refusal, for `status`."""
-
-    count: int
-    last_address: str
-    last_ago_s: float
-    detail: str
 
 
 @dataclass(slots=True)

@@ -6,9 +6,10 @@ because no answer of a helper may end the node process. Its times are CLOCK_BOOT
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from watchdog.plan.model import LifecheckPlan
+from watchdog.status.reply import CheckStatus, ClientStatus, HeartbeatStatus, LifecheckStatus
 
 ROWS_MAX: Final = 256
 NUMBER_MAX: Final = 10**15
@@ -33,7 +34,12 @@ class LifecheckState:
 NOTHING: Final = LifecheckState({})
 
 
-def lifecheck(plan: LifecheckPlan, health: LifecheckState, now_s: float) -> dict[str, object]:
+def lifecheck(
+    plan: LifecheckPlan,
+    health: LifecheckState,
+    now_s: float,
+    heartbeat: Sequence[HeartbeatStatus] = (),
+) -> LifecheckStatus:
     """The `lifecheck` of a `status` reply."""
     verdict, reason = health.own
     return {
@@ -46,14 +52,15 @@ def lifecheck(plan: LifecheckPlan, health: LifecheckState, now_s: float) -> dict
         "reason": reason,
         "checks": list(checks(health, now_s).values()),
         "accelerators": _texts(health.details.get("accelerators")),
-        "clients": [dict(client) for client in health.clients],
+        "clients": [cast("ClientStatus", dict(client)) for client in health.clients],
+        "heartbeat": list(heartbeat),
     }
 
 
-def checks(health: LifecheckState, now_s: float) -> dict[str, dict[str, object]]:
+def checks(health: LifecheckState, now_s: float) -> dict[str, CheckStatus]:
     """The checks of this node by name, with ages instead of times."""
     return {
-        str(row["name"]): _aged(row, now_s) | {"probes": _probes(row, now_s)}
+        str(row["name"]): cast("CheckStatus", _aged(row, now_s) | {"probes": _probes(row, now_s)})
         for row in rows(health.details, "checks")
         if isinstance(row.get("name"), str)
     }

@@ -1,23 +1,10 @@
 """What `status` says about the keys: the object `key`, and what the operator still has to do."""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypedDict
 
 from watchdog.core import key_rotation
 from watchdog.core.key_rotation import Key, KeyRing, PeerKeys
-
-
-class KeyStatus(TypedDict):
-    """Keys appear as fingerprints. docs/ipc.md explains the fields."""
-
-    used: str | None
-    new: str | None
-    old: str | None
-    waiting_for: dict[str, str]
-    locked_out: list[str]
-    unsaved: list[str]
-    fault: str
-    pki: bool
+from watchdog.status.reply import KeyStatus
 
 
 def view(

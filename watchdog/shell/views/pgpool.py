@@ -4,10 +4,10 @@ Our states are mapped to the numbers and names that `wd_cli` knows (docs/ipc.md 
 node that answers comes first, as with pgpool. `ID` is the place in the configuration file.
 """
 
-from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from ipc.words import BOOL_VALUE, INT_VALUE
+from watchdog.core.status import CoreNodeStatus, CoreStatus
 from watchdog.plan.model import MemberPlan, Plan
 from watchdog.status.reasons import ReasonCode
 
@@ -54,9 +54,7 @@ class PgpoolVariable(NamedTuple):
     value: int
 
 
-def node_list(
-    plan: Plan, core: Mapping[str, Any], *, is_checked: bool, node_id: int = UNKNOWN_ID
-) -> Body:
+def node_list(plan: Plan, core: CoreStatus, *, is_checked: bool, node_id: int = UNKNOWN_ID) -> Body:
     """All nodes, or the one with `node_id`. `core` is Node.status().
 
     `is_checked`: whether a lifecheck has reported to this node.
@@ -87,7 +85,7 @@ def node_list(
     }
 
 
-def variable(plan: Plan, core: Mapping[str, Any], name: str) -> PgpoolVariable | None:
+def variable(plan: Plan, core: CoreStatus, name: str) -> PgpoolVariable | None:
     """The variable `name` in upper or lower case; None if there is none."""
     match name.lower():
         case "wdstate":
@@ -101,7 +99,7 @@ def variable(plan: Plan, core: Mapping[str, Any], name: str) -> PgpoolVariable |
             return None
 
 
-def quorum_status(core: Mapping[str, Any]) -> int:
+def quorum_status(core: CoreStatus) -> int:
     """1: quorum and coordinator; -1: no quorum; -2: a quorum, but no coordinator yet.
 
     pgpool's 0 (exactly half) does not exist here, because half of the weight is no quorum.
@@ -111,21 +109,21 @@ def quorum_status(core: Mapping[str, Any]) -> int:
     return 1 if core["coordinator"] else -2
 
 
-def state_number(row: Mapping[str, Any], phase: str) -> int:
+def state_number(row: CoreNodeStatus, phase: str) -> int:
     """pgpool's number for one row of Node.status(). `phase` is that of the node, if known."""
     if not row["reachable"]:
         return LOST_NUMBERS.get(row["reason_code"], NOT_REACHABLE)
     if phase == CANDIDATE and row["state"] == "STANDBY":
         return STANDING
-    return NUMBERS.get(row["state"], NOT_REACHABLE)
+    return NUMBERS.get(row["state"] or "", NOT_REACHABLE)
 
 
 def _node(
     plan: Plan,
     member: MemberPlan,
     number: int,
-    row: Mapping[str, Any],
-    core: Mapping[str, Any],
+    row: CoreNodeStatus,
+    core: CoreStatus,
     *,
     is_checked: bool,
 ) -> dict[str, Any]:

@@ -6,8 +6,11 @@ added here. Fields are only ever added; `schema` is the version of their meaning
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, cast
 
+from watchdog.core.maintenance import FOREVER_MS
+from watchdog.core.messages import MaintenanceEntry
+from watchdog.core.status import CoreNodeStatus, CoreStatus
 from watchdog.plan.model import Plan
 from watchdog.shell.monitors.hook_digests import HOOK
 from watchdog.shell.monitors.moves import LastMove
@@ -17,10 +20,22 @@ from watchdog.shell.views.health import NOTHING, LifecheckState
 from watchdog.status import legacy, postgresql
 from watchdog.status.postgresql import NodeProblem
 from watchdog.status.reasons import ReasonCode
+from watchdog.status.reply import (
+    SCHEMA,
+    ElectionStatus,
+    HeartbeatStatus,
+    KeyStatus,
+    MaintenanceStatus,
+    MoveStatus,
+    NodeStatus,
+    PostgresqlStatus,
+    RefusalCount,
+    ReloadStatus,
+    ServicesStatus,
+    StatusReply,
+)
 from watchdog.timing.clock import timestamp
 from watchdog.timing.instant import SECOND
-
-SCHEMA: Final = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +44,7 @@ class ProcessState:
 
     links: Mapping[str, Mapping[str, Any]]
     """`Peers.stats()`: peer name -> connected, rtt_ms, error, ..."""
-    refusals: Mapping[str, Mapping[str, Any]]
+    refusals: Mapping[str, RefusalCount]
     scheduling: str
     """The scheduling class that the process really has."""
     warnings: Sequence[str] = ()
@@ -50,7 +65,7 @@ class ProcessState:
     """Names of VIPs that are not on their interface here."""
     stalls: Mapping[str, int] = field(default_factory=dict)
     """`LoopLagMonitor.stats()`"""
-    key: Mapping[str, object] = field(default_factory=dict)
+    key: KeyStatus | None = None
     """`KeyHandler.status()`"""
     last_reload: Mapping[str, object] | None = None
     problems: Sequence[NodeProblem] = ()
@@ -61,46 +76,29 @@ class ProcessState:
 
 def view(
     plan: Plan,
-    core: Mapping[str, Any],
+    core: CoreStatus,
     around: ProcessState,
     move: LastMove | None,
-) -> dict[str, object]:
-    """The body of a `status` reply (docs/ipc.md). `core` is Node.status()."""
+) -> StatusReply:
+    """Build a `status` reply. What helper processes have reported is passed on unchecked."""
     rows = {row["name"]: row for row in core["nodes"]}
-    is_on, hook_ms = bool(core["escalated"]), core["hook_runs_ms"]
+    is_on, hook_ms = core["escalated"], core["hook_runs_ms"]
+    election = {key: value for key, value in core.items() if key in ElectionStatus.__annotations__}
+    beats = heartbeat(plan, rows, around.links, around.paths)
     return {
         "schema": SCHEMA,
         "cluster": plan.node.cluster,
         "local": plan.node.name,
-        "state": core["state"],
-        "phase": core["phase"],
-        "quorum": core["quorum"],
-        "coordinator": core["coordinator"],
-        "term": core["term"],
-        "epoch": core["epoch"],
-        "lease_left_ms": core["lease_left_ms"],
-        "escalated": is_on,
-        "coordinator_ready": core["coordinator_ready"],
+        **cast("ElectionStatus", election),
         "hook_runs_s": None if hook_ms is None else round(hook_ms / 1000, 1),
         "hook_timeout_s": plan.timing.escalation_timeout_ns / SECOND + plan.node.start_ms / 1000,
         "handover_timeout_s": plan.node.handover_ms / 1000,
-        "memory": core["memory"],
-        "sitout_left_ms": core["sitout_left_ms"],
-        "unfit": core["unfit"],
-        "unfit_code": core["unfit_code"],
-        "uplink": core["uplink"],
-        "waiting_for": core["waiting_for"],
-        "may_form": core["may_form"],
-        "lifecheck": {
-            **health_view.lifecheck(plan.node.lifecheck, around.health, around.now_s),
-            "heartbeat": heartbeat(plan, rows, around.links, around.paths),
-        },
-        "services": around.services,
-        "postgresql": dict(around.server) or None,
-        postgresql.FIELD: _problems(rows, around) if plan.node.postgresql else None,
+        "lifecheck": health_view.lifecheck(plan.node.lifecheck, around.health, around.now_s, beats),
+        "services": cast("ServicesStatus | None", around.services),
+        "postgresql": cast("PostgresqlStatus | None", dict(around.server) or None),
+        "postgresql_problems": _problems(rows, around) if plan.node.postgresql else None,
         "membership": core["membership"],
-        "called_dead": core["called_dead"],
-        "planned_work": [_work(row, around.wall_ms) for row in core["planned_work"]],
+        "planned_work": [_maintenance(row, around.wall_ms) for row in core["planned_work"]],
         "nodes": [
             _node(plan, number, rows, around) for number, member in enumerate(plan.node.members)
         ],
@@ -113,35 +111,36 @@ def view(
             for vip in plan.vips
         ],
         "last_move": None if move is None else _move(move),
-        "last_reload": around.last_reload,
-        "gate": core["gate"],
-        "watchdog": core["watchdog"],
+        "last_reload": cast("ReloadStatus | None", around.last_reload),
         "scheduling": around.scheduling,
-        "authkey_fingerprint": around.key.get("used", plan.node.authkey_fingerprint),
-        "key": dict(around.key),
+        "authkey_fingerprint": around.key["used"] if around.key else plan.node.authkey_fingerprint,
+        "key": around.key,
         "stalls": dict(around.stalls),
         "datagrams": _datagrams(around),
-        "refusals": {kind: dict(count) for kind, count in around.refusals.items()},
+        "refusals": dict(around.refusals),
         "alarms": [{"name": name, "text": text} for name, text in core["alarms"]],
-        "past_alarms": [_past(row, around.wall_ms) for row in core["past_alarms"]],
+        "past_alarms": [
+            {**alarm, "at": timestamp(around.wall_ms - ago_ms), "times": times}
+            for alarm, ago_ms, times in core["past_alarms"]
+        ],
         "warnings": warnings(plan, core, around),
     }
 
 
-def _problems(nodes: Mapping[str, Mapping[str, Any]], around: ProcessState) -> list[dict[str, str]]:
+def _problems(nodes: Mapping[str, CoreNodeStatus], around: ProcessState) -> list[dict[str, str]]:
     """The PostgreSQL problems of all nodes, except drained ones: their server may be off."""
     found = set(around.problems).union(*map(postgresql.in_note, around.notes))
     working = {name for name, row in nodes.items() if not row["drained"]}
     return [problem._asdict() for problem in sorted(found) if problem.node in working]
 
 
-def warnings(plan: Plan, core: Mapping[str, Any], around: ProcessState) -> list[str]:
+def warnings(plan: Plan, core: CoreStatus, around: ProcessState) -> list[str]:
     """Sentences about everything that an operator should look at."""
     found = [f"{name}: {text}" for name, text in core["alarms"]]
     for row in core["nodes"]:
         if row["name"] != plan.node.name and row["alarms"]:
             found.append(f"{row['name']}{legacy.HAS_ALARMS}{', '.join(row['alarms'])}")
-        differing = row.get("config_differs", [])
+        differing = row["config_differs"]
         if groups := [name for name in differing if not name.startswith(HOOK)]:
             found.append(f"{row['name']} has another configuration in: {', '.join(groups)}")
         if hooks := [name.removeprefix(HOOK) for name in differing if name.startswith(HOOK)]:
@@ -158,7 +157,7 @@ def warnings(plan: Plan, core: Mapping[str, Any], around: ProcessState) -> list[
     return [*found, *around.warnings]
 
 
-def _blocked(plan: Plan, core: Mapping[str, Any], around: ProcessState) -> list[str]:
+def _blocked(plan: Plan, core: CoreStatus, around: ProcessState) -> list[str]:
     """Peers that are heard, but answer no datagram."""
     reachable = {row["name"] for row in core["nodes"] if row["reachable"]}
     return [
@@ -176,25 +175,22 @@ def _datagrams(around: ProcessState) -> dict[str, int]:
     return {**sums, **around.datagrams}
 
 
-def _past(row: Mapping[str, Any], wall_ms: int) -> dict[str, object]:
-    """An alarm that is over. It is shown, but does not count as a problem."""
-    at = timestamp(wall_ms - row["ago_ms"])
-    return {"name": row["name"], "text": row["text"], "at": at, "times": row["times"]}
-
-
-def _work(row: Mapping[str, Any], wall_ms: int) -> dict[str, object]:
-    """An order of an operator, with its times by the present wall clock of this node."""
-    left_ms = row["left_ms"]
+def _maintenance(entry: MaintenanceEntry, wall_ms: int) -> MaintenanceStatus:
+    left_ms = None if entry.for_ms >= FOREVER_MS else max(0, entry.for_ms - entry.age_ms)
     return {
-        **{key: row[key] for key in ("kind", "node", "by", "on", "reason")},
-        "since": timestamp(wall_ms - row["age_ms"]),
+        "kind": entry.kind,
+        "node": entry.node,
+        "by": entry.by,
+        "on": entry.author,
+        "reason": entry.reason,
+        "since": timestamp(wall_ms - entry.age_ms),
         "until": None if left_ms is None else timestamp(wall_ms + left_ms),
-        "age_s": round(row["age_ms"] / 1000, 1),
+        "age_s": round(entry.age_ms / 1000, 1),
         "left_s": None if left_ms is None else round(left_ms / 1000, 1),
     }
 
 
-def _move(move: LastMove) -> dict[str, str | None]:
+def _move(move: LastMove) -> MoveStatus:
     return {
         "from": move.giver,
         "to": move.taker,
@@ -205,8 +201,8 @@ def _move(move: LastMove) -> dict[str, str | None]:
 
 
 def _node(
-    plan: Plan, number: int, rows: Mapping[str, Mapping[str, Any]], around: ProcessState
-) -> dict[str, object]:
+    plan: Plan, number: int, rows: Mapping[str, CoreNodeStatus], around: ProcessState
+) -> NodeStatus:
     member = plan.node.members[number]
     row = rows[member.name]
     link = around.links.get(member.name, {})
@@ -240,7 +236,7 @@ def _node(
             m.name for m in plan.node.members if member.name in rows[m.name]["verdicts"]
         ],
         "vetoed": row["vetoed"],
-        "config_differs": list(row.get("config_differs", ())),
+        "config_differs": row["config_differs"],
         "reason": error or row["reason"],
         "reason_code": link_code if error else row["reason_code"],
         "alarms": row["alarms"],
@@ -249,10 +245,10 @@ def _node(
 
 def heartbeat(
     plan: Plan,
-    nodes: Mapping[str, Mapping[str, Any]],
+    nodes: Mapping[str, CoreNodeStatus],
     links: Mapping[str, Mapping[str, Any]],
     paths: Mapping[str, Mapping[str, Any]],
-) -> list[dict[str, object]]:
+) -> list[HeartbeatStatus]:
     """One row for each peer: whether it is heard, and hears this node.
 
     This comes from the messages that the nodes send anyway. `nodes`: the core's rows by name.
@@ -266,8 +262,8 @@ def heartbeat(
 
 
 def _heartbeat_row(
-    name: str, node: Mapping[str, Any], link: Mapping[str, Any], path: Mapping[str, Any]
-) -> dict[str, object]:
+    name: str, node: CoreNodeStatus, link: Mapping[str, Any], path: Mapping[str, Any]
+) -> HeartbeatStatus:
     heard_ms, is_heard = node["last_heard_ms"], bool(node["reachable"])
     # A connection ends within about a second if the peer does not confirm what we send.
     hears_us = bool(path.get("udp")) or link.get("connected")

@@ -60,7 +60,7 @@ def test_a_crowd_makes_one_question(tmp_path: Path) -> None:
 
     async def story(stage: Stage) -> None:
         looks = await asyncio.gather(*(stage.node.latest() for _ in range(1000)))
-        assert {latest.status.local for latest in looks if latest.status} == {"alpha"}
+        assert {latest.status["local"] for latest in looks if latest.status} == {"alpha"}
         await stage.node.latest()
         assert len(stage.fake.asked) == stage.node.questions == 1
 
@@ -90,7 +90,7 @@ def test_an_answer_is_never_older_than_its_freshness(tmp_path: Path) -> None:
         after = await stage.node.latest()
         assert before.status
         assert after.status
-        assert (before.status.state, after.status.state) == ("COORDINATOR", "STANDBY")
+        assert (before.status["state"], after.status["state"]) == ("COORDINATOR", "STANDBY")
 
     play(tmp_path, story)
 

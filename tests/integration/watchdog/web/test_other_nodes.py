@@ -9,10 +9,10 @@ import pytest
 from tests.integration.plans import plan_json
 from tests.unit.watchdog.web import samples
 from watchdog.plan.model import HttpPlan, MemberPlan, parse_plan
+from watchdog.status.parse import parse
 from watchdog.web import other_nodes
 from watchdog.web.other_nodes import OtherNodes
 from watchdog.web.overview import NodeReport
-from watchdog.web.status import parse
 
 PEERS = parse_plan(json.dumps(plan_json("alpha", ["alpha", "beta"], 9000))).node.peers
 GOOD = json.dumps(samples.body() | {"local": "beta"}).encode()
@@ -56,7 +56,7 @@ def test_the_status_of_another_node_is_read() -> None:
     async def test(nodes: OtherNodes, requests: list[bytes]) -> None:
         (view,) = await nodes.latest()
         assert view.status is not None
-        assert (view.name, view.status.local) == ("beta", "beta")
+        assert (view.name, view.status["local"]) == ("beta", "beta")
         assert requests[0].startswith(b"GET /v1/cluster HTTP/1.0\r\n")
 
     asyncio.run(asked(HEAD + GOOD, test))

@@ -59,6 +59,7 @@ def core_status() -> dict[str, Any]:
                 "reason_code": "",
                 "verdicts": [],
                 "vetoed": False,
+                "config_differs": [],
                 "alarms": [],
             }
             for number, name in enumerate(("alpha", "beta", "gamma"))

@@ -2,8 +2,12 @@
 
 import pytest
 
+from tests.unit.watchdog.status.normalizing import normalizing
 from tests.unit.watchdog.web.samples import body
-from watchdog.status.services import problems, services
+from watchdog.status import services as services_module
+
+problems = normalizing(services_module.problems)
+services = normalizing(services_module.services)
 
 
 def with_app(waiting="", place=None, **changes):

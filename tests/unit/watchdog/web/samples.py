@@ -4,7 +4,8 @@ import copy
 from collections.abc import Mapping
 from typing import Any, Final
 
-from watchdog.web.status import HealthStatus, parse
+from watchdog.status.parse import parse
+from watchdog.status.reply import StatusReply
 
 BODY: Final[dict[str, Any]] = {
     "schema": 1,
@@ -149,7 +150,7 @@ def body(**changes: Any) -> dict[str, Any]:
     return copy.deepcopy(BODY) | changes
 
 
-def status(own: Mapping[str, Any] | None = None, **changes: Any) -> HealthStatus:
+def status(own: Mapping[str, Any] | None = None, **changes: Any) -> StatusReply:
     """Return the parsed reply; `own` changes alpha's row in `nodes`."""
     made = body(**changes)
     made["nodes"][0] |= own or {}

@@ -7,14 +7,15 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.unit.watchdog.web.samples import body, status
 from watchdog.core.states import State
-from watchdog.web.metrics import ROWS_MAX, STATES, WebCounters, page
+from watchdog.status.parse import ROWS_MAX, parse
+from watchdog.status.reply import StatusReply
+from watchdog.web.metrics import STATES, WebCounters, page
 from watchdog.web.series import SERIES
-from watchdog.web.status import HealthStatus, parse
 
 COUNTS = WebCounters({("/leader", 200): 5, ("other", 404): 1}, 3, {"idle": 2}, 4, 6)
 
 
-def values(found: HealthStatus | None, age_s: float = 0.012) -> dict[str, float]:
+def values(found: StatusReply | None, age_s: float = 0.012) -> dict[str, float]:
     """Return each sample by name and labels, without the prefix `quorumdog_`."""
     text = page(found, age_s, COUNTS).decode()
     return {

@@ -6,8 +6,8 @@ import pytest
 
 from tests.unit.watchdog.web import samples
 from watchdog.cli.monitoring.status import exit_code
+from watchdog.status.parse import normalize, parse
 from watchdog.web.overview import LinkRow, MaintenanceRow, NodeReport, Overview, Severity, overview
-from watchdog.web.status import parse
 
 NAMES = ("alpha", "beta", "gamma")
 
@@ -154,7 +154,7 @@ def test_the_page_has_a_problem_whenever_status_exits_with_another_code(
     body: dict[str, Any],
 ) -> None:
     """Two answers to the question "is all well?" would be one too many."""
-    assert bool(titles(look(body))) == (exit_code(body) != 0)
+    assert bool(titles(look(body))) == (exit_code(normalize(body)) != 0)
 
 
 def test_only_the_primary_knows_what_a_failover_would_lose() -> None:
@@ -197,7 +197,10 @@ def test_a_service_that_does_not_run_is_a_problem_unless_it_is_planned_work() ->
     body = well()
     (app,) = body["services"]["list"]
     app |= {"state": "failed", "nodes": {"alpha": {"state": "failed"}}}
-    assert (titles(look(body)), exit_code(body)) == (["The service app has failed on alpha"], 1)
+    assert (titles(look(body)), exit_code(normalize(body))) == (
+        ["The service app has failed on alpha"],
+        1,
+    )
     app["stopped"] = {"by": "ann", "reason": "upgrade"}
-    assert (titles(look(body)), exit_code(body)) == ([], 0)
+    assert (titles(look(body)), exit_code(normalize(body))) == ([], 0)
     assert MaintenanceRow("service", "app", "ann", "upgrade", "") in look(body).works

@@ -10,9 +10,9 @@ from tests.unit.watchdog.history.nodes import Cluster
 from tests.unit.watchdog.web.test_overview import NAMES, of, row, well
 from watchdog.history.causes import explain
 from watchdog.history.moves import find
+from watchdog.status.parse import parse
 from watchdog.web.overview import NodeReport, Overview, overview
 from watchdog.web.page import HEADERS, render
-from watchdog.web.status import parse
 
 EVIL = """'"><script>alert(1)</script><img src=//x onerror=a><a href=javascript:a>`</style>"""
 VOID = {"meta", "link"}

@@ -7,9 +7,15 @@ import click
 import pytest
 
 from tests.unit.watchdog.shell.samples import core_status, plan
+from tests.unit.watchdog.status.normalizing import normalizing
 from watchdog.cli.maintenance import options
-from watchdog.cli.monitoring.status import exit_code, render
+from watchdog.cli.monitoring import status as status_module
+from watchdog.core.maintenance import FOREVER_MS
+from watchdog.core.messages import MaintenanceEntry
 from watchdog.shell.views.status import ProcessState, view
+
+exit_code = normalizing(status_module.exit_code)
+render = normalizing(status_module.render)
 
 LINK = {"connected": True, "rtt_ms": 0.42, "error": ""}
 WALL_MS = int(datetime(2026, 3, 2, 12, 0, tzinfo=UTC).timestamp() * 1000)
@@ -17,25 +23,26 @@ NOW = datetime.fromtimestamp(WALL_MS / 1000, UTC)
 HOUR_MS = 3_600_000
 
 
-def row(kind: str, node: str | None, left_ms: int | None = HOUR_MS) -> dict[str, Any]:
-    """Planned work as the core reports it."""
-    return {
-        "kind": kind,
-        "node": node,
-        "by": "root",
-        "on": "alpha",
-        "reason": "new disk",
-        "age_ms": 60_000,
-        "left_ms": left_ms,
-    }
+def row(kind: str, node: str | None, left_ms: int | None = HOUR_MS) -> MaintenanceEntry:
+    for_ms = FOREVER_MS if left_ms is None else 60_000 + left_ms
+    return MaintenanceEntry(
+        kind=kind,
+        node=node,
+        stamp=1,
+        by="root",
+        author="alpha",
+        reason="new disk",
+        age_ms=60_000,
+        for_ms=for_ms,
+    )
 
 
-def body(*rows: dict[str, Any], **core: Any) -> dict[str, Any]:
+def body(*rows: MaintenanceEntry, **core: Any) -> dict[str, Any]:
     """The status of a cluster with this planned work."""
     around = ProcessState({"beta": LINK, "gamma": LINK}, {}, "rt", wall_ms=WALL_MS)
     found = core_status() | core
     for node in found["nodes"]:
-        node["drained"] = any((r["kind"], r["node"]) == ("drain", node["name"]) for r in rows)
+        node["drained"] = any((r.kind, r.node) == ("drain", node["name"]) for r in rows)
     return view(plan(), found | {"planned_work": list(rows)}, around, None)
 
 
@@ -46,7 +53,9 @@ def at(hour: int) -> str:
 
 def test_every_order_has_a_line_with_the_command_that_ends_it() -> None:
     """Who, why, and until when, in the local time."""
-    found = list(options.lines(body(row("drain", "beta"), row("pause", None, None)), NOW))
+    found = list(
+        normalizing(options.lines)(body(row("drain", "beta"), row("pause", None, None)), NOW)
+    )
     drain, pause = found
     assert drain == (
         f"beta is drained until {at(13)} by root: new disk (`quorumdog drain beta --off` ends it)"
@@ -55,13 +64,13 @@ def test_every_order_has_a_line_with_the_command_that_ends_it() -> None:
         "paused without an end by root: new disk; checks, verdicts, priorities and failback move"
         " nothing (`quorumdog resume` ends it)"
     )
-    (later,) = options.lines(body(row("switchover", None)), NOW)
+    (later,) = normalizing(options.lines)(body(row("switchover", None)), NOW)
     assert later.startswith(f"switchover to the best other node planned for {at(13)} by root")
 
 
 def test_a_drained_coordinator_still_leads_until_another_node_is_ready() -> None:
     """Otherwise one would think that the machine can be switched off."""
-    (line,) = options.lines(body(row("drain", "alpha")), NOW)
+    (line,) = normalizing(options.lines)(body(row("drain", "alpha")), NOW)
     assert "it leads until another node is ready" in line
 
 
@@ -90,7 +99,7 @@ def test_when_only_drained_nodes_are_left_status_says_so() -> None:
     core["nodes"][0] |= {"reachable": False, "eligible": False}
     core["nodes"][1] |= {"eligible": False}
     found = body(row("drain", "beta"), nodes=core["nodes"], coordinator=None)
-    text = list(options.lines(found, NOW))[-1]
+    text = list(normalizing(options.lines)(found, NOW))[-1]
     assert text.startswith("NO COORDINATOR: beta is drained")
     assert "`quorumdog drain beta --off`" in text
     assert exit_code(found) == 1
@@ -100,7 +109,7 @@ def test_a_daemon_of_an_earlier_version_plans_nothing() -> None:
     """Its status has no such field."""
     found = body()
     del found["planned_work"]
-    assert list(options.lines(found, NOW)) == []
+    assert list(normalizing(options.lines)(found, NOW)) == []
 
 
 def test_every_order_needs_an_end() -> None:

@@ -1,7 +1,10 @@
 """What `status` says about changes of the members."""
 
 from tests.unit.watchdog.shell import samples
-from watchdog.cli.monitoring.member_lines import lines
+from tests.unit.watchdog.status.normalizing import normalizing
+from watchdog.cli.monitoring import member_lines as member_lines_module
+
+lines = normalizing(member_lines_module.lines)
 
 
 def shown(**facts: object) -> list[str]:

@@ -2,7 +2,10 @@
 
 from typing import Any
 
-from watchdog.cli.monitoring.server_lines import lines
+from tests.unit.watchdog.status.normalizing import normalizing
+from watchdog.cli.monitoring import server_lines as server_lines_module
+
+lines = normalizing(server_lines_module.lines)
 
 
 def row(name: str, size: int = 0, seconds: float = 0, state: str = "streaming") -> dict[str, Any]:

@@ -6,12 +6,18 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.shell.samples import core_status, plan
-from watchdog.cli.monitoring.status import WIDTH, exit_code, render, rough_duration, verdict
+from tests.unit.watchdog.status.normalizing import normalizing
+from watchdog.cli.monitoring import status as status_module
+from watchdog.cli.monitoring.status import WIDTH, rough_duration
 from watchdog.plan.model import LifecheckPlan
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.views.health import LifecheckState
 from watchdog.shell.views.status import ProcessState, view
 from watchdog.status.reasons import Reason, ReasonCode
+
+exit_code = normalizing(status_module.exit_code)
+render = normalizing(status_module.render)
+verdict = normalizing(status_module.verdict)
 
 LINK = {"connected": True, "rtt_ms": 0.42, "error": ""}
 PATH = {"received": 9, "sent": 9, "copies": 0, "loss_in_percent": 0}
@@ -133,8 +139,8 @@ def test_a_lost_quorum_names_the_way_on() -> None:
 
 def test_an_alarm_that_is_over_is_history() -> None:
     """Upgrades wait for exit code 0, but operators still want to know what happened."""
-    past = {"name": "VIP_WAS_GONE", "text": "put back", "ago_ms": 0, "times": 1}
-    said = body(past_alarms=[past, past | {"name": "OLDER"}])
+    past = {"name": "VIP_WAS_GONE", "text": "put back"}
+    said = body(past_alarms=[(past, 0, 1), (past | {"name": "OLDER"}, 0, 1)])
     line = "last alarm, over: VIP_WAS_GONE at 1970-01-01T00:00:00.000Z: put back"
     assert render(said).splitlines()[-1] == line
     assert exit_code(said) == 0

@@ -1,7 +1,11 @@
 """Services in `status`."""
 
+from tests.unit.watchdog.status.normalizing import normalizing
 from tests.unit.watchdog.status.test_services import with_app
-from watchdog.cli.services.service_lines import lines, table
+from watchdog.cli.services import service_lines as service_lines_module
+
+lines = normalizing(service_lines_module.lines)
+table = normalizing(service_lines_module.table)
 
 
 def test_the_probe_is_shown_beside_its_timeout() -> None:

@@ -291,9 +291,9 @@ def test_an_alarm_of_the_guardian_reaches_peers_and_stands_as_long_as_its_cause(
         rig.advance(2000)
         assert rig.parts.out.alarms == {}
         assert notes(rig, "alarm_over") == [{"alarm": name.upper()}]
-        (past,) = rig.node.status()["past_alarms"]
-        assert (past["name"], past["text"], past["times"]) == (name.upper(), "the reason", 1)
-        assert past["ago_ms"] == stands_ms + 1000
+        ((past, ago_ms, times),) = rig.node.status()["past_alarms"]
+        assert (past["name"], past["text"], times) == (name.upper(), "the reason", 1)
+        assert ago_ms == stands_ms + 1000
 
 
 def test_a_claim_of_the_vip_stands_while_the_other_machine_answers() -> None:

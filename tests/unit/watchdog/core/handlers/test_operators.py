@@ -566,7 +566,7 @@ def test_stored_orders_are_obeyed_and_not_logged_again() -> None:
     rig.advance(4000)
     assert state(rig) == "STANDBY"
     assert rig.node.status()["unfit"] == "drained by root: new disk"
-    assert rig.node.status()["planned_work"][0]["left_ms"] is None
+    assert rig.node.status()["planned_work"][0].for_ms >= FOREVER_MS
     assert notes(rig, "planned_work") == []
     assert all_of(rig.log, fx.SaveMaintenance) == []
 

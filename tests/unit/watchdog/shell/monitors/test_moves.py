@@ -14,7 +14,7 @@ def led_by(name: str | None, end: str = "", **reasons: str) -> dict[str, Any]:
     node, _, why = end.partition(": ")
     core = core_status() | {
         "coordinator": name,
-        "last_end": end and {"node": node, "why": why, "code": ReasonCode.SWITCHOVER},
+        "last_end": end and (node, Reason(ReasonCode.SWITCHOVER, why)),
     }
     for row in core["nodes"]:
         row["reason"] = reasons.get(row["name"], "")

@@ -64,6 +64,7 @@ def test_without_a_lifecheck_everything_is_there_and_empty() -> None:
         "reason": "",
         "checks": [],
         "accelerators": [],
+        "heartbeat": [],
         "clients": [],
     }
 

@@ -113,7 +113,7 @@ def test_alarms_and_a_wrong_scheduling_class_become_warnings() -> None:
 
 def test_an_alarm_that_is_over_has_the_time_at_which_it_was_raised() -> None:
     """The core counts from the start of the machine. The status shows wall clock time."""
-    past = {"name": "GATE_WAS_GONE", "text": "flushed", "ago_ms": 61_000, "times": 2}
+    past = ({"name": "GATE_WAS_GONE", "text": "flushed"}, 61_000, 2)
     around = ProcessState({}, {}, "rt", wall_ms=1_770_000_061_000)
     body = view(plan(), core_status() | {"past_alarms": [past]}, around, None)
     at = "2026-02-02T02:40:00.000Z"

@@ -1,26 +1,48 @@
 """A status reply is accepted only if it has all fields that answers need."""
 
+import json
 from typing import Any
 
 import pytest
 
+from tests.unit.watchdog.shell.samples import core_status, plan
 from tests.unit.watchdog.web.samples import BODY, body, status
-from watchdog.web.status import TEXT_SIZE_MAX, StatusError, parse
+from watchdog.shell.views.status import ProcessState, view
+from watchdog.status.parse import ROWS_TOTAL_MAX, TEXT_SIZE_MAX, StatusError, normalize, parse
 
 
-def test_the_fields_of_an_answer_are_taken_over() -> None:
-    """Milliseconds become seconds; everything else stays."""
+def test_valid_fields_are_kept() -> None:
     found = status()
-    assert (found.local, found.state, found.coordinator) == ("alpha", "COORDINATOR", "alpha")
-    assert (found.is_on, found.has_quorum, found.is_healthy) == (True, True, True)
-    assert found.lease_left_s == pytest.approx(0.812)
-    assert (found.weight_have, found.weight_need, found.epoch) == (3, 2, 7)
-    assert found.body == BODY
+    for key in ("local", "state", "coordinator", "escalated", "lease_left_ms", "quorum", "epoch"):
+        assert found[key] == BODY[key]
+    assert found["nodes"][0]["healthy"] is True
+
+
+def test_normalizing_a_current_reply_changes_nothing() -> None:
+    """The declared structure and the reply of this version have the same fields."""
+    reply = view(plan(), core_status(), ProcessState({}, {}, "rt"), None)
+    assert normalize(json.loads(json.dumps(reply))) == reply
+
+
+def test_missing_and_invalid_fields_get_defaults() -> None:
+    found = normalize(
+        {"term": "9", "vips": [7, {"name": "db"}], "nodes": [{"reason": "state lost"}]}
+    )
+    assert (found["term"], found["membership"], found["lifecheck"]["checks"]) == (0, None, [])
+    assert found["vips"] == [{"name": "db", "address": "", "held": False}]
+    assert found["nodes"][0]["reason_code"] == "state_lost"
+    assert found["coordinator_ready"]
+    assert "hook_runs_s" not in found
+
+
+def test_nested_collections_share_one_limit() -> None:
+    found = normalize({"lifecheck": {"checks": [{"probes": [{}] * 500}] * 500}})
+    assert sum(len(check["probes"]) for check in found["lifecheck"]["checks"]) < ROWS_TOTAL_MAX
 
 
 def test_no_coordinator_is_a_status_too() -> None:
     """This is normal during an election."""
-    assert status(coordinator=None).coordinator is None
+    assert status(coordinator=None)["coordinator"] is None
 
 
 @pytest.mark.parametrize(
@@ -67,5 +89,5 @@ def test_a_field_of_another_kind_is_no_answer(field: str, value: Any) -> None:
 def test_texts_become_one_short_line() -> None:
     """They become part of a response of one line."""
     found = status(unfit="a\r\nb\tc " + "x" * 1000)
-    assert found.unfit.startswith("a b c x")
-    assert len(found.unfit) == TEXT_SIZE_MAX
+    assert found["unfit"].startswith("a b c x")
+    assert len(found["unfit"]) == TEXT_SIZE_MAX

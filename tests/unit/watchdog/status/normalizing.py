@@ -1,0 +1,7 @@
+"""Lets tests pass a raw status reply to a function that expects a normalized one."""
+
+from watchdog.status.parse import normalize
+
+
+def normalizing(function):
+    return lambda body, *arguments: function(normalize(body), *arguments)

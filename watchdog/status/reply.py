@@ -1,0 +1,328 @@
+"""The structure of a `status` reply. docs/ipc.md describes the fields.
+
+Readers pass a reply through `parse.normalize`, after which every field exists and has its type.
+Fields may be added, but never removed or redefined; `SCHEMA` versions their meaning.
+"""
+
+from typing import Final, NotRequired, TypedDict
+
+from watchdog.status.reasons import ReasonCode
+
+SCHEMA: Final = 1
+
+
+class QuorumStatus(TypedDict):
+    """The reachable and the required vote weight."""
+
+    have: int
+    need: int
+    ok: bool
+
+
+class MemberStatus(TypedDict):
+    """An entry of the member list."""
+
+    name: str
+    address: str
+    port: int
+    weight: int
+    witness: bool
+    joining: bool
+
+
+class MembershipStatus(TypedDict):
+    """The member list, and the progress of a change to it."""
+
+    stored: bool
+    number: int
+    changing: bool
+    standing: str
+    seats: list[MemberStatus]
+    earlier_version: list[str]
+    file_differs: list[str]
+
+
+class ProbeStatus(TypedDict):
+    """One probe of a health check."""
+
+    kind: str
+    verdict: str
+    reason: str
+    pending: str
+    last_s: float | None
+    runs: int | None
+    failures: int | None
+
+
+class CheckStatus(TypedDict):
+    """A health check of the local node."""
+
+    name: str
+    verdict: str
+    reason: str
+    pending: str
+    on_fail: str
+    when: str
+    age_s: float | None
+    last_s: float | None
+    fail_count: int | None
+    overdue: bool | None
+    changed: str | None
+    changed_left_s: float | None
+    probes: list[ProbeStatus]
+
+
+class HeartbeatStatus(TypedDict):
+    """The connectivity to one peer, in both directions."""
+
+    node: str
+    verdict: str
+    heard_s: float | None
+    rtt_ms: float | None
+    loss_in_percent: float | None
+    loss_out_percent: float | None
+    heard_by_it: bool | None
+
+
+class ClientStatus(TypedDict):
+    """A client of the control socket that reports health."""
+
+    name: str
+    pid: int
+    uid: int
+    builtin: bool
+
+
+class LifecheckStatus(TypedDict):
+    """The local health checks, and the processes that report their results."""
+
+    method: str
+    expected: bool
+    running: bool
+    starting: bool
+    answering: bool
+    verdict: str | None
+    reason: str
+    checks: list[CheckStatus]
+    accelerators: list[str]
+    clients: list[ClientStatus]
+    heartbeat: list[HeartbeatStatus]
+
+
+class ServiceInstance(TypedDict):
+    """A service on one node. `barred_s` is the time left of its ban from that node."""
+
+    state: str
+    fail_count: int
+    starts: int
+    why: str
+    barred_s: float | None
+
+
+class StopRequest(TypedDict):
+    """The operator command that keeps a service stopped."""
+
+    by: str
+    reason: str
+
+
+class ServiceStatus(TypedDict):
+    """A service across the cluster. The probe times are those of the local node."""
+
+    name: str
+    agent: str
+    where: str
+    state: str
+    node: str | None
+    stopped: StopRequest | None
+    probe_ms: float | None
+    probe_timeout_ms: float | None
+    nodes: dict[str, ServiceInstance]
+
+
+class ServicesStatus(TypedDict):
+    """The services in start order, and what the coordinator is waiting for."""
+
+    waiting: str
+    list: list[ServiceStatus]
+
+
+class StandbyStatus(TypedDict):
+    """A PostgreSQL standby, as the primary sees it."""
+
+    node: str
+    state: str
+    behind_bytes: float | None
+    behind_s: float | None
+    replay_behind_bytes: float | None
+
+
+class PostgresqlStatus(TypedDict):
+    """The local PostgreSQL server."""
+
+    role: str
+    synchronous: str
+    commits_wait: bool | None
+    failover: str
+    standbys: list[StandbyStatus]
+    behind_bytes: float | None
+    replay_behind_bytes: float | None
+    replay_paused: bool
+    loss_bytes: float | None
+    loss_s: float | None
+    advice: list[str]
+
+
+class MaintenanceStatus(TypedDict):
+    """A drain, a pause or a scheduled switchover."""
+
+    kind: str
+    node: str | None
+    by: str
+    on: str
+    reason: str
+    since: str
+    until: str | None
+    age_s: float
+    left_s: float | None
+
+
+class NodeStatus(TypedDict):
+    """One member, as the local node sees it."""
+
+    name: str
+    id: int
+    address: str
+    port: int
+    state: str | None
+    role: str
+    priority: int
+    eligible: bool
+    reachable: bool
+    healthy: bool | None
+    elsewhere: bool
+    drained: bool
+    last_heard_s: float | None
+    rtt_ms: float | None
+    udp: bool | None
+    last_round: str | None
+    checks: dict[str, CheckStatus]
+    called_dead_by: list[str]
+    vetoed: bool
+    config_differs: list[str]
+    reason: str
+    reason_code: ReasonCode
+    alarms: list[str]
+
+
+class VipStatus(TypedDict):
+    """A VIP, and whether the local node holds it."""
+
+    name: str
+    address: str
+    held: bool
+
+
+MoveStatus = TypedDict(
+    "MoveStatus",
+    {"from": str | None, "to": str, "at": str, "reason": str, "reason_code": ReasonCode},
+)
+
+
+class ReloadStatus(TypedDict):
+    """The result of the last reload. `restart` lists the changes that need a restart."""
+
+    at: str
+    by: str
+    ok: bool
+    restart: list[str]
+
+
+class KeyStatus(TypedDict):
+    """The cluster keys as fingerprints, and the progress of a rotation."""
+
+    used: str | None
+    new: str | None
+    old: str | None
+    waiting_for: dict[str, str]
+    locked_out: list[str]
+    unsaved: list[str]
+    fault: str
+    pki: bool
+
+
+class RefusalCount(TypedDict):
+    """The statistics of one kind of refused connection or datagram."""
+
+    count: int
+    last_address: str
+    last_ago_s: float
+    detail: str
+
+
+class AlarmStatus(TypedDict):
+    """An active alarm."""
+
+    name: str
+    text: str
+
+
+class PastAlarmStatus(AlarmStatus):
+    """A cleared alarm, with when it was last raised and how often."""
+
+    at: str
+    times: int
+
+
+class ElectionStatus(TypedDict):
+    """The fields that the core reports and the reply repeats unchanged."""
+
+    state: str
+    phase: str
+    quorum: QuorumStatus
+    coordinator: str | None
+    term: int
+    epoch: int
+    lease_left_ms: int
+    escalated: bool
+    coordinator_ready: bool
+    memory: str
+    sitout_left_ms: int
+    unfit: str
+    unfit_code: ReasonCode
+    uplink: str
+    waiting_for: list[str]
+    may_form: bool
+    called_dead: dict[str, dict[str, str]]
+    gate: str
+    watchdog: str
+
+
+class StatusReply(ElectionStatus):
+    """The whole reply. `NotRequired` marks a field whose absence identifies an older daemon."""
+
+    schema: int
+    cluster: str
+    local: str
+    hook_runs_s: NotRequired[float | None]
+    hook_timeout_s: float
+    handover_timeout_s: float
+    lifecheck: LifecheckStatus
+    services: ServicesStatus | None
+    postgresql: PostgresqlStatus | None
+    postgresql_problems: list[dict[str, str]] | None
+    membership: MembershipStatus | None
+    planned_work: list[MaintenanceStatus]
+    nodes: list[NodeStatus]
+    vips: list[VipStatus]
+    last_move: MoveStatus | None
+    last_reload: ReloadStatus | None
+    scheduling: str
+    authkey_fingerprint: str | None
+    key: KeyStatus | None
+    stalls: dict[str, int]
+    datagrams: dict[str, int]
+    refusals: dict[str, RefusalCount]
+    alarms: list[AlarmStatus]
+    past_alarms: list[PastAlarmStatus]
+    warnings: list[str]
