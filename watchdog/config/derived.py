@@ -11,19 +11,7 @@ from typing import Final
 
 from watchdog.config.schema import ClusterConfig, HooksConfig, NodeConfig, TimingConfig
 from watchdog.config.timing import timing_for
-from watchdog.core.members.membership import members_digest
 from watchdog.timing.intervals import Timing
-
-__all__ = [
-    "cluster_id",
-    "counts_gate",
-    "final_weights",
-    "members_digest",
-    "overrides_ms",
-    "socket_path",
-    "timing_of",
-    "watchdog_ms",
-]
 
 SOCKET_PATH_MAX: Final = 107
 """Maximum length of the path of a Unix socket, in bytes (unix(7))."""
@@ -35,7 +23,6 @@ def cluster_id(name: str) -> bytes:
 
 
 def final_weights(cluster: ClusterConfig, nodes: Mapping[str, NodeConfig]) -> dict[str, int]:
-    """Return the final weight of each node, including the tie-breaker."""
     if cluster.tie_breaker is None:
         return {name: node.weight for name, node in nodes.items()}
     return {name: 2 * node.weight + (name == cluster.tie_breaker) for name, node in nodes.items()}

@@ -52,5 +52,4 @@ class OptionProblem:
 
 
 def dotted(path: Path) -> str:
-    """Return `nodes.alpha.priority`, as shown in messages."""
     return ".".join(path)

@@ -238,7 +238,6 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
 
 
 def hint_for_unknown(path: Path) -> str:
-    """Return a hint for an unknown key."""
     word = path[-1]
     if word in SECRETS:
         return "keys belong in files: set `authkey_file` to a file created by `quorumdog key gen`"

@@ -64,19 +64,7 @@ class PartialConfig:
     def config(self) -> Config:
         """Return the complete configuration. There must be no errors."""
         assert not self.errors
-        return Config.model_construct(
-            cluster=self.cluster,
-            nodes=self.nodes,
-            vip=self.vip,
-            hooks=self.hooks,
-            timing=self.timing,
-            ipc=self.ipc,
-            lifecheck=self.lifecheck,
-            check=self.check,
-            http=self.http,
-            postgresql=self.postgresql,
-            service=self.service,
-        )
+        return Config.model_construct(**{name: getattr(self, name) for name in Config.model_fields})
 
 
 def validate_tables(data: Mapping[str, Any]) -> PartialConfig:
@@ -114,7 +102,6 @@ def _empty_file() -> OptionProblem:
 
 
 def _unknown_table(name: str, value: object) -> OptionProblem:
-    """Report an unknown table, or a key before the first table."""
     problem = unknown((name,))
     if isinstance(value, dict | list):
         return problem

@@ -16,19 +16,14 @@ from pydantic.fields import FieldInfo
 
 from watchdog.child import packets
 from watchdog.config.checks.plan import expectation, http_part, lifecheck_part, shared_row
-from watchdog.config.derived import (
-    cluster_id,
-    final_weights,
-    members_digest,
-    socket_path,
-    timing_of,
-)
+from watchdog.config.derived import cluster_id, final_weights, socket_path, timing_of
 from watchdog.config.load import LoadedConfig
 from watchdog.config.local.files import USER, key_file
 from watchdog.config.postgresql import postgresql_plan
 from watchdog.config.schema import NAMED, TABLES, Config, plain_values
 from watchdog.config.services.local import fence_part, services_part
 from watchdog.config.timing import in_ms, outage_ms
+from watchdog.core.members.membership import members_digest
 from watchdog.plan.codec import LOCAL, encode
 from watchdog.plan.model import SCHEMA, NodePlan
 
@@ -43,9 +38,10 @@ def resolve(
     accept_membership: bool = False,
     record: str | None = None,
 ) -> dict[str, Any]:
-    """Return the plan of `node` for a valid configuration."""
     config = loaded.config
     cluster, server = config.cluster, postgresql_plan(config, node)
+    is_witness = config.nodes[node].role == "witness"
+    device = "" if is_witness else cluster.watchdog_device
     return {
         "schema": SCHEMA,
         "packets": packets.VERSION,
@@ -58,7 +54,7 @@ def resolve(
         "log_json": cluster.log_format == "json",
         "scheduling": cluster.scheduling,
         "user": USER,
-        "witness": config.nodes[node].role == "witness",
+        "witness": is_witness,
         "on_conflict": cluster.on_conflict,
         "port": cluster.port,
         "authkey_file": key_file(cluster.authkey_file, env or {}),
@@ -68,7 +64,9 @@ def resolve(
         "timing_ms": timing_ms(config),
         "gate": cluster.gate,
         "reset_connections": cluster.reset_connections == "auto",
-        **_reset_settings(config, node),
+        # A witness never holds a VIP, so it never has to reset its machine.
+        "watchdog": {"device": device, "timeout_ms": cluster.watchdog_timeout},
+        "self_fence": "off" if is_witness else cluster.self_fence,
         "lifecheck": lifecheck_part(config, node),
         "http": http_part(config),
         "postgresql": server and encode(server),
@@ -80,19 +78,6 @@ def resolve(
             "accept_membership": accept_membership,
             "record": record,
         },
-    }
-
-
-def _reset_settings(config: Config, node: str) -> dict[str, Any]:
-    """Return the watchdog and self-fencing settings; both are disabled on a witness."""
-    cluster = config.cluster
-    is_witness = config.nodes[node].role == "witness"
-    return {
-        "watchdog": {
-            "device": "" if is_witness else cluster.watchdog_device,
-            "timeout_ms": cluster.watchdog_timeout,
-        },
-        "self_fence": "off" if is_witness else cluster.self_fence,
     }
 
 
@@ -122,18 +107,14 @@ def _vips(config: Config, node: str) -> list[dict[str, Any]]:
 def _hooks(config: Config) -> dict[str, Any]:
     hooks = config.hooks
     return {
-        "escalation": _argv(hooks.escalation),
-        "de_escalation": _argv(hooks.de_escalation),
-        "state_change": _argv(hooks.state_change),
+        "escalation": hooks.escalation and list(hooks.escalation),
+        "de_escalation": hooks.de_escalation and list(hooks.de_escalation),
+        "state_change": hooks.state_change and list(hooks.state_change),
         "escalation_timeout_ms": hooks.escalation_timeout,
         "de_escalation_timeout_ms": timing_ms(config)["deesc"],
         "order": hooks.order,
         "user": hooks.user,
     }
-
-
-def _argv(command: tuple[str, ...] | None) -> list[str] | None:
-    return None if command is None else list(command)
 
 
 def _node_process(config: Config, node: str, env: Mapping[str, str]) -> dict[str, Any]:
@@ -175,7 +156,6 @@ def _listen(wanted: str | None, own: str) -> str:
 
 
 def _members(config: Config) -> list[dict[str, Any]]:
-    """Return the members in the order of the file, with their final weights."""
     weights = final_weights(config.cluster, config.nodes)
     return [
         {
@@ -253,6 +233,5 @@ def option_digests(options: Mapping[str, Any]) -> dict[str, str]:
 
 
 def digest_of(value: object) -> str:
-    """Return a short digest of JSON values."""
     text = json.dumps(value, sort_keys=True, separators=(",", ":"))
     return hashlib.sha256(text.encode()).digest()[:_DIGEST_SIZE].hex()

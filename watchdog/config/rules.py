@@ -118,7 +118,6 @@ def _family(address: str) -> str:
 
 
 def notices(partial: PartialConfig) -> Iterator[OptionProblem]:
-    """Yield informational messages that need no action."""
     if partial.lifecheck is not None:
         is_watched = bool(partial.check or partial.service) or partial.postgresql is not None
         yield from lifecheck_notices(partial.lifecheck, partial.check, is_watched=is_watched)

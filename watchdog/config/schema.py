@@ -76,12 +76,10 @@ def _whole_seconds(value: int) -> int:
 
 
 def _device(value: object) -> str:
-    """Read a device path; "" means no device."""
     return "" if value == "" else read_path(value)
 
 
 def _loss(value: object) -> int | str:
-    """Read a number of MiB, or `any`."""
     is_number = isinstance(value, int) and not isinstance(value, bool)
     if value != ANY_LOSS and not (is_number and 0 <= cast("int", value) <= WAL_MAX_MIB):
         refuse(

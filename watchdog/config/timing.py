@@ -149,7 +149,6 @@ def promise_least(hard_ms: int) -> int:
 
 
 def _round_promise(least_ms: int) -> int:
-    """Round the promise duration up to a multiple of 5, 10 or 50 ms."""
     step = 5 if least_ms < 700 else 10 if least_ms < 5_000 else 50
     return _up(least_ms, step)
 
@@ -185,7 +184,6 @@ def violations(
 
 
 def in_ms(timing: Timing) -> dict[str, int]:
-    """Return the numbers of `timing` in ms, by name."""
     return {name: getattr(timing, f"{name}_ns") // MS for name in FIELDS}
 
 

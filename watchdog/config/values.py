@@ -40,7 +40,6 @@ def refuse(what: str, why: str = "", hint: str = "") -> NoReturn:
 
 
 def type_word(value: object) -> str:
-    """Return the TOML name for the type of a value."""
     words = {bool: "boolean", int: "integer", float: "float", str: "string"}
     words |= {list: "array", dict: "table"}
     return words.get(type(value), "date or time")
@@ -117,7 +116,6 @@ def read_address(value: object) -> str:
 
 
 def _why_no_address(text: str) -> str:
-    """Explain why `text` is not an IP address."""
     if "://" in text:
         return "it is a URL"
     if any(part.strip("[] ") != part for part in (text, text.partition("]")[0])):
@@ -229,7 +227,6 @@ def read_interfaces(value: object) -> str | dict[str, str]:
 
 
 def read_hosts(value: object) -> dict[str, str]:
-    """Read a table with one host name or address for each node in it."""
     hint = 'write hosts = { alpha = "db1.example.com", beta = "10.1.0.12" }'
     if not isinstance(value, dict):
         refuse("is not a table", hint=hint)

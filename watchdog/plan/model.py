@@ -283,7 +283,6 @@ class NodePlan:
 
     @property
     def peers(self) -> tuple[MemberPlan, ...]:
-        """The other members."""
         return tuple(member for member in self.members if member.name != self.name)
 
     @property

@@ -81,7 +81,6 @@ def command(
 
 
 def lines(body: Mapping[str, Any], unit: str) -> Iterator[str]:
-    """Yield the output lines for the outcome of a reload."""
     if not body["ok"]:
         yield from body["faults"]
         count = len(body["faults"])

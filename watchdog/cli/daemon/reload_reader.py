@@ -118,7 +118,6 @@ def _next(running: Mapping[str, Any], checked: ConfigReport) -> reloading.Reload
 def _broken_checks(
     running: Mapping[str, Any], wanted: Mapping[str, Any], config: Config
 ) -> Iterator[OptionProblem]:
-    """Find new or changed checks with a program that cannot run."""
     old, new = ((plan["lifecheck"] or {}).get("checks", []) for plan in (running, wanted))
     why = "a check that cannot work could move the VIPs"
     account, _ = account_for(USER)
@@ -129,7 +128,6 @@ def _broken_checks(
 
 
 def _dead_links(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[OptionProblem]:
-    """Find new VIPs on an interface without a link."""
     known = {(vip["address"], vip["interface"]) for vip in running["vips"]}
     for vip in () if running["witness"] else wanted["vips"]:
         name = vip["interface"]

@@ -50,7 +50,6 @@ class AuditRule(NamedTuple):
 
 
 def rule_of(body: bytes) -> AuditRule:
-    """Parse a rule as the kernel sends it."""
     kernel_list, _, count, *words = _RULE.unpack_from(body)
     fields, values, operators = (
         words[FIELDS_MAX * part : FIELDS_MAX * part + min(count, FIELDS_MAX)] for part in (1, 2, 3)
@@ -101,7 +100,6 @@ def _has_daemon() -> bool:
 
 
 def audit_problem(config: Config) -> OptionProblem:
-    """Return the warning for an audited machine, with the audit rule to add."""
     beacon_ms = in_ms(timing_of(config.cluster, config.hooks, config.timing))["beacon"]
     a_day = 86_400_000 / beacon_ms * BYTES_PER_RENEWAL / 1e9
     program = os.path.realpath(sys.executable)

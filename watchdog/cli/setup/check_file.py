@@ -197,15 +197,12 @@ def _rotated_key(report: ConfigReport) -> None:
 
 
 def _is_key_hidden(config: Config) -> bool:
-    """Return True if the key exists but only root may read it."""
     if os.geteuid() == 0:
         return False
     try:
         os.close(os.open(key_file(config.cluster.authkey_file, os.environ), os.O_RDONLY))
-    except PermissionError:
-        return True
-    except OSError:
-        return False
+    except OSError as error:
+        return isinstance(error, PermissionError)
     return False
 
 
@@ -254,7 +251,6 @@ def _resets(report: ConfigReport) -> None:
 
 
 def _directories(report: ConfigReport) -> None:
-    """Find paths that should be directories but are not."""
     if not report.is_here:
         return
     cluster = report.config.cluster
@@ -300,7 +296,6 @@ def _measured(report: ConfigReport) -> None:
 
 
 def _membership(report: ConfigReport) -> None:
-    """Compare the configured members with this node's stored member list."""
     if not report.is_here or report.name is None:
         return
     file, accepts = report.loaded.file, report.accepts

@@ -276,7 +276,6 @@ def _networks() -> list[tuple[str, Network]]:
 
 
 def _directory(directory: str | None, name: str | None) -> Path:
-    """Return the directory for the files of the new cluster."""
     if directory is not None:
         return Path(directory).expanduser().absolute()
     first = next(clusters.known(), None)
@@ -287,7 +286,6 @@ def _directory(directory: str | None, name: str | None) -> Path:
 
 
 def _refuse_unwritable(directory: Path) -> None:
-    """Exit before anything is written if the directory is not writable."""
     existing = directory
     while not os.path.lexists(existing):
         existing = existing.parent
@@ -340,7 +338,6 @@ def _without_lines(errors: Iterable[ConfigDiagnostic]) -> ConfigError:
 
 
 def _write(file: Path, key: Path, text: str) -> None:
-    """Write the configuration file and the key, or neither."""
     with contextlib.ExitStack() as undo:
         try:
             if not file.parent.exists():

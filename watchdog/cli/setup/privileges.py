@@ -25,7 +25,6 @@ ORDER: Final = ("rt", "nice", "normal")
 
 
 def has_capability(number: int) -> bool:
-    """Return True if this process has the capability now."""
     for line in Path("/proc/self/status").read_text(encoding="ascii", errors="replace").split("\n"):
         if line.startswith("CapEff:"):
             return bool(int(line.split()[1], 16) >> number & 1)

@@ -157,7 +157,6 @@ def _probe(
 
 
 def _foreign_key(path: Path, kind: str, key: str) -> OptionProblem:
-    """Return the error for a key that this kind of probe does not have."""
     owners = _kinds_with(key)
     known = [*KINDS[kind].model_fields, *_TIMING_KEYS]
     if not owners or (key in _CHECK_KEYS and len(path) > 2):

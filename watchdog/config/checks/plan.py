@@ -64,7 +64,6 @@ def http_part(config: Config) -> dict[str, Any] | None:
 
 
 def check_row(name: str, check: CheckConfig) -> dict[str, Any]:
-    """Return the plan entry for one check and its probes."""
     return {
         "name": name,
         "when": check.options.when,

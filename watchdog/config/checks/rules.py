@@ -42,7 +42,6 @@ _RESTART_KEYS: Final = ("restart", "restarts", "restart_within", "restart_timeou
 
 
 def check_errors(checks: Mapping[str, CheckConfig]) -> Iterator[OptionProblem]:
-    """Find contradictions within one check."""
     for name, check in checks.items():
         yield from _restart(("check", name), check.options)
         yield from _elsewhere(("check", name), check)
@@ -136,7 +135,6 @@ def default_clear(most: float) -> float:
 
 
 def port_errors(cluster: ClusterConfig, http: HttpConfig | None) -> Iterator[OptionProblem]:
-    """Find a port that is used twice."""
     if http is None:
         return
     taken = {cluster.port: "the cluster port (`cluster.port`)"}
@@ -166,7 +164,6 @@ def _with_port(host: str, port: int) -> str:
 def lifecheck_warnings(
     lifecheck: LifecheckConfig, checks: Mapping[str, CheckConfig]
 ) -> Iterator[OptionProblem]:
-    """Find options of [lifecheck] without effect."""
     if checks or lifecheck.method == "heartbeat":
         return
     for key in sorted(CHECK_ONLY & lifecheck.model_fields_set):

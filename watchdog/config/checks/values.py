@@ -60,7 +60,6 @@ class FailureAction(NamedTuple):
 
 
 def read_endpoint(value: object) -> HostPort:
-    """Read `host:port`, with an IPv6 address in brackets."""
     text = need_text(value)
     match = _endpoint(text)
     if match is None:
@@ -72,7 +71,6 @@ def read_endpoint(value: object) -> HostPort:
 
 
 def _about_endpoint(text: str) -> tuple[str, str]:
-    """Return the reason and the hint for an invalid `host:port`."""
     if text.count(":") > 1 and not text.startswith("["):
         head, _, last = text.rpartition(":")
         why = "the colons of an IPv6 address would hide the port"
@@ -110,7 +108,6 @@ def read_listen(value: object, usual: int = HTTP_PORT) -> HostPort:
 
 
 def read_agent(value: object) -> HostPort:
-    """Read `address:port` for the agent check."""
     return read_listen(value, AGENT_PORT)
 
 
@@ -173,7 +170,6 @@ def read_send(value: object) -> str:
 
 
 def read_prefixes(value: object) -> tuple[str, ...]:
-    """Read one or more command-line prefixes."""
     found = tuple(need_text(item) for item in _items(value, "a command-line prefix"))
     if any(not item.strip() for item in found):
         refuse(
@@ -208,7 +204,6 @@ def is_ipv6_link_local(address: str) -> bool:
 
 
 def read_statuses(value: object) -> tuple[int, ...]:
-    """Read one or several HTTP status codes."""
     found = [value] if isinstance(value, int) else value
     if not isinstance(found, list) or not 1 <= len(found) <= ITEMS_MAX:
         codes = [int(code) for code in re.findall(r"[1-5]\d\d", str(value))]
@@ -245,7 +240,6 @@ def read_percent(value: object) -> float:
 
 
 def read_load(value: object) -> float:
-    """Read a load average: a number above 0."""
     if isinstance(value, bool) or not isinstance(value, int | float):
         refuse(f"needs a number, found {shown(value)}", "", "write for example 8.0")
     if not math.isfinite(value) or not 0 < value <= 1_000_000:
@@ -254,7 +248,6 @@ def read_load(value: object) -> float:
 
 
 def read_unit(value: object) -> str:
-    """Read the name of a systemd unit that has processes."""
     text = need_text(value)
     if not _is_unit(text):
         bare = bool(text) and _is_unit(f"{text}.service") and "." not in text
@@ -280,7 +273,6 @@ def read_failure_action(value: object) -> FailureAction:
 
 
 def read_accelerators(value: object) -> tuple[str, ...]:
-    """Read a list of ACCELERATORS, which may be empty."""
     if not isinstance(value, list):
         refuse(f"needs an array, found {shown(value)}", "", "write [] for none of them")
     for item in value:

@@ -46,7 +46,6 @@ def _whole(path: Path) -> Path:
 
 
 def positions(text: str) -> KeyPositions:
-    """Scan a valid TOML document and return the line of each key."""
     found = KeyPositions()
     table: Path = ()
     counts: dict[Path, int] = {}

@@ -69,7 +69,6 @@ _home: Final = re.compile(r"(^|\s)~|\$\{?(HOME|USER|PWD)\b").search
 def with_suggestions(
     found: list[OptionProblem], model: type[BaseModel], prefix: Path, raw: object
 ) -> list[OptionProblem]:
-    """Add suggestions to the errors of the table `raw`, where there are any."""
     return [_with_suggestion(problem, model, prefix, raw) for problem in found]
 
 
@@ -84,9 +83,7 @@ def _with_suggestion(
         return problem
 
     def fits(guess: object) -> bool:
-        is_other = guess != value or type(guess) is not type(
-            value
-        )  # 3 and 3.0 are equal, but not the same value here
+        is_other = guess != value or type(guess) is not type(value)  # 3 differs from 3.0
         return is_other and _is_accepted(model, raw, key, guess)
 
     if key not in HIDDEN:
@@ -143,7 +140,6 @@ def _of_several(kind: str, value: list[object]) -> Iterator[object]:
 
 
 def _of_one(kind: str, value: object) -> Iterator[object]:
-    """Yield suggestions for a single value."""
     if not isinstance(value, str | int | float):
         return
     text = str(value).lower() if isinstance(value, bool) else str(value)

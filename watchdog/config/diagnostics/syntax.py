@@ -70,7 +70,6 @@ class SyntaxFix(NamedTuple):
 
 
 def explain(text: str, message: str) -> SyntaxDiagnosis:
-    """Diagnose the error `message` that `tomllib` raised for `text`."""
     text = text.replace("\r\n", "\n")
     position = _position(text, message)
     is_odd_header = _is_odd_header(text.split("\n")[position.line - 1])

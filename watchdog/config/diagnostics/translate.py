@@ -25,7 +25,6 @@ UNKNOWN_WHY: Final = "a misspelled key would otherwise be ignored silently"
 
 
 def problems(error: ValidationError, prefix: Path) -> list[OptionProblem]:
-    """Return one problem for each error in the table at `prefix`."""
     return [
         _problem(prefix + tuple(str(part) for part in item["loc"]), item)
         for item in error.errors(include_url=False)
@@ -33,7 +32,6 @@ def problems(error: ValidationError, prefix: Path) -> list[OptionProblem]:
 
 
 def unknown(path: Path) -> OptionProblem:
-    """Return the problem for a key or table that does not exist."""
     what = f"unknown key `{path[-1]}` in [{dotted(path[:-1])}]"
     if len(path) == 1:
         what = f"unknown table [{path[0]}]"

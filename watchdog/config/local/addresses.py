@@ -53,7 +53,6 @@ def machine_addresses() -> frozenset[str]:
 
 
 def interface_addresses() -> list[InterfaceAddress]:
-    """Return all addresses with their interfaces and networks."""
     found: list[InterfaceAddress] = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.settimeout(_TIMEOUT_S)
@@ -80,7 +79,6 @@ def _read_dump(datagram: bytes, found: list[InterfaceAddress]) -> bool:
 
 
 def _address(body: bytes) -> Iterator[InterfaceAddress]:
-    """Yield the address in one message, if it is IPv4 or IPv6."""
     _, prefix, flags, _, interface = ADDRESS.unpack_from(body)
     values = {
         kind: ipaddress.ip_address(value).compressed

@@ -17,9 +17,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.config.derived import members_digest
 from watchdog.config.errors import ConfigDiagnostic, ConfigError
-from watchdog.core.members.membership import Membership
+from watchdog.core.members.membership import Membership, members_digest
 from watchdog.core.settings import is_before_left_out
 from watchdog.plan.model import STORED_NOTICE
 
@@ -62,7 +61,6 @@ class MembershipDiff:
         return bool(self.added or self.dropped or self.moved or self.reweighed or self.others)
 
     def lines(self) -> list[str]:
-        """Return one line for each difference, for users."""
         return [
             *(f"{name} is stored, but not in the file" for name in self.dropped),
             *(f"{name} is stored at {was}, the file has {now}" for name, was, now in self.moved),

@@ -107,7 +107,6 @@ def cgroup_problem(config: Config, node: str | None) -> OptionProblem | None:
 
 
 def agent_problems(name: str, service: ServiceConfig) -> Iterator[OptionProblem]:
-    """Find the errors of one service on this machine."""
     agent, path = service.agent, ("service", name, "params")
     meta = _describe(name, agent)
     if isinstance(meta, OptionProblem):

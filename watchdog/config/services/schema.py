@@ -98,7 +98,6 @@ def read_fence_params(value: object) -> dict[str, dict[str, str]]:
 
 
 def read_names(value: object) -> tuple[str, ...]:
-    """Read an array with names of services."""
     if not isinstance(value, list):
         example = value if isinstance(value, str) else "data"
         refuse(f"needs an array, found {shown(value)}", hint=f'write ["{example}"]')

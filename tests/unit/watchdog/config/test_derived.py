@@ -8,13 +8,13 @@ from watchdog.config.derived import (
     cluster_id,
     counts_gate,
     final_weights,
-    members_digest,
     overrides_ms,
     socket_path,
     timing_of,
     watchdog_ms,
 )
 from watchdog.config.timing import in_ms, timing_for
+from watchdog.core.members.membership import members_digest
 
 
 def test_cluster_id_depends_on_the_name_alone() -> None:

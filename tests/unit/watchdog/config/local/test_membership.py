@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.config.samples import GOOD, loaded
-from watchdog.config.derived import members_digest
 from watchdog.config.errors import ConfigError
 from watchdog.config.local.membership import (
     accept,
@@ -22,7 +21,7 @@ from watchdog.config.local.membership import (
     write_addresses,
 )
 from watchdog.config.plan import resolve
-from watchdog.core.members.membership import MemberEntry, Membership
+from watchdog.core.members.membership import MemberEntry, Membership, members_digest
 from watchdog.core.settings import LEFT_OUT_STEP
 
 STORED = (("alpha", 1), ("beta", 1), ("gamma", 1))
