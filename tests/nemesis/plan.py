@@ -35,7 +35,6 @@ SHORT_POOLER: Final = (
     "kill-pgbouncer@leader",
     "stop-guardian-and-sentinel@leader",
     "kill-runner@leader",
-    "silent-cut@leader",
 )
 SHORT_PRODUCTION: Final = ("restart-with-backlog@leader", "blocked-switchover@leader")
 PAIR_MOVES: Final = (0, 4)

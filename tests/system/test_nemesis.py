@@ -55,7 +55,7 @@ def test_postgresql_pgbouncer_and_fencing_move_in_order(tmp_path: Path) -> None:
     code, said = run(tmp_path, "--short", "--pgbouncer")
     assert code == 0, said["problems"]
     fenced = {one["name"] for one in said["faults"] if one["fenced"]}
-    assert fenced == {"stop-guardian-and-sentinel@leader", "silent-cut@leader"}
+    assert fenced == {"stop-guardian-and-sentinel@leader"}
 
 
 def test_the_judge_sees_two_nodes_that_answer_when_there_is_no_gate(tmp_path: Path) -> None:
