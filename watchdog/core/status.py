@@ -1,4 +1,4 @@
-"""`Node.status()`: what a node knows, as plain data for `quorumdog status`. Changes nothing."""
+"""Read-only views of the core's state: for `status`, subscribers and resource managers."""
 
 from typing import Final, NamedTuple, TypedDict, cast
 
@@ -66,7 +66,7 @@ class CoreStatus(ElectionStatus):
 
 
 class StatusSummary(NamedTuple):
-    """The facts whose change is sent to subscribers. Cheap enough to read after every step."""
+    """The part of the status that subscribers are notified of; cheap to compute after each step."""
 
     state: str
     is_candidate: bool
@@ -82,7 +82,7 @@ class StatusSummary(NamedTuple):
 
 
 def glance(parts: NodeComponents, now: Instant) -> StatusSummary:
-    """The few facts of `report` that subscribers get."""
+    """Return the part of the status that subscribers are notified of."""
     roster, candidacy = parts.roster, parts.candidacy
     return StatusSummary(
         state=parts.state.now.value,
@@ -151,7 +151,10 @@ def _ready_epoch(parts: NodeComponents) -> int:
 
 
 def _is_ready(parts: NodeComponents) -> bool:
-    """A HELLO that does not say COORDINATOR yet is from before the election, and does not count."""
+    """Return whether the coordinator holds the VIPs and its escalation hook has succeeded.
+
+    A HELLO whose state is not yet COORDINATOR predates the election and is ignored.
+    """
     leader = parts.coordinator()
     if leader is None or leader == parts.ctx.me:
         return _ready_epoch(parts) != 0
@@ -231,7 +234,7 @@ def _membership(parts: NodeComponents, now: Instant) -> MembershipStatus:
 
 
 def _watchdog(parts: NodeComponents) -> str:
-    """The hardware watchdog is opened when a node goes on, and closed when it is off."""
+    """Return the state of the hardware watchdog, which is armed while the node holds the VIPs."""
     if not parts.guard.has_watchdog:
         return "off"
     return "armed" if parts.guard.is_on else "ready"

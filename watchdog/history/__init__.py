@@ -1,6 +1,6 @@
-"""The history of a node: what happened on it and why, stored in its data directory.
+"""The event history of a node, stored in its data directory.
 
-Every process of a node sends its log lines as entries (`outlet`). The node process writes them to a
-file of limited size (`file`). `moves` finds the changes of the coordinator in the entries of all
-nodes, and `causes` explains them.
+Every process sends its log lines (`sink`) to the history process (`writer`), which appends them to
+size-limited files (`file`). `moves` finds the changes of coordinator in the histories of all nodes,
+and `causes` explains them.
 """

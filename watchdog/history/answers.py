@@ -1,7 +1,6 @@
-"""Answers: what the verb `history` of the control socket returns, and what programs get of it.
+"""Parses replies to the `history` request, and builds the JSON for `--json` and HTTP.
 
-The command line and the health port use the same functions, so `--json` and HTTP give the same. An
-answer may come from a broken node: whatever is wrong in it becomes a fault of that node alone.
+A malformed part of a reply is reported as an error of that node only.
 """
 
 import base64
@@ -27,7 +26,7 @@ def histories_in(body: Mapping[str, Any]) -> list[NodeHistory]:
 
 
 def before_in(body: Mapping[str, Any], name: str) -> int:
-    """The number with which to ask `name` for older entries; 0 if there are none."""
+    """Return the cursor for the next older page of node `name`; 0 if there is none."""
     nodes = body.get("nodes")
     answer = nodes.get(name) if isinstance(nodes, dict) else None
     before = answer.get("before") if isinstance(answer, dict) else None
@@ -50,7 +49,6 @@ def _history(name: str, answer: object) -> NodeHistory:
 
 
 def why_json(found: Explanation) -> dict[str, object]:
-    """An explanation, for programs."""
     return {
         "schema": SCHEMA,
         **move_json(found.move),
@@ -65,7 +63,6 @@ def why_json(found: Explanation) -> dict[str, object]:
 
 
 def move_json(move: Move) -> dict[str, object]:
-    """A move, for programs."""
     return {
         "at": clock.timestamp(move.at_ms),
         "term": move.term,
@@ -77,7 +74,7 @@ def move_json(move: Move) -> dict[str, object]:
 
 
 def event_json(event: NodeEvent) -> dict[str, object]:
-    """An entry, for programs. Its own fields are kept apart, so that no name can come twice."""
+    """Return an entry as JSON. Its fields are nested, so that their names cannot collide."""
     entry = event.entry
     return {
         "at": clock.timestamp(event.at_ms),
@@ -92,5 +89,5 @@ def event_json(event: NodeEvent) -> dict[str, object]:
 
 
 def faults_json(histories: Sequence[NodeHistory]) -> dict[str, str]:
-    """Node -> why it has told nothing."""
+    """Return the error for each node whose history is unavailable."""
     return {history.name: history.fault for history in histories if history.fault}

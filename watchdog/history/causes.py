@@ -1,9 +1,8 @@
-"""Causes: explains a move in a few plain sentences, from the histories of all nodes. Pure.
+"""Explains a change of coordinator from the histories of all nodes. Pure.
 
-First it looks at how the tenure of the former coordinator ended, in that node's own history. If the
-node does not answer, the others know the reason that it gave, or that it fell silent. Then the
-entry is looked up that explains this reason. What happened nearby and is not part of this chain is
-listed separately, and so is everything that could not be found out.
+The former coordinator's own history shows why it stepped down. If that node is unreachable, the
+other nodes have recorded the reason that it sent, or that it stopped responding. The event behind
+that reason is then looked up. Unrelated events and missing information are listed separately.
 """
 
 import re
@@ -26,28 +25,28 @@ from watchdog.status import legacy
 from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
 
 BEFORE_MS: Final = 15_000
-"""An entry explains a move if it is at most this much older than the end of the tenure."""
+"""An event can explain a move only if it precedes it by at most this time."""
 AFTER_MS: Final = 5_000
 STEP_MS: Final = 30_000
 """A wall clock is rarely set by more than this while the daemon is started again."""
 DOUBT_MS: Final = 1_000
-"""Wall clocks that differ by more than this are named."""
+"""Clock offsets above this are reported."""
 OPENED: Final = "history_opened"
 AT_START: Final = "start"
-"""The `why` of a guardian that removes what an earlier one has left."""
+"""The field `why` when a starting guardian cleans up after its predecessor."""
 
 
-KILLED: Final = "the guardian of {giver} was killed or crashed; the machine itself went on"
+KILLED: Final = "the guardian of {giver} was killed or crashed; the machine kept running"
 KILLED_LOOK: Final = "what killed it: `journalctl -k` and the unit's log on {giver}"
 
 
 class ResignationReason(NamedTuple):
-    """The reason for which a coordinator gave up: what explains it, and what to look at."""
+    """How to explain one reason for which a coordinator steps down."""
 
     events: tuple[str, ...]
     """Events that explain it, the best first."""
     text: str
-    """What is said without such an entry. `{giver}` and `{rest}` are replaced."""
+    """The text to use if none of the events was recorded; a template with `giver` and `rest`."""
     look: str
 
 
@@ -97,7 +96,7 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ),
     ReasonCode.LEASE_LOST: ResignationReason(
         ("guardian_stalled", "node_stalled"),
-        "{giver} got no answers from a quorum any more, although its own interface worked{votes}",
+        "{giver} lost contact with a quorum, although its own interface was up{votes}",
         _NETWORK,
     ),
     ReasonCode.GUARDIAN_WENT_OFF: ResignationReason(
@@ -129,7 +128,7 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
         ("alarm",), "{giver} could not save its state", "`df` and `dmesg` on {giver}"
     ),
     ReasonCode.MEMBERS_CHANGED: ResignationReason(
-        ("members_changed",), "{giver} learnt of a newer list of members", "`quorumdog status`"
+        ("members_changed",), "{giver} received a newer member list", "`quorumdog status`"
     ),
     ReasonCode.CLOCK_JUMPED: ResignationReason(
         ("clock_jumped",),
@@ -137,7 +136,9 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
         "suspend, live migration or snapshots of {giver}",
     ),
     ReasonCode.FAILBACK: ResignationReason(
-        (), "{giver} gave the VIPs back to a node of higher priority", "`failback` in the file"
+        (),
+        "{giver} gave the VIPs back to a node of higher priority",
+        "`failback` in the configuration file",
     ),
 }
 REPORT_DELAYS: Final = (ReasonCode.LEASE_LOST, ReasonCode.GUARDIAN_WENT_OFF)
@@ -145,7 +146,7 @@ REPORT_DELAYS: Final = (ReasonCode.LEASE_LOST, ReasonCode.GUARDIAN_WENT_OFF)
 
 
 class Explanation(NamedTuple):
-    """What is known about one move. Every text is a whole sentence, or a part that needs none."""
+    """The cause and the consequences of one change of coordinator."""
 
     move: Move
     cause: str
@@ -155,13 +156,13 @@ class Explanation(NamedTuple):
     away_ms: int | None
     """How long no node had the VIPs; None if it is not known."""
     allowed_ms: int
-    """How long that is at most after a silent death, as `quorumdog check` prints; 0: not known."""
+    """The upper bound of the outage after a silent failure; 0 if unknown."""
     besides: tuple[str, ...]
     """What else happened at about the same time."""
     unknown: tuple[str, ...]
     """What could not be found out, and why."""
     look: str
-    """Where to look next."""
+    """Where the operator should investigate."""
 
 
 class _Cause(NamedTuple):
@@ -175,20 +176,19 @@ class _Cause(NamedTuple):
 
 
 class _MoveContext(NamedTuple):
-    """Everything that is known about one move."""
+    """The histories that are relevant to one move."""
 
     move: Move
     giver: NodeHistory
     taker: NodeHistory
     histories: Sequence[NodeHistory]
     entries: tuple[HistoryEntry, ...]
-    """Of the giver, during the tenure that ended."""
+    """The former coordinator's entries during its last period as coordinator."""
     since_ms: int
-    """When the move before was. What happened earlier belongs to that one."""
+    """The time of the previous move. Earlier events belong to that move."""
 
 
 def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
-    """Explain `move`."""
     by_name = {history.name: history for history in histories}
     giver = by_name.get(move.giver, NodeHistory(move.giver))
     taker = by_name.get(move.taker, NodeHistory(move.taker))
@@ -213,7 +213,7 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
 def _cause(scene: _MoveContext) -> _Cause:
     move = scene.move
     if not move.giver:
-        return _Cause("no node led before, as after the start of a cluster", "")
+        return _Cause("there was no previous coordinator, as when a cluster starts", "")
     is_whole = bool(scene.entries) and scene.entries[0].event == WON
     for index, entry in enumerate(scene.entries):
         if not is_whole and not _is_near(scene, entry):
@@ -276,13 +276,13 @@ def _resigned(scene: _MoveContext, reason: Reason, end: HistoryEntry | None) -> 
 
 
 def _planned(scene: _MoveContext, kind: str) -> tuple[HistoryEntry, ...]:
-    """The orders of this kind near the move."""
+    """Return the maintenance commands of this kind that were logged near the move."""
     entries = (event.entry for event in _near(scene))
     return tuple(e for e in entries if e.event == "planned_work" and e.text("kind") == kind)
 
 
 def _last_output(event: NodeEvent) -> str:
-    """For a hook that failed: the last line that it printed."""
+    """Return the last line of output if the event reports a failed hook."""
     if event.entry.event != "hook_ended":
         return ""
     said = [
@@ -296,7 +296,7 @@ def _last_output(event: NodeEvent) -> str:
 
 
 def _how_ended(event: NodeEvent) -> str:
-    """For a check that lost a process: what ended it, if the kernel said so."""
+    """Return how the watched process exited if the event reports a failed process check."""
     if event.entry.event != "check_down":
         return ""
     numbers = re.findall(r"\d+", event.entry.text("reason"))
@@ -308,7 +308,7 @@ def _how_ended(event: NodeEvent) -> str:
 
 
 def _restarted(scene: _MoveContext, index: int) -> _Cause:
-    """The history of the coordinator goes on with a new guardian, without an end of the old one."""
+    """Explain a guardian start that is not preceded by a shutdown of the previous guardian."""
     giver, entries = scene.move.giver, scene.entries
     used = (entries[index],)
     last = _last_before(entries, index)
@@ -318,18 +318,18 @@ def _restarted(scene: _MoveContext, index: int) -> _Cause:
         return _Cause(text, f"power supply, remote console and kernel log of {giver}", used)
     if scene.move.reason.code is ReasonCode.NODE_DIED:
         return _Cause(KILLED.format(giver=giver), KILLED_LOOK.format(giver=giver), used)
-    text = f"all processes of the daemon on {giver} ended at once, without a stop"
+    text = f"all processes of the daemon on {giver} died at the same time, without a clean shutdown"
     return _Cause(text, f"what killed them: `journalctl -k` and the unit's log on {giver}", used)
 
 
 def _seen_from_outside(scene: _MoveContext) -> _Cause:
-    """The history of the coordinator does not say how its tenure ended."""
+    """Explain a move from the reason that the other nodes recorded."""
     giver, reason = scene.move.giver, scene.move.reason
     if reason.code is ReasonCode.NODE_DIED:
-        text = f"the daemon of {giver} died: its guardian or its node process ended without a stop"
+        text = f"the daemon of {giver} died: its guardian or its node process exited unexpectedly"
         return _Cause(text, f"the unit's log and `journalctl -k` on {giver}")
     if reason.code is ReasonCode.SILENT:
-        text = f"{giver} fell silent: it had no power or no network, or its processes hung"
+        text = f"{giver} fell silent: it lost power or its network, or its processes hung"
         return _Cause(text, f"power, cable and console of {giver}")
     if reason.code not in (ReasonCode.NONE, ReasonCode.FIRST_SEEN):
         return _resigned(scene, reason, None)
@@ -347,17 +347,17 @@ def _last_before(entries: Sequence[HistoryEntry], index: int) -> HistoryEntry | 
 
 
 def _is_other_boot(last: HistoryEntry, first: HistoryEntry) -> bool:
-    """True if the machine started anew in between: CLOCK_BOOTTIME began again.
+    """Return whether the machine rebooted between two entries.
 
-    If the machine had been up for a short time only, the clock may be ahead again already. Then the
-    time of the boot differs.
+    CLOCK_BOOTTIME restarts at a reboot. After a short uptime it may already have passed its old
+    value, so the boot times are compared as well.
     """
     booted_ms = [entry.at_ms - entry.boot_ms for entry in (last, first)]
     return first.boot_ms < last.boot_ms or abs(booted_ms[1] - booted_ms[0]) > STEP_MS
 
 
 def _command_with(scene: _MoveContext, reason: str) -> NodeEvent | None:
-    """The operator's command that had this reason. It may have been typed on any node."""
+    """Return the switchover command, on any node, that was given this reason."""
     for event in reversed(_near(scene)):
         entry = event.entry
         is_command = entry.event == "command_received" and entry.text("command") == "switchover"
@@ -442,7 +442,7 @@ def _services(scene: _MoveContext) -> tuple[str, ...]:
 
 
 def _in_words(reason: Reason, giver: str) -> str:
-    """The reason with which a node gave up the lead, as the end of a sentence."""
+    """Return why an elected node stepped down, as the end of a sentence."""
     if reason.code is ReasonCode.NOT_ESCALATED:
         return " in time"
     rest = legacy.detail(reason.text)
@@ -467,7 +467,10 @@ def _won(scene: _MoveContext) -> tuple[HistoryEntry, ...]:
 
 
 def _vips_up(scene: _MoveContext) -> HistoryEntry | None:
-    """With services the node process logs this early, and the guardian when the VIPs are up."""
+    """Return the entry for the VIPs coming up.
+
+    The guardian's is preferred, because with services the node process logs the event earlier.
+    """
     found = [e for e in _won(scene) if e.event == "escalated"]
     return next((e for e in found if e.part == "guardian"), found[0] if found else None)
 
@@ -480,9 +483,9 @@ def _gave_up(scene: _MoveContext) -> HistoryEntry | None:
 
 
 def _away_ms(scene: _MoveContext) -> int | None:
-    """From the removal of the VIPs on one node until they were up on the other.
+    """Return how long no node held the VIPs, or None if unknown.
 
-    After a silent death: from the last message of that node.
+    After a silent failure, the time is measured from the last message of the failed node.
     """
     up = _vips_up(scene)
     off = _gave_up(scene)
@@ -513,7 +516,7 @@ def _allowed_ms(histories: Sequence[NodeHistory]) -> int:
 
 
 def _besides(scene: _MoveContext, found: _Cause) -> tuple[str, ...]:
-    """Other findings near the move. Equal ones are said once."""
+    """Describe the other notable events near the move, without duplicates."""
     said: dict[str, None] = {}
     for event in _near(scene):
         text = finding(event.entry)
@@ -525,7 +528,7 @@ def _besides(scene: _MoveContext, found: _Cause) -> tuple[str, ...]:
 
 
 def _is_same(event: NodeEvent, found: _Cause) -> bool:
-    """True if the cause has said this already, in an entry of another process."""
+    """Return whether the cause already covers this event, as logged by another process."""
     kind = event.entry.event.removeprefix("guardian_").removeprefix("node_")
     kinds = [one.event.removeprefix("guardian_").removeprefix("node_") for one in found.used]
     return kind in kinds and event.history.name == found.node
@@ -534,9 +537,9 @@ def _is_same(event: NodeEvent, found: _Cause) -> bool:
 def _unknown(scene: _MoveContext, found: _Cause) -> tuple[str, ...]:
     said = []
     if not found.text:
-        said.append(f"why {scene.move.giver} does not lead any more: no history says it")
+        said.append(f"why {scene.move.giver} is no longer the coordinator: no history records it")
     if _has_left(scene):
-        said.append(f"what happened on {scene.move.giver}: it is not a member any more")
+        said.append(f"what happened on {scene.move.giver}: it is no longer a member")
     for history in scene.histories:
         if history.fault:
             said.append(f"what happened on {history.name}: {history.fault}")
@@ -558,7 +561,7 @@ def _unknown(scene: _MoveContext, found: _Cause) -> tuple[str, ...]:
 
 
 def _has_left(scene: _MoveContext) -> bool:
-    """True if the former coordinator was not asked, because it is no member now."""
+    """Return whether the former coordinator is no longer a member, and so was not queried."""
     return bool(scene.move.giver) and all(one.name != scene.move.giver for one in scene.histories)
 
 

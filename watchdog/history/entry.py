@@ -18,7 +18,7 @@ SIZE_MAX: Final = 4000
 TEXT_MAX: Final = 600
 """Characters of one value. The end of a long text says more than its middle."""
 SHORT_TEXT_MAX: Final = 60
-"""The same if the whole entry is too long."""
+"""The limit per value if the entry would otherwise exceed SIZE_MAX."""
 WORDS: Final = 4
 FIELDS: Final = 6
 

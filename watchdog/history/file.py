@@ -26,9 +26,9 @@ PROBE: Final = 10 * 1024
 """Bytes that contain at least one whole line."""
 SCAN: Final = 1 << 20
 SCAN_MAX: Final = 64 << 20
-"""Bytes that are looked through for one page of moves."""
+"""The maximum number of bytes to scan for one page of moves."""
 STEPS: Final = 256
-"""A time is looked up in at most so many places of the files, and then nearby."""
+"""The maximum number of file positions to sample when searching for a time."""
 
 
 class HistoryFile:
@@ -55,7 +55,7 @@ class HistoryFile:
         return True
 
     def unlock(self) -> None:
-        """Let the next writer go on."""
+        """Release the writer lock."""
         os.close(self._lock)
         self._lock = -1
 
@@ -138,7 +138,7 @@ def _end_of_lines(fd: int) -> int:
 
 
 def _find(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> HistoryPage:
-    """Look for the page from the end, through all files as if they were one."""
+    """Search backwards for the page, treating all files as one."""
     end = _end_of_matches(parts, query)
     while end > 0:
         start, lines = _lines_before(parts, end, query.size)
@@ -150,7 +150,7 @@ def _find(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> HistoryPage:
 
 
 def _find_moves(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> HistoryPage:
-    """Look through SCAN_MAX bytes for lines with an event in MOVES, from the end."""
+    """Scan at most SCAN_MAX bytes backwards for events in MOVES."""
     end = _end_of_matches(parts, query)
     lowest = max(0, end - SCAN_MAX)
     found: list[bytes] = []
@@ -178,7 +178,7 @@ def _places(data: bytes, mark: bytes) -> Iterator[int]:
 
 
 def _end_of_matches(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> int:
-    """Where the last line ends that is wanted."""
+    """Return the end offset of the last line that matches the query."""
     end = sum(size for _, size in parts)
     if query.before:
         end = _end_below(parts, end, query.before)
@@ -220,7 +220,7 @@ def _end_until(parts: Sequence[tuple[int, int]], end: int, until_ms: int) -> int
 
 
 class _Line(NamedTuple):
-    """A line, by the place where it begins."""
+    """A line of the history and its start offset."""
 
     start: int
     number: int

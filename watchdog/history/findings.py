@@ -1,7 +1,6 @@
-"""Findings: says in words what an entry of the history means, if it can explain a move. Pure.
+"""Describes in English the history events that can explain a failover. Pure.
 
-One function for each event. The texts continue a sentence that begins with the name of a node, as
-in "On a, the node process was killed by SIGKILL".
+Each text continues a sentence that starts with a node name: "on a, the node process was killed".
 """
 
 from collections.abc import Callable, Mapping
@@ -11,13 +10,13 @@ from watchdog.history.entry import HistoryEntry
 
 
 def finding(entry: HistoryEntry) -> str:
-    """What the entry says; "" if it explains nothing."""
+    """Describe the entry; return "" if it cannot explain a move."""
     say = _SAY.get(entry.event)
     return say(entry) if say else ""
 
 
 def ending(how: str) -> str:
-    """How a process ended, from texts such as `code -9`, `signal 9` or `exit code 1`."""
+    """Describe an exit status such as `code -9`, `signal 9` or `exit code 1`."""
     word, _, number = how.removeprefix("exit ").partition(" ")
     if not number.removeprefix("-").isdecimal():
         return f"ended ({how})"
@@ -81,7 +80,7 @@ def _stalled(entry: HistoryEntry) -> str:
     what = "guardian" if entry.part == "guardian" else "node process"
     text = f"the {what} did not run for {late_ms} ms"
     if stolen_ms:
-        return f"{text}, because the hypervisor gave the machine no processor for {stolen_ms} ms"
+        return f"{text}, because the hypervisor withheld the CPU for {stolen_ms} ms"
     return f"{text}: the machine was busy, or the process was stopped"
 
 
@@ -91,7 +90,7 @@ def _command(entry: HistoryEntry) -> str:
     target, reason = entry.text("to"), entry.text("reason")
     to = f" to {target}" if target else ""
     why = f', with the reason "{reason}"' if reason not in ("", "operator") else ""
-    return f"user {entry.whole('uid')} typed the command {entry.text('command')}{to}{why}"
+    return f"user {entry.whole('uid')} ran the command {entry.text('command')}{to}{why}"
 
 
 def _inform(entry: HistoryEntry) -> str:
@@ -155,7 +154,7 @@ _SAY: Final[Mapping[str, Callable[[HistoryEntry], str]]] = {
     "planned_work": _planned,
     "takeover_ordered": _takeover,
     "vip_claimed": _claimed,
-    "stop_requested": lambda _: "the daemon was told to stop (SIGTERM)",
+    "stop_requested": lambda _: "the daemon received SIGTERM",
     "clock_jumped": lambda _: "the machine was suspended or paused",
     **dict.fromkeys(_GUARDIAN_ALARMS, _guardian_alarm),
 }

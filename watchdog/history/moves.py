@@ -1,7 +1,7 @@
-"""Moves: finds the changes of the coordinator in the histories of several nodes. Pure.
+"""Finds the changes of coordinator ("moves") in the histories of several nodes. Pure.
 
-Each election has a term, and terms only rise. So moves are put in order by their terms. The wall
-clocks of the nodes may differ; they only serve to show a time, and to find what happened nearby.
+Moves are ordered by election term. Wall clocks may differ between nodes, so they are used only to
+display times and to find nearby events.
 """
 
 from collections import Counter
@@ -17,31 +17,31 @@ WON, ESCALATED, CHANGED = MOVES
 
 
 class NodeHistory(NamedTuple):
-    """What one node has told."""
+    """The history entries that one node has returned."""
 
     name: str
     entries: tuple[HistoryEntry, ...] = ()
     ahead_ms: int = 0
     """How far its wall clock is ahead of that of the node that was asked."""
     fault: str = ""
-    """Why it has told nothing."""
+    """Why the node's history is unavailable; "" if it is available."""
     damaged: int = 0
     newer: int = 0
 
     def at_ms(self, entry: HistoryEntry) -> int:
-        """When it was, by the wall clock of the node that was asked."""
+        """Return the time of the entry, corrected to the wall clock of the queried node."""
         return entry.at_ms - self.ahead_ms
 
 
 class Move(NamedTuple):
-    """A node became the coordinator. `giver` is "" if there was none before."""
+    """A change of coordinator from `giver` ("" if there was none) to `taker`."""
 
     term: int
     giver: str
     taker: str
     at_ms: int
     reason: Reason
-    """Why the giver does not lead any more, as the other nodes saw it."""
+    """Why the former coordinator stepped down, as the other nodes saw it."""
     tried: tuple[tuple[int, str], ...] = ()
     """Elections in between (term, winner) after which the winner did not take the VIPs."""
 
@@ -56,7 +56,7 @@ class NodeEvent(NamedTuple):
 
     @property
     def at_ms(self) -> int:
-        """When it was, by the wall clock of the node that was asked."""
+        """Return the time of the entry, corrected to the wall clock of the queried node."""
         return self.history.at_ms(self.entry)
 
 
@@ -121,7 +121,7 @@ def _won(history: NodeHistory) -> Iterator[tuple[HistoryEntry, bool]]:
 def _note(
     elections: dict[tuple[int, str], _Election], history: NodeHistory, entry: HistoryEntry
 ) -> None:
-    """Add what a node saw of an election. The winner itself may not have answered."""
+    """Record an election that a node observed, because the winner's history may be unavailable."""
     taker, giver, term = entry.text("coordinator"), entry.text("was"), entry.whole("term")
     known = [key for key in elections if key[1] == taker and key[0] <= term]
     if known:
@@ -152,7 +152,7 @@ def in_order(histories: Sequence[NodeHistory]) -> tuple[NodeEvent, ...]:
 
 
 def _with_terms(history: NodeHistory) -> Iterator[tuple[tuple[int, int], NodeEvent]]:
-    """Each entry with its place: (term, time), which never goes back within a node."""
+    """Yield each entry with a (term, time) sort key that never decreases within a node."""
     term = at_ms = 0
     for entry in history.entries:
         if (seen := entry.whole("term")) > term:
@@ -162,7 +162,7 @@ def _with_terms(history: NodeHistory) -> Iterator[tuple[tuple[int, int], NodeEve
 
 
 def joined(pages: Sequence[NodeHistory]) -> NodeHistory:
-    """Pages of the same node as one, without doubles."""
+    """Merge pages of one node's history, dropping duplicate entries."""
     good = [page for page in pages if not page.fault]
     if not good:
         return pages[0]

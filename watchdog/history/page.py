@@ -12,9 +12,9 @@ from watchdog.history.entry import HistoryEntries, head, read
 SIZE: Final = 64 * 1024
 """Bytes of a page for another node, before it is compressed. It travels beside the election."""
 LOCAL_SIZE: Final = 512 * 1024
-"""The same for a reader on this machine."""
+"""The uncompressed size of a page for a local reader, in bytes."""
 RATIO: Final = 4
-"""A compressed page has at most this part of its size. Lines are much alike: most have less."""
+"""A page must compress to at most 1/RATIO of its size; most compress further."""
 PACKED_MAX: Final = SIZE // RATIO
 LEVEL: Final = 6
 MOVES: Final = ("election_won", "escalated", "coordinator_changed")
@@ -22,7 +22,7 @@ MOVES: Final = ("election_won", "escalated", "coordinator_changed")
 
 
 class PageError(ValueError):
-    """The bytes are no page; the text says why."""
+    """The data is not a valid history page."""
 
 
 class HistoryQuery(NamedTuple):
@@ -38,7 +38,7 @@ class HistoryQuery(NamedTuple):
 
     @property
     def packed_max(self) -> int:
-        """Bytes of the page when it travels."""
+        """The size limit of the compressed page, in bytes."""
         return self.size // RATIO
 
 

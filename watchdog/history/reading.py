@@ -1,7 +1,7 @@
-"""Reading: asks for the parts of the histories that a question needs. Pure.
+"""Requests the history pages that a query needs. Pure.
 
-The command line and the health port ask in different ways. So these functions are generators: they
-yield the fields of a request with the verb `history`, and get the body of the reply.
+The command line and the health port use different transports, so these functions are generators:
+they yield the fields of a `history` request and receive the body of its reply.
 """
 
 from bisect import bisect_left
@@ -12,11 +12,11 @@ from watchdog.history.answers import before_in, histories_in
 from watchdog.history.moves import Move, NodeHistory, find, joined
 
 PAGES_MAX: Final = 4000
-"""Pages that are asked for, so that a broken node cannot keep us busy for ever."""
+"""The maximum number of pages to request, in case a faulty node never reports the last one."""
 MARGIN_MS: Final = 60_000
 """Clocks differ, and some entries about a move are written after it."""
 BEFORE_MS: Final = 20_000
-"""So much before a move must be known, to explain it."""
+"""How much history before a move is needed to explain it."""
 NEAR: Final = 1000
 """Entries before a move that are enough to explain it."""
 
@@ -38,7 +38,7 @@ class MoveDetails(NamedTuple):
 
 
 def run(steps: Steps[T], ask: Callable[[Fields], Mapping[str, Any]]) -> T:
-    """Answer all questions of `steps` with `ask`, and return its result."""
+    """Send each request of `steps` with `ask`, and return the generator's result."""
     try:
         fields = next(steps)
         while True:
@@ -156,7 +156,7 @@ class PageCache:
 
     @property
     def all(self) -> list[NodeHistory]:
-        """What is known now."""
+        """Return the histories that have been read so far."""
         if self._all is None:
             self._all = [joined(pages) for pages in self._read.values()]
         return self._all

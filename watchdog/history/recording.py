@@ -1,8 +1,8 @@
-"""A recording of one node: everything that went into its core, and everything that came out.
+"""Records and replays the inputs and outputs of a node's core.
 
-The core decides by its inputs alone (settings, stored record, seed, clock readings, events), so the
-same version of quorumdog gives the same effects again on any machine. One JSON object a line: the
-arguments of the `Node`, then one line for each step.
+The core is deterministic given its settings, stored state, seed, clock readings and events, so the
+same version reproduces the same effects on any machine. Each line is a JSON object: first the
+arguments of `Node`, then one line per step.
 """
 
 import json
@@ -44,7 +44,7 @@ _RECORDED_AS: Final = {
 
 
 class RecordingError(ValueError):
-    """The file is no recording that this version can replay; the text says why."""
+    """The file is not a recording that this version can replay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,6 @@ class RecordedStart:
     inc: bytes
 
     def node(self) -> Node:
-        """A new node with these arguments."""
         rng = random.Random(self.seed)
         arguments = (self.settings, self.hard_state, self.amnesiac, rng)
         return Node(*arguments, self.now, self.wall_ms, self.inc)
@@ -122,7 +121,6 @@ def first_line(start: RecordedStart) -> str:
 
 
 def line(value: dict[str, object]) -> str:
-    """One line of a recording."""
     plain = {key: encode(item) for key, item in value.items()}
     return json.dumps(plain, separators=(",", ":")) + "\n"
 
@@ -151,7 +149,7 @@ def encode(value: object) -> Any:  # noqa: ANN401 - any JSON value
 
 
 def decode(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
-    """What `encode` was given. Raises KeyError for a type that is not of the core."""
+    """Invert `encode`. Raise KeyError for a type that does not belong to the core."""
     if isinstance(value, list):
         return tuple(decode(item) for item in value)
     if not isinstance(value, dict):

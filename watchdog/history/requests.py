@@ -1,6 +1,6 @@
-"""Questions and answers between the node process and the history process, as packets. Pure.
+"""Encodes the page requests and replies between the node process and the history process.
 
-The first line of a packet is a JSON array; the compressed lines of a page follow it.
+The first line of a packet is a JSON array; the compressed page follows it.
 """
 
 import json
@@ -10,14 +10,14 @@ from watchdog.history.page import HistoryPage, HistoryQuery
 
 PACKET_MAX: Final = 160 * 1024
 STATE: Final = 0
-"""Number of an answer without a question: only the state has changed."""
+"""The ID of an unsolicited reply, which only reports a change of the writer's state."""
 
 
 class PageRequest(NamedTuple):
     """Asks for a page."""
 
     no: int
-    """The answer repeats it."""
+    """The request ID, which the reply repeats."""
     asked_ms: int
     """CLOCK_BOOTTIME. Old questions are dropped."""
     query: HistoryQuery
@@ -35,12 +35,11 @@ class PageReply(NamedTuple):
 
 
 def pack_question(question: PageRequest) -> bytes:
-    """The packet."""
     return json.dumps([question.no, question.asked_ms, *question.query]).encode()
 
 
 def read_question(data: bytes) -> PageRequest | None:
-    """The question in a packet; None if it is none."""
+    """Decode a request; return None if the packet is malformed."""
     match _json(data):
         case [int(no), int(asked_ms), int(size), int(before), int(until_ms), bool(moves)]:
             return PageRequest(no, asked_ms, HistoryQuery(size, before, until_ms, moves))
@@ -48,13 +47,12 @@ def read_question(data: bytes) -> PageRequest | None:
 
 
 def pack_answer(answer: PageReply) -> bytes:
-    """The packet."""
     head = [answer.no, answer.page.before, answer.fault, answer.state]
     return json.dumps(head).encode() + b"\n" + answer.page.lines
 
 
 def read_answer(data: bytes) -> PageReply | None:
-    """The answer in a packet; None if it is none."""
+    """Decode a reply; return None if the packet is malformed."""
     head, _, lines = data.partition(b"\n")
     match _json(head):
         case [int(no), int(before), str(fault), str(state)]:

@@ -15,7 +15,7 @@ from watchdog.log.rate_limit import EventRateLimiter
 from watchdog.timing import clock
 
 ROOM: Final = 1 << 20
-"""Bytes that are asked of the kernel for waiting entries. It gives less: some hundred entries."""
+"""The requested socket buffer size. The kernel grants less: room for a few hundred entries."""
 LOST: Final = "history_lost"
 LEFT_OUT: Final = frozenset(
     ("peer_refused", "log_dropped", "log_lines_dropped", "command_refused", "recording")
@@ -36,7 +36,7 @@ def open_pair() -> tuple[socket.socket, socket.socket]:
 
 
 class HistorySink:
-    """The entries of one process. `part`: its name in the log."""
+    """Sends the log entries of one process to the history. `part` is its name in the log."""
 
     def __init__(self, writable: socket.socket, part: str) -> None:
         self._socket = writable

@@ -30,13 +30,13 @@ from watchdog.timing import clock
 BATCH_MAX: Final = 256
 SYNC_MS: Final = 1000
 PATIENCE_MS: Final = 500
-"""A question that has waited for longer is dropped: nothing waits for its answer any more."""
+"""Older requests are dropped, because their sender has already timed out."""
 EARLIER: Final = "the history process of an earlier daemon still waits for the disk"
 NO_PAGE: Final = HistoryPage(b"", 0)
 
 
 class HistoryWriter:
-    """`entries`: where all entries of this node arrive. `questions`: those of the node process."""
+    """Appends the entries from the socket `entries`, and serves the requests from `questions`."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class HistoryWriter:
         """Why the last entry could not be written; "" if it was."""
 
     def run(self) -> None:
-        """Write and answer until every process that could send entries has ended."""
+        """Write entries and serve requests until every sending process has exited."""
         for one in (self._entries, self._questions):
             one.setblocking(False)
             self._poll.register(one, select.POLLIN)
@@ -124,7 +124,7 @@ class HistoryWriter:
             self._send(PageReply(STATE, NO_PAGE, "", state))
 
     def _asked(self) -> PageRequest | None:
-        """The next question that waits, if it is not too old."""
+        """Return the next pending request, unless it has expired."""
         if not self._has_askers:
             return None
         try:

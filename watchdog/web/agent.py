@@ -1,6 +1,6 @@
 """The agent check of HAProxy: one line for each connection, on a port of its own.
 
-Rule: HAProxy may send a text first, which does not matter. The connection is closed only after it
+HAProxy may send a text first, which does not matter. The connection is closed only after it
 has closed its side: data that is still unread would reset the connection, and the answer with it.
 Clients that do not close are disconnected by the same limits as those of the health port.
 """

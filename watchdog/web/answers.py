@@ -1,8 +1,7 @@
-"""Answers for load balancers: yes or no, with the reason in one line. Pure.
+"""Answers the health checks of load balancers with yes or no and a one-line reason. Pure.
 
-Rule: docs/http.md, "Paths", defines each yes; in case of doubt the answer is no. A status may be
-as old as the request for it, so its age is subtracted from the lease. `/leader` says yes only
-while the promises of a quorum are valid, even if the status arrived late.
+docs/http.md defines each path; in doubt the answer is no. The age of the status is subtracted from
+the lease, so `/leader` succeeds only while the lease is valid, even if the status arrived late.
 """
 
 from collections.abc import Callable, Mapping

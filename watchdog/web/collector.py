@@ -1,6 +1,6 @@
 """Collects what the page shows, once a second for all browsers together.
 
-Rule: without a browser nothing is requested. The histories of all nodes cost the most, so they are
+Without a browser nothing is requested. The histories of all nodes cost the most, so they are
 read again only after a move, or after HISTORY_S.
 """
 
@@ -52,7 +52,7 @@ class PageCollector:
         self._moves_until_s = 0.0
 
     async def latest(self) -> bytes:
-        """Return the page; it is made anew if the last one is too old."""
+        """Return the page, rendering it again if the cached one has expired."""
         async with self._lock:
             if self._now_s() >= self._until_s:
                 until_s = self._now_s() + FRESH_S

@@ -1,6 +1,6 @@
 """Limits the connections to the health port, and decides which one is closed if there are too many.
 
-Rule: a connection is idle unless a request is being answered. An idle one is closed after QUIET_S;
+A connection is idle unless a request is being answered. An idle one is closed after QUIET_S;
 that also ends clients that send their request byte by byte, or do not read. If its place is needed
 for a new connection, it is closed earlier, the longest idle one first. So idle connections never
 block a health check, and one address cannot take all places. Pure.
@@ -40,16 +40,14 @@ class ConnectionLimiter:
     """All open connections of the health port."""
 
     def __init__(self) -> None:
-        """Start without connections."""
         self._visitors: set[ClientConnection] = set()
         self.ended: Counter[str] = Counter()
 
     def __len__(self) -> int:
-        """Return the number of connections."""
         return len(self._visitors)
 
     def enter(self, address: str, now_s: float) -> ClientConnection | None:
-        """Add a connection from `address`; None if there is no place for it."""
+        """Register a connection from `address`; return None if the limit is reached."""
         source = source_of(address)
         same = [visitor for visitor in self._visitors if visitor.source == source]
         is_full = len(self._visitors) >= TOTAL_MAX
@@ -65,7 +63,6 @@ class ConnectionLimiter:
         return visitor
 
     def leave(self, visitor: ClientConnection) -> None:
-        """Remove a connection."""
         visitor.is_over = True
         self._visitors.discard(visitor)
 

@@ -1,6 +1,6 @@
 """Requests the histories of all nodes over the control socket, for `/v1/why` and `/v1/history`.
 
-Rule: an answer is reused until FRESH_S after its request.  So many clients cause few requests,
+An answer is reused until FRESH_S after its request.  So many clients cause few requests,
 which also cost the other nodes something.
 """
 

@@ -19,7 +19,6 @@ class LibraryLog(logging.Handler):
     """Handles warnings and errors of all libraries, and counts invalid requests."""
 
     def __init__(self, log: WebLog) -> None:
-        """`log` gets the lines."""
         super().__init__(logging.DEBUG)
         self._log = log
         self._faults = 0
@@ -36,7 +35,6 @@ class LibraryLog(logging.Handler):
         logging.getLogger(HTTP).setLevel(logging.NOTSET)
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Handle one record."""
         fault = record.exc_info[1] if record.exc_info else None
         if isinstance(fault, HttpProcessingError):
             self.bad_requests += 1

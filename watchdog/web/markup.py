@@ -1,6 +1,6 @@
 """Builds HTML from elements. Pure.
 
-Rule: a `str` is always text and is escaped, whatever it contains. Only `element` makes markup, so
+A `str` is always text and is escaped, whatever it contains. Only `element` makes markup, so
 nothing that came from a user, a peer or the output of a check can become an element. Characters
 that are not printable, such as those that reverse the direction of writing, are replaced.
 """

@@ -1,6 +1,6 @@
 """The metrics page for Prometheus, made of a status and the counters of the health port. Pure.
 
-Rule: every metric is in SERIES, with its type, labels and help, and in docs/http.md. If the status
+Every metric is in SERIES, with its type, labels and help, and in docs/http.md. If the status
 lacks a value (an older node, no lifecheck), the metric has no sample instead of a false zero.
 Units are seconds and ratios; booleans are 0 or 1; labels are names, never free text.
 """

@@ -1,6 +1,6 @@
 """Requests the status of the node over the control socket, once for all waiting clients.
 
-Rule: an answer or an error is reused until FRESH_S after its request. So many health checks, or a
+An answer or an error is reused until FRESH_S after its request. So many health checks, or a
 dead node, cause at most ten requests per second. Each request ends within TIMEOUT_S, even if this
 process was stopped meanwhile.
 """

@@ -33,7 +33,6 @@ class OtherNodes:
     def __init__(
         self, http: HttpPlan, peers: Sequence[MemberPlan], now_s: Callable[[], float] = clock.boot_s
     ) -> None:
-        """Nothing is requested before `latest` is called."""
         self.http = http
         self._peers = {peer.name: peer.address for peer in peers}
         self._now_s = now_s
@@ -48,7 +47,7 @@ class OtherNodes:
         return tuple(found)
 
     async def latest(self) -> list[NodeReport]:
-        """Ask all of them at once. Takes at most TIMEOUT_S."""
+        """Request the status of all peers concurrently, within TIMEOUT_S."""
         async with asyncio.TaskGroup() as tasks:
             asked = [tasks.create_task(self._view(*peer)) for peer in self._peers.items()]
         return [task.result() for task in asked]

@@ -1,8 +1,8 @@
-"""The cluster as the page shows it, made of what each node says. Pure.
+"""Builds the contents of the web page from the status replies of all nodes. Pure.
 
-Rule: problems come first, the worst one on top. The page has a problem whenever `quorumdog status`
-on the same node does not exit with 0. Other nodes are described by their own status if there is
-one, otherwise as the node that answers sees them.
+Problems are sorted by severity. The page shows a problem whenever `quorumdog status` on the same
+node would exit with a non-zero code. A peer is described by its own status if that is available,
+and otherwise as the local node sees it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -32,7 +32,7 @@ COUNTS: Final = ("no", "one", "two", "three", "four", "five", "six", "seven", "e
 
 
 class Severity(IntEnum):
-    """How much something matters; the highest one of all decides how the page begins."""
+    """The severity of a finding. The highest one determines the page's headline."""
 
     WELL = 0
     NOTE = 1
@@ -44,7 +44,7 @@ class Severity(IntEnum):
 
 
 class NodeReport(NamedTuple):
-    """What one node says about the cluster. Without a status, `why` says why there is none."""
+    """The status that one node has returned, or the error `why` if it returned none."""
 
     name: str
     status: StatusReply | None
@@ -69,7 +69,7 @@ class CheckRow(NamedTuple):
 
 
 class MaintenanceRow(NamedTuple):
-    """Work that an operator has planned: a drain, a pause, or a switchover at a later time."""
+    """A drain, a pause, a stopped service or a scheduled switchover."""
 
     kind: str
     node: str
@@ -94,7 +94,7 @@ class NodeRow(NamedTuple):
 
 
 class LinkRow(NamedTuple):
-    """Whether one node hears another; None if it is not known."""
+    """The connectivity from one node to another. `is_heard` is None if unknown."""
 
     is_heard: bool | None
     rtt_ms: float | None = None
@@ -233,9 +233,9 @@ def _leadership(base: StatusReply, nodes: Sequence[NodeStatus]) -> Iterator[Prob
     if not base["quorum"]["ok"]:
         quorum = base["quorum"]
         votes = f"It counts {count(quorum['have'], 'vote')}, and needs {quorum['need']}."
-        why = f"{votes} So it cannot lead, and does not know whether another node does."
+        why = f"{votes} It cannot be the coordinator, and does not know whether another node is."
         yield ProblemRow(
-            Severity.FAULT, f"{base['local']} hears no quorum", f"{why} Ask that one, too."
+            Severity.FAULT, f"{base['local']} hears no quorum", f"{why} Check the other nodes."
         )
     elif leader is None:
         reached = [row for row in nodes if row["reachable"] and row["role"] != WITNESS]
@@ -264,7 +264,7 @@ def _absent_vips(leader: NodeReport | None) -> Iterator[ProblemRow]:
     if leader is not None and leader.status is not None and leader.status["escalated"]:
         for vip in leader.status["vips"]:
             if not vip["held"]:
-                why = "The coordinator has the lead, but this address is not on its interface."
+                why = "This address is missing from the coordinator's interface."
                 yield ProblemRow(Severity.FAULT, f"{vip['address']} is on no node", why)
 
 
@@ -297,10 +297,10 @@ def _node_problems(base: StatusReply, row: NodeStatus, view: NodeReport) -> Iter
     lifecheck = view.status["lifecheck"]
     if lifecheck["expected"] and not lifecheck["verdict"]:
         yield ProblemRow(
-            Severity.CARE, f"The checks of {name} have no result", "Its lifecheck is silent."
+            Severity.CARE, f"The checks of {name} have no result", "Its lifecheck is not reporting."
         )
     if view.status["memory"] != "intact":
-        why = "It does not vote until the other nodes have told it what it must not forget."
+        why = "It does not vote until it has recovered its state from the other nodes."
         yield ProblemRow(Severity.CARE, f"The stored state of {name} is not usable", why)
     if base["local"] != name and view.status["coordinator"] != base["coordinator"]:
         seen = view.status["coordinator"] or "no coordinator"
@@ -382,7 +382,7 @@ def _checks(view: NodeReport) -> Iterator[CheckRow]:
         level = Severity.CARE if is_bad else Severity.WELL if verdict == "up" else Severity.NOTE
         says = row["pending"] or row["reason"]
         if changed := row["changed"]:
-            says = f"{says} (changed by hand: {changed})"
+            says = f"{says} (manual override: {changed})"
         yield CheckRow(level, row["name"], "not here" if is_elsewhere else verdict, says)
 
 
@@ -434,7 +434,7 @@ def _quorum(base: StatusReply) -> str:
 
 
 def _vips(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[VipRow]:
-    """Each VIP with its holder. A coordinator that says nothing of itself may have them."""
+    """Yield each VIP with its holder. A ready coordinator that sent no status counts as one."""
     for vip in base["vips"]:
         address = vip["address"]
         holders = [

@@ -34,7 +34,7 @@ function miss() {
   if (!lost.hidden) return;
   const time = document.querySelector("#foot time").textContent;
   lost.hidden = false;
-  lost.textContent = `No answer from ${location.host}. Below is what it said at ${time} UTC.`;
+  lost.textContent = `No answer from ${location.host}. Showing its last reply, from ${time} UTC.`;
   document.title = `No answer - ${document.title}`;
   document.body.classList.add("old");
 }

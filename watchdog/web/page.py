@@ -1,6 +1,6 @@
 """The page for people: an `Overview` as HTML, with its style and its script.
 
-Rule: the page loads nothing, from no host. Its headers forbid everything but this style, this
+The page loads nothing, from no host. Its headers forbid everything but this style, this
 script and requests to the port that it came from. It can be read without the script, which only
 replaces the contents every few seconds, and says when there is no answer.
 """
@@ -162,7 +162,7 @@ def _top(seen: Overview, level: str) -> Markup:
 
 
 def _still(seen: Overview) -> str | None:
-    """What works nevertheless: the first thing that an operator wants to know."""
+    """Return a sentence that confirms the coordinator if the problems do not affect the VIPs."""
     is_away = any(problem.level is Severity.FAULT for problem in seen.problems)
     if is_away or not seen.leader or not seen.is_ready:
         return None
@@ -294,7 +294,7 @@ def _links(seen: Overview) -> Markup | None:
         aria_labelledby="links",
         tabindex="0",
     )
-    return _section("links", "Who hears whom", element("p", _summary(seen), class_="lead"), frame)
+    return _section("links", "Connectivity", element("p", _summary(seen), class_="lead"), frame)
 
 
 def _cell(link: LinkRow | None, *, is_planned: bool) -> Markup:
@@ -318,7 +318,7 @@ def _summary(seen: Overview) -> str:
             deaf.setdefault(speaker, []).append(listener)
     if not deaf:
         is_whole = all(link.is_heard for link in seen.links.values())
-        return "Every node hears every other one." if is_whole else "Nothing that is known is lost."
+        return "All nodes can reach each other." if is_whole else "No link is known to be down."
     silent: dict[tuple[str, ...], list[str]] = {}
     for speaker, listeners in deaf.items():
         silent.setdefault(tuple(listeners), []).append(speaker)

@@ -1,6 +1,6 @@
 """Creates the HTTP response for each path.
 
-Rule: docs/http.md, "Paths". GET, HEAD and OPTIONS get the same code, because load balancers use
+docs/http.md, "Paths". GET, HEAD and OPTIONS get the same code, because load balancers use
 any of them. Requests change nothing, and responses must not be cached. `/` is a page only for
 browsers; for programs it is an unknown path.
 """

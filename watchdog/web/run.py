@@ -30,7 +30,7 @@ START_FAULTS: Final = (WebListenError, KeyFileError)
 
 
 class PortListener:
-    """Runs `serve` for one place at a time. A reload that keeps the place does not disturb it."""
+    """Runs `serve` on one listen address, and restarts it only if a reload changes the address."""
 
     def __init__(
         self, tasks: asyncio.TaskGroup, serve: Callable[[Listen], Coroutine[None, None, None]]
@@ -41,7 +41,7 @@ class PortListener:
         self._task: asyncio.Task[None] | None = None
 
     def move(self, place: Listen | None) -> None:
-        """Serve at `place` from now on; None: nowhere."""
+        """Listen on `place` from now on, or stop listening if it is None."""
         if place == self._place:
             return
         if self._task is not None:

@@ -1,6 +1,6 @@
 """The HTTP server of the health port: accepts connections and passes requests to `HttpRoutes`.
 
-Rule: clients can use only limited resources. Connections are accepted one at a time, so that other
+Clients can use only limited resources. Connections are accepted one at a time, so that other
 requests are answered even during a flood. Headers are limited, and idle clients or clients that do
 not read are disconnected (visitors.py).
 """
@@ -29,7 +29,7 @@ ACCEPT_PAUSE_S: Final = 0.1
 RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 5.0
 NOT_NOW: Final = (errno.EADDRINUSE, errno.EADDRNOTAVAIL)
-"""Errors that can pass: the port may become free, or the address may be added."""
+"""Transient errors: the port may become free, or the address may be added."""
 _FULL_WHY: Final = b"no: too many connections, try again\n"
 FULL: Final = (
     b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Type: text/plain\r\n"
@@ -85,7 +85,6 @@ class HttpServer(web.Server):
     full = FULL
 
     def __init__(self, pages: HttpRoutes, visitors: ConnectionLimiter) -> None:
-        """`pages` creates the responses."""
         super().__init__(
             self._answer,
             access_log=None,
@@ -145,7 +144,7 @@ class ConnectionAcceptor(Protocol):
     """Serves accepted connections, and removes each from its `ConnectionLimiter` at the end."""
 
     full: bytes
-    """The answer if there is no place for a connection."""
+    """The response to send when the connection limit is reached."""
 
     async def receive(self, connection: socket.socket, visitor: ClientConnection) -> None:
         """Serve a connection."""

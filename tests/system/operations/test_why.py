@@ -160,7 +160,7 @@ def test_a_machine_without_power(fresh: SystemCluster) -> None:
         fresh.heal(told.leader)
         restarted(fresh, told.leader)
         # The clock of its kernel has not begun again; the unit test has that case.
-        cause = f"all processes of the daemon on {told.leader} ended at once"
+        cause = f"all processes of the daemon on {told.leader} died at the same time"
         assert why(fresh, other)["cause"].startswith(cause)
 
 
@@ -184,7 +184,7 @@ def test_a_leader_that_was_cut_from_its_peers(cluster: SystemCluster) -> None:
         _, other = moved(cluster, told.leader)
         cluster.heal(told.leader)
         cluster.wait_healthy()
-        cause = f"{told.leader} got no answers from a quorum any more, although its own interface"
+        cause = f"{told.leader} lost contact with a quorum, although its own interface"
         assert why(cluster, other)["cause"].startswith(cause)
 
 
@@ -213,7 +213,7 @@ def test_a_switchover_by_an_operator(cluster: SystemCluster) -> None:
         cluster.cluster.interrupt.wait(to, lambda: not cluster.status(to)["unfit"], 30)
         words = ("switchover", "--to", to, "--reason", "new disk", "--wait")
         assert quorumdog(cluster, other, *words).returncode == 0
-        cause = f"on {other}, user {os.geteuid()} typed the command switchover to {to}, with the"
+        cause = f"on {other}, user {os.geteuid()} ran the command switchover to {to}, with the"
         assert why(cluster, to)["cause"] == f'{cause} reason "new disk"'
 
 
@@ -240,7 +240,7 @@ def test_an_orderly_stop(cluster: SystemCluster) -> None:
         _, other = moved(cluster, told.leader)
         assert why(cluster, other)["cause"] == f"the daemon of {told.leader} was stopped"
         restarted(cluster, told.leader)
-        cause = f"on {told.leader}, the daemon was told to stop (SIGTERM)"
+        cause = f"on {told.leader}, the daemon received SIGTERM"
         assert why(cluster, other)["cause"] == cause
 
 

@@ -45,7 +45,7 @@ STDOUT: Final = 1
     help="From this time on: 03:12, or 2h for the last two hours.",
 )
 @click.option("--moves", "only_moves", is_flag=True, help="Only the moves of the VIPs.")
-@click.option("--follow", is_flag=True, help="Go on, and print what happens.")
+@click.option("--follow", is_flag=True, help="Keep running and print new events.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 def command(
     *,

@@ -21,7 +21,7 @@ NOT_ASKED: Final = "not asked, because the daemon on this machine does not answe
 
 
 class HistoryFetcher:
-    """Call it with the fields of a request; it returns the body of the reply."""
+    """A callable that sends a `history` request and returns the body of the reply."""
 
     def __init__(
         self, config: str, node: str | None, settings: tuple[str, ...], socket: str | None
@@ -34,7 +34,7 @@ class HistoryFetcher:
         self._file: HistoryFile | None = None
 
     def __call__(self, fields: Fields) -> Mapping[str, Any]:
-        """Ask; ends the program if there is no answer at all."""
+        """Return the reply, or exit if neither the daemon nor the history files can be read."""
         if self._file is None:
             try:
                 return self._daemon.history(fields)

@@ -7,12 +7,12 @@ from watchdog.status.reply import StatusReply
 
 
 def is_outside(body: StatusReply) -> bool:
-    """True if the node that answers is no member. Earlier versions do not report this."""
+    """Return whether the queried node has been removed from the cluster."""
     return bool(body["membership"] and body["membership"]["standing"] == "removed")
 
 
 def lines(body: StatusReply) -> Iterator[str]:
-    """Yield what is unfinished, and what the operator can do about it."""
+    """Yield each unfinished membership change with the action that completes it."""
     membership = body["membership"]
     if not membership:
         return

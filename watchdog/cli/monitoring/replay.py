@@ -1,6 +1,6 @@
 """`quorumdog replay`: shows what a recorded node did and why, by running its decisions again.
 
-Rule: the events go through the same core as in the daemon. So a different decision is a difference
+The events go through the same core as in the daemon. So a different decision is a difference
 between two versions, or a bug; the first one is shown, and the exit code is 1.
 """
 

@@ -10,13 +10,13 @@ UNITS: Final = ("B", "kB", "MB", "GB", "TB")
 
 
 def lines(body: StatusReply) -> Iterator[str]:
-    """Yield nothing without [postgresql], and for daemons of earlier versions."""
+    """Yield the role and the replication state of the local PostgreSQL server, if there is one."""
     found = body["postgresql"]
     if not found or not found["role"]:
         return
     if found["role"] != "primary":
         behind = found["behind_bytes"]
-        place = "it receives nothing" if behind is None else f"{_size(behind)} behind"
+        place = "not receiving WAL" if behind is None else f"{_size(behind)} behind"
         paused = "; replay is paused" if found["replay_paused"] else ""
         yield f"PostgreSQL: a standby, {place}{_replay(found)}{paused}"
         return

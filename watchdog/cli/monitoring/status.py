@@ -1,7 +1,7 @@
 """`quorumdog status`: shows the coordinator and all nodes, with the reason for each problem.
 
 Exit codes for scripts: 0 healthy, 1 degraded, 2 no quorum, 3 no daemon.
-Rule: nothing is printed about features that are not configured.
+Nothing is printed about features that are not configured.
 """
 
 import json
@@ -40,15 +40,15 @@ SETTLED: Final = ("STANDBY", "COORDINATOR")
 """Normal states. In others, for example after a start, a node does not count for a quorum."""
 LOADING: Final = "LOADING"
 STARTING: Final = {
-    ReasonCode.STATE_LOST: "it asks the others what it must not forget",
-    ReasonCode.SITTING_OUT: "it waits until what it promised before its start is over",
+    ReasonCode.STATE_LOST: "recovering its election state from the other nodes",
+    ReasonCode.SITTING_OUT: "waiting for leases granted before the restart to expire",
 }
-"""Explains the reasons of a node in state LOADING."""
+"""Explanations for the ineligibility reasons that are normal during start-up."""
 TEXT_LINES_MAX: Final = 6
 MEMORY: Final = {
-    "amnesiac": "nothing is stored here: the others are asked what this node must not forget",
+    "amnesiac": "no stored election state; recovering it from the other nodes",
 }
-"""Explains short texts of the daemon."""
+"""Explanations for the values of the field `memory`."""
 HEADINGS: Final = ("  NODE", "ADDRESS", "STATE", "ROLE", "PRI", "HEARD", "RTT", "LOSS", "REACHABLE")
 SPARE: Final = ("LOSS", "RTT", "ROLE", "HEARD", "PRI", "ADDRESS")
 """Columns that are left out on a narrow screen, in this order."""
@@ -72,7 +72,7 @@ DAY_S: Final = 24 * HOUR_S
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 @click.option("--socket", metavar="PATH", help=SOCKET_HELP)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
-@click.option("--watch", is_flag=True, help="Draw anew every second, until Ctrl-C.")
+@click.option("--watch", is_flag=True, help="Refresh every second until interrupted.")
 def command(
     *,
     config: str,
@@ -280,7 +280,7 @@ def rough_duration(seconds: float | None) -> str:
 
 
 def _says(check: CheckStatus) -> str:
-    """Return what was seen last if it does not count yet; otherwise the reason of the verdict."""
+    """Return the pending result of a check, or else the reason for its verdict."""
     pending, reason = check["pending"], check["reason"]
     if pending and reason and check["verdict"] == "down":
         return f"{pending} (down: {reason})"
@@ -321,7 +321,7 @@ def _footer(body: StatusReply) -> Iterator[str]:
         missing = ", ".join(body["waiting_for"])
         yield f"waiting for: {missing}{_way_on(body)}"
     elif not quorum["ok"] and not body["uplink"]:
-        yield "are the missing nodes off for good? `quorumdog form --help` has the way on"
+        yield "if the missing nodes are permanently down, see `quorumdog form --help`"
     if move := body["last_move"]:
         giver = move["from"] or "nobody"
         what = f"{giver} -> {move['to']}, seen by {body['local']} at {move['at']}"
@@ -331,7 +331,7 @@ def _footer(body: StatusReply) -> Iterator[str]:
         yield f"last reload: {result} at {last['at']} (by {last['by']})"
     for past in body["past_alarms"][:1]:
         times = f" ({past['times']} times)" if past["times"] > 1 else ""
-        yield f"last alarm, over: {past['name']} at {past['at']}{times}: {past['text']}"
+        yield f"last cleared alarm: {past['name']} at {past['at']}{times}: {past['text']}"
     for kind, refused in body["refusals"].items():
         yield f"refused: {kind} x{refused['count']}, last from {refused['last_address']}"
     for text in body["warnings"]:
@@ -339,14 +339,14 @@ def _footer(body: StatusReply) -> Iterator[str]:
 
 
 def _reason(row: NodeStatus) -> str:
-    """Return the reason of a node; after a start it would sound alarming without an explanation."""
+    """Return a node's ineligibility reason, with an explanation if the node is starting."""
     if row["state"] != LOADING:
         return row["reason"]
     return f"starting: {STARTING.get(row['reason_code'], row['reason'])}"
 
 
 def _is_said_elsewhere(row: NodeStatus, body: StatusReply) -> bool:
-    """True if the reason repeats the role of the node, or a line about this node's memory."""
+    """Return whether another line or column of the output already shows the node's reason."""
     is_forgetful = row["name"] == body["local"] and body["memory"] != "intact"
     repeated: dict[ReasonCode, bool] = {
         ReasonCode.WITNESS: True,
@@ -357,7 +357,7 @@ def _is_said_elsewhere(row: NodeStatus, body: StatusReply) -> bool:
 
 
 def _hook(body: StatusReply) -> Iterator[str]:
-    """Say that the escalation hook has not finished, although the VIPs are already there."""
+    """Yield a line if the VIPs are up but the escalation hook has not finished."""
     leader, runs_s = body["coordinator"], body.get("hook_runs_s")
     if runs_s is not None:
         yield f"escalation hook running for {runs_s:g} s, at most {body['hook_timeout_s']:g} s"
@@ -393,7 +393,7 @@ def _missing_service(body: StatusReply) -> Iterator[str]:
         return
     if any(row["reason_code"] is ReasonCode.POSTGRESQL for row in reached):
         yield (
-            "no coordinator, because no server that is reached may become the primary: the reason"
+            "no coordinator, because no reachable server can become the primary: the reason"
             " of each is above"
         )
     else:
@@ -407,7 +407,7 @@ def _one_way_links(body: StatusReply) -> Iterator[str]:
     """Report peers whose messages arrive here, but which do not receive ours."""
     for row in body["lifecheck"]["heartbeat"]:
         if row["verdict"] == "alive" and row["heard_by_it"] is False:
-            yield f"{row['node']} is heard here, but what this node sends does not arrive there"
+            yield f"{row['node']} reaches this node, but receives nothing from it"
 
 
 def _changed_checks(checks: Sequence[CheckStatus]) -> Iterator[str]:
@@ -419,7 +419,7 @@ def _changed_checks(checks: Sequence[CheckStatus]) -> Iterator[str]:
         end = "until it is reset" if left is None else f"for another {rough_duration(left)}"
         name = check["name"] or NONE
         yield (
-            f"check {name} is changed by hand: {check['changed']}, {end}"
+            f"check {name} has a manual override: {check['changed']}, {end}"
             f" (`quorumdog check reset {name}`)"
         )
 
@@ -431,7 +431,7 @@ def _lifecheck(lifecheck: LifecheckStatus, known: Sequence[str]) -> Iterator[str
         verdict = lifecheck["verdict"] or "nothing yet"
         is_news = lifecheck["reason"] and lifecheck["reason"] not in known
         why = f" ({lifecheck['reason']})" if is_news else ""
-        stale = "" if lifecheck["answering"] else "; it does not answer, so this may be old"
+        stale = "" if lifecheck["answering"] else "; it does not answer, so this may be stale"
         used = ", ".join(lifecheck["accelerators"]) or "none"
         yield f"lifecheck: says {verdict}{why}; accelerators: {used}{stale}"
     others = [
@@ -458,4 +458,4 @@ def _way_on(body: StatusReply) -> str:
         return " (new cluster: `quorumdog form`; to join: `quorumdog node add`)"
     if body["memory"] == "amnesiac":
         return ""
-    return "; while none of them has accepted the new members, the old file takes the change back"
+    return "; while none of them has accepted the change, restore the old file to cancel it"

@@ -52,11 +52,11 @@ Condition = Callable[[Nodes], bool]
     type=click.Choice(list(STATES), case_sensitive=False),
     help="This node's state.",
 )
-@click.option("--coordinator", metavar="NODE", help="The node that shall lead.")
+@click.option("--coordinator", metavar="NODE", help="The node that must be the coordinator.")
 @click.option(
     "--quorum",
     type=click.Choice(["yes", "no"], case_sensitive=False),
-    help="Whether this node shall hear a quorum.",
+    help="Whether this node must have a quorum.",
 )
 @click.option(
     "--ready",
@@ -88,11 +88,11 @@ def command(
     settings: tuple[str, ...],
     socket: str | None,
 ) -> None:
-    """Wait until this machine's node sees the cluster as you want it.
+    """Wait until the local node reports the given cluster state.
 
-    Several conditions must hold at the same time. The daemon may be restarted while you wait.
+    All conditions must hold at the same time. The wait continues across a daemon restart.
 
-    Exit code: 0 it is so, 1 not within the time, 3 the daemon is unreachable.
+    Exit code: 0 the conditions hold, 1 timed out, 3 the daemon is unreachable.
     """
     if state is None and coordinator is None and quorum is None and not ready:
         raise click.UsageError("say for what: --state, --coordinator or --quorum, or --ready")

@@ -53,12 +53,11 @@ def command(
     at: str | None,
     as_json: bool,
 ) -> None:
-    """Say why the VIPs moved: what happened first, and what followed.
+    """Explain why the VIPs moved: the cause, and what followed.
 
-    All nodes are asked; those that do not answer are named. It can be typed on any node.
+    Run it on any node. All nodes are queried, and unreachable ones are listed.
 
-    Exit code: 0 explained, 1 no such move is known, or the cause is not, 3 the daemon is
-    unreachable.
+    Exit code: 0 explained, 1 no such move or its cause is unknown, 3 the daemon is unreachable.
     """
     at_ms = None if at is None else read_moment(at)
     steps = last_move(last) if at_ms is None else nearest_move(at_ms)
@@ -81,7 +80,7 @@ def command(
 
 
 def lines(found: Explanation) -> Iterator[str]:
-    """The explanation for people."""
+    """Yield the explanation as lines of text."""
     move = found.move
     where = f"from {move.giver} to {move.taker}" if move.giver else f"to {move.taker}"
     if move.giver == move.taker:
@@ -100,7 +99,7 @@ def lines(found: Explanation) -> Iterator[str]:
 
 def _away(found: Explanation) -> str:
     allowed = f"{found.allowed_ms / 1000:.2f} s"
-    limit = f"after a silent death it is {allowed} at most" if found.allowed_ms else ""
+    limit = f"after a silent failure it is {allowed} at most" if found.allowed_ms else ""
     if found.away_ms is None:
         return f"not recorded; {limit}" if limit else "not recorded"
     away = f"{found.away_ms / 1000:.2f} s"

@@ -1,7 +1,7 @@
-"""Remembers the last change of the coordinator, for `status`: when it was, and why.
+"""Tracks the last change of coordinator, with its time and reason, for `status`.
 
-The core only knows the present. The reason comes with the RELEASE of the node that gave up. If it
-sent none, this node only knows that it was lost.
+The reason comes from the former coordinator's RELEASE. Without one, this node only knows that the
+former coordinator became unreachable.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,7 @@
-"""The `lifecheck` part of a `status` reply: the checks with their ages, and who reports. Pure.
+"""Builds the `lifecheck` object of a status reply. Pure.
 
-The details come from the lifecheck process. Fields of another shape than documented are left out,
-because no answer of a helper may end the node process. Its times are CLOCK_BOOTTIME in seconds.
+The details come from the lifecheck process, with times in CLOCK_BOOTTIME seconds. Malformed fields
+are dropped, because no reply from a helper may crash the node process.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,7 +20,7 @@ LAST: Final = "last_boot_s"
 
 @dataclass(frozen=True, slots=True)
 class LifecheckState:
-    """What this process knows of the lifechecks now."""
+    """The node process's view of the lifecheck processes."""
 
     details: Mapping[str, object]
     is_running: bool = False
@@ -79,7 +79,7 @@ def _probes(row: Mapping[str, object], now_s: float) -> list[dict[str, object]]:
 
 
 def _aged(row: Mapping[str, object], now_s: float) -> dict[str, object]:
-    """Adds `age_s`, the age of the verdict, and `last_s`, the time since the last look."""
+    """Replace the timestamps with the ages of the verdict and of the last probe."""
     found = {key: value for key, value in _plain(row).items() if key not in (SINCE, LAST)}
     if SINCE in row:
         found["age_s"] = _ago(row[SINCE], now_s)

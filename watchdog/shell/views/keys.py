@@ -1,4 +1,4 @@
-"""What `status` says about the keys: the object `key`, and what the operator still has to do."""
+"""Builds the `key` object of a status reply, and the warnings about an unfinished rotation."""
 
 from collections.abc import Callable, Iterator, Sequence
 

@@ -40,7 +40,7 @@ from watchdog.timing.instant import SECOND
 
 @dataclass(frozen=True, slots=True)
 class ProcessState:
-    """What this process knows at the moment of the question, besides the core."""
+    """The inputs of a status reply that come from the node process rather than from the core."""
 
     links: Mapping[str, Mapping[str, Any]]
     """`Peers.stats()`: peer name -> connected, rtt_ms, error, ..."""
@@ -50,9 +50,9 @@ class ProcessState:
     warnings: Sequence[str] = ()
     health: LifecheckState = NOTHING
     services: object = None
-    """What the service runner says."""
+    """The service runner's last report."""
     server: Mapping[str, object] = field(default_factory=dict)
-    """What the keeper says of the database server."""
+    """The PostgreSQL manager's last report on the local server."""
     now_s: float = 0.0
     """CLOCK_BOOTTIME, to compute ages."""
     wall_ms: int = 0
@@ -135,7 +135,7 @@ def _problems(nodes: Mapping[str, CoreNodeStatus], around: ProcessState) -> list
 
 
 def warnings(plan: Plan, core: CoreStatus, around: ProcessState) -> list[str]:
-    """Sentences about everything that an operator should look at."""
+    """Return the warnings of a status reply."""
     found = [f"{name}: {text}" for name, text in core["alarms"]]
     for row in core["nodes"]:
         if row["name"] != plan.node.name and row["alarms"]:
@@ -158,7 +158,7 @@ def warnings(plan: Plan, core: CoreStatus, around: ProcessState) -> list[str]:
 
 
 def _blocked(plan: Plan, core: CoreStatus, around: ProcessState) -> list[str]:
-    """Peers that are heard, but answer no datagram."""
+    """Return a warning for each reachable peer that acknowledges no UDP datagrams."""
     reachable = {row["name"] for row in core["nodes"] if row["reachable"]}
     return [
         f"UDP to {peer.name} ({peer.address} port {peer.port}) does not get through: is there a "
@@ -249,10 +249,7 @@ def heartbeat(
     links: Mapping[str, Mapping[str, Any]],
     paths: Mapping[str, Mapping[str, Any]],
 ) -> list[HeartbeatStatus]:
-    """One row for each peer: whether it is heard, and hears this node.
-
-    This comes from the messages that the nodes send anyway. `nodes`: the core's rows by name.
-    """
+    """Return the connectivity to each peer in both directions, measured on election traffic."""
     return [
         _heartbeat_row(
             peer.name, nodes[peer.name], links.get(peer.name, {}), paths.get(peer.name, {})

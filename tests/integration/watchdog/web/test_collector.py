@@ -72,6 +72,6 @@ def test_the_page_has_the_last_moves() -> None:
 
     async def story(stage: Stage) -> None:
         stage.node.histories = pack_reply("7", told())
-        assert "the daemon was told to stop" in (await stage.ask("/", accept=BROWSER)).body
+        assert "the daemon received SIGTERM" in (await stage.ask("/", accept=BROWSER)).body
 
     play(story)

@@ -23,7 +23,7 @@ def test_programs_get_the_explanation_and_the_events() -> None:
     async def story(stage: Stage) -> None:
         stage.node.says(told(c="timed out"))
         why = json.loads((await stage.ask("/v1/why")).body)
-        assert why["cause"] == "on a, the daemon was told to stop (SIGTERM)"
+        assert why["cause"] == "on a, the daemon received SIGTERM"
         assert why["silent"] == {"c": "timed out"}
         history = json.loads((await stage.ask("/v1/history")).body)
         assert history["events"][-1]["event"] == "escalated"

@@ -96,7 +96,7 @@ def test_a_coordinator_that_was_removed() -> None:
     found = explain(find(histories)[-1], histories)
     assert found.cause == "an operator removed or replaced a with `quorumdog node`"
     assert (found.away_ms, found.besides) == (None, ())
-    assert found.unknown == ("what happened on a: it is not a member any more",)
+    assert found.unknown == ("what happened on a: it is no longer a member",)
 
 
 def test_a_probe_that_timed_out() -> None:
@@ -127,7 +127,7 @@ def test_a_guardian_that_was_killed() -> None:
     cluster.a.start()
     cluster.a.say("going_off", why="start")
     found = why(cluster)
-    assert found.cause == "the guardian of a was killed or crashed; the machine itself went on"
+    assert found.cause == "the guardian of a was killed or crashed; the machine kept running"
     assert found.then[0] == "b was elected with the votes of c"
     assert found.away_ms is None
 
@@ -154,7 +154,7 @@ def test_a_guardian_that_was_killed_while_its_sentinel_could_still_write() -> No
     cluster.clock.wait(50)
     cluster.elect("b", 6, "a", "its node process died")
     found = why(cluster)
-    assert found.cause == "the guardian of a was killed or crashed; the machine itself went on"
+    assert found.cause == "the guardian of a was killed or crashed; the machine kept running"
     assert found.away_ms is not None
     assert 50 <= found.away_ms < 70
     assert found.besides == ()
@@ -179,7 +179,7 @@ def test_a_machine_that_is_still_without_power() -> None:
     cluster = Cluster()
     cluster.elect("b", 6, "a", "fell silent")
     found = why(cluster, a="timed out: no answer from 10.0.0.11:9000")
-    assert found.cause == "a fell silent: it had no power or no network, or its processes hung"
+    assert found.cause == "a fell silent: it lost power or its network, or its processes hung"
     assert found.unknown == ("what happened on a: timed out: no answer from 10.0.0.11:9000",)
 
 
@@ -202,7 +202,7 @@ def test_a_leader_that_was_cut_from_its_peers() -> None:
     cluster.elect("b", 6, "a", "fell silent")
     found = why(cluster)
     assert found.cause == (
-        "a got no answers from a quorum any more, although its own interface worked "
+        "a lost contact with a quorum, although its own interface was up "
         "(last round 50 ms ago; b: silent; c: silent)"
     )
     assert found.look == "the network between a and the other nodes"
@@ -247,7 +247,7 @@ def test_a_switchover_by_an_operator(reason: str) -> None:
     cluster.elect("b", 6, "a", reason)
     found = why(cluster)
     text = "" if reason == "operator" else ', with the reason "new disk"'
-    assert found.cause == f"on c, user 1000 typed the command switchover to b{text}"
+    assert found.cause == f"on c, user 1000 ran the command switchover to b{text}"
     assert found.besides == ()
 
 
@@ -258,7 +258,7 @@ def test_an_orderly_stop() -> None:
     cluster.resign("a", 5, "stop", "b")
     cluster.a.say("exiting", code=0, why="stopped")
     cluster.elect("b", 6, "a", "stop")
-    assert why(cluster).cause == "on a, the daemon was told to stop (SIGTERM)"
+    assert why(cluster).cause == "on a, the daemon received SIGTERM"
     assert why(cluster, a="connection refused").cause == "the daemon of a was stopped"
 
 
@@ -282,7 +282,7 @@ def test_a_machine_that_got_no_processor() -> None:
     cluster.elect("b", 6, "a", "fell silent")
     found = why(cluster)
     assert found.cause.endswith(
-        "did not run for 950 ms, because the hypervisor gave the machine no processor for 900 ms"
+        "did not run for 950 ms, because the hypervisor withheld the CPU for 900 ms"
     )
     assert "hypervisor" in found.look
     assert found.besides == ()
@@ -295,7 +295,7 @@ def test_a_short_delay_long_before_the_cut_explains_nothing() -> None:
     cluster.resign("a", 5, "lease_lost")
     cluster.elect("b", 6, "a", "fell silent")
     found = why(cluster)
-    assert found.cause.startswith("a got no answers from a quorum any more")
+    assert found.cause.startswith("a lost contact with a quorum")
     assert found.look == "the network between a and the other nodes"
     assert any("84 ms" in text for text in found.besides)
 
@@ -322,7 +322,7 @@ def test_what_led_to_the_move_before_is_not_repeated() -> None:
     cluster.resign("b", 6, "stop", "c")
     cluster.elect("c", 7, "b", "stop")
     found = why(cluster)
-    assert found.cause == "on b, the daemon was told to stop (SIGTERM)"
+    assert found.cause == "on b, the daemon received SIGTERM"
     assert found.besides == ()
 
 
@@ -338,7 +338,7 @@ def test_a_successor_that_could_not_take_over_is_a_part_of_the_move() -> None:
     cluster.elect("c", 7, "b", "not_escalated")
     found = why(cluster)
     assert (found.move.giver, found.move.taker) == ("a", "c")
-    assert found.cause == "on a, the daemon was told to stop (SIGTERM)"
+    assert found.cause == "on a, the daemon received SIGTERM"
     assert found.then[:2] == (
         "a gave up the VIPs",
         "b was elected, but did not take the VIPs in time",
@@ -367,7 +367,7 @@ def test_what_the_histories_cannot_explain() -> None:
     assert found.cause == ""
     assert found.then == ("b was elected with the votes of c", "b took the VIPs")
     assert found.unknown == (
-        "why a does not lead any more: no history says it",
+        "why a is no longer the coordinator: no history records it",
         "12 entries of b, which could not be written",
         "what happened on c: it runs an earlier version, which keeps no history",
     )
@@ -397,7 +397,7 @@ def test_the_time_without_a_holder_allows_for_wrong_clocks() -> None:
 
 def test_the_first_election_of_a_cluster() -> None:
     """There was no coordinator before."""
-    assert why(Cluster()).cause == "no node led before, as after the start of a cluster"
+    assert why(Cluster()).cause == "there was no previous coordinator, as when a cluster starts"
 
 
 def test_nodes_that_were_called_dead_by_others() -> None:

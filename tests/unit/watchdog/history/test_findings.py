@@ -51,7 +51,7 @@ def test_the_rest_is_a_plain_sentence() -> None:
         "the node process did not run for 700 ms: the machine was busy, or the process was stopped"
     )
     assert said("command_received", command="form", uid=0, to=None, reason="") == (
-        "user 0 typed the command form"
+        "user 0 ran the command form"
     )
 
 

@@ -50,7 +50,7 @@ def test_a_primary_without_standbys_and_a_standby() -> None:
     """Each says what it knows."""
     assert said() == ["PostgreSQL: the primary; asynchronous; no standby is connected"]
     assert said(role="standby", behind_bytes=2048) == ["PostgreSQL: a standby, 2.0 kB behind"]
-    assert said(role="standby") == ["PostgreSQL: a standby, it receives nothing"]
+    assert said(role="standby") == ["PostgreSQL: a standby, not receiving WAL"]
 
 
 def test_nothing_is_promised_that_the_settings_do_not_ensure() -> None:

@@ -103,7 +103,7 @@ def test_all_problems_are_listed() -> None:
     assert lines[5:] == [
         "VIP db 10.0.0.100/24: not held here",
         "quorum LOST: 1 present, 2 needed; scheduling rt; gate nft",
-        "memory: nothing is stored here: the others are asked what this node must not forget",
+        "memory: no stored election state; recovering it from the other nodes",
         "waiting for: beta, gamma (new cluster: `quorumdog form`; to join: `quorumdog node add`)",
         "refused: wrong_key x3, last from 10.0.0.99",
         "warning: SPLIT_BRAIN: two leaders met",
@@ -134,20 +134,20 @@ def test_form_is_named_only_where_it_works(memory: str, may_form: bool, line: st
 def test_a_lost_quorum_names_the_way_on() -> None:
     """The help of that command lists the conditions, which need more than one line."""
     text = render(body(quorum={"have": 1, "need": 2, "ok": False}))
-    assert "are the missing nodes off for good? `quorumdog form --help` has the way on" in text
+    assert "if the missing nodes are permanently down, see `quorumdog form --help`" in text
 
 
 def test_an_alarm_that_is_over_is_history() -> None:
     """Upgrades wait for exit code 0, but operators still want to know what happened."""
     past = {"name": "VIP_WAS_GONE", "text": "put back"}
     said = body(past_alarms=[(past, 0, 1), (past | {"name": "OLDER"}, 0, 1)])
-    line = "last alarm, over: VIP_WAS_GONE at 1970-01-01T00:00:00.000Z: put back"
+    line = "last cleared alarm: VIP_WAS_GONE at 1970-01-01T00:00:00.000Z: put back"
     assert render(said).splitlines()[-1] == line
     assert exit_code(said) == 0
     said["past_alarms"][0]["times"] = 3
     assert "Z (3 times): put back" in render(said)
     del said["past_alarms"]  # a daemon of an earlier version
-    assert "last alarm" not in render(said)
+    assert "last cleared alarm" not in render(said)
 
 
 def test_no_line_is_wider_than_a_terminal() -> None:
@@ -217,8 +217,8 @@ def test_a_node_that_has_just_started_is_shown_as_starting() -> None:
     core["nodes"][1] |= {"state": "LOADING", "reason": "state lost"}
     text = render(body(nodes=core["nodes"], state="LOADING", phase="leaderless", coordinator=None))
     assert "alpha is LOADING (starting)\n" in text
-    assert "\nalpha: starting: it waits until what it promised before its start is over\n" in text
-    assert "\nbeta: starting: it asks the others what it must not forget\n" in text
+    assert "\nalpha: starting: waiting for leases granted before the restart to expire\n" in text
+    assert "\nbeta: starting: recovering its election state from the other nodes\n" in text
 
 
 def test_a_witness_needs_no_gate() -> None:
@@ -415,7 +415,7 @@ def test_a_network_that_is_cut_one_way_is_named(edge: dict[str, Any], is_said: b
     """On this node alone the other one looks healthy."""
     found = health_body()
     found["lifecheck"]["heartbeat"] = [{"node": "beta", **edge}]
-    assert ("\nbeta is heard here, but what this" in render(found)) == is_said
+    assert ("\nbeta reaches this node, but receives" in render(found)) == is_said
 
 
 def test_a_failure_that_does_not_count_yet_is_shown() -> None:
@@ -425,7 +425,7 @@ def test_a_failure_that_does_not_count_yet_is_shown() -> None:
     found = health_body(details={"checks": [POSTGRES | gone | by_hand]})
     text = render(found)
     assert "release  failing, 4 of 100: no process `postgres -D`\n" in text
-    assert "\ncheck postgres is changed by hand: fails=100, for another 8 min (" in text
+    assert "\ncheck postgres has a manual override: fails=100, for another 8 min (" in text
     assert exit_code(found) == 1
 
 
@@ -475,7 +475,7 @@ def test_without_a_usable_database_server_there_is_no_coordinator() -> None:
         row |= {"elsewhere": row["role"] != "witness", "eligible": False}
         row["reason"] = "not here: PostgreSQL: it does not run"
     text = render(health_body(core))
-    assert "no coordinator, because no server that is reached may become the primary" in text
+    assert "no coordinator, because no reachable server can become the primary" in text
     assert "on_fail" not in text
 
 

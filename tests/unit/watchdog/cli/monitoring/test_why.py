@@ -22,9 +22,9 @@ def test_a_move_is_explained_in_a_few_lines() -> None:
     cluster.elect("b", 6, "a", "stop")
     assert told(cluster) == [
         "the VIPs moved from a to b",
-        "  first:    on a, the daemon was told to stop (SIGTERM)",
+        "  first:    on a, the daemon received SIGTERM",
         "  then:     a gave up the VIPs; b was elected with the votes of c; b took the VIPs",
-        "  away:     0.03 s (after a silent death it is 1.40 s at most)",
+        "  away:     0.03 s (after a silent failure it is 1.40 s at most)",
         "  look at:  who stopped it: an upgrade, a shutdown, `journalctl -u quorumdog` on a",
     ]
 
@@ -37,8 +37,8 @@ def test_what_is_not_known_is_said() -> None:
         "the VIPs moved from a to b",
         "  first:    not known",
         "  then:     b was elected with the votes of c; b took the VIPs",
-        "  away:     not recorded; after a silent death it is 1.40 s at most",
+        "  away:     not recorded; after a silent failure it is 1.40 s at most",
         "  look at:  the log of a",
-        "  unknown:  why a does not lead any more: no history says it",
+        "  unknown:  why a is no longer the coordinator: no history records it",
         "  unknown:  what happened on a: timed out",
     ]
