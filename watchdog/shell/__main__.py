@@ -1,8 +1,9 @@
-"""`python -I -m watchdog.shell`: the node process. Only the guardian starts it.
+"""Entry point of the node process, which the guardian starts as `python -I -m watchdog.shell`.
 
-It gets a socketpair to the guardian, the plan and the authkey as descriptors. Before it exits it
-logs why. Exit codes: 0 stopped as asked; 2 it cannot start as configured, so the guardian ends too;
-1 anything else, so the guardian goes off and starts another one.
+The socketpair to the guardian, the plan and the authkey are passed as file descriptors. The process
+logs why it exits. Exit code 0 is a requested stop. Code 2 means that it cannot start as configured,
+and the guardian exits too. After code 1 (any other failure), the guardian releases the VIPs and
+starts a new node process.
 """
 
 import argparse
@@ -19,26 +20,26 @@ from watchdog.history.sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
-from watchdog.shell.daemon import START_FAULTS, NodeDaemon, NodeInputs
+from watchdog.shell.daemon import START_ERRORS, NodeDaemon, NodeInputs
 from watchdog.shell.transport.secret import Secret
 
 NAME: Final = "watchdog.shell"
 KEY_SIZE_MAX: Final = 4096
 TRACEBACK_SIZE_MAX: Final = 1900
-EXIT_FAULT: Final = 1
+EXIT_FAILED: Final = 1
 EXIT_REFUSED: Final = 2
 
 
 def main() -> int:
-    """Run the node process. Returns its exit code."""
+    """Run the node process and return its exit code."""
     if sys.flags.optimize:
-        why = "python -O removes the checks that keep two nodes from being on: start without it"
+        why = "python -O disables the assertions that guard against split brain: run without it"
         refuse(NAME, why)
     parser = argparse.ArgumentParser(prog=NAME, description=__doc__)
     for name in ("guard", "plan", "key"):
         parser.add_argument(f"--{name}-fd", type=int, required=True)
     for name in ("questions", "history", "reload"):
-        # A guardian from before an upgrade does not pass them.
+        # Optional, because an older guardian that survived a package upgrade does not pass them.
         parser.add_argument(f"--{name}-fd", type=int)
     options = parser.parse_args()
     die_with_the_guardian(NAME)
@@ -52,13 +53,13 @@ def main() -> int:
         also=None if history is None else HistorySink(history, "node").put,
     )
     if plan.node.packets != packets.VERSION:
-        # The guardian ends when this process refuses, and the service manager starts a new one.
+        # This exit code stops the guardian too, and the service manager starts a new one.
         log.error("cannot_start", why="the guardian is of another version: restart the service")
         log.close()
         return EXIT_REFUSED
     if not lock_memory():
         log.info(
-            "memory_not_locked", why="grant CAP_IPC_LOCK; beacons may be late when it is short"
+            "memory_not_locked", why="grant CAP_IPC_LOCK; otherwise paging may delay heartbeats"
         )
     guard = socket.socket(fileno=options.guard_fd)
     try:
@@ -67,7 +68,7 @@ def main() -> int:
         return serve(NodeInputs(plan, key, guard, _socket(options.questions_fd), feed), log)
     finally:
         log.close()
-        # Do not close the socket: at its end of file the guardian kills this process.
+        # Keep the socket open: the guardian kills this process when it reads EOF.
         guard.detach()
 
 
@@ -76,18 +77,18 @@ def _socket(descriptor: int | None) -> socket.socket | None:
 
 
 def serve(inputs: NodeInputs, log: LogWriter) -> int:
-    """Run the daemon. Exceptions are logged here, because no other process would report them."""
+    """Run the daemon and log any exception, which no other process would report."""
     try:
         return asyncio.run(NodeDaemon(inputs, log).run())
-    except START_FAULTS as fault:
-        event, why, code = "cannot_start", str(fault), EXIT_REFUSED
-    except Exception as error:  # noqa: BLE001 the edge: a crash is said, and ends the process
+    except START_ERRORS as error:
+        event, why, code = "cannot_start", str(error), EXIT_REFUSED
+    except Exception as error:  # noqa: BLE001 top level: log the crash and exit
         why = "".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:]
-        event, code = "crashed", EXIT_FAULT
+        event, code = "crashed", EXIT_FAILED
     log.error(event, why=why)
     return code
 
 
 if __name__ == "__main__":
-    # Skip the interpreter's clean-up, because the guardian acts only when this process has ended.
+    # Skip interpreter shutdown: the guardian reacts only once this process has exited.
     os._exit(main())

@@ -1,9 +1,9 @@
-"""Reset the TCP connections that a move of the VIPs has left behind, so that no client hangs.
+"""Resets the TCP connections left behind when the VIPs move, so that clients do not hang.
 
-Only the former holder knows these connections, and only the new one may send from a VIP. So a node
-lists its sockets after it has gone off and offers them to its peers, one batch at a time. The node
-that holds the VIPs, now or next, has its guardian send tickle ACKs and confirms the batch. Then the
-former holder aborts its own sockets. Neither the release nor the election waits for any of this.
+Only the former holder knows these connections, and only the new holder may send from a VIP. After
+releasing the VIPs, a node therefore lists its sockets and offers them to its peers, one batch at a
+time. The current or next holder has its guardian send tickle ACKs and confirms the batch. The
+former holder then aborts its own sockets. Neither the release nor the election waits for this.
 """
 
 import asyncio
@@ -24,22 +24,23 @@ from watchdog.plan.model import Plan
 from watchdog.system import tcp_sockets
 
 BATCH: Final = 28
-"""Connections in a message. The guardian needs less than a millisecond for so many."""
+"""Connections per message. The guardian handles this many in under a millisecond."""
 CONNECTIONS_MAX: Final = 200_000
 PASSES: Final = 3
-"""A tickle may be lost, or the client may have missed the first announcement."""
+"""Times each connection is tickled: a tickle or the first VIP announcement may be lost."""
 REPEAT_S: Final = 1.0
 SCAN_DELAY_S: Final = 0.02
-"""The election that follows a release gets the CPU first."""
+"""Delay before listing sockets, so that the election after a release gets the CPU first."""
 PAUSE_S: Final = 0.001
 GUARDIAN_TRIES: Final = 100
 SHUTDOWN_S: Final = 1.0
 
 
 class ConnectionResetter:
-    """Plays both roles: former holder and new holder.
+    """Resets stale client connections, as either the former or the new holder of the VIPs.
 
-    `peers` returns those that understand TickleRequest. `to_guardian` returns False if it is busy.
+    `peers` returns the peers that support TickleRequest. `to_guardian` returns False if the
+    guardian is busy.
     """
 
     def __init__(
@@ -62,25 +63,25 @@ class ConnectionResetter:
         self._log = log
         self._scan_wanted = asyncio.Event()
         self._delivered = asyncio.Event()
-        """Each known connection has been tickled at least once."""
+        """Set when every known connection has been tickled at least once."""
         self._delivered.set()
         self._rid = 0
         self._confirmed = asyncio.Event()
         self._holder: str | None = None
         """The node that confirmed the previous batch."""
         self._requests: dict[str, TickleRequest] = {}
-        """The latest one of each node, kept until this node holds the VIPs."""
+        """The latest request from each node, kept until this node holds the VIPs."""
         self._may_serve = asyncio.Event()
 
     async def run(self) -> None:
-        """Work until cancelled. Without a move, no timer runs."""
+        """Offer and serve batches until cancelled. No timer runs unless the VIPs have moved."""
         if self._is_enabled:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._serve_requests())
                 tasks.create_task(self._hand_over())
 
     def observe(self, event: Event) -> None:
-        """Call this after the core has handled `event`."""
+        """Start a scan, or serve pending requests, after the core has handled `event`."""
         # Welcome: a daemon that was killed may have left connections.
         if self._is_enabled and isinstance(event, (packets.Off, packets.Welcome)):
             self._delivered.clear()
@@ -89,7 +90,7 @@ class ConnectionResetter:
             self._may_serve.set()
 
     def received(self, node: str, message: TickleRequest | TickleReply) -> None:
-        """Take a message of a peer, or of this node: the VIPs may come back here."""
+        """Handle a tickle message from a peer, or from this node if it regained the VIPs."""
         if isinstance(message, TickleRequest):
             self._requests[node] = message
             self._may_serve.set()
@@ -98,7 +99,7 @@ class ConnectionResetter:
             self._confirmed.set()
 
     async def flush(self) -> None:
-        """Before a clean exit, give the next holder a moment to take the connections."""
+        """Before a clean exit, wait briefly for the next holder to confirm all batches."""
         if self._peers():
             await _wait(self._delivered, SHUTDOWN_S)
 
@@ -179,7 +180,7 @@ class ConnectionResetter:
 
 
 def _list_batches(addresses: set[bytes], listed: Future[tuple[list[bytes], int]]) -> None:
-    """In a thread: resolve `listed` with the batches and the number of connections in them."""
+    """List the connections and resolve `listed` with (batches, count). Runs in a thread."""
     batches, count = [], 0
     try:
         if os.sched_getscheduler(0) == os.SCHED_RR:

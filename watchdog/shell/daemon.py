@@ -1,7 +1,7 @@
-"""Creates all parts of the node process, runs the election, and stops.
+"""Wires the components of the node process together and runs them. It makes no decisions.
 
-All tasks are in one TaskGroup. So a crash of any part ends the process, and then the guardian
-removes the VIPs. It makes no decisions.
+All tasks share one TaskGroup, so a crash in any component terminates the process, after which the
+guardian removes the VIPs.
 """
 
 import asyncio
@@ -81,31 +81,31 @@ from watchdog.wire import seal
 
 SLEEP_MIN_S: Final = 0.0005
 SLEEP_MAX_S: Final = 1.0
-"""The core gets a step at least this often, because it must notice a suspend of the machine."""
+"""Longest interval between steps of the core, which must detect a system suspend."""
 CLOSE_TIMEOUT_S: Final = 0.5
 NICEST: Final = -20
 WRONG_PATH: Final = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.EACCES, errno.ENAMETOOLONG)
-"""Errors that mean a wrong path, not a fault of the disk."""
+"""The errno values that indicate a misconfigured path rather than a disk failure."""
 
 
 class NodeStartError(Exception):
-    """This node cannot start as configured. The text says why and what to do."""
+    """The node cannot start as configured. The message gives the cause and the remedy."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeInputs:
-    """What this process gets from the guardian."""
+    """The plan, key and sockets that the guardian passes to the node process."""
 
     plan: Plan
     authkey: Secret
     guard: socket.socket
     questions: socket.socket | None
-    """The way to the history process."""
+    """The socket for queries to the history process."""
     feed: PlanFeed | None = None
-    """Where the plans of reloads arrive."""
+    """The channel on which a new plan arrives after a reload."""
 
 
-START_FAULTS: Final = (
+START_ERRORS: Final = (
     NodeStartError,
     MembershipError,
     StateFileError,
@@ -116,9 +116,9 @@ START_FAULTS: Final = (
 
 
 class NodeDaemon:
-    """One node process. Call `run` once; it returns the exit code.
+    """The node process. Call `run` once; it returns the exit code.
 
-    At the start it raises the errors of its parts (START_FAULTS). Their texts are for the operator.
+    Start-up may raise one of START_ERRORS, whose messages are written for the operator.
     """
 
     def __init__(self, inputs: NodeInputs, log: LogWriter) -> None:
@@ -130,7 +130,7 @@ class NodeDaemon:
         self._storage = Storage(
             Path(plan.node.data_dir), plan.node.cluster_id, plan.node.name, self._inbox
         )
-        self._work_file = MaintenanceFile(
+        self._maintenance_file = MaintenanceFile(
             Path(plan.node.data_dir), plan.node.cluster_id, plan.node.name
         )
         self._paths = DatagramPaths(plan, inputs.authkey, self._inc, _boot_ns)
@@ -148,20 +148,20 @@ class NodeDaemon:
         )
         vip_interfaces = {vip.name: vip.interface for vip in plan.vips}
         self._uplink = InterfaceWatch(plan.node.address, self._inbox, vip_interfaces)
-        self._distances = RttMonitor(plan, self._peers.stats, log)
-        self._hook_marks = HookDigests(hooks_of(plan), dict(plan.node.hook_marks), self._inbox)
+        self._rtt_monitor = RttMonitor(plan, self._peers.stats, log)
+        self._hook_digests = HookDigests(hooks_of(plan), dict(plan.node.hook_marks), self._inbox)
         self._guard = GuardianLink(inputs.guard, self._inbox)
         self._lifecheck = HealthRegistry(plan, self._inbox, log)
         self._history = HistoryLink(inputs.questions)
         routes = MessageRouter(self._peers, self._datagrams, self._paths, _boot_ns)
-        desk = self._history_desk = HistoryHandler(
+        history = self._history_handler = HistoryHandler(
             plan.node.name,
             self._history,
             routes.send,
             self._peers.no_history_of,
             tuple(peer.name for peer in plan.node.peers),
         )
-        self._peers.on_history = desk.received
+        self._peers.on_history = history.received
         self._key_store = KeyStore(plan, inputs.authkey)
         self._keys = KeyHandler(
             self._key_store, self._peers, routes.send, self._rekey, self._core_status, log
@@ -180,7 +180,7 @@ class NodeDaemon:
             log=log,
         )
         self._peers.on_tickles = self._resetter.received
-        self._subscribers = Subscribers(self._glance, self._nodes, self._cluster_view)
+        self._subscribers = Subscribers(self._summary, self._nodes, self._cluster_view)
         self._feed = inputs.feed
         self._reloads = ReloadHandler(self._feed, lambda: self._plan, self._core_status, log)
         self._control = ControlHandler(
@@ -192,44 +192,43 @@ class NodeDaemon:
             lifecheck=self._lifecheck,
             subscribers=self._subscribers,
             checks=self._checks.ask,
-            history=desk.ask,
+            history=history.ask,
             keys=self._keys.command,
             reload=self._reloads.ask,
         )
         self._moves = MoveTracker()
         self._damage = self._unrecorded = ""
-        self._fault: Exception | None = None
+        self._fatal_error: Exception | None = None
         self._start = self._load()
-        self._inbox.put_local(
-            MaintenanceLoaded(self._work_file.load())
-        )  # before any message of a peer
-        self._ticks = LoopLagMonitor(
+        # This must reach the core before any message from a peer.
+        self._inbox.put_local(MaintenanceLoaded(self._maintenance_file.load()))
+        self._lag_monitor = LoopLagMonitor(
             StealMeter(plan.timing.slack_ns // 2, _boot_ns()), log, _boot_ns
         )
-        self._election = ElectionLoop(self._start, self._inbox, self._ticks)
+        self._election = ElectionLoop(self._start, self._inbox, self._lag_monitor)
         self._recorder = None if plan.node.record is None else self._record(Path(plan.node.record))
-        self._performer = EffectExecutor(
+        self._executor = EffectExecutor(
             peers=routes,
             storage=self._storage,
-            work=self._work_file,
+            work=self._maintenance_file,
             guard=self._guard,
             control=self._control,
             log=log,
-            will=self._will(),
+            will=self._exit_release(),
             epoch=self._epoch,
             use_members=self._use_members,
         )
         self._use_members(self._election.node.membership)
         self._keys.apply()
-        self._election.begin(self._performer, self._recorder, self._after_step)
+        self._election.begin(self._executor, self._recorder, self._after_step)
 
     async def run(self) -> int:
-        """Work until the core exits. Returns the code that it has chosen."""
+        """Run until the core requests an exit, and return the exit code that it chose."""
         try:
             code = await self._serve()
-            # Not after a crash: the guardian acts only when this process has ended.
+            # Skipped after a crash: the guardian reacts only once this process has exited.
             self._storage.stop(CLOSE_TIMEOUT_S)
-            self._work_file.stop(CLOSE_TIMEOUT_S)
+            self._maintenance_file.stop(CLOSE_TIMEOUT_S)
             return code
         finally:
             self._guard.stop()
@@ -244,19 +243,19 @@ class NodeDaemon:
             self._open()
             self._lifecheck.start()
             if self._feed is not None:
-                self._feed.listen(asyncio.get_running_loop(), partial(self._take_plan, control))
+                self._feed.listen(asyncio.get_running_loop(), partial(self._apply_plan, control))
             async with asyncio.TaskGroup() as tasks:
-                last_parts = [
+                last_workers = [
                     tasks.create_task(self._peers.run(), name="peers"),
                     tasks.create_task(self._resetter.run(), name="connection reset"),
                 ]
-                parts = [
+                workers = [
                     tasks.create_task(self._datagrams.run(), name="datagrams"),
                     tasks.create_task(self._keys.run(), name="keys"),
                     tasks.create_task(self._checks.run(), name="checks"),
                     tasks.create_task(self._uplink.run(), name="uplink"),
-                    tasks.create_task(self._distances.run(), name="distances"),
-                    tasks.create_task(self._hook_marks.run(), name="hook marks"),
+                    tasks.create_task(self._rtt_monitor.run(), name="rtt monitor"),
+                    tasks.create_task(self._hook_digests.run(), name="hook digests"),
                     tasks.create_task(self._reloads.run(), name="reloads"),
                     tasks.create_task(control.run(), name="control"),
                     tasks.create_task(
@@ -265,18 +264,18 @@ class NodeDaemon:
                         name="control file",
                     ),
                 ]
-                code = await self._work()
-                for part in parts:
-                    part.cancel()
+                code = await self._run_election()
+                for worker in workers:
+                    worker.cancel()
                 if code == 0:
                     await self._resetter.flush()
-                for part in last_parts:
-                    part.cancel()
+                for worker in last_workers:
+                    worker.cancel()
         path.unlink(missing_ok=True)  # noqa: ASYNC240 - one quick call, after the last task
         return code
 
     def _open(self) -> None:
-        """Open all sockets. The guardian gets its first packet last, when everything else works."""
+        """Open all sockets, then report to the guardian that the node process is up."""
         asyncio.get_running_loop().set_exception_handler(self._callback_failed)
         self._peers.open()
         self._datagrams.open()
@@ -288,23 +287,23 @@ class NodeDaemon:
         self._guard.open()
         self._guard.send(packets.NodeUp(self._inc))
 
-    def _take_plan(self, control: ipc_server.Server, delivery: PlanUpdate) -> None:
-        """Go on with the plan of a reload."""
-        plan = self._plan = with_members(delivery.plan, self._election.node.membership)
-        control.key = None if delivery.ipc_key is None else delivery.ipc_key.encode()
+    def _apply_plan(self, control: ipc_server.Server, update: PlanUpdate) -> None:
+        """Pass the plan from a configuration reload to every component."""
+        plan = self._plan = with_members(update.plan, self._election.node.membership)
+        control.key = None if update.ipc_key is None else update.ipc_key.encode()
         self._log.use_json(is_json=plan.node.log_json)
         self._control.take_plan(plan)
         self._lifecheck.take_plan(plan)
         self._inbox.put_local(reconfigured(plan))
         self._uplink.change({vip.name: vip.interface for vip in plan.vips})
-        self._hook_marks.change(hooks_of(plan), dict(plan.node.hook_marks))
+        self._hook_digests.change(hooks_of(plan), dict(plan.node.hook_marks))
 
     def status(self) -> dict[str, object]:
-        """The body of a `status` reply."""
-        self._look_for_a_move()
+        """Return the body of a `status` reply."""
+        self._detect_move()
         vips, uplink = self._plan.vips, self._uplink
         key = self._keys.status(self._plan.node.name)
-        around = ProcessState(
+        process = ProcessState(
             absent=frozenset(v.name for v in vips if uplink.lacks(v.interface, v.address)),
             links=self._peers.stats(),
             paths=self._paths.stats(),
@@ -316,24 +315,24 @@ class NodeDaemon:
             problems=self._lifecheck.resources.problems,
             notes=[other.note for other in self._cluster_view(KEEPER).others],
             services=self._lifecheck.resources.services,
-            stalls=self._ticks.stats(),
+            stalls=self._lag_monitor.stats(),
             key=key,
             now_s=_boot_ns() / SECOND,
             wall_ms=clock.wall_ms(),
             warnings=[*self._warnings(), *self._lifecheck.warnings(), *keys.warnings(key)],
             last_reload=self._reloads.last,
         )
-        return dict(view(self._plan, self._core_status(), around, self._moves.last))
+        return dict(view(self._plan, self._core_status(), process, self._moves.last))
 
     def _core_status(self) -> CoreStatus:
         status = self._election.node.status(clock.now())
         return status | {"gate": "nft"} if self._reloads.has_gate else status
 
-    def _glance(self) -> StatusSummary:
+    def _summary(self) -> StatusSummary:
         return self._election.node.glance()
 
     def _is_holder(self) -> bool:
-        glance = self._glance()
+        glance = self._summary()
         return glance.is_on and glance.is_ready
 
     def _cluster_view(self, manager: str) -> ClusterView:
@@ -343,19 +342,19 @@ class NodeDaemon:
         return self._control.nodes()
 
     def _callback_failed(self, _: asyncio.AbstractEventLoop, context: dict[str, object]) -> None:
-        """An exception in a callback belongs to no task, but must end the process as well."""
+        """Make an exception in an event loop callback fatal, except for socket errors."""
         error = context.get("exception")
         if isinstance(error, OSError):
             self._log.warning("socket_failed", why=str(error))
             return
         what = str(context.get("message"))
-        self._fault = error if isinstance(error, Exception) else RuntimeError(what)
+        self._fatal_error = error if isinstance(error, Exception) else RuntimeError(what)
         self._inbox.put_local(Ticked())
 
-    async def _work(self) -> int:
+    async def _run_election(self) -> int:
         while True:
-            if self._fault is not None:
-                raise self._fault
+            if self._fatal_error is not None:
+                raise self._fatal_error
             if (code := self._election.turn()) is not None:
                 return code
             deadline_ns = self._election.deadline_ns
@@ -363,22 +362,22 @@ class NodeDaemon:
             await self._inbox.wait(min(max(left_s, SLEEP_MIN_S), SLEEP_MAX_S), deadline_ns)
 
     def _after_step(self, event: Event, outcome: tuple[Effect, ...]) -> None:
-        self._subscribers.look()
+        self._subscribers.notify()
         self._resetter.observe(event)
         if self._may_have_moved(event, outcome):
-            self._look_for_a_move()
+            self._detect_move()
         if isinstance(event, UplinkChanged) and event.up:
             self._peers.wake()
 
     def _may_have_moved(self, event: Event, outcome: tuple[Effect, ...]) -> bool:
-        """True if it is worth calling `_look_for_a_move`, which costs more than a usual step."""
+        """Return whether the coordinator may have changed. This avoids building a full status."""
         match event:
             case MessageReceived(peer=peer, message=Beacon()):
                 return peer != self._moves.coordinator
             case _:
                 return any(isinstance(effect, StateChanged) for effect in outcome)
 
-    def _look_for_a_move(self) -> None:
+    def _detect_move(self) -> None:
         status = self._election.node.status()
         move = self._moves.look(status, _wall_text)
         if move is not None:
@@ -397,8 +396,8 @@ class NodeDaemon:
         record = loaded.record
         if loaded.is_damaged:
             self._damage = loaded.note
-        say = self._log.warning if loaded.is_damaged else self._log.info
-        say(
+        log_event = self._log.warning if loaded.is_damaged else self._log.info
+        log_event(
             "state_loaded",
             amnesiac=loaded.amnesiac,
             term=None if record is None else record.term,
@@ -415,14 +414,14 @@ class NodeDaemon:
         )
 
     def _record(self, wanted: Path) -> Recorder | None:
-        """A wrong path is an error; with a full disk only the recording is missing."""
+        """Start recording. A bad path is fatal; other errors, such as a full disk, are warnings."""
         try:
             recorder = Recorder(wanted, self._start)
         except OSError as error:
             why = f"cannot record to {wanted}: {error.strerror}"
             if error.errno in WRONG_PATH:
-                way = "the user of the node must be able to write there"
-                raise NodeStartError(f"{why}; {way}") from error
+                advice = "the daemon's user must be able to write there"
+                raise NodeStartError(f"{why}; {advice}") from error
             self._unrecorded = f"{why}; nothing is recorded until the node process starts again"
             self._log.warning("not_recording", why=self._unrecorded)
             return None
@@ -432,8 +431,8 @@ class NodeDaemon:
     def _handle_signals(self) -> None:
         loop = asyncio.get_running_loop()
         loop.add_signal_handler(signal.SIGTERM, self._stop)
-        # Ctrl-C in a terminal reaches all processes; the guardian handles it. The other signals
-        # make other daemons reload or report, so people and scripts may send them.
+        # Ctrl-C reaches the whole process group, and the guardian handles it. Other daemons reload
+        # or report on the remaining signals, so users may send them out of habit.
         for number in (signal.SIGINT, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
             signal.signal(number, signal.SIG_IGN)
 
@@ -442,24 +441,24 @@ class NodeDaemon:
         self._inbox.put_local(CommandReceived(STOP_RID, Command.STOP, None, "SIGTERM"))
 
     def _use_members(self, membership: Membership) -> None:
-        """Give all parts the members of a stored list."""
+        """Pass a stored member list to every component."""
         if not membership.is_stored:
             return
         plan = self._plan = with_members(self._plan, membership)
         peers, hello = plan.node.peers, self._election.node.hello
         for name in self._peers.use_members(peers, hello, is_outside=is_outside(plan, membership)):
             self._inbox.forget(name)
-        self._performer.rearm(self._will())
+        self._executor.rearm(self._exit_release())
         self._control.take_plan(plan)
         self._lifecheck.take_plan(plan)
-        self._history_desk.peers = tuple(peer.name for peer in peers)
+        self._history_handler.peers = tuple(peer.name for peer in peers)
         self._subscribers.use_members(plan.node.members)
 
     def _rekey(self, authkeys: tuple[Secret, ...]) -> None:
         self._datagrams.rekey(authkeys)
-        self._performer.rearm(self._will())
+        self._executor.rearm(self._exit_release())
 
-    def _will(self) -> packets.ArmExitRelease:
+    def _exit_release(self) -> packets.ArmExitRelease:
         node, key = self._plan.node, self._key_store.ring.used
         nonce = secrets.token_bytes(seal.NONCE_SIZE)
         sealed = seal.seal_will(key.secret, node.cluster_id, node.name, self._inc, nonce)
@@ -477,14 +476,12 @@ class NodeDaemon:
     def _warnings(self) -> list[str]:
         found = list(self._plan.node.notices)
         found += self._reloads.warnings()
-        if self._distances.warning:
-            found.append(self._distances.warning)
+        if self._rtt_monitor.warning:
+            found.append(self._rtt_monitor.warning)
         if self._damage:
-            found.append(
-                f"at the start {self._damage}; if it comes again, look at the disk (dmesg)"
-            )
+            found.append(f"at the start {self._damage}; if this recurs, check the disk (dmesg)")
         if os.geteuid() == 0:
-            why = "the log says why at its start (event=privileges_kept)"
+            why = "the start-up log gives the reason (event=privileges_kept)"
             found.append(f"the node process runs as root; {why}")
         if self._recorder is not None and self._recorder.has_failed:
             why = "the disk is full or too slow"
@@ -495,15 +492,15 @@ class NodeDaemon:
             found.append(f"{lost} lines of the log were lost: nobody reads it")
         if self._history.state:
             found.append(f"the history cannot be written: {self._history.state}")
-        if self._work_file.error:
-            found.append(f"planned work is not stored on this node: {self._work_file.error}")
+        if self._maintenance_file.error:
+            found.append(f"planned work is not stored on this node: {self._maintenance_file.error}")
         if self._inbox.dropped:
             found.append(f"messages dropped: {dict(self._inbox.dropped)}")
         return found
 
 
 def scheduling_class() -> str:
-    """The scheduling class that this process really has, as it is called in the configuration."""
+    """Return this process's effective scheduling class, by its name in the configuration."""
     policy = os.sched_getscheduler(0) & ~os.SCHED_RESET_ON_FORK
     if policy in (os.SCHED_RR, os.SCHED_FIFO):
         return "rt"
@@ -511,7 +508,7 @@ def scheduling_class() -> str:
 
 
 def group_id(name: str | None) -> int | None:
-    """The number of the group that may open the socket. Raises StartError if there is none."""
+    """Return the GID of the control socket's group. Raise NodeStartError if it does not exist."""
     try:
         return None if name is None else grp.getgrnam(name).gr_gid
     except KeyError:
@@ -519,12 +516,12 @@ def group_id(name: str | None) -> int | None:
 
 
 def read_ipc_key(path: str | None) -> bytes | None:
-    """The key that every request must contain. Raises StartError if it cannot be read."""
+    """Read the key that control requests must carry. Raise NodeStartError if it is unreadable."""
     try:
         return None if path is None else clean(Path(path).read_bytes())
     except OSError as error:
         why = f"cannot read the key {path} ([ipc] authkey_file): {error.strerror}"
-        raise NodeStartError(f"{why}; the user of the node must be able to") from error
+        raise NodeStartError(f"{why}; the daemon's user must be able to read it") from error
 
 
 def _wall_text() -> str:

@@ -1,7 +1,7 @@
-"""Performs the core's effects, in their order, without waiting.
+"""Executes the core's effects in order, without blocking.
 
-Disk, network and guardian take time, so they answer later through the inbox. No other part of the
-daemon performs effects.
+Results from the disk, the network and the guardian arrive later, through the inbox. No other
+component executes effects.
 """
 
 from collections.abc import Callable
@@ -19,7 +19,10 @@ from watchdog.shell.transport.router import MessageRouter
 
 
 class EffectExecutor:
-    """Performs effects. `exit_code` is set when the core ends."""
+    """Dispatches each effect to the component that implements it.
+
+    `exit_code` is set once the core has requested an exit.
+    """
 
     def __init__(
         self,
@@ -40,7 +43,7 @@ class EffectExecutor:
         self._guard = guard
         self._control = control
         self._log = log
-        self._will = will
+        self._exit_release = will
         self._is_armed = False
         self._epoch = epoch
         self._use_members = use_members
@@ -48,13 +51,12 @@ class EffectExecutor:
         self.exit_code: int | None = None
 
     def rearm(self, will: packets.ArmExitRelease) -> None:
-        """Replace the will, also the one that the guardian has already."""
-        self._will = will
+        """Replace the release message that the guardian sends to peers if this process dies."""
+        self._exit_release = will
         if self._is_armed:
             self._guard.send(will)
 
     def perform(self, effect: effects.Effect) -> None:
-        """Perform one effect."""
         match effect:
             case (
                 packets.Deescalate()
@@ -68,7 +70,7 @@ class EffectExecutor:
                 self._guard.send(effect)
             case effects.SealExitRelease():
                 self._is_armed = True
-                self._guard.send(self._will)
+                self._guard.send(self._exit_release)
             case effects.Save(ticket, record):
                 self._storage.save(ticket, record)
             case effects.SaveMaintenance(work):

@@ -1,7 +1,7 @@
-"""Runs the core: one inbox, one timer, one step at a time.
+"""Feeds events from the inbox and the timer to the core, one step at a time.
 
-Each step reads the clock once. All effects of a step are performed, in order, before the next
-event. It makes no decisions.
+Each step reads the clock once. All effects of a step are executed, in order, before the next event
+is handled. This module makes no decisions.
 """
 
 from collections.abc import Callable
@@ -17,46 +17,46 @@ from watchdog.shell.recorder import Recorder
 from watchdog.timing import clock
 
 BURST: Final = 64
-"""Events that are handled in a row before the sockets are read again."""
+"""Maximum number of events handled before the sockets are read again."""
 
 
 class ElectionLoop:
-    """Call `begin` first, then `turn`."""
+    """Drives the election core. Call `begin` once, then `turn` repeatedly."""
 
-    def __init__(self, start: RecordedStart, inbox: Inbox, ticks: LoopLagMonitor) -> None:
+    def __init__(self, start: RecordedStart, inbox: Inbox, lag_monitor: LoopLagMonitor) -> None:
         self.node = start.node()
         self.inbox = inbox
         self.deadline_ns = self.node.next_deadline
         """BOOTTIME at which the core needs its next step."""
-        self._ticks = ticks
-        self._performer: EffectExecutor | None = None
+        self._lag_monitor = lag_monitor
+        self._executor: EffectExecutor | None = None
         self._recorder: Recorder | None = None
         self._after_step: Callable[[Event, tuple[Effect, ...]], None] = lambda *_: None
 
     def begin(
         self,
-        performer: EffectExecutor,
+        executor: EffectExecutor,
         recorder: Recorder | None,
         after_step: Callable[[Event, tuple[Effect, ...]], None],
     ) -> None:
-        """Perform effects with `performer`. After each step, call `after_step`."""
-        self._performer, self._recorder, self._after_step = performer, recorder, after_step
+        """Attach the effect executor, the recorder and the callback to run after each step."""
+        self._executor, self._recorder, self._after_step = executor, recorder, after_step
 
     def turn(self) -> int | None:
-        """Handle what is due and what waits. Returns the exit code when the core ends."""
-        assert self._performer is not None, "a turn before the beginning"
+        """Handle due timers and queued events. Return the exit code once the core exits."""
+        assert self._executor is not None, "turn() called before begin()"
         for _ in range(BURST):
             is_due = self.deadline_ns <= clock.now().boot_ns
-            event = self._ticks.tick(self.deadline_ns) if is_due else self.inbox.take()
+            event = self._lag_monitor.tick(self.deadline_ns) if is_due else self.inbox.take()
             if event is None:
                 break
             self._step(event)
-            # Also take an event, because a timer that is always due would keep the others waiting.
+            # Take an event too, so that a timer that is always due cannot starve the inbox.
             if is_due and (waiting := self.inbox.take()) is not None:
                 self._step(waiting)
-            if self._performer.exit_code is not None:
+            if self._executor.exit_code is not None:
                 break
-        return self._performer.exit_code
+        return self._executor.exit_code
 
     def _step(self, event: Event) -> None:
         now = clock.now()
@@ -64,7 +64,7 @@ class ElectionLoop:
         self.deadline_ns = self.node.next_deadline
         if self._recorder is not None:
             self._recorder.add(now, event, outcome)
-        assert self._performer is not None
+        assert self._executor is not None
         for effect in outcome:
-            self._performer.perform(effect)
+            self._executor.perform(effect)
         self._after_step(event, outcome)

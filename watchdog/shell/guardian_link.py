@@ -1,8 +1,9 @@
-"""Sends packets to the guardian and receives its packets, over the socketpair.
+"""Exchanges packets with the guardian over the socketpair.
 
-A guardian that is stopped must not stop this process. So if the socket is full, packets wait in a
-bounded queue. If that is full too, the oldest packet that only prolongs (Extend, OpenRound) is
-dropped. A Deescalate is never dropped. At the end of file the guardian has ended (GuardianLost).
+A stalled guardian must not block this process, so packets wait in a bounded queue while the socket
+is full. If the queue fills too, the oldest lease renewal (Extend, OpenRound) is dropped. A
+Deescalate is never dropped. EOF means that the guardian has exited, and is reported as
+GuardianLost.
 """
 
 import asyncio
@@ -18,11 +19,11 @@ from watchdog.shell.inbox import Inbox
 
 QUEUE_MAX: Final = 64
 RECEIVE_BURST: Final = 64
-_PROLONGING: Final = (packets.Extend, packets.OpenRound)
+_RENEWALS: Final = (packets.Extend, packets.OpenRound)
 
 
 class GuardianLink:
-    """Sends without waiting. Packets of the guardian go into the inbox."""
+    """The non-blocking connection to the guardian. Received packets go to the inbox."""
 
     def __init__(self, connection: socket.socket, inbox: Inbox) -> None:
         connection.setblocking(False)
@@ -34,7 +35,7 @@ class GuardianLink:
 
     @property
     def waiting(self) -> int:
-        """Packets that the guardian has not read yet."""
+        """The number of packets queued because the socket is full."""
         return len(self._queue)
 
     def open(self) -> None:
@@ -43,11 +44,11 @@ class GuardianLink:
         asyncio.get_running_loop().add_reader(self._connection, self._receive)
 
     def stop(self) -> None:
-        """Stop receiving. The socket stays open, because the guardian takes its end for our end."""
+        """Stop receiving, but keep the socket open: the guardian treats EOF as our exit."""
         self._stop_receiving()
 
     def send(self, packet: packets.ToGuardian) -> None:
-        """Send `packet` now, or when the guardian reads again. Without a guardian, do nothing."""
+        """Send `packet`, or queue it if the socket is full. Do nothing if the link is closed."""
         if not self._is_open:
             return
         if not self._queue and self._try_send(packet):
@@ -61,9 +62,9 @@ class GuardianLink:
         self._queue.append(packet)
 
     def send_if_idle(self, packet: packets.ToGuardian) -> bool:
-        """Send `packet` only if the guardian has read all earlier ones.
+        """Send `packet` only if the guardian has read all earlier ones; return whether it was sent.
 
-        For bulk work: a packet of the lease then never waits behind a backlog of it.
+        Bulk traffic uses this so that lease packets never wait behind a backlog.
         """
         if not self._is_open or self._queue:
             return False
@@ -73,11 +74,10 @@ class GuardianLink:
     def _make_room(self, packet: packets.ToGuardian) -> bool:
         self.dropped += 1
         for waiting in self._queue:
-            if isinstance(waiting, _PROLONGING):
+            if isinstance(waiting, _RENEWALS):
                 self._queue.remove(waiting)
                 return True
-        # Only commands are waiting, and the guardian has not read 64 of them. If it runs again, the
-        # only important one is the Deescalate.
+        # The queue holds only commands. If the guardian resumes, only a Deescalate matters.
         if isinstance(packet, packets.Deescalate):
             self._queue.popleft()
             return True
@@ -95,7 +95,7 @@ class GuardianLink:
         except BlockingIOError:
             return False
         except OSError:
-            return True  # the guardian has ended; `_receive` reports that
+            return True  # the guardian has exited; `_receive` reports that
         return True
 
     def _receive(self) -> None:

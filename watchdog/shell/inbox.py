@@ -1,8 +1,8 @@
-"""The queue of events for the core. Only for the thread of the event loop.
+"""The core's event queue. It may be used only from the event loop's thread.
 
-Local events (guardian, disk, operator, links) are never dropped: their sources are few, and wait
-for answers. Messages of peers are dropped if too many wait, because the protocol repeats all that
-matters.
+Local events (guardian, disk, operator, links) are never dropped: their sources are few and wait for
+replies. Peer messages are dropped if too many are queued, because the protocol retransmits
+everything that matters.
 """
 
 import asyncio
@@ -14,34 +14,34 @@ from watchdog.core.events import Event, LinkClosed, LinkOpened, MessageReceived
 PER_PEER_MAX: Final = 256
 LOCAL_MAX: Final = 4096
 CROWDED: Final = 128
-"""With so many local events waiting, clients are asked to try again later."""
+"""Number of queued local events at which clients are told to retry later."""
 
 
 class Inbox:
-    """Events in the order of their arrival. `dropped`: number of dropped messages for each peer."""
+    """A FIFO queue of events for the core. `dropped` counts discarded messages per peer."""
 
     def __init__(self, per_peer_max: int = PER_PEER_MAX) -> None:
         self._events: deque[Event] = deque()
         self._waiting: Counter[str] = Counter()
         self._per_peer_max = per_peer_max
-        self._sleeper: asyncio.Future[None] | None = None
-        self._alarm: asyncio.TimerHandle | None = None
+        self._waiter: asyncio.Future[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
         self._until_ns: int | None = None
         self.dropped: Counter[str] = Counter()
 
     @property
     def is_crowded(self) -> bool:
-        """True if clients that could flood the inbox must wait."""
+        """Whether so many local events are queued that client requests must be rejected."""
         return len(self._events) - self._waiting.total() >= CROWDED
 
     def put_local(self, event: Event) -> None:
         """Add an event that must not be lost."""
-        assert len(self._events) - self._waiting.total() < LOCAL_MAX, "a local producer runs wild"
+        assert len(self._events) - self._waiting.total() < LOCAL_MAX, "too many local events"
         self._events.append(event)
         self._wake()
 
     def put_peer(self, event: MessageReceived) -> bool:
-        """Add a message. If too many of its peer wait, it is dropped and counted."""
+        """Queue a peer's message, or drop it and return False if that peer's quota is full."""
         if self._waiting[event.peer] >= self._per_peer_max:
             self.dropped[event.peer] += 1
             return False
@@ -51,13 +51,13 @@ class Inbox:
         return True
 
     def forget(self, peer: str) -> None:
-        """Drop the events of a machine that has left: another one may get its name."""
+        """Drop the queued events of a removed peer, because a new machine may reuse its name."""
         kinds = MessageReceived, LinkOpened, LinkClosed
         self._events = deque(e for e in self._events if not isinstance(e, kinds) or e.peer != peer)
         del self._waiting[peer]
 
     def take(self) -> Event | None:
-        """The oldest event; None if there is none."""
+        """Remove and return the oldest event, or None if the queue is empty."""
         if not self._events:
             return None
         event = self._events.popleft()
@@ -67,7 +67,7 @@ class Inbox:
         return event
 
     async def wait(self, timeout_s: float, until_ns: int | None = None) -> None:
-        """Sleep until there is an event, or for `timeout_s` seconds. Other tasks run in any case.
+        """Wait for an event, for at most `timeout_s` seconds. Always yield to other tasks.
 
         `until_ns` is the deadline from which the timeout was computed. If it has not changed since
         the last call, the old timer is kept.
@@ -76,20 +76,20 @@ class Inbox:
             await asyncio.sleep(0)
             return
         loop = asyncio.get_running_loop()
-        self._sleeper = loop.create_future()
-        if self._alarm is None or until_ns is None or until_ns != self._until_ns:
-            if self._alarm is not None:
-                self._alarm.cancel()
-            self._alarm, self._until_ns = loop.call_later(timeout_s, self._ring), until_ns
+        self._waiter = loop.create_future()
+        if self._timer is None or until_ns is None or until_ns != self._until_ns:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer, self._until_ns = loop.call_later(timeout_s, self._on_timer), until_ns
         try:
-            await self._sleeper
+            await self._waiter
         finally:
-            self._sleeper = None
+            self._waiter = None
 
-    def _ring(self) -> None:
-        self._alarm = None
+    def _on_timer(self) -> None:
+        self._timer = None
         self._wake()
 
     def _wake(self) -> None:
-        if self._sleeper is not None and not self._sleeper.done():
-            self._sleeper.set_result(None)
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)

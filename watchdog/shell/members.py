@@ -1,7 +1,7 @@
-"""Puts the present members into the plan of the node process. Pure.
+"""Pure functions that put the current member list into the node process's plan.
 
-The core owns the list. The daemon gives all its parts one plan whose `members` are that list, so
-no part needs to know whether it comes from the file or from `quorumdog node`.
+The core owns the member list. The daemon gives every component a plan whose `members` match it, so
+no component needs to know whether it came from the configuration file or from `quorumdog node`.
 """
 
 from collections.abc import Iterable
@@ -12,42 +12,46 @@ from watchdog.core.members.membership import MemberEntry, Membership, Seats
 from watchdog.plan.model import STORED_NOTICE, MemberPlan, Plan
 
 PRIORITY: Final = 1
-"""The default of the file."""
+"""The default node priority in the configuration file."""
 
 
 def seats_of(members: Iterable[MemberPlan]) -> Seats:
-    """The members of a plan as the core lists them."""
+    """Convert a plan's members to the core's member entries."""
     return tuple(MemberEntry(m.name, m.address, m.port, m.weight, m.is_witness) for m in members)
 
 
 def in_file(plan: Plan) -> tuple[MemberPlan, ...]:
-    """The members in the file, at the start or at the last reload."""
+    """Return the members in the configuration file as of start-up or the last reload."""
     return plan.node.file_members or plan.node.members
 
 
 def with_members(plan: Plan, membership: Membership) -> Plan:
-    """The plan with the members that take part now, and with this node even if it is none."""
+    """Return `plan` with the current members, plus this node even if it is not a member."""
     if not membership.is_stored:
         return plan
     node = plan.node
     own = next(member for member in node.members if member.name == node.name)
-    known = {member.name: member for member in in_file(plan)}
-    members = {seat.name: _member(seat, known.get(seat.name)) for seat in membership.present}
+    configured = {member.name: member for member in in_file(plan)}
+    members = {
+        entry.name: _member(entry, configured.get(entry.name)) for entry in membership.present
+    }
     members[own.name] = replace(members.get(own.name, own), address=own.address, port=own.port)
     notices = tuple(text for text in node.notices if not text.startswith(STORED_NOTICE))
     present = tuple(members.values())
-    made = replace(node, members=present, file_members=in_file(plan), notices=notices)
-    return replace(plan, node=made)
+    updated = replace(node, members=present, file_members=in_file(plan), notices=notices)
+    return replace(plan, node=updated)
 
 
 def is_outside(plan: Plan, membership: Membership) -> bool:
     """True if this machine was removed or replaced, or has not been added yet."""
     own = plan.node.name, plan.node.address, plan.node.port
-    return membership.is_stored and all(seat.machine != own for seat in membership.present)
+    return membership.is_stored and all(entry.machine != own for entry in membership.present)
 
 
-def _member(seat: MemberEntry, known: MemberPlan | None) -> MemberPlan:
-    member = MemberPlan(seat.name, seat.address, seat.port, seat.weight, PRIORITY, seat.witness)
-    if known is None:
+def _member(entry: MemberEntry, configured: MemberPlan | None) -> MemberPlan:
+    member = MemberPlan(
+        entry.name, entry.address, entry.port, entry.weight, PRIORITY, entry.witness
+    )
+    if configured is None:
         return member
-    return replace(member, priority=known.priority, pgpool_port=known.pgpool_port)
+    return replace(member, priority=configured.priority, pgpool_port=configured.pgpool_port)

@@ -1,7 +1,7 @@
-"""Settings of the election, from the plan and the stored record.
+"""Derives the election settings from the plan and the stored state.
 
-A node obeys the members in its record until the operator accepts those in the file. Otherwise two
-lists of members could each have a quorum at the same time.
+A node uses its stored member list until the operator accepts the configured one. Otherwise two
+different member lists could each have a quorum at the same time.
 """
 
 from collections.abc import Iterable
@@ -17,31 +17,31 @@ from watchdog.shell.members import in_file, seats_of
 from watchdog.timing.instant import MS, SECOND
 
 CONSENT_WAIT_NS: Final = 30 * SECOND
-"""A standby replays all WAL that it has before it takes writes."""
+"""How long escalation may wait for a PostgreSQL standby to replay its WAL and be promoted."""
 
 
 class MembershipError(Exception):
-    """The members cannot be changed now. The text says why and what to do."""
+    """The member list cannot be changed now. The message gives the cause and the remedy."""
 
 
 def settings_for(plan: Plan, record: HardState | None) -> Settings:
-    """Settings of this node. Raises MembershipError for a change during another one."""
+    """Return this node's settings. Raise MembershipError if two member changes would overlap."""
     node = plan.node
     if record is not None and record.membership is not None:
         return _with_list(plan, record, record.membership)
     if record is None or record.digest == node.digest:
         return _settings(plan, node.members)
     if not node.accept_membership or is_before_left_out(node.stored_term, record.term):
-        return _obeying(plan, record)
+        return _with_stored_weights(plan, record)
     _refuse_unfinished(record)
     return replace(_settings(plan, node.members), old_members=record.members)
 
 
 def _with_list(plan: Plan, record: HardState, stored: Membership) -> Settings:
-    """Settings with the stored list, or with the file's if the operator has accepted that.
+    """Return settings with the stored member list, or the configured one if it was accepted.
 
-    The acceptance is about the list at the start of the daemon. Otherwise a restart of the node
-    process would take a later `quorumdog node` command back.
+    An acceptance applies only to the list that was stored when the daemon started. Otherwise a
+    restart of the node process would undo a later `quorumdog node` command.
     """
     node = plan.node
     settings, seats = _settings(plan, node.members), seats_of(node.members)
@@ -54,25 +54,25 @@ def _with_list(plan: Plan, record: HardState, stored: Membership) -> Settings:
 
 def _refuse_unfinished(record: HardState) -> None:
     if record.old_members:
-        # The stored list was never obeyed. So waiting for *its* members would protect nothing.
+        # The stored list never took effect, so waiting for its members would protect nothing.
         started = ", ".join(name for name, _ in record.members)
         raise MembershipError(
             f"the change to the members {started} is not finished yet, so another one cannot "
-            f"begin: start this node with that list until `quorumdog status` shows it obeyed"
+            f"begin: start this node with that list until `quorumdog status` shows it in effect"
         )
 
 
-def _obeying(plan: Plan, record: HardState) -> Settings:
-    """Settings with the members of `record`, which was stored since the daemon started.
+def _with_stored_weights(plan: Plan, record: HardState) -> Settings:
+    """Return settings with the members of `record`, which was stored after the daemon started.
 
-    If the file does not have all of them, the stored record was damaged, and the file counts.
+    If the configuration lacks any of them, the record was damaged and the configuration is used.
     """
     known = {member.name: member for member in plan.node.members}
     if not known.keys() >= dict(record.members).keys():
         return _settings(plan, plan.node.members)
     order = list(known)
-    weighed = (replace(known[name], weight=weight) for name, weight in record.members)
-    members = sorted(weighed, key=lambda member: order.index(member.name))
+    weighted = (replace(known[name], weight=weight) for name, weight in record.members)
+    members = sorted(weighted, key=lambda member: order.index(member.name))
     return replace(_settings(plan, members), digest=record.digest)
 
 
@@ -105,7 +105,7 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
 
 
 def reconfigured(plan: Plan) -> Reconfigured:
-    """What the election takes from the plan of a reload."""
+    """Return the event that passes a reloaded plan's settings to the election."""
     settings = _settings(plan, plan.node.members)
     return Reconfigured(
         priorities=tuple((member.name, member.priority) for member in plan.node.file_members),

@@ -135,7 +135,7 @@ def interfaces() -> Target:
         known.feed(data)
         known.feed(data)
         for address in ("10.0.0.100", ""):
-            is_up, why = known.judge(address)
+            is_up, why = known.check_address(address)
             assert isinstance(is_up, bool)
             assert len(why) < 500, "a name too long for a line of log"
         if known._addresses or known._names:

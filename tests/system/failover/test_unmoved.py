@@ -193,7 +193,7 @@ def test_the_verdicts_of_a_stopped_lifecheck_end_and_nothing_moves(minute: Minut
     pid = cluster.lifecheck_pid(leader)
     os.kill(pid, signal.SIGSTOP)
     try:
-        until(cluster, "its word ends", lambda: minute.warned(leader, "said nothing for too long"))
+        until(cluster, "its word ends", lambda: minute.warned(leader, "not reported for too long"))
         found = cluster.status(leader)["lifecheck"]
         assert (found["running"], found["answering"], found["verdict"]) == (True, False, None)
         assert quorumdog(cluster, leader, "status").returncode == 1

@@ -212,7 +212,7 @@ def test_inform_sends_a_verdict_and_takes_it_back(cluster: SystemCluster) -> Non
         at = others(cluster, leader)[0]
         done = quorumdog(cluster, at, "inform", leader, "dead", "-m", "it hangs")
         assert done.returncode == 0
-        assert done.stdout.startswith(f"{leader} is taken to be dead by this node; one voice")
+        assert done.stdout.startswith(f"{leader} is taken to be dead by this node; a failover")
         until(cluster, "all hear it", lambda: callers(cluster, leader, leader) == {at})
         assert cluster.status(at)["called_dead"] == {"inform": {leader: "it hangs"}}
         assert quorumdog(cluster, at, "inform", leader, "ALIVE").returncode == 0

@@ -143,7 +143,7 @@ def test_inform_without_criteria_means_the_local_node(cluster: SystemCluster) ->
         assert wd_cli(cluster, told.leader, "-I", "DEAD").code == 0
         successor = cluster.wait_coordinator(other_than=told.leader)
         assert cluster.node_pid(told.leader) == pid
-        assert cluster.status(told.leader)["unfit"].startswith("said to be dead by uid ")
+        assert cluster.status(told.leader)["unfit"].startswith("reported dead by uid ")
         assert _state(cluster, told.leader, told.leader) == ("7", "STANDBY")
         assert wd_cli(cluster, told.leader, "-I", "ALIVE").code == 0
         may_lead = partial(row, cluster, successor, told.leader)

@@ -22,7 +22,7 @@ async def watch():
     uplink = InterfaceWatch("{ADDRESS}", Printer())
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(uplink.run())
-        while uplink.why == "not looked at yet":
+        while uplink.why == "not checked yet":
             await asyncio.sleep(0.01)
         print("watching", uplink.is_up, flush=True)
 

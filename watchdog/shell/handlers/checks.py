@@ -1,8 +1,8 @@
-"""CheckHandler: `check set --all` and `check reset --all`, on the asking node and on its peers.
+"""Handles `check set --all` and `check reset --all` on the requesting node and on its peers.
 
-A peer can do what `check set` and `check reset` can, and no more: its request passes the parser of
-the control socket, and then the rules of lifecheck. It is never passed on to other nodes. A node of
-an earlier version is not asked, because it would close the connection at an unknown message.
+A peer can do no more than `check set` and `check reset` can: its request is validated by the
+control socket's parser and then by lifecheck, and it is never forwarded. Peers that run an earlier
+version are skipped, because they close the connection on an unknown message.
 """
 
 import asyncio
@@ -21,16 +21,20 @@ from watchdog.shell.handlers.health import CHANGE_S
 from watchdog.wire.fields import DURATION_MS_MAX, ITEMS_MAX, TEXT_SIZE_MAX
 
 ANSWER_S: Final = CHANGE_S + 1
-"""How long the peers have. It includes the time that they give their lifecheck."""
+"""Timeout for the peers' replies, including the time that they wait for their lifecheck."""
 WAITING_MAX: Final = 8
-"""Requests of peers that wait for this node's lifecheck."""
+"""Maximum number of peer requests queued for this node's lifecheck."""
 GAP_S: Final = 0.05
-"""Pause after each request of a peer, so that it cannot keep probes and log busy."""
+"""Delay after each peer request, so that a peer cannot flood the probes or the log."""
 DONE, ABSENT, REFUSED, UNASKED, SILENT = "done", "absent", "refused", "unasked", "silent"
 
 
 class CheckHandler:
-    """`change` asks this node's lifecheck. `peers()`: for each, why it cannot be asked, or ""."""
+    """Applies a change of check settings on every node.
+
+    `change` sends a request to the local lifecheck. `peers()` maps each peer to the reason why it
+    cannot be asked, or to "".
+    """
 
     def __init__(
         self,
@@ -45,7 +49,7 @@ class CheckHandler:
         self._send = send
         self._peers = peers
         self._log = log
-        # From a random number, so that a late answer to an earlier process matches no request.
+        # Start at a random ID, so that a late reply to a previous process matches no request.
         self._rids = itertools.count(secrets.randbits(62))
         self._asked: dict[int, dict[str, asyncio.Future[CheckReply]]] = {}
         self._requests: asyncio.Queue[tuple[str, CheckRequest]] = asyncio.Queue(WAITING_MAX)
@@ -54,17 +58,17 @@ class CheckHandler:
         """Change the check here and on all peers. The reply has the outcome of each node."""
         if len(wanted.settings) > ITEMS_MAX:
             return bad(f"at most {ITEMS_MAX} settings can be sent at once; use two commands")
-        rid, me = next(self._rids), self._plan().node.name
+        rid, local = next(self._rids), self._plan().node.name
         request = CheckRequest(rid, wanted.name, tuple(wanted.settings.items()), uid)
         loop, peers = asyncio.get_running_loop(), self._peers()
-        asked = self._asked[rid] = {name: loop.create_future() for name in (me, *peers)}
+        asked = self._asked[rid] = {name: loop.create_future() for name in (local, *peers)}
         try:
-            for name, objection in peers.items():
-                if objection:
-                    asked[name].set_result(CheckReply(rid, UNASKED, objection))
+            for name, skip_reason in peers.items():
+                if skip_reason:
+                    asked[name].set_result(CheckReply(rid, UNASKED, skip_reason))
                 else:
                     self._send(name, request)
-            asked[me].set_result(await self._apply(me, request))
+            asked[local].set_result(await self._apply(local, request))
             await asyncio.wait(asked.values(), timeout=ANSWER_S)
         finally:
             del self._asked[rid]
@@ -73,7 +77,7 @@ class CheckHandler:
         return ok({"nodes": {name: _row(reply) for name, reply in replies.items()}})
 
     def received(self, peer: str, message: CheckRequest | CheckReply) -> None:
-        """A peer asks for a change, or has answered."""
+        """Queue a peer's change request, or deliver its reply to the waiting command."""
         if isinstance(message, CheckReply):
             waiting = self._asked.get(message.rid, {}).get(peer)
             if waiting is not None and not waiting.done():
@@ -109,9 +113,14 @@ class CheckHandler:
         if reply.kind != OK:
             outcome = REFUSED if reply.kind == BAD else SILENT
             return CheckReply(rid, outcome, str(body.get("MESSAGE"))[:TEXT_SIZE_MAX])
-        given = ", ".join(f"{key}={value}" for key, value in settings.items())
+        changes = ", ".join(f"{key}={value}" for key, value in settings.items())
         self._log.info(
-            "check_changed", change=verb, check=name, settings=given, uid=request.uid, origin=origin
+            "check_changed",
+            change=verb,
+            check=name,
+            settings=changes,
+            uid=request.uid,
+            origin=origin,
         )
         left_s = body.get("changed_left_s")
         left_ms = min(round(left_s * 1000), DURATION_MS_MAX) if isinstance(left_s, float) else None

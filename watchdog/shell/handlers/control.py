@@ -1,9 +1,8 @@
-"""Answers the requests of the control socket, from the status or by asking the core.
+"""Handles control socket requests, either from the status or by sending a command to the core.
 
-Every client that can open the socket may read. `report_uids` may also report which nodes are dead
-or alive, and `admin_uids` may change things. Root and the user of the service may do everything. A
-command waits for the core's Reply. The server limits how long, so a client that has gone costs
-nothing more.
+Any client that can open the socket may read. `report_uids` may also report nodes as dead or alive,
+and `admin_uids` may make changes. Root and the daemon's user may do everything. A command waits for
+the core's reply; the IPC server limits that wait, so a disconnected client holds no resources.
 """
 
 import asyncio
@@ -61,11 +60,11 @@ from watchdog.timing import clock
 from watchdog.wire.fields import BY_SIZE_MAX
 
 STOP_RID: Final = 0
-"""The number of the command for SIGTERM. No client waits for its answer."""
+"""The request ID of the stop command sent on SIGTERM. No client waits for its reply."""
 ALL: Final = -1
 """The node id for all nodes."""
 REFUSAL_GAP_S: Final = 1.0
-"""Shortest time between two log lines about refused commands."""
+"""Minimum interval between log lines about refused commands."""
 
 Readings = Callable[[], dict[str, object]]
 Change = (
@@ -74,9 +73,9 @@ Change = (
 
 
 class ControlHandler:
-    """The handler of the IPC server. The core's replies come here, too."""
+    """Authorizes and dispatches IPC requests, and returns the core's replies to the clients."""
 
-    def __init__(  # noqa: PLR0913, PLR0917 one argument for each desk
+    def __init__(  # noqa: PLR0913, PLR0917 one argument for each handler
         self,
         plan: Plan,
         inbox: Inbox,
@@ -90,10 +89,10 @@ class ControlHandler:
         keys: Callable[[KeyCommand, int], Awaitable[Reply]],
         reload: Callable[[Client, Reload], Awaitable[Reply]],
     ) -> None:
-        """`status`: the body of a `status` reply. `core`: Node.status(), for pgpool's clients.
+        """Store the callbacks that requests are delegated to.
 
-        `history`, `reload`: answer the verbs of these names.
-        `keys`: answers a command of this uid about keys.
+        `status` returns the body of a `status` reply, and `core` returns Node.status(). `checks`
+        and `keys` also receive the client's UID.
         """
         self._plan = plan
         self._inbox = inbox
@@ -111,13 +110,12 @@ class ControlHandler:
         self._refused_s = -REFUSAL_GAP_S
 
     def take_plan(self, plan: Plan) -> None:
-        """Answer the next requests by another plan."""
+        """Use `plan` for subsequent requests."""
         self._plan = plan
 
     # --- called by the server
 
     async def handle(self, client: Client, request: Request) -> Reply:
-        """Answer one request."""
         match request:
             case Native(verb):
                 return await self._verb(client, verb)
@@ -133,7 +131,7 @@ class ControlHandler:
                 assert_never(request)
 
     def registered(self, client: Client, request: Register, channel: Channel) -> Reply:
-        """Add a client that wants to be informed of changes. If permitted, it may also report."""
+        """Subscribe a client to changes and, if it may report, register it as a health source."""
         name = ""
         if self._may_report(client):
             name = self._lifecheck.register(client, request, channel)
@@ -141,20 +139,20 @@ class ControlHandler:
         return ok(listing)
 
     def gone(self, channel: Channel) -> None:
-        """A registered connection has ended."""
+        """Remove the subscription and health source of a closed connection."""
         self._subscribers.remove(channel)
         self._lifecheck.gone(channel)
 
     # --- called by the core and the subscribers
 
     def answer(self, rid: int, ok: bool, text: str) -> None:
-        """The core's answer to command `rid`. The client may have gone."""
+        """Deliver the core's reply to command `rid`, if its client is still waiting."""
         waiting = self._waiting.get(rid)
         if waiting is not None and not waiting.done():
             waiting.set_result(Reply(OK if ok else BAD, {"MESSAGE": text}))
 
     def nodes(self, node_id: int = ALL) -> dict[str, object]:
-        """The node list in the format of pgpool's clients."""
+        """Return the node list in the format that pgpool's clients expect."""
         is_checked = self._lifecheck.was_started
         return pgpool.node_list(self._plan, self._core(), is_checked=is_checked, node_id=node_id)
 
@@ -238,7 +236,7 @@ class ControlHandler:
             case Switchover():
                 return await self._switchover(client, verb)
             case PlanWork():
-                return await self._plan_work(client, verb)
+                return await self._maintenance(client, verb)
             case CheckSet(name, settings):
                 return await self._change_check(client, "check_set", name, settings)
             case CheckReset(name):
@@ -250,16 +248,16 @@ class ControlHandler:
             case _:
                 assert_never(verb)
 
-    def _unknown(self, node: str | None) -> str:
-        """What is wrong with the name of a node; "" if there is such a node, or no name."""
+    def _unknown_node_error(self, node: str | None) -> str:
+        """Return an error message if `node` is given but is not a member, otherwise ""."""
         names = [member.name for member in self._plan.node.members]
         if node is None or node in names:
             return ""
         return f"no node is called {node}; the nodes are: {', '.join(names)}"
 
-    async def _plan_work(self, client: Client, verb: PlanWork) -> Reply:
-        if fault := self._unknown(verb.node):
-            return bad(fault)
+    async def _maintenance(self, client: Client, verb: PlanWork) -> Reply:
+        if problem := self._unknown_node_error(verb.node):
+            return bad(problem)
         work = MaintenanceEntry(
             kind=verb.kind,
             node=verb.node,
@@ -267,7 +265,7 @@ class ControlHandler:
             author=self._plan.node.name,
             for_ms=FOREVER_MS if verb.for_ms is None else verb.for_ms,
             age_ms=0,
-            # No look-up of the name: it could block this process.
+            # Do not resolve the UID to a name: the lookup could block this process.
             by=verb.by[:BY_SIZE_MAX] or ("root" if client.uid == 0 else f"uid {client.uid}"),
             reason=verb.reason,
         )
@@ -287,22 +285,24 @@ class ControlHandler:
         return ok(body) if reply.kind == OK else reply
 
     async def _switchover(self, client: Client, verb: Switchover) -> Reply:
-        if fault := self._unknown(verb.to):
-            return bad(fault)
+        if problem := self._unknown_node_error(verb.to):
+            return bad(problem)
         if verb.dry_run:
-            return foresee(self._status(), verb.to)
+            return predict_switchover(self._status(), verb.to)
         return await self._command_core(client, Command.SWITCHOVER, verb.to, verb.reason)
 
     async def _change_check(
         self, client: Client, verb: str, name: str, settings: Mapping[str, str]
     ) -> Reply:
-        given = ", ".join(f"{key}={value}" for key, value in settings.items())
+        changes = ", ".join(f"{key}={value}" for key, value in settings.items())
         fields: dict[str, object] = {"name": name}
         if settings:
             fields["settings"] = dict(settings)
         reply = await self._lifecheck.change(verb, fields)
         if reply.kind == OK:
-            self._log.info("check_changed", change=verb, check=name, settings=given, uid=client.uid)
+            self._log.info(
+                "check_changed", change=verb, check=name, settings=changes, uid=client.uid
+            )
         return reply
 
     async def _command_core(
@@ -319,7 +319,7 @@ class ControlHandler:
         rid = self._rid
         self._log.info(
             "command_received",
-            command=command.value if work is None else _named(work),
+            command=command.value if work is None else _log_name(work),
             to=target or ", ".join(nodes) or None,
             reason=reason,
             uid=client.uid,
@@ -350,21 +350,21 @@ class ControlHandler:
         return bad(f"uid {client.uid} may {may} here: use root, or add it to [ipc] {option}")
 
 
-def _named(work: MaintenanceEntry) -> str:
-    """The order in the log."""
+def _log_name(work: MaintenanceEntry) -> str:
+    """Return the name under which a maintenance command is logged."""
     name = f"planned {work.kind}" if work.kind == "switchover" else work.kind
     return name if work.for_ms else f"end of {name}"
 
 
-def foresee(status: Mapping[str, object], target: str | None) -> Reply:
-    """What a switchover would do now, from the status alone."""
+def predict_switchover(status: Mapping[str, object], target: str | None) -> Reply:
+    """Predict the outcome of a switchover from the status alone, for a dry run."""
     coordinator = status["coordinator"]
     if coordinator is None:
         return bad("there is no coordinator now; see `quorumdog status`")
     rows = status["nodes"]
     assert isinstance(rows, list)
-    fit = [row for row in rows if row["reachable"] and row["eligible"]]
-    others = [row for row in fit if row["name"] != coordinator]
+    eligible = [row for row in rows if row["reachable"] and row["eligible"]]
+    others = [row for row in eligible if row["name"] != coordinator]
     if target == coordinator:
         return bad(f"{target} is the coordinator already")
     if target is not None:

@@ -1,7 +1,7 @@
-"""Creates the file of the control socket again if another program has deleted it.
+"""Recreates the control socket's file if another program deletes it.
 
-A clean-up of /run or of old files can delete it. The socket still works then, but no new client
-finds it: no `status`, no switchover, and no lifecheck after a restart.
+A clean-up of /run can remove the file. Existing connections survive, but no new client can connect:
+`status`, switchovers and a restarted lifecheck would all fail.
 """
 
 import asyncio
@@ -13,27 +13,27 @@ from ipc import binding
 from ipc.server import Server
 from watchdog.log.writer import LogWriter
 
-LOOK_S: Final = 2.0
+POLL_S: Final = 2.0
 
 
 async def keep(
-    path: Path, gid: int | None, server: Server, log: LogWriter, look_s: float = LOOK_S
+    path: Path, gid: int | None, server: Server, log: LogWriter, poll_s: float = POLL_S
 ) -> None:
-    """Check every `look_s` until cancelled. A file of another program at this path stays."""
-    said, listener = "", None
+    """Rebind the socket whenever `path` is missing. Another program's file there is left alone."""
+    last_error, listener = "", None
     try:
         while True:
-            await asyncio.sleep(look_s)
-            if _is_there(path):
+            await asyncio.sleep(poll_s)
+            if _exists(path):
                 continue
             try:
                 newer = binding.bind(path, gid)
             except binding.SocketPathError as error:
-                if str(error) != said:
-                    said = str(error)
-                    log.warning("control_socket_gone", why=said)
+                if str(error) != last_error:
+                    last_error = str(error)
+                    log.warning("control_socket_gone", why=last_error)
                 continue
-            said = ""
+            last_error = ""
             await server.move(newer)
             _close(listener)
             listener = newer
@@ -42,10 +42,10 @@ async def keep(
         _close(listener)
 
 
-def _is_there(path: Path) -> bool:
+def _exists(path: Path) -> bool:
     try:
-        path.lstat()  # the kernel has the answer in memory
-    except OSError:  # also if we may not look at it: then our clients cannot, either
+        path.lstat()  # served from the kernel's cache
+    except OSError:  # includes EACCES, which would block the clients too
         return False
     return True
 

@@ -1,9 +1,9 @@
-"""The clients that report on the health of nodes, and what each has reported.
+"""Tracks the clients that report node health, and forwards their verdicts to the core.
 
-Each registered client is a source of its own. Its verdicts end with its connection, or `valid_ms`
-after its last report, and are unknown then. Verdicts of `inform` share one source and stay. Nothing
-is decided here: the core gets each verdict with its source (docs/election.md, "Verdicts").
-Questions to the built-in lifecheck, and changes of its settings, go this way too.
+Each registered client is a separate source. Its verdicts become unknown when it disconnects, or
+`valid_ms` after its last report. Verdicts sent with `inform` share one source and do not expire.
+Nothing is decided here: the core receives each verdict with its source (docs/election.md,
+"Verdicts"). Requests to the built-in lifecheck and the resource managers also pass through here.
 """
 
 import asyncio
@@ -45,18 +45,18 @@ from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
 DETAILS_S: Final = 0.1
-"""How long `status` waits for the built-in lifecheck before it shows the last answer."""
+"""How long `status` waits for the built-in lifecheck before it uses the cached details."""
 FIRST_DETAILS_S: Final = 0.5
-"""The same for the first question, when there is no earlier answer."""
+"""The timeout for the first details request, when nothing is cached yet."""
 FRESH_S: Final = 0.1
-"""A younger answer is used again, so that many `status` requests do not reach the lifecheck."""
+"""How long details are cached, so that frequent `status` requests do not load the lifecheck."""
 CHANGE_S: Final = 3.0
 START_S: Final = 10.0
-"""In this time after our start a missing lifecheck causes no warning."""
+"""Grace period after start-up during which a missing lifecheck causes no warning."""
 REPLACED: Final = "another lifecheck of this node has registered since"
 NOT_RUNNING: Final = "the built-in lifecheck does not run here"
 NO_RUNNER: Final = "the service runner does not answer, so no service is watched: see the log"
-NO_KEEPER: Final = "the keeper does not run, so nobody looks at PostgreSQL: see the guardian's log"
+NO_KEEPER: Final = "the keeper does not run, so PostgreSQL is not monitored: see the guardian's log"
 NO_CHECK: Final = (
     "this node has no check, so there is none to change: add a [check.NAME] to the configuration "
     "and run `quorumdog reload` (a witness never has one)"
@@ -72,16 +72,16 @@ class HealthClient:
     uid: int
     pid: int
     channel: Channel
-    said: dict[str, str] = field(default_factory=dict)
-    """Node -> its present verdict."""
+    verdicts: dict[str, str] = field(default_factory=dict)
+    """This client's current verdict on each node."""
     reason: str = ""
-    """The reason of its verdict on this node."""
+    """The reason that this client gave for its verdict on the local node."""
     last: Report | None = None
-    """Its last report; None after an `inform`."""
-    strangers: frozenset[str] = frozenset()
-    """Names in its last report that are no members."""
+    """This client's last report; None after an `inform`."""
+    non_members: frozenset[str] = frozenset()
+    """The names in this client's last report that are not cluster members."""
     is_current: bool = False
-    """It has reported, and the report is still valid."""
+    """Whether this client has sent a report that has not expired."""
     timer: asyncio.TimerHandle | None = None
 
 
@@ -97,26 +97,26 @@ class HealthRegistry:
         self._managers: dict[str, HealthClient] = {}
         self.resources = ResourceRegistry(plan.node, inbox)
         self._rid = 0
-        self._asked: dict[int, asyncio.Future[Answer]] = {}
+        self._pending: dict[int, asyncio.Future[Answer]] = {}
         self._details_rid = 0
         self.details: dict[str, object] = {}
-        """The last answer of the built-in lifecheck about its checks."""
+        """The built-in lifecheck's latest details about its checks."""
         self.is_answering = False
-        """Whether it answered the last question in time."""
+        """Whether the built-in lifecheck answered the last details request in time."""
         self._fresh_until_s = 0.0
         self.was_started = False
         """Whether any lifecheck has reported to this process."""
         self._began_ns = clock.now().boot_ns
-        self._has_heard_builtin = False
+        self._has_builtin_reported = False
 
     def start(self) -> None:
-        """Begin to wait for the keeper. Needs the event loop."""
+        """Start the timeout for the PostgreSQL keeper's first report. Needs a running loop."""
         self.resources.expect_keeper(START_S)
 
     def take_plan(self, plan: Plan) -> None:
-        """Go on with the plan of a reload. All verdicts stay."""
+        """Switch to a reloaded plan, keeping all verdicts."""
         if plan.node.lifecheck.is_expected and not self._plan.node.lifecheck.is_expected:
-            self._began_ns, self._has_heard_builtin = clock.now().boot_ns, False
+            self._began_ns, self._has_builtin_reported = clock.now().boot_ns, False
         self._plan, self._fresh_until_s = plan, 0.0
 
     # --- registrations
@@ -139,48 +139,48 @@ class HealthRegistry:
         self._sources[channel.id] = source
         if is_builtin:
             if self._builtin is not None:
-                self._end(self._builtin, "another one has registered")
-            self._forget_questions()
+                self._withdraw(self._builtin, "another one has registered")
+            self._cancel_requests()
             self._builtin = source
         if is_manager:
             if name in self._managers:
-                self._end(self._managers[name], "another one has registered")
+                self._withdraw(self._managers[name], "another one has registered")
             self._managers[name] = source
         return name
 
     def gone(self, channel: Channel) -> None:
-        """A registered client has ended, and so have its verdicts."""
+        """Remove a disconnected client and withdraw its verdicts."""
         source = self._sources.pop(channel.id, None)
         if source is None:
             return
-        self._end(source, "its connection has ended")
+        self._withdraw(source, "its connection has ended")
         if source is self._builtin:
-            # A replaced one that is still connected counts again.
+            # Fall back to a replaced lifecheck that is still connected.
             replaced = [other for other in self._sources.values() if other.id == LIFECHECK]
             self._builtin = replaced[-1] if replaced else None
-            self._forget_questions()
+            self._cancel_requests()
 
     def _is_replaced(self, source: HealthClient) -> bool:
-        """True if a later client with the same source name has replaced it."""
+        """Return whether a newer client has registered under the same source name."""
         if source.id in self._managers:
             return source is not self._managers[source.id]
         return source.id == LIFECHECK and source is not self._builtin
 
-    def _forget_questions(self) -> None:
-        for asked in self._asked.values():
-            asked.cancel()
-        self._asked.clear()
+    def _cancel_requests(self) -> None:
+        for pending in self._pending.values():
+            pending.cancel()
+        self._pending.clear()
         self._details_rid = 0
         self.details, self.is_answering, self._fresh_until_s = {}, False, 0.0
 
-    def _end(self, source: HealthClient, why: str) -> None:
+    def _withdraw(self, source: HealthClient, why: str) -> None:
         if source.timer is not None:
             source.timer.cancel()
         if source is self._managers.get(source.id):
             self.resources.lost(source.id)
         if source.is_current:
             source.is_current = False
-            source.said.clear()
+            source.verdicts.clear()
             node = self._plan.node
             is_dismissed = source.id == LIFECHECK and node.number and not node.lifecheck.is_expected
             if not is_dismissed:
@@ -190,10 +190,10 @@ class HealthRegistry:
     # --- verdicts
 
     def report(self, client: Client, report: Report) -> Reply:
-        """Replace all verdicts of a registered client by the new ones.
+        """Replace all verdicts of a registered client with those in `report`.
 
-        The client may have read a configuration file that was edited since, with other nodes.
-        Verdicts on nodes that are no members are left out; all others count.
+        The client may have read a newer configuration file with different nodes. Verdicts on
+        non-members are ignored, and the others still count.
         """
         source = None if client.channel is None else self._sources.get(client.channel.id)
         if source is None:
@@ -201,23 +201,21 @@ class HealthRegistry:
         if self._is_replaced(source):
             return bad(REPLACED)
         if self._plan.node.name in report.peers:
-            return bad(
-                f"{self._plan.node.name} is this node: what is said of it belongs into `own`"
-            )
+            return bad(f"{self._plan.node.name} is this node: its verdict belongs in `own`")
         if source is self._builtin and self._plan.node.lifecheck.is_expected:
-            # It reports on this node only. An old version that still runs after an upgrade also
-            # judges the others, by heartbeats that they may not send any more.
+            # The built-in lifecheck reports only on this node. An old version still running after
+            # an upgrade also reports on peers, using heartbeats that they may no longer send.
             report = replace(report, peers={})
         node = self._plan.node
         if source is self._builtin and node.number and not node.lifecheck.follows:
-            # A last result of a check that the reload has removed would never be taken back.
+            # The last result of a check that a reload removed would otherwise never be cleared.
             report = replace(report, own=replace(report.own, elsewhere=None))
-        strangers = report.peers.keys() - set(self._names)
-        if strangers:
-            members = {name: said for name, said in report.peers.items() if name in self._names}
+        non_members = report.peers.keys() - set(self._names)
+        if non_members:
+            members = {name: peer for name, peer in report.peers.items() if name in self._names}
             report = replace(report, peers=members)
-        self._note_strangers(source, strangers)
-        reply = ok({"MESSAGE": self._not_counted(strangers)}) if strangers else ok()
+        self._log_non_members(source, non_members)
+        reply = ok({"MESSAGE": self._not_counted(non_members)}) if non_members else ok()
         if source.is_current and report == source.last:
             self._extend(source, report.valid_ms)  # nothing new for the core
             return reply
@@ -229,59 +227,58 @@ class HealthRegistry:
             self.resources.reported(source.id, report.own)
         if not source.is_current:
             self._log.info("lifecheck_reports", source=source.id, pid=client.pid, uid=client.uid)
-        source.said = {name: judgement.verdict for name, judgement in report.peers.items()}
-        source.said[self._plan.node.name] = report.own.verdict
+        source.verdicts = {name: peer.verdict for name, peer in report.peers.items()}
+        source.verdicts[self._plan.node.name] = report.own.verdict
         source.last, source.reason, source.is_current = report, report.own.reason, True
         self.was_started = True
-        self._has_heard_builtin |= source is self._builtin
+        self._has_builtin_reported |= source is self._builtin
         self._extend(source, report.valid_ms)
         return reply
 
-    def _note_strangers(self, source: HealthClient, names: Iterable[str]) -> None:
-        """Log this only when it begins, not at each report."""
-        strangers = frozenset(names)
-        if strangers - source.strangers:
-            why = self._not_counted(strangers)
+    def _log_non_members(self, source: HealthClient, names: Iterable[str]) -> None:
+        """Log verdicts on non-members when they first appear, not on every report."""
+        non_members = frozenset(names)
+        if non_members - source.non_members:
+            why = self._not_counted(non_members)
             self._log.warning("verdicts_not_counted", source=source.id, why=why)
-        source.strangers = strangers
+        source.non_members = non_members
 
-    def _not_counted(self, strangers: Iterable[str]) -> str:
-        """The message about verdicts on `strangers`."""
-        named = ", ".join(sorted(strangers))
+    def _not_counted(self, non_members: Iterable[str]) -> str:
+        named = ", ".join(sorted(non_members))
         members = ", ".join(self._names)
-        return f"what is said of {named} does not count: the members are {members}"
+        return f"verdicts on {named} are ignored: the members are {members}"
 
     def _events(self, source: HealthClient, report: Report) -> list[Event]:
-        own, me = report.own, self._plan.node.name
+        own, local = report.own, self._plan.node.name
         verdict = Verdict(own.verdict)
         events: list[Event] = [
-            LifecheckReported(me, verdict, own.reason, source.id, own.epoch),
+            LifecheckReported(local, verdict, own.reason, source.id, own.epoch),
             StandingReported(source.id, own.handicap, own.veto, own.elsewhere, own.manager.code),
         ]
         events += [
             LifecheckReported(name, Verdict(peer.verdict), peer.reason, source.id)
             for name, peer in report.peers.items()
         ]
-        unsaid = (source.said.keys() & self._names) - report.peers.keys() - {me}
+        omitted = (source.verdicts.keys() & self._names) - report.peers.keys() - {local}
         return events + [
-            LifecheckReported(name, Verdict.UNKNOWN, "not said any more", source.id)
-            for name in sorted(unsaid)
+            LifecheckReported(name, Verdict.UNKNOWN, "no longer reported", source.id)
+            for name in sorted(omitted)
         ]
 
     def _extend(self, source: HealthClient, valid_ms: int) -> None:
         if source.timer is not None:
             source.timer.cancel()
-        why = f"it has said nothing for {valid_ms / 1000:g} s"
+        why = f"it has not reported for {valid_ms / 1000:g} s"
         loop = asyncio.get_running_loop()
-        source.timer = loop.call_later(valid_ms / 1000, self._end, source, why)
+        source.timer = loop.call_later(valid_ms / 1000, self._withdraw, source, why)
 
     def inform(self, client: Client, inform: Inform) -> Reply:
-        """A single verdict. That of a registered client ends with it; any other stays."""
+        """Record one verdict. It persists, unless a registered client sent it and disconnects."""
         if inform.node not in self._names:
             return self._no_node(inform.node)
         if self._inbox.is_crowded:
             return in_transition("too many verdicts at once, try again")
-        reason = inform.message or f"said to be {inform.verdict} by uid {client.uid}"
+        reason = inform.message or f"reported {inform.verdict} by uid {client.uid}"
         source = None if client.channel is None else self._sources.get(client.channel.id)
         if source is not None and self._is_replaced(source):
             return bad(REPLACED)
@@ -298,12 +295,12 @@ class HealthRegistry:
         self._inbox.put_local(LifecheckReported(inform.node, verdict, reason, source_id))
         self.was_started = True
         if source is not None:
-            source.said[inform.node], source.last = inform.verdict, None
+            source.verdicts[inform.node], source.last = inform.verdict, None
             source.is_current = True
-        said = f"{inform.node} is taken to be {inform.verdict}"
+        message = f"{inform.node} is taken to be {inform.verdict}"
         if inform.verdict == "dead" and inform.node != self._plan.node.name:
-            said += " by this node; one voice moves nothing, nodes of quorum weight do"
-        return ok({"MESSAGE": said})
+            message += " by this node; a failover needs the same report from a quorum"
+        return ok({"MESSAGE": message})
 
     @property
     def _names(self) -> list[str]:
@@ -312,39 +309,39 @@ class HealthRegistry:
     def _no_node(self, name: str) -> Reply:
         return bad(f"no node is called {name}; the nodes are: {', '.join(self._names)}")
 
-    # --- questions to the built-in lifecheck
+    # --- requests to the built-in lifecheck
 
     async def refresh(self) -> None:
-        """Ask for the present details. If no answer comes in time, the last ones stay."""
+        """Fetch the built-in lifecheck's check details, keeping the cached ones on a timeout."""
         timeout_s = DETAILS_S if self._details_rid else FIRST_DETAILS_S
-        asked = self._asked.get(self._details_rid)
-        if asked is None:
+        pending = self._pending.get(self._details_rid)
+        if pending is None:
             now_s = asyncio.get_running_loop().time()
             if self._builtin is None or now_s < self._fresh_until_s:
                 return
-            # One question at a time, so that hundreds do not wait for a lifecheck that hangs.
-            self._details_rid, asked = self._ask(self._builtin, "details", {})
-        await asyncio.wait({asked}, timeout=timeout_s)
-        self.is_answering = asked.done()
+            # One request at a time, so that requests do not pile up behind a hung lifecheck.
+            self._details_rid, pending = self._ask(self._builtin, "details", {})
+        await asyncio.wait({pending}, timeout=timeout_s)
+        self.is_answering = pending.done()
 
     async def change(self, verb: str, fields: dict[str, object]) -> Reply:
         """Forward a request to the built-in lifecheck, and return its answer."""
         if self._builtin is None:
             is_missing = self._plan.node.lifecheck.is_expected
             return bad(f"{NOT_RUNNING}, so no check can be changed" if is_missing else NO_CHECK)
-        rid, asked = self._ask(self._builtin, verb, fields)
-        await asyncio.wait({asked}, timeout=CHANGE_S)
-        self._asked.pop(rid, None)
-        if not asked.done():
+        rid, pending = self._ask(self._builtin, verb, fields)
+        await asyncio.wait({pending}, timeout=CHANGE_S)
+        self._pending.pop(rid, None)
+        if not pending.done():
             return timed_out(f"the lifecheck did not answer within {CHANGE_S:g} s")
-        if asked.cancelled():
-            return bad("the lifecheck ended before it answered")
+        if pending.cancelled():
+            return bad("the lifecheck exited before it answered")
         self._fresh_until_s = 0.0
-        answer = asked.result()
+        answer = pending.result()
         return ok(answer.body) if answer.ok else bad(_message(answer))
 
     async def take_over(self, *, accept_loss: bool) -> Reply:
-        """Ask the keeper to let its server lead although rows may be lost."""
+        """Ask the keeper to make its PostgreSQL server eligible even if commits may be lost."""
         keeper = self._managers.get(self.resources.keeper or "")
         if keeper is None:
             return bad("no keeper runs here: this node has no [postgresql], or it has just started")
@@ -368,62 +365,64 @@ class HealthRegistry:
     async def _ask_manager(
         self, manager: HealthClient, verb: str, fields: dict[str, object]
     ) -> Reply:
-        rid, asked = self._ask(manager, verb, fields)
-        await asyncio.wait({asked}, timeout=CHANGE_S)
-        self._asked.pop(rid, None)
-        if not asked.done() or asked.cancelled():
+        rid, pending = self._ask(manager, verb, fields)
+        await asyncio.wait({pending}, timeout=CHANGE_S)
+        self._pending.pop(rid, None)
+        if not pending.done() or pending.cancelled():
             who = "service runner" if manager.id == self.resources.runner else "keeper"
             return timed_out(f"the {who} did not answer within {CHANGE_S:g} s")
-        answer = asked.result()
+        answer = pending.result()
         return ok(answer.body) if answer.ok else bad(_message(answer))
 
     def answer(self, client: Client, answer: Answer) -> Reply:
-        """Pass on the answer to a request; a late one is dropped.
+        """Deliver a client's answer to the request that waits for it, or drop it if late.
 
         A resource manager also sends its part of `status` this way, with request number 0.
         """
         for name, manager in self._managers.items():
             if client.channel is manager.channel:
-                asked = self._asked.pop(answer.rid, None)
+                pending = self._pending.pop(answer.rid, None)
                 if answer.rid == 0:
                     self.resources.status_received(name, answer.body)
-                elif asked is not None and not asked.done():
-                    asked.set_result(answer)
+                elif pending is not None and not pending.done():
+                    pending.set_result(answer)
                 return ok()
         if self._builtin is None or client.channel is not self._builtin.channel:
             return bad("only the built-in lifecheck of this node is asked")
-        asked = self._asked.pop(answer.rid, None)
+        pending = self._pending.pop(answer.rid, None)
         if answer.rid == self._details_rid and answer.ok:
             self.details = answer.body
             self._fresh_until_s = asyncio.get_running_loop().time() + FRESH_S
-        if asked is not None and not asked.done():
-            asked.set_result(answer)
+        if pending is not None and not pending.done():
+            pending.set_result(answer)
         return ok()
 
     def _ask(
         self, source: HealthClient, verb: str, fields: dict[str, object]
     ) -> tuple[int, asyncio.Future[Answer]]:
         self._rid += 1
-        asked: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
-        self._asked[self._rid] = asked
+        pending: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+        self._pending[self._rid] = pending
         head: dict[str, object] = {"event": "request", "rid": self._rid, "verb": verb}
         source.channel.push(NATIVE_PUSH, head | fields)
-        return self._rid, asked
+        return self._rid, pending
 
     # --- for `status`
 
     @property
     def _is_starting(self) -> bool:
-        """True while a missing lifecheck is normal: the guardian starts it after this process."""
-        is_young = clock.now().boot_ns - self._began_ns < START_S * SECOND
-        return self._plan.node.lifecheck.is_expected and is_young and not self._has_heard_builtin
+        """Whether the lifecheck may still be starting, so that its absence is normal."""
+        is_recent = clock.now().boot_ns - self._began_ns < START_S * SECOND
+        return (
+            self._plan.node.lifecheck.is_expected and is_recent and not self._has_builtin_reported
+        )
 
     def health(self) -> LifecheckState:
-        """The state of all this, for `status`."""
+        """Return the state of the lifecheck and the other health sources, for `status`."""
         builtin = self._builtin
         own: tuple[str | None, str] = (None, "")
         if builtin is not None and builtin.is_current:
-            own = builtin.said.get(self._plan.node.name), builtin.reason
+            own = builtin.verdicts.get(self._plan.node.name), builtin.reason
         return LifecheckState(
             details=self.details,
             is_running=builtin is not None,
@@ -436,7 +435,7 @@ class HealthRegistry:
                     "uid": source.uid,
                     "pid": source.pid,
                     "builtin": source is builtin,
-                    "verdicts": dict(source.said),
+                    "verdicts": dict(source.verdicts),
                 }
                 for source in self._sources.values()
                 if source.is_current and source.id != self.resources.runner
@@ -444,27 +443,27 @@ class HealthRegistry:
         )
 
     def warnings(self) -> list[str]:
-        """Sentences about what an operator should look at."""
+        """Return `status` warnings about missing or silent health sources."""
         lifecheck = self._plan.node.lifecheck
         found = []
         if self._is_starting:
             pass
         elif lifecheck.is_expected and self._builtin is None:
-            found.append(f"{NOT_RUNNING}: its checks are not looked at (see the guardian's log)")
+            found.append(f"{NOT_RUNNING}: its checks are not evaluated (see the guardian's log)")
         elif lifecheck.is_expected and self._builtin and not self._builtin.is_current:
-            found.append("the built-in lifecheck has said nothing for too long: see its log")
+            found.append("the built-in lifecheck has not reported for too long: see its log")
         found += self._manager_warnings()
         if lifecheck.method == "external" and not any(
             source.is_current for source in self._sources.values() if source is not self._builtin
         ):
             found.append(
                 "no lifecheck is registered ([lifecheck] method is external): "
-                "nobody watches the health of the nodes, so nothing moves because of it"
+                "node health is not monitored and cannot trigger a failover"
             )
         found += [
-            f"lifecheck {source.id}: {self._not_counted(source.strangers)}"
+            f"lifecheck {source.id}: {self._not_counted(source.non_members)}"
             for source in self._sources.values()
-            if source.is_current and source.strangers
+            if source.is_current and source.non_members
         ]
         return found
 

@@ -1,8 +1,8 @@
-"""Collects the histories of all nodes for `quorumdog why` and `quorumdog history`.
+"""Collects the event histories of all nodes for `quorumdog why` and `quorumdog history`.
 
-This node answers its peers with a page of its own history, and asks them for theirs. A node of an
-earlier version is not asked, because it would close the connection at an unknown message. Pages
-stay compressed here: the reader unpacks and judges them, so the election loses no time.
+Each node serves pages of its own history and requests pages from its peers. Peers that run an
+earlier version are skipped, because they close the connection on an unknown message. Pages stay
+compressed here and the client decodes them, so that the election is not delayed.
 """
 
 import asyncio
@@ -18,18 +18,21 @@ from watchdog.shell.handlers.history_link import HistoryLink
 from watchdog.timing import clock
 
 ANSWER_S: Final = 0.6
-"""How long all nodes have to answer. One that hangs must not keep an operator waiting."""
+"""Timeout for all nodes' replies, so that a hung node does not keep the operator waiting."""
 PIECE: Final = 1024
 """Bytes of each item in `HistoryReply.data`."""
 FAULT_MAX: Final = 200
 SILENT: Final = "it did not answer in time"
 
 Found = dict[str, object]
-"""The answer of one node, as `docs/ipc.md` describes it."""
+"""One node's part of a `history` reply (see docs/ipc.md)."""
 
 
 class HistoryHandler:
-    """`send` sends a message to a peer. `objection` says why a peer cannot be asked, or ""."""
+    """Serves history requests from local clients and from peers.
+
+    `send` sends a message to a peer. `objection` returns why a peer cannot be asked, or "".
+    """
 
     def __init__(
         self,
@@ -47,10 +50,10 @@ class HistoryHandler:
         self._rid = 0
         self._waiting: dict[tuple[str, int], asyncio.Future[Found]] = {}
         self._answering: set[str] = set()
-        """Peers whose question is being answered. Each may have one at a time."""
+        """Peers with a request in progress. Each peer may have only one."""
 
     async def ask(self, wanted: History) -> Reply:
-        """Pages of all nodes, or of the one that is named."""
+        """Return a page of history from every node, or only from `wanted.node`."""
         known = (self._node, *self.peers)
         if wanted.node is not None and wanted.node not in known:
             return bad(f"no node is called {wanted.node}; the nodes are: {', '.join(known)}")
@@ -63,7 +66,7 @@ class HistoryHandler:
         return ok({"schema": 1, "local": self._node, "nodes": answers})
 
     def received(self, peer: str, message: HistoryRequest | HistoryReply) -> None:
-        """A peer asks for our history, or has answered."""
+        """Serve a peer's history request, or deliver its reply to the waiting client."""
         if isinstance(message, HistoryReply):
             future = self._waiting.pop((peer, message.rid), None)
             if future is not None and not future.done():
@@ -81,7 +84,7 @@ class HistoryHandler:
     def _begin(self, name: str, query: HistoryQuery) -> asyncio.Future[Found]:
         future: asyncio.Future[Found] = asyncio.get_running_loop().create_future()
         if name == self._node:
-            # For a reader that goes back page by page, bigger pages are faster.
+            # Larger pages are faster for a client that is paging backwards.
             size = LOCAL_SIZE if query.before else SIZE
             self._link.ask(query._replace(size=size), partial(_settle, future))
         elif fault := self._objection(name):

@@ -1,4 +1,4 @@
-"""The way to the history process, which reads and writes the disk. It never waits."""
+"""Non-blocking client for the history process, which does the disk I/O."""
 
 import asyncio
 import socket
@@ -11,49 +11,52 @@ from watchdog.history.sink import FLAGS
 from watchdog.timing import clock
 
 PATIENCE_S: Final = 0.45
-"""How long an answer may take. The node that has asked us waits a little longer."""
+"""Timeout for a page. It is slightly shorter than the timeout of the requesting node."""
 BUSY: Final = "its disk is too slow to read its history now"
 NOT_THERE: Final = "its process is not running: restart the daemon"
 
-Take = Callable[[HistoryPage | str], None]
-"""Gets the compressed page, or why there is none."""
+PageCallback = Callable[[HistoryPage | str], None]
+"""A callback that receives the compressed page or an error message."""
 
 
 class HistoryLink:
-    """`connection`: None if the guardian is of an earlier version, which keeps no history."""
+    """The connection to the history process.
+
+    `connection` is None under a guardian of an earlier version, which keeps no history.
+    """
 
     def __init__(self, connection: socket.socket | None) -> None:
         self._connection = connection
-        self._no = clock.now_ms()
-        """Number of the last question. Answers to an earlier node process have lower numbers."""
-        self._waiting: dict[int, Take] = {}
+        self._request_id = clock.now_ms()
+        """The last request's ID. Replies meant for a previous node process have lower IDs."""
+        self._waiting: dict[int, PageCallback] = {}
         self.state = ""
-        """Why the last entry could not be written; "" if it was."""
+        """Why the last history entry could not be written, or "" if it was written."""
 
     def open(self) -> None:
-        """Begin to receive, on the running event loop."""
+        """Start receiving on the running event loop."""
         if self._connection is None:
             self.state = NOT_THERE
             return
         self._connection.setblocking(False)
         asyncio.get_running_loop().add_reader(self._connection, self._receive)
-        self.ask(HistoryQuery(size=0), lambda _: None)  # for the state
+        self.ask(HistoryQuery(size=0), lambda _: None)  # the reply sets `state`
 
-    def ask(self, query: HistoryQuery, take: Take) -> None:
-        """Read a page. `take` gets it, or BUSY after PATIENCE_S."""
+    def ask(self, query: HistoryQuery, callback: PageCallback) -> None:
+        """Request a page and pass it to `callback`, or pass BUSY after REPLY_TIMEOUT_S."""
         if self._connection is None:
-            take(self.state)
+            callback(self.state)
             return
-        self._no += 1
+        self._request_id += 1
         try:
             self._connection.send(
-                pack_question(PageRequest(self._no, clock.now_ms(), query)), FLAGS
+                pack_question(PageRequest(self._request_id, clock.now_ms(), query)), FLAGS
             )
         except OSError:
-            take(BUSY)
+            callback(BUSY)
             return
-        self._waiting[self._no] = take
-        asyncio.get_running_loop().call_later(PATIENCE_S, self._settle, self._no, BUSY)
+        self._waiting[self._request_id] = callback
+        asyncio.get_running_loop().call_later(PATIENCE_S, self._settle, self._request_id, BUSY)
 
     def _receive(self) -> None:
         assert self._connection is not None, "a reader without a connection"
@@ -74,6 +77,6 @@ class HistoryLink:
         self._settle(answer.no, answer.fault or answer.page)
 
     def _settle(self, no: int, found: HistoryPage | str) -> None:
-        take = self._waiting.pop(no, None)
-        if take is not None:
-            take(found)
+        callback = self._waiting.pop(no, None)
+        if callback is not None:
+            callback(found)

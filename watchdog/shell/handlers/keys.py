@@ -1,9 +1,9 @@
-"""Carries out the rotation of the authkey, as `core.key_rotation` decides it.
+"""Executes the authkey rotation that `core.key_rotation` decides on.
 
-Each stage is stored, then given to TLS, datagrams and the will, and only then told to the peers.
-No connection is opened again for a new key: a peer proves on the present one that it knows the key.
-When a key ends, every connection without such a proof is closed. The messages about keys never
-reach the core, so they are in no recording.
+Each stage is first stored, then applied to TLS, datagrams and the exit release, and only then
+announced to the peers. Connections are not reopened for a new key: a peer proves on its existing
+connection that it has the key. When a key is retired, every connection without such a proof is
+closed. Key messages never reach the core, so they appear in no recording.
 """
 
 import asyncio
@@ -33,13 +33,13 @@ from watchdog.wire import keyring
 from watchdog.wire.fields import TEXT_SIZE_MAX
 from watchdog.wire.seal import KEY_SIZE
 
-AGAIN_S: Final = 1.0
-"""How often a failed write is repeated, and a waiting rotation looks at the list of members."""
+RETRY_S: Final = 1.0
+"""Interval for retrying a failed write and for rechecking a pending rotation."""
 
 
 @dataclass(slots=True)
 class _Exchange:
-    """What was said about keys on one connection."""
+    """The key messages sent and received on one connection."""
 
     rotates: bool = False
     state: KeyState | None = None
@@ -49,7 +49,7 @@ class _Exchange:
 
 
 class KeyHandler:
-    """Call `apply` before the ports are opened. `run` runs until cancelled."""
+    """Drives key rotation on this node. Call `apply` before opening the ports, then `run`."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class KeyHandler:
         core: Callable[[], CoreStatus],
         log: LogWriter,
     ) -> None:
-        """`rekey` gets the accepted keys for datagrams and wills. `core`: Node.status()."""
+        """`rekey` installs keys for datagrams and the exit release. `core` is Node.status()."""
         self._store = store
         self._peers = peers
         self._send = send
@@ -91,7 +91,7 @@ class KeyHandler:
             self._close_unproven()
 
     async def run(self) -> None:
-        """Follow the peers from stage to stage."""
+        """Advance the rotation as peers report progress, until cancelled."""
         await self._begin()
         while True:
             self._wake.clear()
@@ -99,15 +99,15 @@ class KeyHandler:
                 ring = key_rotation.advanced(self._store.ring, self._members(), self._seen_in_use)
                 if ring != self._store.ring or self._store.fault:
                     await self._change(ring)
-            self._tell()
+            self._announce()
             try:
-                async with asyncio.timeout(AGAIN_S if ring.new or self._store.fault else None):
+                async with asyncio.timeout(RETRY_S if ring.new or self._store.fault else None):
                     await self._wake.wait()
             except TimeoutError:
                 self._log_waiting()
 
     def heard(self, connection: Connection, message: Hello | KeyState | KeyOffer | None) -> None:
-        """A message has come on a link. None: the handshake of a connection is complete."""
+        """Record a peer's key message. None means that the TLS handshake has completed."""
         exchange = self._exchange(connection)
         match message:
             case None:
@@ -127,7 +127,7 @@ class KeyHandler:
         self._wake.set()
 
     def status(self, node: str) -> KeyStatus:
-        """The keys, for `status`. `node` is the name of this node."""
+        """Return the `key` section of `status`. `node` is this node's name."""
         return key_view.view(
             self._store.ring,
             self._members(),
@@ -138,10 +138,10 @@ class KeyHandler:
         )
 
     async def command(self, verb: KeyCommand, uid: int) -> Reply:
-        """Answer a command of an operator."""
+        """Execute an operator's `key rotate`, `key retire` or `key save` request."""
         self._log.info("command_received", command=f"key {verb.action}", uid=uid)
         await self._changing.acquire()
-        # If the client's time ends, the write goes on, and must still take effect.
+        # If the client times out, the write continues and must still take effect.
         return await asyncio.shield(self._command(verb))
 
     # --- commands
@@ -165,9 +165,9 @@ class KeyHandler:
         if why := key_rotation.against_rotating(ring, self._members(), has_quorum=has_quorum):
             return bad(why)
         if ring.new:
-            return ok({"MESSAGE": "a rotation has begun already, and goes on"})
+            return ok({"MESSAGE": "a rotation is already in progress"})
         new = keyring.key_of(secrets.token_bytes(KEY_SIZE), self._store.cluster_id)
-        return await self._order(replace(ring, new=new), "made a new key")
+        return await self._store_and_reply(replace(ring, new=new), "made a new key")
 
     async def _retire(self, *, force: bool) -> Reply:
         ring, core = self._store.ring, self._core()
@@ -179,7 +179,7 @@ class KeyHandler:
         if why := key_rotation.against_retiring(out, weights, need, coordinator, force=force):
             return bad(why)
         text = f"retired the key {self._store.fingerprint(ring.old or ring.used)}"
-        return await self._order(key_rotation.retired(ring), text, locked_out=list(out))
+        return await self._store_and_reply(key_rotation.retired(ring), text, locked_out=list(out))
 
     def _note_saved(self, fingerprint: str) -> Reply:
         used = self._store.ring.used
@@ -189,7 +189,7 @@ class KeyHandler:
         self._wake.set()
         return ok({"MESSAGE": "authkey_file has the key in use"})
 
-    async def _order(self, ring: KeyRing, text: str, **more: object) -> Reply:
+    async def _store_and_reply(self, ring: KeyRing, text: str, **more: object) -> Reply:
         is_stored = await self._change(ring)
         self._wake.set()
         if is_stored:
@@ -203,7 +203,8 @@ class KeyHandler:
         if store.damage:
             self._log.warning("keys_unreadable", why=store.damage)
         if store.ring.retired:
-            # `authkey_file` may have a newer key now. Then older ones must not open the file.
+            # `authkey_file` may now hold a newer key. Rewrite the ring so older keys cannot open
+            # it.
             async with self._changing:
                 await self._change(store.ring)
 
@@ -233,8 +234,8 @@ class KeyHandler:
 
     # --- peers
 
-    def _tell(self) -> None:
-        """Send each peer what it has not got on its present connection."""
+    def _announce(self) -> None:
+        """Send each peer the key state and key offer that it lacks on its current connection."""
         ring, state = self._store.ring, self._state()
         for link in self._peers.links():
             if link.current is None or not link.current.has_sent_hello:
@@ -274,12 +275,12 @@ class KeyHandler:
         offer = None
         if exchange.offer and exchange.offer.after == ring.used.mark:
             offer = keyring.key_of(exchange.offer.key, self._store.cluster_id)
-        # With one key no decision needs the proofs, and `status` comes here often.
+        # With a single key no decision needs the proofs, and `status` calls this often.
         proven = self._proven(link.current) if ring.new or ring.old else frozenset()
         return key_rotation.PeerKeys(link.name, exchange.state, proven=proven, offer=offer)
 
     def _proven(self, connection: Connection) -> frozenset[bytes]:
-        """The marks of the accepted keys for which the peer has sent a proof."""
+        """Return the IDs of the accepted keys for which the peer has sent a valid proof."""
         state = self._exchange(connection).state
         if state is None:
             return frozenset()
@@ -287,8 +288,10 @@ class KeyHandler:
         return frozenset(
             key.mark
             for key in self._store.ring.accepted
-            for given in state.proofs
-            if hmac.compare_digest(given, keyring.proof(key, self._store.cluster_id, public_key))
+            for proof_sent in state.proofs
+            if hmac.compare_digest(
+                proof_sent, keyring.proof(key, self._store.cluster_id, public_key)
+            )
         )
 
     def _is_signed(self, connection: Connection, key: Key) -> bool:

@@ -1,7 +1,8 @@
-"""The list of members that a `quorumdog node` command asks for, and its lines for the file. Pure.
+"""Computes the member list that a `quorumdog node` command requests, and its [nodes] lines.
 
-Rule: a file with these lines gives exactly these seats. A list has only final weights, and the file
-of this node may be outdated. So the tie-breaker is read from the weights: it is the only odd one.
+A configuration file with those lines must yield exactly the same member entries. A stored list has
+only effective weights, and this node's file may be outdated, so the tie-breaker is inferred from
+the weights: it is the only member with an odd weight. This module does no I/O.
 """
 
 import ipaddress
@@ -16,25 +17,25 @@ from watchdog.shell.members import PRIORITY, in_file
 from watchdog.wire.fields import read_name
 
 PGPOOL_PORT: Final = 9999
-"""The default of the file."""
+"""The default `pgpool_port` in the configuration file."""
 
 
 class EditError(Exception):
-    """The change cannot be made. The text says why and what to do."""
+    """The membership change is invalid. The message gives the cause and the remedy."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberTable:
-    """The members as a file has them: the weights do not include the tie-breaker."""
+    """The members as configured, with weights not yet adjusted for the tie-breaker."""
 
     rows: dict[str, MemberEntry]
     tie_breaker: str | None
     left_out: frozenset[str]
-    """Members without a vote, since `form --without`. A file cannot say that."""
+    """Members whose vote `form --without` revoked. A configuration file cannot express this."""
 
     @property
     def seats(self) -> Seats:
-        """The members with their final weights."""
+        """The member entries with their effective weights."""
         return tuple(row._replace(weight=self._weight(row)) for row in self.rows.values())
 
     def _weight(self, row: MemberEntry) -> int:
@@ -46,27 +47,31 @@ class MemberTable:
 
 
 def table_of(seats: Seats, plan: Plan) -> MemberTable:
-    """The table that gives `seats`. A member that was left out has its weight of the file."""
-    filed = {member.name: member.weight for member in in_file(plan)}
-    least = min(seat.weight for seat in seats if seat.weight)
-    weights = {seat.name: seat.weight or filed.get(seat.name, least) for seat in seats}
-    if least > 1 and not any(weight > 1 for weight in filed.values()):
-        weights = {seat.name: seat.weight or 2 for seat in seats}  # the file lacks the tie-breaker
+    """Convert member entries to a table. A member without a vote gets its configured weight."""
+    configured = {member.name: member.weight for member in in_file(plan)}
+    least = min(entry.weight for entry in seats if entry.weight)
+    weights = {entry.name: entry.weight or configured.get(entry.name, least) for entry in seats}
+    if least > 1 and not any(weight > 1 for weight in configured.values()):
+        weights = {
+            entry.name: entry.weight or 2 for entry in seats
+        }  # the file lacks the tie-breaker
     odd = [name for name, weight in weights.items() if weight % 2]
     tie_breaker = odd[0] if len(odd) == 1 and weights[odd[0]] > 1 else None
     unit = 1 if tie_breaker is None else 2
-    rows = {seat.name: seat._replace(weight=weights[seat.name] // unit) for seat in seats}
-    return MemberTable(rows, tie_breaker, frozenset(seat.name for seat in seats if not seat.weight))
+    rows = {entry.name: entry._replace(weight=weights[entry.name] // unit) for entry in seats}
+    return MemberTable(
+        rows, tie_breaker, frozenset(entry.name for entry in seats if not entry.weight)
+    )
 
 
 def edited(table: MemberTable, change: ChangeMembers, plan: Plan) -> MemberTable:
-    """The table after the change. New machines are `joining`. Raises EditError."""
+    """Return `table` with `change` applied and new machines marked `joining`. Raises EditError."""
     rows = dict(table.rows)
     for name in change.remove:
-        _need_member(name, rows)
+        _require_member(name, rows)
         del rows[name]
     for name, text in change.replace.items():
-        _need_member(name, rows)
+        _require_member(name, rows)
         address = _address(name, text, table.rows | rows, plan)
         if address == rows[name].address and name not in table.left_out:
             raise EditError(
@@ -75,34 +80,36 @@ def edited(table: MemberTable, change: ChangeMembers, plan: Plan) -> MemberTable
             )
         rows[name] = rows[name]._replace(address=address, joining=True)
     for name, text in change.add.items():
-        _need_new_name(name, table.rows)
+        _require_new_name(name, table.rows)
         address = _address(name, text, table.rows | rows, plan)
         rows[name] = MemberEntry(name, address, plan.node.port, 1, change.witness, joining=True)
     if not rows:
-        raise EditError("the last member cannot be removed; to end the cluster, stop its service")
+        raise EditError(
+            "the last member cannot be removed; to shut the cluster down, stop its service"
+        )
     tie_breaker = table.tie_breaker if table.tie_breaker in rows else None
     if change.tie_breaker is not None:
-        _need_member(change.tie_breaker, rows)
+        _require_member(change.tie_breaker, rows)
         tie_breaker = change.tie_breaker
-    made = MemberTable(rows, tie_breaker, table.left_out - {*change.replace, *change.remove})
-    if made == table:
+    result = MemberTable(rows, tie_breaker, table.left_out - {*change.replace, *change.remove})
+    if result == table:
         raise EditError(f"{tie_breaker} is the tie-breaker already")
-    if objection := objection_to(made.seats):
+    if objection := objection_to(result.seats):
         raise EditError(objection)
-    return made
+    return result
 
 
 def lines(table: MemberTable, plan: Plan) -> list[str]:
-    """The lines of [nodes], with the other options that the file of this node has for them."""
+    """Return the [nodes] lines for `table`, keeping other options from the local configuration."""
     known = {member.name: member for member in in_file(plan)}
     return [_line(row, known.get(name)) for name, row in table.rows.items()]
 
 
 def remarks(table: MemberTable) -> Iterator[str]:
-    """What is safe about these members, but probably not intended."""
-    voters = [seat for seat in table.seats if seat.weight]
-    total = sum(seat.weight for seat in voters)
-    leading = [seat.name for seat in voters if not seat.witness]
+    """Yield warnings about a member list that is safe but probably unintended."""
+    voters = [entry for entry in table.seats if entry.weight]
+    total = sum(entry.weight for entry in voters)
+    leading = [entry.name for entry in voters if not entry.witness]
     witness = "Add a witness (`quorumdog node add NAME=ADDRESS --witness`)"
     tie = f"{witness}, or let one node decide a tie (`quorumdog node tie-breaker {leading[0]}`)"
     if len(leading) == 1:
@@ -110,7 +117,7 @@ def remarks(table: MemberTable) -> Iterator[str]:
     if len(voters) == 2 and voters[0].weight == voters[1].weight:
         yield f"2 voters are an even number: if either one fails, no node holds the VIP. {tie}"
     elif len(voters) == 2:
-        heavy = max(voters, key=lambda seat: seat.weight).name
+        heavy = max(voters, key=lambda entry: entry.weight).name
         yield f"2 voters are an even number: if {heavy} fails, no node holds the VIP. {witness}"
     elif len(voters) % 2 == 0:
         even = f"{len(voters)} voters are an even number"
@@ -134,12 +141,12 @@ def _line(row: MemberEntry, known: MemberPlan | None) -> str:
     return f"{key} = {{ {', '.join(options)} }}"
 
 
-def _need_member(name: str, rows: Mapping[str, MemberEntry]) -> None:
+def _require_member(name: str, rows: Mapping[str, MemberEntry]) -> None:
     if name not in rows:
         raise EditError(f"no member is called {name}; the members are: {', '.join(rows)}")
 
 
-def _need_new_name(name: str, rows: Mapping[str, MemberEntry]) -> None:
+def _require_new_name(name: str, rows: Mapping[str, MemberEntry]) -> None:
     try:
         read_name(name)
     except ValueError as error:
@@ -152,19 +159,19 @@ def _need_new_name(name: str, rows: Mapping[str, MemberEntry]) -> None:
 
 
 def _address(name: str, text: str, rows: Mapping[str, MemberEntry], plan: Plan) -> str:
-    """The short form of an address that the file would accept for this node, too."""
+    """Validate a member's address by the configuration's rules and return its canonical form."""
     own = ipaddress.ip_address(plan.node.address)
     try:
         address = ipaddress.ip_address(text)
     except ValueError:
-        way = f"write it like {own}, without port or prefix length; names are not resolved"
-        raise EditError(f"{text!r} is no IP address: {way}") from None
+        advice = f"write it like {own}, without port or prefix length; names are not resolved"
+        raise EditError(f"{text!r} is not an IP address: {advice}") from None
     if address.version != own.version or getattr(address, "ipv4_mapped", None):
-        raise EditError(f"{text} is no IPv{own.version} address, and the members use only those")
-    is_of_link = address.version == 6 and (address.is_link_local or "%" in text)
-    is_of_many = address.is_multicast or address.is_unspecified or text == "255.255.255.255"
-    if is_of_link or is_of_many or address.is_loopback != own.is_loopback:
-        raise EditError(f"the members cannot dial {text}: write the address of {name}'s interface")
+        raise EditError(f"{text} is not an IPv{own.version} address, unlike those of the members")
+    is_link_local = address.version == 6 and (address.is_link_local or "%" in text)
+    is_not_unicast = address.is_multicast or address.is_unspecified or text == "255.255.255.255"
+    if is_link_local or is_not_unicast or address.is_loopback != own.is_loopback:
+        raise EditError(f"the members cannot reach {text}: write the address of {name}'s interface")
     short = address.compressed
     if any(vip.address == short for vip in plan.vips):
         raise EditError(f"{short} is a VIP, which moves: write the machine's own address")

@@ -1,7 +1,7 @@
-"""Prepares a change of the members from the request and the core's status. Pure.
+"""Prepares a membership change from a request and the core's status, without I/O.
 
-The coordinator checks the change again, and decides. The checks here let a client refuse a change
-before it moves the VIPs for it, and they are the answer to a dry run.
+The coordinator validates the change again and decides. The checks here answer a dry run, so that a
+client does not move the VIPs for a change that would be refused.
 """
 
 from collections.abc import Mapping
@@ -23,17 +23,17 @@ class PreparedChange(NamedTuple):
 
 
 def prepare(verb: ChangeMembers, plan: Plan, core: CoreStatus) -> PreparedChange:
-    """`core` is Node.status(). Raises EditError."""
+    """Validate a membership request against `core`, which is Node.status(). Raises EditError."""
     membership = core["membership"]
     if membership["standing"] in ("leaving", "removed"):
-        raise EditError("this machine is no member of the cluster: run the command on a member")
-    _need_coordinator(core)
+        raise EditError("this machine is not a member of the cluster: run the command on a member")
+    _require_coordinator(core)
     base = tuple(MemberEntry(**row) for row in membership["seats"])
     before = table_of(base, plan)
     table = edited(before, verb, plan)
-    _need_quorum_of(table.seats, core)
+    _require_quorum_of(table.seats, core)
     body: dict[str, object] = {
-        "seats": [seat._asdict() for seat in table.seats],
+        "seats": [entry._asdict() for entry in table.seats],
         "lines": lines(table, plan),
         "tie_breaker": table.tie_breaker,
         "tie_breaker_before": before.tie_breaker,
@@ -44,41 +44,43 @@ def prepare(verb: ChangeMembers, plan: Plan, core: CoreStatus) -> PreparedChange
     return PreparedChange(MemberChange(base, table.seats), body)
 
 
-def _need_coordinator(core: CoreStatus) -> None:
+def _require_coordinator(core: CoreStatus) -> None:
     if not core["quorum"]["ok"]:
         raise EditError(
             "this node has no quorum, and only a quorum can change the members. Run the command on "
-            "a node that has one, or start the missing nodes. If they are lost for good, see "
+            "a node that has one, or start the missing nodes. If they are permanently lost, see "
             "`quorumdog form --help`"
         )
     if core["coordinator"] is None:
-        raise EditError("no coordinator can make the change now: `quorumdog status` says why")
+        raise EditError("no coordinator can make the change now: `quorumdog status` shows why")
 
 
-def _need_quorum_of(seats: Seats, core: CoreStatus) -> None:
+def _require_quorum_of(seats: Seats, core: CoreStatus) -> None:
     votes = dict(votes_of(seats))
     reachable = {row["name"] for row in core["nodes"] if row["reachable"]}
     if not Weights(votes).has_quorum(reachable):
-        away = ", ".join(name for name in votes if name not in reachable)
+        unreachable = ", ".join(name for name in votes if name not in reachable)
         raise EditError(
-            f"the members that stay would have no quorum, because {away} cannot be reached. "
-            f"Start or remove {away} first"
+            f"the members that stay would have no quorum, because {unreachable} cannot be reached. "
+            f"Start or remove {unreachable} first"
         )
 
 
 def _successor(seats: Seats, core: CoreStatus) -> str | None:
-    """The node that must take over first; None if the coordinator stays."""
-    staying = {seat.name for seat in seats if seat.weight and not (seat.joining or seat.witness)}
+    """Return the node that must take over before the change, or None if the coordinator stays."""
+    staying = {
+        entry.name for entry in seats if entry.weight and not (entry.joining or entry.witness)
+    }
     if core["coordinator"] in staying:
         return None
-    rows = [row for row in core["nodes"] if row["name"] in staying and _may_follow(row)]
+    rows = [row for row in core["nodes"] if row["name"] in staying and _may_take_over(row)]
     if not rows:
         raise EditError(
             f"{core['coordinator']} is the coordinator, and no member that stays can take over "
-            "now: `quorumdog status` says why"
+            "now: `quorumdog status` shows why"
         )
     return str(max(rows, key=lambda row: (not row["vetoed"], row["priority"]))["name"])
 
 
-def _may_follow(row: Mapping[str, Any]) -> bool:
+def _may_take_over(row: Mapping[str, Any]) -> bool:
     return bool(row["reachable"] and (row["eligible"] or row.get("heir")))

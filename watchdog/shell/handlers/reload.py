@@ -1,7 +1,8 @@
-"""Passes requests for a reload to the guardian, and keeps the last outcome.
+"""Forwards reload requests to the guardian and keeps the last outcome.
 
-A request is answered by the first reload that began after it: an earlier one may have read the file
-before the operator saved it. The desk also logs which peers run another configuration.
+A request is answered by the first reload that began after it, because an earlier one may have read
+the configuration file before the operator saved it. This module also logs which peers run a
+different configuration.
 """
 
 import asyncio
@@ -17,18 +18,18 @@ from watchdog.shell.monitors.hook_digests import HOOK
 from watchdog.timing import clock
 
 EARLIER: Final = (
-    "the main process of the daemon is of an earlier version, which cannot reload; nothing was "
-    "changed. Restart the daemon, one node after the other, standbys first"
+    "the main process of the daemon is an earlier version that cannot reload; nothing was "
+    "changed. Restart the daemons one at a time, standbys first"
 )
-LOOK_S: Final = 5.0
+POLL_S: Final = 5.0
 STEP_S: Final = 0.01
-"""Lets the election take its step with the new digests before they are compared."""
+"""Delay that lets the core process the new configuration digests before they are compared."""
 SHOWN: Final = ("at", "by", "ok", "changes", "restart", "faults")
-"""The fields of an outcome that `status` has."""
+"""The fields of a reload outcome that `status` shows."""
 
 
 class ReloadHandler:
-    """`plan()`: the present plan. `core()`: Node.status()."""
+    """Handles `reload` requests. `plan` returns the current plan; `core` is Node.status()."""
 
     def __init__(
         self,
@@ -44,14 +45,14 @@ class ReloadHandler:
         self._waiting: dict[asyncio.Future[dict[str, Any]], tuple[bool, int]] = {}
         self._logged: dict[str, list[str]] = {}
         self.last: dict[str, Any] | None = None
-        """How the last reload has ended; None if there was none since the daemon started."""
+        """The outcome of the last reload, or None if there has been none."""
         self.has_gate = False
-        """The guardian had a kernel gate after the last reload. The first VIP brings one."""
+        """Whether the guardian had an nftables gate after the last reload (needs a VIP)."""
         if feed is not None:
-            feed.on_outcome = self._ended
+            feed.on_outcome = self._on_outcome
 
     async def ask(self, client: Client, request: Reload) -> Reply:
-        """Answer the verb `reload`."""
+        """Ask the guardian to reload, and reply with the outcome."""
         node = self._plan().node
         if self._feed is None:
             return bad(EARLIER)
@@ -60,13 +61,13 @@ class ReloadHandler:
         about: dict[str, object] = {"node": node.name, "file": node.file}
         if request.file not in (None, node.file):
             return ok(about)
-        ended: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
-        self._waiting[ended] = request.dry_run, clock.now().boot_ns
+        finished: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
+        self._waiting[finished] = request.dry_run, clock.now().boot_ns
         self._feed.notify(DRY_RUN if request.dry_run else RELOAD, client.uid)
         try:
-            outcome = await ended
+            outcome = await finished
         finally:
-            del self._waiting[ended]
+            del self._waiting[finished]
         await asyncio.sleep(STEP_S)
         self._log_differences()
         differing = {name: tables for name, tables in self._tables().items() if tables}
@@ -78,30 +79,30 @@ class ReloadHandler:
         )
 
     async def run(self) -> None:
-        """Log when a peer begins or ceases to run another configuration, until cancelled."""
+        """Log when a peer's configuration starts or stops differing, until cancelled."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
             self._log_differences()
 
     def warnings(self) -> Iterator[str]:
-        """Sentences about what an operator should look at."""
+        """Yield `status` warnings about a failed reload or changes that need a restart."""
         if self.last is None:
             return
         if not self.last["ok"]:
-            fault = self.last["faults"][0].partition("\n")[0]
-            yield f"the last reload has failed, so the daemon runs as before it: {fault}"
+            error = self.last["faults"][0].partition("\n")[0]
+            yield f"the last reload has failed, so the daemon runs as before it: {error}"
         if self.last["restart"]:
             options = "; ".join(self.last["restart"])
             yield f"these changes of the file need a restart, standbys first: {options}"
 
-    def _ended(self, outcome: dict[str, Any]) -> None:
+    def _on_outcome(self, outcome: dict[str, Any]) -> None:
         self.has_gate = outcome.get("has_gate", False)
         if not outcome["dry_run"]:
             self.last = {key: outcome[key] for key in SHOWN} | {"faults": outcome["public_faults"]}
-        for ended, (is_dry, asked_ns) in self._waiting.items():
+        for finished, (is_dry, asked_ns) in self._waiting.items():
             is_answer = is_dry == outcome["dry_run"] and asked_ns <= outcome["began_ns"]
-            if is_answer and not ended.done():
-                ended.set_result(outcome)
+            if is_answer and not finished.done():
+                finished.set_result(outcome)
 
     def _notices(self, outcome: Mapping[str, Any]) -> Iterator[str]:
         if not outcome["ok"]:
@@ -115,7 +116,7 @@ class ReloadHandler:
             )
 
     def _tables(self) -> dict[str, list[str]]:
-        """For each peer that is heard: the tables in which it differs from this node."""
+        """Return the configuration tables in which each reachable peer differs from this node."""
         return {
             row["name"]: [name for name in row["config_differs"] if not name.startswith(HOOK)]
             for row in self._core()["nodes"]

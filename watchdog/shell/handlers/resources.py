@@ -42,7 +42,7 @@ class ResourceRegistry:
         self._inbox = inbox
         self.keeper = KEEPER if node.postgresql else None
         self.runner = (RUNNER if self.keeper else KEEPER) if node.has_runner else None
-        """The names under which they register; None if this node has no such manager."""
+        """The client names of the keeper and the runner; None if this node lacks that manager."""
         self.server: dict[str, object] = {}
         """The keeper's part of `status`."""
         self.services: object = None

@@ -1,7 +1,7 @@
-"""Registered clients, which are informed at once when the node list changes.
+"""Pushes changes of the node list to registered clients.
 
-Without clients nothing is compared, and the node list is built only after a change. `push` never
-waits; the server deals with slow readers.
+Nothing is compared while there are no clients, and the node list is built only after a change.
+`push` never blocks; the IPC server handles slow readers.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -17,23 +17,23 @@ NO_EPOCH: Final = 0
 
 
 class Subscribers:
-    """The registered clients, and the state that they know."""
+    """The registered clients, and the state last pushed to them."""
 
     def __init__(
         self,
-        glance: Callable[[], StatusSummary],
+        summary: Callable[[], StatusSummary],
         listing: Callable[[], dict[str, object]],
         cluster_view: Callable[[str], ClusterView],
     ) -> None:
-        """`listing` builds the whole node list. `glance` is a small extract, to notice a change.
+        """`listing` builds the full node list; `summary` is a cheap extract to detect changes.
 
-        `cluster_view` returns the view for the resource manager of a name.
+        `cluster_view` returns the view for the resource manager with the given name.
         """
-        self._glance = glance
+        self._summary = summary
         self._listing = listing
         self._cluster_view = cluster_view
         self._managers: dict[int, tuple[str, ClusterView | None]] = {}
-        """By channel number: the manager's name, and the view that it was sent last."""
+        """Maps a channel ID to the manager's name and the view last sent to it."""
         self._channels: dict[int, Channel] = {}
         self._natives: set[int] = set()
         self._last: StatusSummary | None = None
@@ -43,20 +43,19 @@ class Subscribers:
         return len(self._channels)
 
     def add(self, channel: Channel, *, native: bool, source: str = "") -> dict[str, object]:
-        """Add a client, and return the node list for it. A native one also gets the armed epoch."""
+        """Add a client and return the node list. A native client is also sent the armed epoch."""
         if not self._channels:
-            self._last = self._glance()
+            self._last = self._summary()
         self._channels[channel.id] = channel
         if native:
             self._natives.add(channel.id)
-            channel.push(NATIVE_PUSH, _armed(self._glance().armed_epoch))
+            channel.push(NATIVE_PUSH, _armed(self._summary().armed_epoch))
         if source in (KEEPER, RUNNER):
             self._managers[channel.id] = source, None
             self._update_managers()
         return self._listing()
 
     def remove(self, channel: Channel) -> None:
-        """The client has gone."""
         self._channels.pop(channel.id, None)
         self._natives.discard(channel.id)
         self._managers.pop(channel.id, None)
@@ -69,12 +68,12 @@ class Subscribers:
         self._managers = {number: (name, None) for number, (name, _) in self._managers.items()}
         self._update_managers()
 
-    def look(self) -> None:
-        """Inform all clients of what has changed since the last call. Call it after each step."""
+    def notify(self) -> None:
+        """Push everything that changed since the last call. Call this after each core step."""
         if not self._channels:
             return
         self._update_managers()
-        old, new = self._last, self._glance()
+        old, new = self._last, self._summary()
         if old is None or old == new:
             return
         self._last = new
@@ -99,7 +98,7 @@ class Subscribers:
 
 
 def changes(old: StatusSummary, new: StatusSummary) -> Iterator[str]:
-    """The names of the changes. Each one is sent with the same node list."""
+    """Yield the name of each push event that the change from `old` to `new` causes."""
     if old.coordinator != new.coordinator:
         yield "coordinator"
     if old.is_on != new.is_on:

@@ -1,7 +1,7 @@
-"""Reads the hook files now and then, because they should be the same on every node.
+"""Periodically hashes the hook files, so that nodes can detect differences between them.
 
-A file may be on a disk that hangs, so the reading is done in a thread, one at a time. A hook that
-only root can read is compared as it was at the start of the daemon.
+A hook may be on a hung disk, so the files are read in a thread, and at most one such thread runs.
+For a hook that only root can read, the digest from daemon start-up is used.
 """
 
 import asyncio
@@ -15,13 +15,13 @@ from watchdog.plan.model import Plan
 from watchdog.shell.inbox import Inbox
 from watchdog.system import executables
 
-LOOK_S: Final = 30.0
+POLL_S: Final = 30.0
 HOOK: Final = "hook."
 """Prefix of a hook's name among the digests of the configuration."""
 
 
 def hooks_of(plan: Plan) -> dict[str, tuple[str, ...]]:
-    """The command of each hook that this node may run. On a witness that is only `state_change`."""
+    """Return the command of each hook that this node may run (only `state_change` on a witness)."""
     hooks = {"state_change": plan.hooks.state_change}
     if not plan.node.is_witness:
         hooks["escalation"] = plan.hooks.escalation
@@ -30,25 +30,28 @@ def hooks_of(plan: Plan) -> dict[str, tuple[str, ...]]:
 
 
 class HookDigests:
-    """Puts HooksSeen into the inbox at each change. `given`: the digests read at the start."""
+    """Posts HooksSeen to the inbox whenever the digest of a hook file changes.
+
+    `initial` holds the digests computed at start-up.
+    """
 
     def __init__(
-        self, hooks: Mapping[str, tuple[str, ...]], given: Mapping[str, bytes], inbox: Inbox
+        self, hooks: Mapping[str, tuple[str, ...]], initial: Mapping[str, bytes], inbox: Inbox
     ) -> None:
         self._hooks = hooks
-        self._given = given
+        self._initial = initial
         self._inbox = inbox
         self._last: HooksSeen | None = None
         self._changed = asyncio.Event()
 
-    def change(self, hooks: Mapping[str, tuple[str, ...]], given: Mapping[str, bytes]) -> None:
-        """Go on with the hooks of a reload, whose digests were read just now."""
-        self._hooks, self._given = hooks, given
-        self._seen(HooksSeen(tuple((HOOK + n, given[n]) for n in hooks if given.get(n))))
+    def change(self, hooks: Mapping[str, tuple[str, ...]], initial: Mapping[str, bytes]) -> None:
+        """Switch to the hooks of a reloaded configuration, with their freshly computed digests."""
+        self._hooks, self._initial = hooks, initial
+        self._publish(HooksSeen(tuple((HOOK + n, initial[n]) for n in hooks if initial.get(n))))
         self._changed.set()
 
     async def run(self) -> None:
-        """Read the files every LOOK_S until cancelled."""
+        """Hash the hook files every POLL_S seconds until cancelled."""
         loop = asyncio.get_running_loop()
         thread: threading.Thread | None = None
         while True:
@@ -60,24 +63,23 @@ class HookDigests:
                     target=self._work, args=(loop,), name="hooks", daemon=True
                 )
                 thread.start()
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
-    def look(self) -> HooksSeen:
-        """The present digests of the hooks."""
+    def poll(self) -> HooksSeen:
+        """Read the hook files and return their digests. This may block."""
         seen = {
-            name: executables.mark(argv) or self._given.get(name, b"")
+            name: executables.mark(argv) or self._initial.get(name, b"")
             for name, argv in self._hooks.items()
         }
         return HooksSeen(tuple((HOOK + name, mark) for name, mark in seen.items() if mark))
 
     def _work(self, loop: asyncio.AbstractEventLoop) -> None:
-        seen = self.look()
-        with contextlib.suppress(
-            RuntimeError
-        ):  # the loop was closed while this thread waited for a disk
-            loop.call_soon_threadsafe(self._seen, seen)
+        seen = self.poll()
+        # The loop may have been closed while this thread waited for a slow disk.
+        with contextlib.suppress(RuntimeError):
+            loop.call_soon_threadsafe(self._publish, seen)
 
-    def _seen(self, seen: HooksSeen) -> None:
+    def _publish(self, seen: HooksSeen) -> None:
         if seen != self._last:
             self._last = seen
             self._inbox.put_local(seen)

@@ -1,9 +1,9 @@
-"""Which interfaces are up, and their addresses, from the kernel's messages.
+"""Tracks the state and addresses of network interfaces by parsing rtnetlink messages.
 
-Pure: bytes in, state out. Unknown messages and attributes are skipped (rtnetlink(7),
-linux/if_link.h, linux/if_addr.h). The state is complete when both lists, links and addresses, have
-ended without an error. Each list has a number, which its answers contain, so the end of another one
-does not count. After an error create a new object.
+This module does no I/O. Unknown messages and attributes are skipped (rtnetlink(7), linux/if_link.h,
+linux/if_addr.h). The state is complete once the link dump and the address dump have both finished
+without error. Replies are matched to their dump by sequence number. After an error, create a new
+`Interfaces`.
 """
 
 import socket
@@ -36,7 +36,7 @@ _IFF_RUNNING: Final = 0x40
 
 
 class RtnetlinkType(IntEnum):
-    """The message types that are used."""
+    """The rtnetlink message types that this module uses."""
 
     ERROR = 2
     DONE = 3
@@ -49,7 +49,7 @@ class RtnetlinkType(IntEnum):
 
 
 def dump_request(kind: RtnetlinkType, seq: int) -> bytes:
-    """Ask for all links or all addresses."""
+    """Return a netlink request that dumps all links or all addresses."""
     return request(kind, NLM_F_DUMP, seq, bytes(LINK.size))
 
 
@@ -60,68 +60,68 @@ _SIZES: Final[dict[int, int]] = {
     RtnetlinkType.NEW_ADDRESS: ADDRESS.size,
     RtnetlinkType.DELETE_ADDRESS: ADDRESS.size,
 }
-"""Smallest size of each body in bytes. Shorter ones are skipped."""
+"""Minimum body size in bytes for each message type. Shorter messages are skipped."""
 
 
-class _Held(NamedTuple):
-    """One entry of an interface.
+class _AddressEntry(NamedTuple):
+    """One address assigned to an interface.
 
-    The same address may be there twice, with different prefix lengths or far ends. Each entry is
-    removed separately.
+    An interface may have the same address twice, with different prefix lengths or peer addresses.
+    Each entry is removed separately.
     """
 
     interface: int
     address: str
     prefix: int
-    far_end: bytes
+    peer: bytes
 
 
 class Interfaces:
-    """The state of this machine's interfaces. `feed` it all data of the socket."""
+    """The state of this host's interfaces, built from the rtnetlink data passed to `feed`."""
 
     def __init__(self) -> None:
         self._names: dict[int, str] = {}
         self._flags: dict[int, int] = {}
         self._macs: dict[tuple[int, int], bytes] = {}
-        """(interface, kind of attribute) -> address: the present one, and that of the card."""
-        self._addresses: dict[_Held, bool] = {}
-        """Entry -> True if the kernel does not use it, because another machine has it too."""
+        """Maps (interface index, attribute type) to the current or the permanent MAC address."""
+        self._addresses: dict[_AddressEntry, bool] = {}
+        """Maps each address to whether it failed duplicate address detection."""
         self.done = 0
-        """Number of finished lists."""
+        """The number of completed netlink dumps."""
         self.has_failed = False
-        """True if a list was refused, or changed meanwhile: this object stays incomplete."""
+        """Whether a dump failed or was interrupted, which leaves the state incomplete."""
 
     @property
-    def is_whole(self) -> bool:
-        """True if links and addresses are complete. Nothing can be judged before."""
+    def is_complete(self) -> bool:
+        """Whether both dumps have finished. The state must not be evaluated before that."""
         return self.done == len(_DUMPS)
 
-    def question(self) -> bytes:
-        """The request for the next list. Send it once, and again after each finished list."""
+    def next_request(self) -> bytes:
+        """Return the request for the next dump. Send it at the start and after each dump."""
         return dump_request(_DUMPS[self.done], self._seq)
 
     @property
     def _seq(self) -> int:
-        """Number of the present list. 0 is for changes that the kernel reports by itself."""
+        """The current dump's sequence number. The kernel uses 0 for notifications."""
         return self.done + 1
 
     def feed(self, data: bytes) -> None:
         """Process one datagram of netlink messages."""
         try:
             for message in messages(data):
-                self._take(message)
+                self._handle(message)
         except OSError:
             self.has_failed = True
 
-    def _take(self, message: NetlinkMessage) -> None:
+    def _handle(self, message: NetlinkMessage) -> None:
         kind, flags, seq, body = message
-        if seq == self._seq and not self.is_whole:
-            self._follow(kind, flags, body)
+        if seq == self._seq and not self.is_complete:
+            self._track_dump(kind, flags, body)
         if len(body) < _SIZES.get(kind, 0):
             return
         match kind:
             case RtnetlinkType.NEW_LINK:
-                self._take_link(body)
+                self._update_link(body)
             case RtnetlinkType.DELETE_LINK:
                 self._drop_link(body)
             case RtnetlinkType.NEW_ADDRESS:
@@ -132,8 +132,8 @@ class Interfaces:
             case _:
                 pass
 
-    def _follow(self, kind: int, flags: int, body: bytes) -> None:
-        """Follow the present list. Its end also contains an error number."""
+    def _track_dump(self, kind: int, flags: int, body: bytes) -> None:
+        """Track the completion or failure of the current dump from one of its messages."""
         is_end = kind in {RtnetlinkType.DONE, RtnetlinkType.ERROR}
         has_code = is_end and len(body) >= ERROR.size and ERROR.unpack_from(body)[0] != 0
         if has_code or flags & NLM_F_DUMP_INTR:
@@ -142,27 +142,29 @@ class Interfaces:
             self.done += 1
 
     def has(self, index: int, address: str) -> bool:
-        """True if that interface has the address."""
-        return any(held[:2] == (index, address) for held in self._addresses)
+        """Return whether the interface with this index has `address`."""
+        return any(entry[:2] == (index, address) for entry in self._addresses)
 
-    def judge(self, address: str) -> tuple[bool, str]:
-        """True if `address` is on an interface that is up and has a carrier; and why, as text."""
+    def check_address(self, address: str) -> tuple[bool, str]:
+        """Return whether `address` is on an interface that is up with a carrier, and the reason."""
         entries = self._addresses.items()
-        found = [(held, is_duplicate) for held, is_duplicate in entries if held.address == address]
+        found = [
+            (entry, is_duplicate) for entry, is_duplicate in entries if entry.address == address
+        ]
         if not found:
             return False, f"no interface has the address {address}"
-        holders = [held.interface for held, is_duplicate in found if not is_duplicate]
+        holders = [entry.interface for entry, is_duplicate in found if not is_duplicate]
         if not holders:
             return False, f"another machine has the address {address}, too (dadfailed)"
         for index in holders:
-            if not self.link_fault(index):
+            if not self.link_problem(index):
                 return True, f"{self._name(index)} has {address} and is up"
         return False, f"{self._name(holders[0])} is down or has no carrier"
 
-    def link_fault(self, index: int) -> str:
-        """Why an interface cannot be used; "" if it can.
+    def link_problem(self, index: int) -> str:
+        """Return why the interface is unusable, or "" if it is usable.
 
-        An unknown state, as of a dummy interface, is no fault.
+        An unknown operational state, as on a dummy interface, counts as usable.
         """
         flags = self._flags.get(index, 0)
         if not flags & _IFF_UP:
@@ -171,13 +173,13 @@ class Interfaces:
 
     @property
     def macs(self) -> set[bytes]:
-        """All Ethernet addresses of this machine. A port of a bond has two."""
+        """All MAC addresses of this host, including the permanent addresses of bond ports."""
         return {mac for mac in self._macs.values() if len(mac) == _MAC_SIZE and any(mac)}
 
     def _name(self, index: int) -> str:
         return self._names.get(index, f"interface {index}")
 
-    def _take_link(self, body: bytes) -> None:
+    def _update_link(self, body: bytes) -> None:
         family, _, index, flags, _ = LINK.unpack_from(body)
         if family != socket.AF_UNSPEC:
             return  # the message of a bridge port has no name, and is not about the carrier
@@ -196,16 +198,16 @@ class Interfaces:
         for number in _ADDRESSES:
             self._macs.pop((index, number), None)
         self._names.pop(index, None)
-        for held in [held for held in self._addresses if held.interface == index]:
-            del self._addresses[held]
+        for entry in [entry for entry in self._addresses if entry.interface == index]:
+            del self._addresses[entry]
 
 
-def _address(body: bytes) -> _Held:
-    """The entry in a message. A point-to-point link has two addresses; IFA_LOCAL is ours."""
+def _address(body: bytes) -> _AddressEntry:
+    """Parse an address message. On a point-to-point link, IFA_LOCAL is the local end."""
     family, prefix, _, _, index = ADDRESS.unpack_from(body)
     values = dict(attributes(body[ADDRESS.size :]))
-    far_end = values.get(IFA_ADDRESS) or b""
-    packed = values.get(IFA_LOCAL) or far_end
+    peer = values.get(IFA_ADDRESS) or b""
+    packed = values.get(IFA_LOCAL) or peer
     known = {socket.AF_INET: 4, socket.AF_INET6: 16}.get(family)
     text = socket.inet_ntop(family, packed) if known == len(packed) else ""
-    return _Held(index, text, prefix, far_end)
+    return _AddressEntry(index, text, prefix, peer)

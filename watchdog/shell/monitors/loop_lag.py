@@ -1,6 +1,6 @@
-"""Measures how late this process wakes up, and counts it for `status`.
+"""Measures the scheduling delay of this process's timers, for `status`.
 
-The core gets the number too, so that it can explain why a lease was lost.
+The core receives the delay too, so that it can explain why a lease was lost.
 """
 
 from collections.abc import Callable
@@ -11,7 +11,7 @@ from watchdog.system.cpu_steal import StealMeter
 
 
 class LoopLagMonitor:
-    """The ticks of one node process."""
+    """Detects, logs and counts stalls of the event loop."""
 
     def __init__(self, meter: StealMeter, log: LogWriter, boot_ns: Callable[[], int]) -> None:
         self._meter = meter
@@ -20,7 +20,7 @@ class LoopLagMonitor:
         self._stalls = self._worst_ms = self._stolen_ms = 0
 
     def tick(self, due_ns: int) -> Ticked | Stalled:
-        """The event for a timer that was due at `due_ns`: Ticked, or Stalled if it is late."""
+        """Return Ticked for a timer that was due at `due_ns`, or Stalled if it fired late."""
         now_ns = self._boot_ns()
         stall = self._meter.sample(now_ns, now_ns - due_ns)
         if stall is None:
@@ -33,7 +33,7 @@ class LoopLagMonitor:
         return Stalled(late_ms, stolen_ms)
 
     def stats(self) -> dict[str, int]:
-        """Since the start: number of late ticks, the worst one, and the stolen time."""
+        """Return the number of stalls, the longest one and the CPU steal time since start-up."""
         return {
             "count": self._stalls,
             "worst_ms": self._worst_ms,

@@ -1,7 +1,7 @@
-"""Warns if the round trips to the peers are too long for the configured timing.
+"""Warns if round-trip times to the peers are too long for the configured timing.
 
-The kernel knows the shortest recent round trip of each connection. It must be too long at two looks
-in a row, because the first packets of a connection are slow on a busy machine.
+The kernel tracks each connection's recent minimum RTT. It must exceed the limit in two consecutive
+polls, because the first packets of a connection are slow on a busy host.
 """
 
 import asyncio
@@ -13,11 +13,11 @@ from watchdog.plan.model import Plan
 from watchdog.timing.instant import MS
 from watchdog.timing.round_trips import too_long
 
-LOOK_S: Final = 5.0
+POLL_S: Final = 5.0
 
 
 class RttMonitor:
-    """The round trips of one node. `links` is `Peers.stats`."""
+    """Compares each peer's round-trip time with the limit. `links` is `Peers.stats`."""
 
     def __init__(
         self, plan: Plan, links: Callable[[], Mapping[str, Mapping[str, Any]]], log: LogWriter
@@ -27,16 +27,16 @@ class RttMonitor:
         self._log = log
         self._last_ms: dict[str, float | None] = {}
         self.warning = ""
-        """For `status`; empty while the round trips are short enough."""
+        """The warning for `status`, or "" while all round-trip times are within the limit."""
 
     async def run(self) -> None:
-        """Look every LOOK_S until cancelled."""
+        """Poll every POLL_S seconds until cancelled."""
         while True:
-            await asyncio.sleep(LOOK_S)
-            self.look()
+            await asyncio.sleep(POLL_S)
+            self.poll()
 
-    def look(self) -> None:
-        """Compare the round trips with the timing, and log when they become too long."""
+    def poll(self) -> None:
+        """Update `warning` from the current round-trip times, and log it when it first appears."""
         now = {name: link["rtt_ms"] for name, link in self._links().items()}
         steady = {name: _least(now[name], self._last_ms.get(name)) for name in now}
         self._last_ms = now

@@ -1,11 +1,12 @@
-"""Watches the interface of the cluster network, and those of the VIPs.
+"""Monitors the interface of the cluster network and the interfaces of the VIPs.
 
-The cluster network is usable if our address is on an interface with a carrier. A VIP needs an
-interface that exists, is up and has a carrier. The kernel reports each change (rtnetlink). After an
-error some changes may be lost. Then a new socket and a new `Interfaces` are used, because late
-answers on the old socket would mix with new ones. Until the new state is complete, the last one
-counts. A loopback address is always usable. If the kernel does not answer, the network counts as
-usable, and the election notices if the peers are silent.
+The cluster network is usable if this node's address is on an interface with a carrier; a loopback
+address always is. A VIP needs an interface that exists, is up and has a carrier.
+
+The kernel reports changes through rtnetlink. After an error some may have been lost, so the monitor
+starts over with a new socket, on which late replies cannot mix with new ones. The previous state
+applies until the new one is complete. If the kernel does not reply, the network counts as usable,
+and the election detects unreachable peers.
 """
 
 import asyncio
@@ -21,19 +22,19 @@ from watchdog.shell.monitors.interfaces import Interfaces
 _GROUPS: Final = 0x1 | 0x10 | 0x100
 """RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR."""
 _READ_SIZE: Final = 65_536
-_PORTION: Final = 16
+_READ_BURST: Final = 16
 _ANSWER_S: Final = 2.0
-"""The kernel normally needs milliseconds for both lists."""
+"""Timeout for the link and address dumps, which normally take milliseconds."""
 _PAUSE_S: Final = 0.1
-"""Pause before a new socket. It doubles after each failure, up to the maximum."""
+"""Initial delay before reopening the socket. It doubles after each failure."""
 _PAUSE_MAX_S: Final = 3.0
 LOOPBACK: Final = "a loopback address"
 
 
 def index_of(interface: str) -> int | None:
-    """The number of an interface by any of its names, as in the guardian; None if missing.
+    """Return the index of an interface by its name or an alternative name, or None if missing.
 
-    An alternative name works like the first one, and names may change at any time.
+    The guardian resolves names the same way. The result is not cached, because names can change.
     """
     try:
         return socket.if_nametoindex(interface)
@@ -42,9 +43,9 @@ def index_of(interface: str) -> int | None:
 
 
 class InterfaceWatch:
-    """Puts an event into the inbox at every change. At the start all counts as up.
+    """Posts an event to the inbox when an interface changes. All are initially assumed to be up.
 
-    `vips`: name of each VIP -> its interface. With VIPs, the hardware addresses of this machine are
+    `vips` maps each VIP's name to its interface. If there are VIPs, this host's MAC addresses are
     reported too.
     """
 
@@ -68,10 +69,9 @@ class InterfaceWatch:
         self._timer: asyncio.TimerHandle | None = None
         self._pause_s = _PAUSE_S
         self.is_up = True
-        self.why = "not looked at yet"
+        self.why = "not checked yet"
 
     async def run(self) -> None:
-        """Watch until cancelled."""
         loop = asyncio.get_running_loop()
         if self._is_loopback and not self._vips:
             self.why = LOOPBACK
@@ -83,81 +83,81 @@ class InterfaceWatch:
             self._close()
 
     def change(self, vips: Mapping[str, str]) -> None:
-        """Watch the interfaces of other VIPs from now on."""
+        """Replace the set of VIP interfaces to monitor."""
         self._vips = _by_interface(vips)
         if vips:
             self._has_vips.set()
-        if self._interfaces.is_whole:
-            self._judge_vips()
+        if self._interfaces.is_complete:
+            self._evaluate_vips()
 
     def _open(self) -> None:
-        """Begin with a new socket and an empty state, and send the first request."""
+        """Open a new netlink socket, reset the state and request the first dump."""
         loop = asyncio.get_running_loop()
         self._interfaces = Interfaces()
         try:
             self._socket = _kernel()
             loop.add_reader(self._socket, self._read)
-            self._ask()
+            self._request_dump()
         except OSError as error:
-            self._start_over(_words(error))
+            self._start_over(_error_text(error))
             return
         self._timer = loop.call_later(_ANSWER_S, self._start_over, "the kernel does not answer")
 
     def _close(self) -> None:
-        self._rest()
+        self._cancel_timer()
         if self._socket is not None:
             asyncio.get_running_loop().remove_reader(self._socket)
             self._socket.close()
             self._socket = None
 
-    def _rest(self) -> None:
+    def _cancel_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
     def _start_over(self, why: str) -> None:
-        """Begin again after a pause. During many changes, a new socket would soon be full again."""
+        """Reopen the socket after a delay, since a burst of changes would overflow it again."""
         self._close()
         self.why = f"cannot be watched: {why}"
         self._timer = asyncio.get_running_loop().call_later(self._pause_s, self._open)
         self._pause_s = min(2 * self._pause_s, _PAUSE_MAX_S)
 
-    def _ask(self) -> None:
-        """Request the next list: the kernel sends one at a time."""
+    def _request_dump(self) -> None:
+        """Request the next dump. The kernel serves one at a time per socket."""
         assert self._socket is not None
-        self._socket.send(self._interfaces.question())
+        self._socket.send(self._interfaces.next_request())
 
     def _read(self) -> None:
-        for _ in range(_PORTION):
+        for _ in range(_READ_BURST):
             if self._socket is None:
-                return  # the last message has caused a new start
+                return  # the previous message closed the socket
             try:
                 data = self._socket.recv(_READ_SIZE)
             except BlockingIOError:
                 return
             except OSError as error:  # ENOBUFS: messages were lost
-                self._start_over(_words(error))
+                self._start_over(_error_text(error))
                 return
-            self._take(data)
+            self._handle(data)
 
-    def _take(self, data: bytes) -> None:
+    def _handle(self, data: bytes) -> None:
         dumps = self._interfaces.done
         self._interfaces.feed(data)
         if self._interfaces.has_failed:
-            self._start_over("the kernel refused to tell everything, or it changed meanwhile")
-        elif self._interfaces.is_whole:
-            self._judge()
+            self._start_over("the netlink dump was refused or interrupted")
+        elif self._interfaces.is_complete:
+            self._evaluate()
         elif self._interfaces.done != dumps:
             try:
-                self._ask()
+                self._request_dump()
             except OSError as error:
-                self._start_over(_words(error))
+                self._start_over(_error_text(error))
 
-    def _judge(self) -> None:
-        self._rest()
+    def _evaluate(self) -> None:
+        self._cancel_timer()
         self._pause_s = _PAUSE_S
-        self._judge_vips()
-        is_up, self.why = self._interfaces.judge(self._address)
+        self._evaluate_vips()
+        is_up, self.why = self._interfaces.check_address(self._address)
         if self._is_loopback:
             is_up, self.why = True, LOOPBACK
         if is_up != self.is_up:
@@ -165,25 +165,25 @@ class InterfaceWatch:
             self._inbox.put_local(UplinkChanged(is_up, self.why))
 
     def lacks(self, interface: str, address: str) -> bool:
-        """True if the kernel reports that the address is missing. False while that is unknown."""
+        """Return whether `address` is known to be missing from `interface`."""
         index = self._find(interface)
         is_here = index is not None and self._interfaces.has(index, address)
-        return self._interfaces.is_whole and not is_here
+        return self._interfaces.is_complete and not is_here
 
-    def _judge_vips(self) -> None:
+    def _evaluate_vips(self) -> None:
         macs = self._interfaces.macs if self._vips else set()
         if macs != self._macs:
             self._macs = macs
             self._inbox.put_local(OwnAddressesChanged(tuple(sorted(macs))))
-        faults, down, is_missing = [], 0, False
+        problems, down, is_missing = [], 0, False
         for interface, vips in self._vips.items():
             index = self._find(interface)
-            fault = "does not exist" if index is None else self._interfaces.link_fault(index)
-            if fault:
-                faults.append(f"{interface} {fault} (VIP {', '.join(vips)})")
+            problem = "does not exist" if index is None else self._interfaces.link_problem(index)
+            if problem:
+                problems.append(f"{interface} {problem} (VIP {', '.join(vips)})")
                 down += len(vips)
                 is_missing = is_missing or index is None
-        links = VipLinksChanged(down, is_missing, "; ".join(faults))
+        links = VipLinksChanged(down, is_missing, "; ".join(problems))
         if links != self._vip_links:
             self._vip_links = links
             self._inbox.put_local(links)
@@ -196,12 +196,12 @@ def _by_interface(vips: Mapping[str, str]) -> dict[str, list[str]]:
     return found
 
 
-def _words(error: OSError) -> str:
+def _error_text(error: OSError) -> str:
     return (error.strerror or str(error)).lower()
 
 
 def _kernel() -> socket.socket:
-    """A socket that gets every change of interfaces and addresses."""
+    """Open a netlink socket subscribed to all link and address changes."""
     kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
     kernel = socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE)
     try:

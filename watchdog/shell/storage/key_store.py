@@ -1,8 +1,9 @@
-"""The keys of this node on disk. The file does not exist before the first rotation.
+"""Stores this node's rotated keys. The file is created by the first rotation.
 
-The daemon may not write `authkey_file`, so newer keys are kept in the data directory, and they win
-over an older key in that file. A key that the stored ones do not know is a change by hand, and is
-used alone. Writing and fingerprints take time, so a thread does both.
+The daemon cannot write `authkey_file`, so newer keys are kept in the data directory and override an
+older key in that file. If `authkey_file` holds a key that is not in the stored ring, it was
+replaced manually, and only that key is used. A thread does the slow work of writing and
+fingerprinting.
 """
 
 import asyncio
@@ -20,37 +21,40 @@ from watchdog.wire import authkey, keyring
 
 
 class KeyStore:
-    """Reads the file when it is created. Raises IdentityError if the node must not start."""
+    """The key ring in the data directory, loaded on construction.
+
+    Raises IdentityError if the configured key has been retired.
+    """
 
     def __init__(self, plan: Plan, configured: Secret) -> None:
         self.path = Path(plan.node.data_dir, keyring.FILE_NAME)
         self.cluster_id = plan.node.cluster_id
         self.configured = keyring.key_of(configured.reveal(), self.cluster_id)
-        """The key that `authkey_file` had at the start of the daemon."""
+        """The key that was in `authkey_file` when the daemon started."""
         self.damage = ""
-        """Why the file could not be read, until it is written again."""
+        """The error from reading the key ring file; cleared by the next successful write."""
         self.fault = ""
-        """Why the last write has failed."""
+        """The error from the last write, or "" if it succeeded."""
         self.ring = self._load(plan.node.authkey_file) or KeyRing(self.configured)
-        """The keys that are durable."""
+        """The key ring as last written to disk."""
         self._fingerprints: dict[bytes, str] = {}
         if plan.node.authkey_fingerprint:  # computing it again would delay every start
             self._fingerprints[self.configured.mark] = plan.node.authkey_fingerprint
         self._add_fingerprints(self.ring)
 
     def fingerprint(self, key: Key | None) -> str | None:
-        """The fingerprint of an accepted key."""
+        """Return the cached fingerprint of an accepted key."""
         return None if key is None else self._fingerprints[key.mark]
 
     async def save(self, ring: KeyRing) -> bool:
-        """Make `ring` durable. False if that has failed. Only one call may run at a time."""
+        """Write `ring` durably and return whether that succeeded. Calls must not overlap."""
         done: Future[str] = Future()
         done.set_running_or_notify_cancel()
-        # Not asyncio's executor: the end of the process would wait for a disk that hangs.
+        # Not asyncio's executor: process exit would then block on a hung disk.
         writer = threading.Thread(target=self._write, args=(ring, done), name="keys", daemon=True)
         try:
             writer.start()
-        except RuntimeError as error:  # a limit of tasks or memory must not end the election
+        except RuntimeError as error:  # a task or memory limit must not crash the node
             done.set_result(f"{self.path}: {error}")
         self.fault = await asyncio.wrap_future(done)
         if not self.fault:

@@ -1,7 +1,7 @@
-"""The state file of this node, with two slots that are written in turn.
+"""Reads and writes this node's election state file, whose two slots are written alternately.
 
-A damaged file is treated as lost state and repaired. A file of another user or cluster is refused
-(docs/election.md, "Persistent state").
+A damaged file is treated as lost state and repaired. A file that belongs to another user or cluster
+is rejected (docs/election.md, "Persistent state").
 """
 
 import asyncio
@@ -24,29 +24,30 @@ from watchdog.wire.record import RecordError, pack_record, unpack_record
 
 FILE_NAME: Final = "state"
 QUEUE_MAX: Final = 16
-"""The core has at most one record in progress. More would be a bug."""
+"""The core has at most one write in flight, so a full queue indicates a bug."""
 
 
 class StateFileError(Exception):
-    """The state file cannot be used. The text says which, why, and what to do next."""
+    """The state file is unusable. The message gives the path, the cause and the remedy."""
 
 
 @dataclass(frozen=True, slots=True)
 class LoadedState:
-    """The contents of the file. If `amnesiac`, the record is only a lower limit.
+    """The result of loading the state file.
 
-    `note`: for the log.
+    `amnesiac` means that durable state may have been lost, so `record` is only a lower bound.
+    `note` is a message for the log.
     """
 
     record: HardState | None
     amnesiac: bool
     note: str
     is_damaged: bool = False
-    """True if there was something unreadable: an operator should check the disk."""
+    """Whether the file was corrupt, in which case an operator should check the disk."""
 
 
 class Storage:
-    """The state file in `directory`. Call `load` first. `save` never waits."""
+    """The election state file in `directory`. Call `load` first. `save` never blocks."""
 
     def __init__(
         self,
@@ -70,29 +71,29 @@ class Storage:
         """Read the file, or create an empty one. Raises StateFileError."""
         try:
             loaded = self._file.load()
-            self._fill_up(self._file.descriptor())
+            self._preallocate(self._file.descriptor())
         except OSError as error:
             self._file.close()
-            raise StateFileError(self._open_fault(error)) from error
+            raise StateFileError(self._describe_open_error(error)) from error
         if loaded.fault is slot_format.SlotDamage.FOREIGN:
             raise StateFileError(
                 f"{self._path} is not this node's: {loaded.detail}; if this machine now belongs "
-                f"here for good, move the file away (the node then recovers from its peers), "
+                f"here permanently, move the file away (the node then recovers from its peers), "
                 f"else correct [cluster] name, data_dir or --node"
             )
         record = self._unpack(loaded.payload)
         self._is_loaded = True
-        return self._judge(loaded, record)
+        return self._classify(loaded, record)
 
-    def _judge(self, loaded: slot_format.SlotContents, record: HardState | None) -> LoadedState:
+    def _classify(self, loaded: slot_format.SlotContents, record: HardState | None) -> LoadedState:
         match loaded.fault:
             case slot_format.SlotDamage.BLANK:
-                note = f"{self._path} is blank: this node asks its peers what it must not forget"
+                note = f"{self._path} is blank: this node recovers its state from its peers"
                 return LoadedState(None, amnesiac=True, note=note)
             case None if record is not None:
                 return LoadedState(record, amnesiac=False, note="")
             case _:
-                note = f"{self._path} is damaged ({loaded.detail}): this node asks its peers"
+                note = f"{self._path} is damaged ({loaded.detail}): recovering from the peers"
                 return LoadedState(record, amnesiac=True, note=note, is_damaged=True)
 
     def _open(self) -> int:
@@ -108,30 +109,30 @@ class Storage:
             raise
         return descriptor
 
-    def _fill_up(self, descriptor: int) -> None:
-        """Reserve all blocks now, so that a later save does not find the disk full."""
+    def _preallocate(self, descriptor: int) -> None:
+        """Preallocate the file, so that a later save cannot fail on a full disk."""
         if self._disk.stat(descriptor).size >= slot_format.FILE_SIZE:
             return
         self._disk.allocate(descriptor, slot_format.FILE_SIZE)
         self._disk.sync(descriptor)
         self._disk.sync_directory(str(self._path.parent))
 
-    def _check(self, facts: FileStat) -> None:
-        if not stat.S_ISREG(facts.mode):
-            raise StateFileError(f"{self._path} is {kind_of(facts.mode)}, not a file: move it away")
-        if facts.uid != os.geteuid():
+    def _check(self, info: FileStat) -> None:
+        if not stat.S_ISREG(info.mode):
+            raise StateFileError(f"{self._path} is {kind_of(info.mode)}, not a file: move it away")
+        if info.uid != os.geteuid():
             raise StateFileError(
-                f"{self._path} belongs to uid {facts.uid}, but this node runs as uid "
+                f"{self._path} belongs to uid {info.uid}, but this node runs as uid "
                 f"{os.geteuid()}: chown {os.geteuid()} {self._path}"
             )
-        if facts.mode & 0o077:
-            mode = stat.S_IMODE(facts.mode)
+        if info.mode & 0o077:
+            mode = stat.S_IMODE(info.mode)
             raise StateFileError(
                 f"{self._path} has mode {mode:04o}, so others could change it: "
                 f"chmod 600 {self._path}"
             )
 
-    def _open_fault(self, error: OSError) -> str:
+    def _describe_open_error(self, error: OSError) -> str:
         where = f"{self._path}: {(error.strerror or str(error)).lower()}"
         match error.errno:
             case errno.ELOOP:
@@ -141,7 +142,7 @@ class Storage:
             case errno.ENXIO:
                 return f"{self._path} is a socket or a device, not a file: move it away"
             case errno.ENOENT | errno.ENOTDIR:
-                return f"{where}; make the directory, or correct [cluster] data_dir"
+                return f"{where}; create the directory, or correct [cluster] data_dir"
             case errno.EACCES | errno.EPERM:
                 return f"{where}; it must belong to the user of this node (uid {os.geteuid()})"
             case errno.EROFS:
@@ -149,7 +150,7 @@ class Storage:
             case errno.ENOSPC | errno.EDQUOT:
                 return f"{where}; the file needs {slot_format.FILE_SIZE} bytes: free some space"
             case _:
-                return f"{where}; look at the disk (dmesg), or move data_dir to another one"
+                return f"{where}; check the disk (dmesg), or move data_dir to another one"
 
     def _unpack(self, payload: bytes | None) -> HardState | None:
         if payload is None:
@@ -165,7 +166,7 @@ class Storage:
     # -- saving: one thread, in order ------------------------------------------------------------
 
     def save(self, ticket: int, record: HardState) -> None:
-        """Make `record` durable in a thread. The inbox gets Saved or SaveFailed."""
+        """Queue `record` for the writer thread, which posts Saved or SaveFailed to the inbox."""
         if self._worker is None:
             loop = asyncio.get_running_loop()
             self._worker = threading.Thread(
@@ -175,19 +176,19 @@ class Storage:
         self._queue.put_nowait((ticket, record))
 
     def stop(self, timeout_s: float) -> None:
-        """Finish the queued records, for at most `timeout_s` seconds."""
+        """Wait at most `timeout_s` seconds for the queued writes."""
         if self._worker is not None:
             self._queue.put_nowait(None)
             self._worker.join(timeout_s)
 
     def _work(self, loop: asyncio.AbstractEventLoop) -> None:
         while (job := self._queue.get()) is not None:
-            answer = self._answer(*job)
+            event = self._write_and_report(*job)
             # The loop may have been closed while this thread waited for a slow disk.
             with contextlib.suppress(RuntimeError):
-                loop.call_soon_threadsafe(self._inbox.put_local, answer)
+                loop.call_soon_threadsafe(self._inbox.put_local, event)
 
-    def _answer(self, ticket: int, record: HardState) -> Saved | SaveFailed:
+    def _write_and_report(self, ticket: int, record: HardState) -> Saved | SaveFailed:
         try:
             self.write(record)
         except StateFileError as error:
@@ -197,7 +198,7 @@ class Storage:
         return Saved(ticket)
 
     def write(self, record: HardState) -> None:
-        """Make `record` durable now. After an OSError or StateFileError it may not be."""
+        """Write `record` and sync it. If this raises, the record may not be durable."""
         assert self._is_loaded, "load comes first"
         self._file.write(pack_record(record))
 

@@ -315,7 +315,7 @@ def test_python_without_assertions_is_refused() -> None:
     argv = [sys.executable, "-O", "-m", "watchdog.shell"]
     found = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert found.returncode == 1
-    assert "start without it" in found.stderr
+    assert "run without it" in found.stderr
 
 
 def test_a_guardian_of_another_version_is_refused() -> None:

@@ -151,7 +151,7 @@ def test_verdicts_of_a_lost_lifecheck_end(plan: Plan) -> None:
     code, stage = play(plan, story)
     assert code == 0
     assert 'why="its connection has ended"' in stage.log()
-    assert 'why="it has said nothing for 0.3 s"' in stage.log()
+    assert 'why="it has not reported for 0.3 s"' in stage.log()
 
 
 def test_status_has_the_checks_of_the_lifecheck_and_misses_it(
@@ -169,7 +169,7 @@ def test_status_has_the_checks_of_the_lifecheck_and_misses_it(
     async def story(stage: Stage) -> None:
         await stage.until_escalated()
         body: Any = await asyncio.to_thread(call, plan.node.ipc.path, "status")
-        assert "its checks are not looked at" in str(body["warnings"])
+        assert "its checks are not evaluated" in str(body["warnings"])
         line = await registered(plan)
         await asyncio.to_thread(report, line, "alive")
         async with asyncio.TaskGroup() as tasks:

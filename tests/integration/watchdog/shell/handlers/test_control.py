@@ -41,7 +41,7 @@ from watchdog.core.events import Command, CommandReceived, LifecheckReported
 from watchdog.core.status import StatusSummary
 from watchdog.log.writer import LogWriter
 from watchdog.resources.api import ClusterView
-from watchdog.shell.handlers.control import ControlHandler, foresee
+from watchdog.shell.handlers.control import ControlHandler, predict_switchover
 from watchdog.shell.handlers.health import HealthRegistry
 from watchdog.shell.handlers.reload import ReloadHandler
 from watchdog.shell.handlers.subscribers import Subscribers
@@ -432,7 +432,7 @@ def test_dry_run_has_the_reason_of_a_refusal(
     change: dict[str, object], target: str | None, text: str
 ) -> None:
     """An operator can act on the reason."""
-    kind, found = message(foresee(samples.core_status() | change, target))
+    kind, found = message(predict_switchover(samples.core_status() | change, target))
     assert kind == "6"
     assert str(found).startswith(text)
 

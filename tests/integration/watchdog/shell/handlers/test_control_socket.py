@@ -12,7 +12,7 @@ from tests.integration.ipc_serving import RawClient, serving
 from tests.integration.lifecheck_node import FakeLog, eventually
 from watchdog.shell.handlers import control_socket
 
-LOOK_S = 0.01
+POLL_S = 0.01
 
 
 async def until_served(path: Path) -> None:
@@ -21,14 +21,14 @@ async def until_served(path: Path) -> None:
         with suppress(UnreachableError):
             await asyncio.to_thread(call, path, "ping")
             return
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
 
 
 @asynccontextmanager
 async def keeping(path: Path, server: Server, log: FakeLog) -> AsyncIterator[None]:
     """Run `keep` as the daemon does, but with shorter pauses."""
     async with asyncio.TaskGroup() as tasks:
-        task = tasks.create_task(control_socket.keep(path, None, server, log, LOOK_S))
+        task = tasks.create_task(control_socket.keep(path, None, server, log, POLL_S))
         yield
         task.cancel()
 
@@ -62,7 +62,7 @@ def test_a_control_socket_that_cannot_be_created_again_is_logged_once(tmp_path: 
         async with keeping(path, server, log):
             shutil.rmtree(folder)
             await eventually(lambda: bool(log.lines))
-            await asyncio.sleep(5 * LOOK_S)
+            await asyncio.sleep(5 * POLL_S)
             folder.mkdir()
             await until_served(path)
 

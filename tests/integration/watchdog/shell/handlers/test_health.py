@@ -53,7 +53,7 @@ def test_a_verdict_that_a_report_leaves_out_is_unknown_again() -> None:
         stage.events()
         stage.desk.report(client, report(gamma="alive"))
         assert stage.events()[-1] == LifecheckReported(
-            "beta", ev.Verdict.UNKNOWN, "not said any more", "mine#1"
+            "beta", ev.Verdict.UNKNOWN, "no longer reported", "mine#1"
         )
         assert stage.desk.health().clients[0]["verdicts"] == {"alpha": "alive", "gamma": "alive"}
 
@@ -124,9 +124,9 @@ def test_verdicts_end_without_reports_and_return_with_the_next_one() -> None:
         stage.desk.report(client, report(valid_ms=30))
         stage.events()
         await stage.inbox.wait(5)
-        assert stage.events() == [LifecheckLost("lifecheck", "it has said nothing for 0.03 s")]
+        assert stage.events() == [LifecheckLost("lifecheck", "it has not reported for 0.03 s")]
         assert stage.desk.health().own == (None, "")
-        assert "has said nothing for too long" in stage.desk.warnings()[0]
+        assert "has not reported for too long" in stage.desk.warnings()[0]
         stage.desk.report(client, report())
         assert stage.desk.health().own == ("alive", "own alive")
         assert stage.desk.warnings() == []
@@ -142,7 +142,7 @@ def test_informs_in_passing_share_one_source_and_stand() -> None:
         assert stage.desk.inform(ONE_SHOT, Inform("alpha", "alive", "")).kind == "7"
         assert stage.events() == [
             LifecheckReported("beta", ev.Verdict.DEAD, "smoke", "inform"),
-            LifecheckReported("alpha", ev.Verdict.ALIVE, "said to be alive by uid 0", "inform"),
+            LifecheckReported("alpha", ev.Verdict.ALIVE, "reported alive by uid 0", "inform"),
         ]
         assert stage.desk.was_started
 
@@ -174,7 +174,7 @@ def test_invalid_verdicts_are_refused_and_do_not_reach_the_core() -> None:
         assert text(stage.desk.inform(ONE_SHOT, Inform("betta", "dead", ""))) == (
             f"no node is called betta; {names}"
         )
-        assert "belongs into `own`" in text(stage.desk.report(client, report(alpha="dead")))
+        assert "belongs in `own`" in text(stage.desk.report(client, report(alpha="dead")))
         assert "only a registered client" in text(stage.desk.report(ONE_SHOT, report()))
         assert stage.events() == []
 
@@ -190,15 +190,14 @@ def test_a_verdict_on_an_unknown_node_does_not_affect_the_others() -> None:
             reply = stage.desk.report(client, report("dead", beta="dead", delta="unknown"))
             assert reply.kind == "7"
             assert reply.body == {
-                "MESSAGE": "what is said of delta does not count: "
-                "the members are alpha, beta, gamma"
+                "MESSAGE": "verdicts on delta are ignored: the members are alpha, beta, gamma"
             }
         assert stage.events() == [
             LifecheckReported("alpha", ev.Verdict.DEAD, "own dead", "mine#1"),
             StandingReported("mine#1", 0, ""),
             LifecheckReported("beta", ev.Verdict.DEAD, "beta dead", "mine#1"),
         ]
-        assert "said of delta does not count" in stage.desk.warnings()[0]
+        assert "verdicts on delta are ignored" in stage.desk.warnings()[0]
         assert stage.desk.report(client, report()).body is None
         assert stage.desk.warnings() == []
         assert stage.logged().count("event=verdicts_not_counted") == 1
@@ -269,7 +268,7 @@ def test_the_newest_built_in_lifecheck_is_the_one() -> None:
 @pytest.mark.parametrize(
     ("lifecheck", "warning"),
     [
-        (EXPECTED, "its checks are not looked at"),
+        (EXPECTED, "its checks are not evaluated"),
         (replace(EXPECTED, is_expected=False, method="external"), "no lifecheck is registered"),
         (replace(EXPECTED, is_expected=False), None),
         (replace(EXPECTED, is_expected=False, method="none"), None),
@@ -304,7 +303,7 @@ def test_a_lifecheck_that_has_just_been_started_is_not_missing() -> None:
         assert not stage.desk.health().is_starting
         assert channel.channel is not None
         stage.desk.gone(channel.channel)
-        assert "its checks are not looked at" in stage.desk.warnings()[0]
+        assert "its checks are not evaluated" in stage.desk.warnings()[0]
 
     play(story, EXPECTED)
 

@@ -116,7 +116,7 @@ def test_a_change_without_an_answer_fails_with_a_reason(
             await asyncio.sleep(0)
             assert client.channel is not None
             stage.desk.gone(client.channel)
-        assert "ended before it answered" in text(change.result())
+        assert "exited before it answered" in text(change.result())
 
     play(story)
 

@@ -11,7 +11,7 @@ from watchdog.shell.monitors.hook_digests import HookDigests
 
 def test_a_change_of_a_hook_is_reported_once(tmp_path: Path, monkeypatch) -> None:
     """When the operator has copied the file, the difference ends without a restart."""
-    monkeypatch.setattr(hook_digests, "LOOK_S", 0.01)
+    monkeypatch.setattr(hook_digests, "POLL_S", 0.01)
     hook = tmp_path / "up"
     hook.write_text("#!/bin/sh\n")
     inbox = Inbox()
@@ -24,11 +24,11 @@ def test_a_change_of_a_hook_is_reported_once(tmp_path: Path, monkeypatch) -> Non
         return event
 
     async def story() -> None:
-        marks = HookDigests({"escalation": (str(hook),)}, {}, inbox)
+        digests = HookDigests({"escalation": (str(hook),)}, {}, inbox)
         async with asyncio.TaskGroup() as group:
-            task = group.create_task(marks.run())
+            task = group.create_task(digests.run())
             first = await told()
-            assert [name for name, _ in first.marks] == ["hook.escalation"]
+            assert [name for name, _ in first.digests] == ["hook.escalation"]
             await asyncio.sleep(0.1)
             assert inbox.take() is None
             hook.write_text("#!/bin/sh\nexit 1\n")
@@ -41,5 +41,5 @@ def test_a_change_of_a_hook_is_reported_once(tmp_path: Path, monkeypatch) -> Non
 def test_an_unreadable_hook_keeps_the_digest_of_the_start(tmp_path: Path) -> None:
     """Only root can read a hook with a password in it."""
     hooks = {"escalation": (str(tmp_path / "none"),), "state_change": ("/bin/true",)}
-    marks = HookDigests(hooks, {"escalation": b"12345678"}, Inbox())
-    assert marks.look() == HooksSeen((("hook.escalation", b"12345678"),))
+    digests = HookDigests(hooks, {"escalation": b"12345678"}, Inbox())
+    assert digests.poll() == HooksSeen((("hook.escalation", b"12345678"),))

@@ -165,7 +165,7 @@ def test_nothing_is_judged_before_both_dumps_are_there_and_only_changes_are_told
 
     async def story(uplink: InterfaceWatch) -> None:
         await until(lambda: kernel.asked == [LINKS, ADDRESSES])
-        assert uplink.why == "not looked at yet"
+        assert uplink.why == "not checked yet"
         kernel.say(address(2, ABSENT) + done(2))
         await until(lambda: uplink.why == IS_UP)
         kernel.say(link(2, UP), link(2, UP), link(2, UP), link(2, UP | RUNNING))

@@ -34,7 +34,7 @@ class Stage:
     def change(self, **fields: Any) -> None:
         """Change the node, and call `look`."""
         self.glance = self.glance._replace(**fields)
-        self.subscribers.look()
+        self.subscribers.notify()
 
 
 def test_without_clients_nothing_is_compared() -> None:
@@ -123,10 +123,10 @@ def test_the_keeper_alone_is_informed_of_the_notes_of_others() -> None:
     stage, keeper, other = Stage(), FakeChannel(1), FakeChannel(2)
     stage.subscribers.add(keeper, native=True, source="keeper")
     stage.subscribers.add(other, native=True)
-    stage.subscribers.look()
+    stage.subscribers.notify()
     stage.council = stage.council._replace(others=(PeerView("beta", 1, "line 2"),))
-    stage.subscribers.look()
-    stage.subscribers.look()
+    stage.subscribers.notify()
+    stage.subscribers.notify()
     councils = [body for kind, body in keeper.pushed if body["event"] == "council"]
     assert [body["others"] for body in councils] == [
         [{"node": "beta", "weight": 1, "note": ""}],
@@ -135,5 +135,5 @@ def test_the_keeper_alone_is_informed_of_the_notes_of_others() -> None:
     assert [body["event"] for _, body in other.pushed] == ["disarmed"]
     stage.subscribers.remove(keeper)
     stage.council = stage.council._replace(epoch=9)
-    stage.subscribers.look()
+    stage.subscribers.notify()
     assert len(councils) == 2

@@ -50,8 +50,8 @@ def test_an_address_on_a_running_interface_is_usable() -> None:
     """The normal case: both families, several messages in one datagram."""
     interfaces = Interfaces()
     interfaces.feed(link(2, UP | RUNNING) + address(2, "10.0.0.11") + address(2, "fd00::11"))
-    assert interfaces.judge("10.0.0.11") == (True, "eth2 has 10.0.0.11 and is up")
-    assert interfaces.judge("fd00::11")[0]
+    assert interfaces.check_address("10.0.0.11") == (True, "eth2 has 10.0.0.11 and is up")
+    assert interfaces.check_address("fd00::11")[0]
 
 
 def test_a_lost_carrier_makes_it_unusable_until_it_is_back() -> None:
@@ -59,9 +59,9 @@ def test_a_lost_carrier_makes_it_unusable_until_it_is_back() -> None:
     interfaces = Interfaces()
     interfaces.feed(link(2, UP | RUNNING) + address(2, "10.0.0.11"))
     interfaces.feed(link(2, UP))
-    assert interfaces.judge("10.0.0.11") == (False, "eth2 is down or has no carrier")
+    assert interfaces.check_address("10.0.0.11") == (False, "eth2 is down or has no carrier")
     interfaces.feed(link(2, UP | RUNNING))
-    assert interfaces.judge("10.0.0.11")[0]
+    assert interfaces.check_address("10.0.0.11")[0]
 
 
 def test_a_removed_address_or_interface_makes_it_unusable() -> None:
@@ -69,10 +69,13 @@ def test_a_removed_address_or_interface_makes_it_unusable() -> None:
     interfaces = Interfaces()
     interfaces.feed(link(2, UP | RUNNING) + address(2, "10.0.0.11"))
     interfaces.feed(address(2, "10.0.0.11", RtnetlinkType.DELETE_ADDRESS))
-    assert interfaces.judge("10.0.0.11") == (False, "no interface has the address 10.0.0.11")
+    assert interfaces.check_address("10.0.0.11") == (
+        False,
+        "no interface has the address 10.0.0.11",
+    )
     interfaces.feed(address(2, "10.0.0.11"))
     interfaces.feed(link(2, 0, RtnetlinkType.DELETE_LINK))
-    assert not interfaces.judge("10.0.0.11")[0]
+    assert not interfaces.check_address("10.0.0.11")[0]
 
 
 def test_an_address_whose_prefix_length_is_changed_stays() -> None:
@@ -81,10 +84,10 @@ def test_an_address_whose_prefix_length_is_changed_stays() -> None:
     interfaces.feed(link(2, UP | RUNNING) + address(2, "10.0.0.11"))
     interfaces.feed(address(2, "10.0.0.11", prefix=16))
     interfaces.feed(address(2, "10.0.0.11", RtnetlinkType.DELETE_ADDRESS))
-    assert interfaces.judge("10.0.0.11")[0]
+    assert interfaces.check_address("10.0.0.11")[0]
     assert interfaces.has(2, "10.0.0.11")
     interfaces.feed(address(2, "10.0.0.11", RtnetlinkType.DELETE_ADDRESS, prefix=16))
-    assert not interfaces.judge("10.0.0.11")[0]
+    assert not interfaces.check_address("10.0.0.11")[0]
 
 
 def test_an_address_that_another_machine_has_too_is_unusable_until_that_is_mended() -> None:
@@ -93,9 +96,9 @@ def test_an_address_that_another_machine_has_too_is_unusable_until_that_is_mende
     interfaces.feed(link(2, UP | RUNNING) + address(2, "fd00::11"))
     interfaces.feed(address(2, "fd00::11", flags=0x08))
     why = "another machine has the address fd00::11, too (dadfailed)"
-    assert interfaces.judge("fd00::11") == (False, why)
+    assert interfaces.check_address("fd00::11") == (False, why)
     interfaces.feed(address(2, "fd00::11"))
-    assert interfaces.judge("fd00::11")[0]
+    assert interfaces.check_address("fd00::11")[0]
 
 
 def test_the_local_end_of_a_point_to_point_link_is_the_address() -> None:
@@ -104,8 +107,8 @@ def test_the_local_end_of_a_point_to_point_link_is_the_address() -> None:
     both = attribute(1, bytes([10, 0, 0, 12])) + attribute(2, bytes([10, 0, 0, 11]))
     interfaces = Interfaces()
     interfaces.feed(link(5, UP | RUNNING) + message(RtnetlinkType.NEW_ADDRESS, head + both))
-    assert interfaces.judge("10.0.0.11")[0]
-    assert not interfaces.judge("10.0.0.12")[0]
+    assert interfaces.check_address("10.0.0.11")[0]
+    assert not interfaces.check_address("10.0.0.12")[0]
 
 
 def test_a_bridge_ports_message_does_not_count_as_the_interfaces() -> None:
@@ -114,7 +117,7 @@ def test_a_bridge_ports_message_does_not_count_as_the_interfaces() -> None:
     interfaces.feed(link(2, UP | RUNNING) + address(2, "10.0.0.11"))
     interfaces.feed(link(2, 0, family=socket.AF_BRIDGE))
     interfaces.feed(link(2, 0, RtnetlinkType.DELETE_LINK, family=socket.AF_BRIDGE))
-    assert interfaces.judge("10.0.0.11")[0]
+    assert interfaces.check_address("10.0.0.11")[0]
 
 
 def test_unknown_and_cut_messages_are_skipped() -> None:
@@ -125,19 +128,19 @@ def test_unknown_and_cut_messages_are_skipped() -> None:
     interfaces.feed(bytes(64))
     for kind in RtnetlinkType:
         interfaces.feed(message(kind, b"") + message(kind, b"\0\0\0"))
-    assert interfaces.judge("10.0.0.11")[0]
+    assert interfaces.check_address("10.0.0.11")[0]
 
 
 def test_the_picture_is_whole_after_links_and_addresses() -> None:
     """The two lists are requested one after the other, each with its own number."""
     interfaces = Interfaces()
-    assert interfaces.question() == dump_request(RtnetlinkType.GET_LINK, 1)
+    assert interfaces.next_request() == dump_request(RtnetlinkType.GET_LINK, 1)
     interfaces.feed(done(1))
-    assert (interfaces.done, interfaces.is_whole) == (1, False)
-    assert interfaces.question() == dump_request(RtnetlinkType.GET_ADDRESS, 2)
+    assert (interfaces.done, interfaces.is_complete) == (1, False)
+    assert interfaces.next_request() == dump_request(RtnetlinkType.GET_ADDRESS, 2)
     interfaces.feed(done(2))
     interfaces.feed(done(2) + done(3) + refused(3, errno.EBUSY))
-    assert (interfaces.done, interfaces.is_whole, interfaces.has_failed) == (2, True, False)
+    assert (interfaces.done, interfaces.is_complete, interfaces.has_failed) == (2, True, False)
     size, kind, flags, seq = struct.unpack_from("=IHHI", dump_request(RtnetlinkType.GET_ADDRESS, 2))
     assert (size, kind, flags, seq) == (32, RtnetlinkType.GET_ADDRESS, 0x301, 2)
 
@@ -163,7 +166,7 @@ def test_a_refused_or_torn_dump_never_makes_a_whole_picture() -> None:
     for fault in faults:
         interfaces = Interfaces()
         interfaces.feed(fault + done(1) + done(2))
-        assert (interfaces.has_failed, interfaces.is_whole) == (True, False)
+        assert (interfaces.has_failed, interfaces.is_complete) == (True, False)
 
 
 def test_an_acknowledgement_is_no_failure() -> None:

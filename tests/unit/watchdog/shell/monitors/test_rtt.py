@@ -12,12 +12,12 @@ def test_long_round_trips_at_two_looks_are_reported_until_they_are_short() -> No
     links: dict[str, dict[str, float | None]] = {"beta": {"rtt_ms": None}, "gamma": {"rtt_ms": 0.1}}
     read, write = os.pipe()
     log = LogWriter("alpha", "node", fd=write)
-    distances = RttMonitor(plan(), lambda: links, log)
+    monitor = RttMonitor(plan(), lambda: links, log)
     said = []
     for rtt_ms in (150.0, 0.2, 150.0, 151.0, 151.0, 0.3, None):
         links["beta"] = {"rtt_ms": rtt_ms}
-        distances.look()
-        said.append("150 ms to beta" in distances.warning or "151 ms to beta" in distances.warning)
+        monitor.poll()
+        said.append("150 ms to beta" in monitor.warning or "151 ms to beta" in monitor.warning)
     log.close()
     os.close(write)
     with os.fdopen(read) as lines:
