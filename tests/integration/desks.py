@@ -1,4 +1,4 @@
-"""A LifecheckDesk on an event loop, with clients that store what was pushed to them."""
+"""A HealthRegistry on an event loop, with fake clients that record what is pushed to them."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ EXPECTED = LifecheckPlan(is_expected=True, method="heartbeat", on_loss="ignore",
 
 
 class Stage:
-    """A desk and its inbox."""
+    """A HealthRegistry with its inbox and log."""
 
     def __init__(self, lifecheck: LifecheckPlan, postgresql: PostgresqlPlan | None) -> None:
         reader, writer = os.pipe()
@@ -32,26 +32,25 @@ class Stage:
         )
 
     def join(self, name: str, number: int, *, native: bool = True, uid: int = 0) -> Client:
-        """Register a client, and return it as it is afterwards."""
+        """Register a client and return it with its channel."""
         client = Client(100 + number, uid, 0, FakeChannel(number))
         assert client.channel is not None
         self.desk.register(replace(client, channel=None), Register(name, native), client.channel)
         return client
 
     def events(self) -> list[Event]:
-        """The next events for the core."""
+        """Drain the inbox and return its events."""
         found = []
         while (event := self.inbox.take()) is not None:
             found.append(event)
         return found
 
     def logged(self) -> str:
-        """The whole log. Nothing can be logged after this."""
+        """Close the log and return its contents."""
         self.log.close()
         return os.read(self._descriptors[0], 1 << 16).decode()
 
     def close(self) -> None:
-        """Close the log."""
         self.log.close()
         for descriptor in self._descriptors:
             os.close(descriptor)
@@ -62,7 +61,7 @@ def play(
     lifecheck: LifecheckPlan = EXPECTED,
     postgresql: PostgresqlPlan | None = None,
 ) -> None:
-    """Run `story` on an event loop."""
+    """Run the coroutine `story` against a new Stage."""
 
     async def run() -> None:
         stage = Stage(lifecheck, postgresql)
@@ -78,20 +77,18 @@ def play(
 def report(
     verdict: Verdict = "alive", valid_ms: int = 15_000, epoch: int = 0, **peers: Verdict
 ) -> Report:
-    """A report with these verdicts."""
     own = NodeHealth(verdict, f"own {verdict}", epoch, veto="", handicap=0)
     said = {name: PeerHealth(word, f"{name} {word}") for name, word in peers.items()}
     return Report(own, said, valid_ms)
 
 
 def text(reply: Reply) -> str:
-    """The MESSAGE of a refusal."""
+    """Return the message of a refusal."""
     assert reply.kind != "7"
     assert reply.body is not None
     return str(reply.body["MESSAGE"])
 
 
 def pushed(client: Client) -> list[tuple[str, dict[str, Any]]]:
-    """What was pushed to the client."""
     assert isinstance(client.channel, FakeChannel)
     return client.channel.pushed

@@ -1,4 +1,4 @@
-"""A disk in memory. It forgets data that were not synced, tears writes, and fails on request."""
+"""An in-memory disk that loses unsynced data, tears writes and injects errors."""
 
 import errno
 import os
@@ -27,7 +27,6 @@ class FakeDisk:
     unsynced: list[tuple[int, bytes]] = field(default_factory=list)
 
     def open(self, path: str, *, create: bool) -> int:
-        """A new descriptor number."""
         self._call("create" if create else "open")
         if create:
             self.seen, self.durable = bytearray(), bytearray()
@@ -36,19 +35,16 @@ class FakeDisk:
         return len(self.calls)
 
     def stat(self, descriptor: int) -> FileStat:
-        """A regular file of our user."""
         self._call("stat")
         assert self.seen is not None
         return FileStat(stat.S_IFREG | 0o600, os.geteuid(), len(self.seen))
 
     def read(self, descriptor: int, size: int) -> bytes:
-        """From the page cache."""
         self._call("read")
         assert self.seen is not None
         return bytes(self.seen[:size])
 
     def write(self, descriptor: int, data: bytes, offset: int) -> int:
-        """To the page cache."""
         taken = len(data) // 2 if self._call("write") else len(data)
         assert self.seen is not None
         self.seen[offset : offset + taken] = data[:taken]
@@ -56,14 +52,12 @@ class FakeDisk:
         return taken
 
     def allocate(self, descriptor: int, size: int) -> None:
-        """Zeros to the end."""
         self._call("allocate")
         for copy in (self.seen, self.durable):
             assert copy is not None
             copy.extend(bytes(size - len(copy)))
 
     def truncate(self, descriptor: int, size: int) -> None:
-        """Shorten it."""
         self._call("truncate")
         for copy in (self.seen, self.durable):
             assert copy is not None
@@ -81,7 +75,7 @@ class FakeDisk:
         self.unsynced.clear()
 
     def sync_directory(self, path: str) -> None:
-        """The name is durable at once here."""
+        """Directory entries are always durable on this disk."""
         self._call("sync_directory")
 
     def close(self, descriptor: int) -> None:
@@ -103,7 +97,7 @@ class FakeDisk:
         return found
 
     def after_power_cut(self, survivors: list[tuple[int, bytes]]) -> "FakeDisk":
-        """The disk that the next start finds."""
+        """Return the disk as it would be found after a power cut."""
         assert self.durable is not None
         left = bytearray(self.durable)
         for offset, sector in survivors:
@@ -121,16 +115,14 @@ class FakeDisk:
 
 
 class FakeInbox:
-    """Stores events."""
+    """An inbox that records its events."""
 
     def __init__(self) -> None:
         self.events: list[Event] = []
 
     def put_local(self, event: Event) -> None:
-        """Store it."""
         self.events.append(event)
 
     def put_peer(self, event: MessageReceived) -> bool:
-        """Store it."""
         self.events.append(event)
         return True

@@ -1,7 +1,7 @@
-"""A process that looks like a PostgreSQL server to the kernel: `python FILE FOLDER CHILDREN`.
+"""Imitates the process tree of a PostgreSQL server: `python FILE DIRECTORY CHILDREN`.
 
-It makes a segment of shared memory. Each child is attached to it, leads a session of its own, and
-has started a program. Prints its pid, and those of all children and programs, when all run.
+It creates a shared memory segment. Each child attaches to it, starts its own session and spawns a
+program. Once all are running, their PIDs are printed.
 """
 
 import ctypes
@@ -15,7 +15,7 @@ REMOVE = 0
 
 
 def attach(libc: ctypes.CDLL) -> int:
-    """Make the segment, and use it. Children inherit it."""
+    """Create and attach the shared memory segment, which the children inherit."""
     number = libc.shmget(PRIVATE, 64, CREATE)
     assert number >= 0
     libc.shmat.restype = ctypes.c_void_p
@@ -24,7 +24,7 @@ def attach(libc: ctypes.CDLL) -> int:
 
 
 def main() -> None:
-    """Run until killed. SIGTERM ends it in order."""
+    """Run until killed. SIGTERM shuts down cleanly."""
     folder, children = sys.argv[1], int(sys.argv[2])
     os.chdir(folder)
     libc = ctypes.CDLL(None)

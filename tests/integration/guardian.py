@@ -1,4 +1,4 @@
-"""A guardian without VIPs and hooks, at the other end of the socketpair. It obeys at once."""
+"""A fake guardian without VIPs or hooks that acknowledges every command immediately."""
 
 import asyncio
 import socket
@@ -21,7 +21,7 @@ class FakeGuardian:
         asyncio.get_running_loop().add_reader(self._connection, self._receive)
 
     def close(self) -> None:
-        """Close its end. It can be called again."""
+        """Close the guardian's end of the socketpair. Idempotent."""
         if self._connection.fileno() >= 0:
             asyncio.get_running_loop().remove_reader(self._connection)
             self._connection.close()

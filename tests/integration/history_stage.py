@@ -1,4 +1,4 @@
-"""A history process as a thread of the test, with the sockets that the guardian makes."""
+"""Runs the history writer in a thread, with the sockets that the guardian would create."""
 
 import asyncio
 import contextlib
@@ -17,7 +17,7 @@ from watchdog.shell.handlers.history_link import HistoryLink
 
 
 class Stage:
-    """The running writer. `outlet` is the way into it, `link` that of the node process."""
+    """A running history writer. `outlet` accepts entries; `link` is the node's query link."""
 
     def __init__(self, file: Any) -> None:
         self.written, self.entries = open_pair()
@@ -28,7 +28,7 @@ class Stage:
         self.thread.start()
 
     def ask(self, query=HistoryQuery()):  # noqa: B008 it is immutable
-        """A page as the node process gets it, and the state."""
+        """Request a page as the node process would, and return it with the writer's state."""
 
         async def question() -> tuple[HistoryPage | str, str]:
             link = HistoryLink(self.questions)
@@ -46,7 +46,7 @@ class Stage:
         return list(unpacked(page.lines).entries)
 
     def end(self) -> None:
-        """All processes of the node have ended."""
+        """Close the sockets, as when all of the node's processes have exited."""
         self.entries.close()
         self.questions.close()
         self.thread.join(10)
@@ -57,7 +57,7 @@ class Stage:
 
 @contextlib.contextmanager
 def started(file: Any) -> Iterator[Stage]:
-    """A running writer, which ends in order."""
+    """Start a history writer and shut it down cleanly afterwards."""
     stage = Stage(file)
     yield stage
     stage.end()

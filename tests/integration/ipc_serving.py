@@ -1,7 +1,7 @@
-"""The real server of the control socket, with a simulated cluster.
+"""Runs the real IPC server with a fake cluster behind it.
 
-`serving` runs a story beside it in one event loop. `Served` runs it in a thread, for clients that
-block or are other processes.
+`serving` runs a test coroutine in the server's event loop. `Served` runs the server in a thread,
+for blocking clients and other processes.
 """
 
 import asyncio
@@ -191,7 +191,6 @@ class Served:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """Stop it, and close all connections."""
         self._loop.call_soon_threadsafe(self._task.cancel)
         self._thread.join(10)
         self._listener.close()

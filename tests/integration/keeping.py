@@ -1,6 +1,7 @@
-"""A scripted PostgreSQL server, on a Unix socket in a temporary folder.
+"""A scripted PostgreSQL server on a Unix socket in a temporary directory.
 
-Its process is that of the test: `find` only accepts one that works in the data directory.
+It runs in the test process, whose working directory must be the data directory for `find` to accept
+it.
 """
 
 import asyncio
@@ -33,7 +34,7 @@ def _poll_row(specific):
 
 
 class FakeServer:
-    """Answers every login and every question with the bytes that the test has set."""
+    """Answers every login and query with the bytes that the test has set."""
 
     def __init__(self, data: Path) -> None:
         self.data = data
@@ -49,12 +50,11 @@ class FakeServer:
         self._server: asyncio.Server | None = None
 
     def write_pid_file(self, pid: int | None = None, state: str = "ready   ") -> None:
-        """As the postmaster does."""
+        """Write postmaster.pid as the postmaster does."""
         lines = (pid or os.getpid(), self.data, 0, PORT, self.data, "*", "  1 2", state)
         (self.data / "postmaster.pid").write_text("\n".join(map(str, lines)), encoding="utf-8")
 
     async def start(self) -> None:
-        """Listen."""
         self.write_pid_file()
         path = str(self.data / f".s.PGSQL.{PORT}")
         self._server = await asyncio.start_unix_server(self._serve, path)
@@ -89,7 +89,7 @@ class FakeServer:
                 await writer.wait_closed()
 
     async def stop(self) -> None:
-        """End as a killed server does: the file with its pid stays."""
+        """Stop like a killed server, leaving postmaster.pid behind."""
         assert self._server is not None
         self._server.close()
         await self.hang_up()

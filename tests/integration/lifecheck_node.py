@@ -1,4 +1,4 @@
-"""A simulated node for lifecheck: a control socket that stores all requests."""
+"""A fake node process for lifecheck tests: a control socket that records all requests."""
 
 import asyncio
 import json
@@ -41,7 +41,7 @@ class FakeLog:
 
 
 class FakeNode:
-    """One control socket. `frames`: all that was received."""
+    """A control socket that records every received frame in `frames`."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -69,7 +69,7 @@ class FakeNode:
         await asyncio.sleep(0)
 
     def push(self, kind: str, body: dict[str, object]) -> None:
-        """Push something on every connection."""
+        """Send a push message on every connection."""
         for writer in self._writers:
             writer.write(pack_reply(kind, body))
 

@@ -66,7 +66,7 @@ class FakeWatch:
         return self.counts
 
     def rescan(self, place: int) -> None:
-        """Look again, and report what `found` contains."""
+        """Report the processes in `found`, as a rescan would."""
         self.looks += 1
         asyncio.get_running_loop().call_soon(self._looked)
 
@@ -76,14 +76,13 @@ class FakeWatch:
         self._changed(0)
 
     def set_interval(self, place: int, every_ms: int) -> None:
-        """Store it."""
         self.paces.append((place, every_ms))
 
     def accelerators(self) -> list[str]:
         return ["process_connector"]
 
     async def run(self) -> None:
-        """Wait for ever."""
+        """Block until cancelled."""
         await asyncio.Event().wait()
 
 
@@ -150,7 +149,7 @@ class Stage:
 
 
 def play(stage: Stage, story: Callable[[], Awaitable[None]]) -> None:
-    """Run `story` beside a registered runner. SIGTERM ends it, as the guardian does."""
+    """Run `story` while a registered runner is active, then stop the runner with SIGTERM."""
 
     async def run() -> None:
         await stage.node.start()

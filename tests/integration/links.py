@@ -85,7 +85,7 @@ class FakeCore:
         return [event for event in received if event.peer == peer]
 
     def said(self, peer: str, message: Message) -> bool:
-        """True if `peer` has sent exactly this."""
+        """Return whether `peer` has sent `message`."""
         return any(event.message == message for event in self.messages(peer))
 
     def closed(self, peer: str) -> list[LinkClosed]:
@@ -125,7 +125,7 @@ class TestNode:
         return self.peers.stats()[peer]["connected"]
 
     def has_refused_a_name(self) -> bool:
-        """True if a peer with the right key had a wrong name."""
+        """Return whether a peer with the right key was refused for its name."""
         return self.refusals.count(RefusalKind.WRONG_NAME) > 0
 
     @contextlib.asynccontextmanager

@@ -1,4 +1,4 @@
-"""A network namespace for a test, entered by the thread of the test."""
+"""Private network namespaces that the test's own thread enters."""
 
 import ctypes
 import os
@@ -13,7 +13,7 @@ _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 @contextmanager
 def private_network() -> Iterator[None]:
-    """Enter a new network with a loopback interface that is up. Needs root."""
+    """Enter a new network namespace with loopback up. Needs root."""
     home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
     try:
         _checked(_LIBC.unshare(CLONE_NEWNET))
@@ -25,14 +25,14 @@ def private_network() -> Iterator[None]:
 
 
 def ip(words: str) -> str:
-    """Run `ip` in the network of this thread, and return its output."""
+    """Run `ip` in this thread's network namespace and return its output."""
     command = ["ip", *words.split()]
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
 @contextmanager
 def private_cable() -> Iterator[None]:
-    """Enter a new network with the two ends of a cable, v0 and v1, both up."""
+    """Enter a new network namespace with a veth pair, v0 and v1, both up."""
     with private_network():
         ip("link add v0 address 02:00:00:00:00:00 type veth peer name v1")
         for name in ("v0", "v1"):

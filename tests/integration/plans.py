@@ -58,7 +58,7 @@ def node_part(node: str, names: Sequence[str], port: int) -> dict[str, Any]:
 
 
 def plan_json(node: str, names: Sequence[str], port: int) -> dict[str, Any]:
-    """The PLAN of `node` among `names`."""
+    """Return the JSON plan of `node` in a cluster of `names`."""
     vip = {"name": "db", "address": "10.0.0.100", "prefix": 24, "family": 4, "interface": "lo"}
     return {
         "schema": 1,
@@ -122,12 +122,12 @@ TIMING_MS = {
 
 
 def plan_for(node: str, names: Sequence[str], port: int) -> Plan:
-    """The same, parsed."""
+    """Return the parsed result of `plan_json`."""
     return parse_plan(json.dumps(plan_json(node, names, port)))
 
 
 def changed(plan: Plan, **changes: Any) -> Plan:
-    """The plan with other values for fields of its own or of its node."""
+    """Return a copy of a plan with top-level or node fields replaced."""
     of_node = {name: value for name, value in changes.items() if name in NodePlan.__slots__}
     own = {name: value for name, value in changes.items() if name not in of_node}
     return replace(plan, node=replace(plan.node, **of_node), **own)

@@ -1,4 +1,4 @@
-"""Runs probes of lifecheck, and checks what they leave behind."""
+"""Helpers that run lifecheck probes and check for leaked descriptors and processes."""
 
 import asyncio
 import contextlib
@@ -25,7 +25,7 @@ def probe(kind: str, ping_sockets: PingSockets = NO_PING_SOCKETS, **options: Any
 
 
 async def look(subject: Probe) -> ProbeOutcome:
-    """Run the probe once. Its text must be fit to be shown."""
+    """Run the probe once and check that its detail text is printable."""
     async with asyncio.timeout(PATIENCE_S):
         outcome = await subject.run()
     assert outcome.detail.isprintable()
@@ -72,7 +72,7 @@ def descriptors() -> list[str]:
 
 
 def children() -> set[int]:
-    """Our child processes that were not waited for."""
+    """Return the child processes that have not been reaped."""
     pid = os.getpid()
     return set(map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split()))
 
@@ -88,7 +88,7 @@ async def until(true: Callable[[], bool]) -> None:
 
 @contextlib.asynccontextmanager
 async def listening(talk: Talk, **tls: Any) -> AsyncIterator[int]:
-    """Listen on a port of 127.0.0.1, and run a talk with each client. Yields the port."""
+    """Listen on 127.0.0.1, run a handler for each client, and yield the port."""
     tasks: set[asyncio.Task[Any]] = set()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -118,7 +118,7 @@ async def silence(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
 
 
 def saying(*pieces: bytes) -> Talk:
-    """A talk that sends these pieces and closes."""
+    """Return a connection handler that sends these chunks and closes."""
 
     async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for piece in pieces:

@@ -16,10 +16,10 @@ NodeBody = dict[str, object]
 
 
 class RegisteringDaemon:
-    """A daemon with several lives. In each it accepts one client and pushes its lists.
+    """A fake daemon that restarts, accepting one client per run and pushing node lists to it.
 
-    The first list of a life is the reply to the registration. Between two lives the socket is
-    closed for `gap_s`. The last life keeps its connection open.
+    The first list of a run is the reply to the registration. Between runs the socket is closed for
+    `gap_s`. The last run keeps its connection open.
     """
 
     def __init__(self, path: Path, lives: Sequence[Sequence[NodeBody]], gap_s: float = 0.0) -> None:

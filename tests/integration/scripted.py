@@ -1,4 +1,4 @@
-"""A scripted control socket, for the commands of the command line."""
+"""A scripted control socket for command-line tests."""
 
 import socket
 import threading

@@ -57,7 +57,7 @@ def plan(folder: str, *, escalation: bool, de_escalation: bool, scheduling: str)
 
 
 class Obeying:
-    """The side of the guardian."""
+    """The guardian side: executes the test's JSON commands."""
 
     def __init__(self, the_plan: Plan) -> None:
         lock = locks.take_guardian_lock(the_plan.node.data_dir)
@@ -70,7 +70,7 @@ class Obeying:
         self._children: list[subprocess.Popen[bytes]] = []
 
     def obey(self, word: str, *values: Any) -> Any:
-        """Do what the line says, and return the answer."""
+        """Execute one command line and return the reply."""
         return getattr(self, f"do_{word}")(*values)
 
     def do_pid(self) -> int:
@@ -90,11 +90,11 @@ class Obeying:
         self._sentinel.watch(s, hard_ms * MS)
 
     def do_unwatch(self) -> None:
-        """Report that all is off."""
+        """Report that the VIPs have been released."""
         self._sentinel.unwatch()
 
     def do_spawn(self, *argv: str) -> int:
-        """Start a process in the way of a hook, and return its pid."""
+        """Start a process as a hook would be started, and return its PID."""
         child = subprocess.Popen(argv, start_new_session=True, stdin=subprocess.DEVNULL)
         self._children.append(child)
         return child.pid
@@ -104,11 +104,11 @@ class Obeying:
         self._sentinel.node_started(pid)
 
     def do_node_gone(self) -> None:
-        """Report that the node process was waited for."""
+        """Report that the node process has been reaped."""
         self._sentinel.node_gone()
 
     def do_will(self, text: str, port: int) -> None:
-        """Store a will for a port on `lo`."""
+        """Arm an exit release addressed to a port on `lo`."""
         self._sentinel.arm_exit_release(ArmExitRelease(text.encode(), (("127.0.0.1", port),)))
 
     def do_tear(self) -> None:
@@ -118,7 +118,7 @@ class Obeying:
         slot[:30] = os.urandom(30)
 
     def do_end(self) -> None:
-        """End the sentinel in order."""
+        """Stop the sentinel cleanly."""
         self._sentinel.end()
 
 
@@ -144,7 +144,7 @@ def main() -> None:
 
 
 class Stage:
-    """The side of the test: the guardian process, and its network seen from outside."""
+    """The test side: controls the guardian process and inspects its network namespace."""
 
     def __init__(self, folder: Path, **options: Any) -> None:
         self.folder = folder
@@ -172,7 +172,7 @@ class Stage:
         return self.guardian.stdout.readline()
 
     def order(self, word: str, *values: Any) -> Any:
-        """Send an order to the guardian, and return its answer."""
+        """Send a command to the guardian and return its reply."""
         assert self.guardian.stdin
         self.guardian.stdin.write(json.dumps([word, *values]) + "\n")
         self.guardian.stdin.flush()
@@ -190,7 +190,7 @@ class Stage:
 
     @property
     def vips(self) -> int:
-        """The number of VIPs that are there."""
+        """Return the number of VIPs that are configured."""
         ours = {_address(vip).packed for vip in VIPS}
         return sum(address.packed in ours for address in self._netlink.addresses())
 
@@ -205,11 +205,11 @@ class Stage:
         os.kill(self.guardian.pid, number)
 
     def logged(self, text: str) -> bool:
-        """True if it is in the log."""
+        """Return whether the log contains the given text."""
         return text in self.log.read_text()
 
     def close(self) -> None:
-        """End everything."""
+        """Stop the guardian and its processes."""
         for pid in (self.guardian.pid, self.pid):
             if is_alive(pid):
                 os.kill(pid, signal.SIGKILL)
@@ -228,7 +228,7 @@ class Stage:
 
 @contextmanager
 def stage(folder: Path, **options: Any) -> Iterator[Stage]:
-    """Run a guardian with a sentinel, and end everything afterwards."""
+    """Run a guardian with a sentinel, and stop both afterwards."""
     made = Stage(folder, **options)
     try:
         yield made

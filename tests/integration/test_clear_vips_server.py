@@ -1,4 +1,4 @@
-"""The clean-up after a daemon that was killed as a whole ends the primary that it had."""
+"""The clean-up after the whole daemon was killed also kills its PostgreSQL primary."""
 
 import importlib.util
 from pathlib import Path
@@ -21,7 +21,7 @@ _spec.loader.exec_module(clear_vips)
 def test_the_stored_server_is_killed_and_a_later_one_is_spared(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It may have been started again as a standby."""
+    """A later server may have been started as a standby."""
     with running(tmp_path) as server:
         known = identify(server.pids[0], 0, is_alone=False)
         write_server(str(tmp_path / SERVER), known.text)
@@ -34,7 +34,7 @@ def test_the_stored_server_is_killed_and_a_later_one_is_spared(
 
 
 def test_without_a_stored_server_nothing_is_killed(tmp_path: Path) -> None:
-    """The daemon never led, or has ended in order."""
+    """The node was never coordinator, or it shut down cleanly."""
     with running(tmp_path) as server:
         assert clear_vips.kill_resources(str(tmp_path)) == ""
         write_server(str(tmp_path / SERVER), "")
@@ -42,10 +42,10 @@ def test_without_a_stored_server_nothing_is_killed(tmp_path: Path) -> None:
         assert len(server.alive) == len(server.pids)
 
 
-def test_the_vips_do_not_wait_for_the_end_of_the_server(
+def test_vip_removal_does_not_wait_for_the_server_to_exit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another node may have them already, and the kernel may need seconds to end a server."""
+    """Another node may already hold the VIPs, and killing a server can take seconds."""
     file, done = tmp_path / "quorumdog.conf", []
     file.write_text('[vip.web]\naddress = "192.0.2.1/24"\n[postgresql]\ndata = "/data"\n')
     monkeypatch.setattr(clear_vips, "clear", lambda address, _: not done.append(address))

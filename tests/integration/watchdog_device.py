@@ -46,12 +46,12 @@ class Device:
         return found
 
     def is_open(self) -> bool:
-        """True if this process has it open, apart from the test's own descriptor."""
+        """Return whether the code under test has the device open."""
         links = list(Path("/proc/self/fd").iterdir())
         return sum(link.is_symlink() and str(link.readlink()) == self.path for link in links) > 1
 
     def class_folder(self, folder: Path, **attributes: str) -> str:
-        """A folder with the contents of /sys/class/watchdog for it."""
+        """Create a fake /sys/class/watchdog directory for the device."""
         there = folder / "watchdog7"
         there.mkdir()
         rdev = Path(self.path).stat().st_rdev

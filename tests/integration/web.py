@@ -40,11 +40,10 @@ class FakeNode:
         self.says(samples.body())
 
     def says(self, body: dict[str, Any], kind: str = "7") -> None:
-        """Set the answer."""
+        """Set the reply to `status`."""
         self.reply = pack_reply(kind, body)
 
     async def start(self) -> None:
-        """Listen."""
         self._server = await asyncio.start_unix_server(self._serve, self.path)
 
     def stop(self) -> None:
@@ -149,7 +148,7 @@ def parse(data: bytes) -> Response:
 
 
 async def until(fact: Callable[[], bool], seconds: float = PATIENCE_S) -> None:
-    """Wait until it is true."""
+    """Wait until the condition holds."""
     for _ in range(round(seconds * 100)):
         if fact():
             return

@@ -70,7 +70,7 @@ class Stage:
         pytest.fail(f"never {what}: {json.dumps(body)}")
 
     async def until_escalated(self) -> None:
-        """Wait until the only node leads and is on."""
+        """Wait until the only node is coordinator and has escalated."""
         await self.until("escalated", lambda body: body["escalated"] is True)
 
     def log(self) -> str:
@@ -143,8 +143,8 @@ def unused_port() -> int:
         return int(probe.getsockname()[1])
 
 
-def test_lonely_node_forms_leads_escalates_and_stops_clean(plan: Plan) -> None:
-    """The whole life of a process: sit-out, election, lease, SIGTERM, off, exit 0."""
+def test_a_single_node_bootstraps_escalates_and_stops_cleanly(plan: Plan) -> None:
+    """The full life cycle: start-up wait, election, lease, SIGTERM, teardown, exit 0."""
     code, stage = play(plan, stop)
     assert code == 0
     kinds = [type(packet) for packet in stage.guardian.heard]
@@ -169,7 +169,7 @@ def test_state_survives_and_the_epoch_rises(plan: Plan) -> None:
     assert "part=node amnesiac=false term=" in played[1][1].log()
 
 
-def test_status_tells_of_the_only_node(plan: Plan) -> None:
+def test_status_describes_the_only_node(plan: Plan) -> None:
     """Through the socket, as the command line does."""
 
     async def story(stage: Stage) -> None:
@@ -199,7 +199,7 @@ def test_switchover_without_a_candidate_is_refused_with_the_reason(plan: Plan) -
     assert play(plan, story)[0] == 0
 
 
-def test_lost_guardian_ends_the_process(plan: Plan) -> None:
+def test_losing_the_guardian_stops_the_process(plan: Plan) -> None:
     """A node without a guardian cannot keep its deadline, so it must not lead."""
 
     async def story(stage: Stage) -> None:
@@ -211,8 +211,8 @@ def test_lost_guardian_ends_the_process(plan: Plan) -> None:
     assert "name=GUARDIAN_LOST" in stage.log()
 
 
-def test_bug_in_a_callback_ends_the_process(plan: Plan) -> None:
-    """asyncio would only print it. Ending the process makes the guardian go off."""
+def test_an_exception_in_a_callback_stops_the_process(plan: Plan) -> None:
+    """asyncio would only print it. Exiting makes the guardian release the VIPs."""
 
     async def story(stage: Stage) -> None:
         await stage.until_escalated()
@@ -231,9 +231,7 @@ def test_recording_replays_to_the_same_effects(plan: Plan, tmp_path: Path) -> No
     assert replayed(tmp_path / "record") > 10
 
 
-def test_recording_that_cannot_be_written_is_a_fault_of_the_start(
-    plan: Plan, tmp_path: Path
-) -> None:
+def test_an_unwritable_recording_path_fails_start_up(plan: Plan, tmp_path: Path) -> None:
     """Otherwise the operator would find no recording afterwards."""
     guardian = FakeGuardian()
     with pytest.raises(NodeStartError, match="cannot record to"):
@@ -244,7 +242,7 @@ def test_recording_that_cannot_be_written_is_a_fault_of_the_start(
     guardian.discard()
 
 
-def test_recording_that_finds_no_room_costs_no_node(plan: Plan, tmp_path: Path) -> None:
+def test_a_recording_without_space_does_not_stop_the_node(plan: Plan, tmp_path: Path) -> None:
     """All file names may be used up after many restarts, or the disk may be full."""
     wanted = tmp_path / "record"
     for name in ("record", *(f"record.{number}" for number in range(1, FILES_MAX))):
@@ -275,7 +273,7 @@ def test_a_second_daemon_is_refused_because_the_socket_is_in_use(plan: Plan) -> 
     assert play(plan, story)[0] == 0
 
 
-def test_port_in_use_is_a_fault_of_the_start(plan: Plan) -> None:
+def test_a_port_in_use_fails_start_up(plan: Plan) -> None:
     """The text says which port and what to do."""
 
     async def story(stage: Stage) -> None:
@@ -289,7 +287,7 @@ def test_port_in_use_is_a_fault_of_the_start(plan: Plan) -> None:
     assert caught.group_contains(ListenError, match="cannot listen on 127")
 
 
-def test_state_that_is_a_directory_is_a_fault_of_the_start(plan: Plan) -> None:
+def test_a_directory_as_state_file_fails_start_up(plan: Plan) -> None:
     """Before any socket is opened."""
     (Path(plan.node.data_dir) / "state").mkdir()
     guardian = FakeGuardian()
@@ -298,7 +296,7 @@ def test_state_that_is_a_directory_is_a_fault_of_the_start(plan: Plan) -> None:
     guardian.discard()
 
 
-def test_unknown_group_of_the_socket_is_a_fault_of_the_start(plan: Plan) -> None:
+def test_an_unknown_socket_group_fails_start_up(plan: Plan) -> None:
     """Only the node's own machine knows the groups for [ipc] group."""
     ipc = replace(plan.node.ipc, group="no-such-group-here")
 
@@ -311,7 +309,7 @@ def test_unknown_group_of_the_socket_is_a_fault_of_the_start(plan: Plan) -> None
 
 
 def test_python_without_assertions_is_refused() -> None:
-    """The assertions are safety checks. Without them two nodes could be on."""
+    """The assertions are safety checks. Without them two nodes could hold the VIPs."""
     argv = [sys.executable, "-O", "-m", "watchdog.shell"]
     found = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert found.returncode == 1

@@ -98,7 +98,7 @@ def test_pgpools_requests_are_served(plan: Plan) -> None:
 
 
 def test_a_registered_client_gets_every_change_of_a_node(plan: Plan) -> None:
-    """Armed when it leads, disarmed when it is called dead, and armed again."""
+    """Armed as coordinator, disarmed when reported dead, then armed again."""
 
     def talk(line: Subscription) -> list[str]:
         with line:
@@ -128,7 +128,7 @@ def test_a_registered_client_gets_every_change_of_a_node(plan: Plan) -> None:
     assert play(plan, story)[0] == 0
 
 
-def test_verdicts_of_a_lost_lifecheck_end(plan: Plan) -> None:
+def test_verdicts_of_a_lost_lifecheck_are_withdrawn(plan: Plan) -> None:
     """The node leads again when the lifecheck that called it dead has gone or is silent."""
 
     def fall(valid_ms: int) -> Subscription:
@@ -154,7 +154,7 @@ def test_verdicts_of_a_lost_lifecheck_end(plan: Plan) -> None:
     assert 'why="it has not reported for 0.3 s"' in stage.log()
 
 
-def test_status_has_the_checks_of_the_lifecheck_and_misses_it(
+def test_status_shows_the_checks_and_warns_when_the_lifecheck_is_gone(
     plan: Plan, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The lifecheck is asked at that moment, over its own connection."""
@@ -186,7 +186,7 @@ def test_status_has_the_checks_of_the_lifecheck_and_misses_it(
     assert play(plan, story)[0] == 0
 
 
-def test_on_loss_release_makes_a_node_without_lifecheck_go(plan: Plan) -> None:
+def test_on_loss_release_makes_a_node_without_lifecheck_step_down(plan: Plan) -> None:
     """After `deadtime`, and not while lifecheck restarts."""
     released = changed(plan, lifecheck=replace(EXPECTED, on_loss="release"))
 

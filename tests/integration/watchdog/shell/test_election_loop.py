@@ -21,14 +21,13 @@ class FakeTicks:
 
 
 class FakePerformer:
-    """Stores the effects, and ends at the first Exit."""
+    """Records effects, and sets the exit code at the first Exit."""
 
     def __init__(self) -> None:
         self.effects: list[Effect] = []
         self.exit_code: int | None = None
 
     def perform(self, effect: Effect) -> None:
-        """Store it."""
         self.effects.append(effect)
         if isinstance(effect, Exit):
             self.exit_code = effect.code

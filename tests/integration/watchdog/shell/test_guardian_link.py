@@ -98,8 +98,8 @@ def test_packets_arrive_whole_and_in_order() -> None:
     play(story)
 
 
-def test_end_of_the_guardian_is_an_event_once() -> None:
-    """Later packets are dropped, because the process is about to end."""
+def test_the_guardians_exit_is_reported_once() -> None:
+    """Later packets are dropped, because the process is about to exit."""
 
     async def story(stage: Stage) -> None:
         stage.ours.close()
@@ -128,8 +128,8 @@ def test_full_socket_keeps_packets_in_order_for_later() -> None:
     play(story)
 
 
-def test_stopped_guardian_loses_the_oldest_prolongations_and_no_command() -> None:
-    """When it runs again it must go off, and outdated packets must not prolong its lease."""
+def test_a_stalled_guardian_loses_the_oldest_renewals_but_no_command() -> None:
+    """On resuming it must de-escalate, and stale packets must not extend its lease."""
 
     async def story(stage: Stage) -> None:
         sent = stage.fill()
@@ -141,7 +141,7 @@ def test_stopped_guardian_loses_the_oldest_prolongations_and_no_command() -> Non
     play(story)
 
 
-def test_even_a_queue_of_commands_has_room_for_going_off() -> None:
+def test_a_queue_full_of_commands_still_accepts_a_deescalate() -> None:
     """The limit always holds, and the newest Deescalate is always in the queue."""
 
     async def story(stage: Stage) -> None:
@@ -155,7 +155,7 @@ def test_even_a_queue_of_commands_has_room_for_going_off() -> None:
     play(story)
 
 
-def test_a_question_that_waits_already_is_not_asked_again() -> None:
+def test_a_queued_readiness_check_is_not_duplicated() -> None:
     """A standby repeats it while its guardian is stopped. Other packets must find room."""
 
     async def story(stage: Stage) -> None:

@@ -4,14 +4,13 @@ from typing import Any
 
 
 class FakeChannel:
-    """`pushed` is (type, body), in order."""
+    """A channel that records each push as (type, body) in `pushed`."""
 
     def __init__(self, number: int = 1) -> None:
         self.id = number
         self.pushed: list[tuple[str, dict[str, Any]]] = []
 
     def push(self, kind: str, body: dict[str, object]) -> None:
-        """Store it."""
         self.pushed.append((kind, body))
 
     def bodies(self, kind: str) -> list[dict[str, Any]]:

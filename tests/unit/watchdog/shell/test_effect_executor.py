@@ -1,4 +1,4 @@
-"""Each effect is performed by the right part, and only there."""
+"""Each effect is dispatched to exactly one component."""
 
 import os
 from collections.abc import Iterator
@@ -24,38 +24,33 @@ class World:
         self.done: list[tuple[object, ...]] = []
 
     def close(self, peer: str, why: str) -> None:
-        """As Routes."""
         self.done.append(("close", peer, why))
 
     def save(self, ticket: int, record: effects.HardState) -> None:
-        """As Storage."""
         self.done.append(("save", ticket, record))
 
     def answer(self, rid: int, ok: bool, text: str) -> None:
-        """As Control."""
         self.done.append(("answer", rid, ok, text))
 
 
 class WorkFile:
-    """Stands in for the file of planned work."""
+    """A fake MaintenanceFile."""
 
     def __init__(self, world: World) -> None:
         self._world = world
 
     def save(self, work: tuple[MaintenanceEntry, ...]) -> None:
-        """As WorkFile."""
         self._world.done.append(("work", work))
 
 
 class Peers:
-    """Stands in for Routes."""
+    """A fake MessageRouter."""
 
     def __init__(self, world: World) -> None:
         self._world = world
         self.close = world.close
 
     def send(self, peer: str, message: Message) -> None:
-        """As Routes."""
         self._world.done.append(("send", peer, message))
 
 
@@ -66,12 +61,11 @@ class Guard:
         self._world = world
 
     def send(self, packet: packets.ToGuardian) -> None:
-        """As GuardLink."""
         self._world.done.append(("guard", type(packet).__name__, packet))
 
 
 class Stage:
-    """A performer and its world."""
+    """An EffectExecutor with fake components."""
 
     def __init__(self) -> None:
         reader, writer = os.pipe()
@@ -100,7 +94,6 @@ class Stage:
 
 @pytest.fixture
 def stage() -> Iterator[Stage]:
-    """A new stage."""
     made = Stage()
     yield made
     made.log.close()
@@ -126,7 +119,7 @@ def stage() -> Iterator[Stage]:
         (effects.CommandReply(3, ok=True, text="done"), ("answer", 3, True, "done")),
     ],
 )
-def test_effect_reaches_its_part(
+def test_each_effect_reaches_its_component(
     stage: Stage, effect: effects.Effect, done: tuple[object, ...]
 ) -> None:
     """One effect, one call, in the same step."""
@@ -150,8 +143,8 @@ def test_state_change_is_one_line_and_one_packet(stage: Stage) -> None:
     assert " state=COORDINATOR was=STANDBY term=7 coordinator=beta reason=votes " in line
 
 
-def test_notes_and_alarms_are_log_lines(stage: Stage) -> None:
-    """An alarm is an error, a note is information."""
+def test_log_events_and_alarms_are_logged(stage: Stage) -> None:
+    """An alarm is logged as an error, and a log event as information."""
     stage.performer.perform(effects.LogEvent("vote_granted", (("to", "beta"), ("term", "7"))))
     stage.performer.perform(effects.Alarm("SPLIT_BRAIN", "two leaders met"))
     note, alarm = stage.lines()

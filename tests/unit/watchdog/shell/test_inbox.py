@@ -84,7 +84,7 @@ def test_sleeper_wakes_for_an_event() -> None:
     assert seconds_of(story) == 0
 
 
-def test_sleeper_wakes_for_its_timer_and_not_at_all_when_something_waits() -> None:
+def test_wait_ends_at_the_timeout_and_does_not_sleep_if_an_event_is_queued() -> None:
     """One case without an event, and one with an event before the sleep."""
 
     async def story() -> None:
@@ -98,7 +98,7 @@ def test_sleeper_wakes_for_its_timer_and_not_at_all_when_something_waits() -> No
 
 
 def test_a_deadline_that_stayed_keeps_its_timer() -> None:
-    """Three of four events of a leader do not change its deadline."""
+    """Most events on a coordinator do not change its deadline."""
 
     async def story() -> None:
         inbox = Inbox()
@@ -125,7 +125,7 @@ def test_an_earlier_deadline_takes_the_place_of_a_later_one() -> None:
 
 
 def test_a_timer_that_fired_between_two_waits_is_set_again() -> None:
-    """It may ring while events are handled. The deadline has not passed then."""
+    """The timer may fire while events are handled, before the deadline has passed."""
 
     async def story() -> None:
         inbox = Inbox()

@@ -1,4 +1,4 @@
-"""The plan of the node process has the present members."""
+"""The node process's plan contains the current members."""
 
 from tests.unit.watchdog.shell import samples
 from watchdog.core.members.membership import MemberEntry, Membership
@@ -11,12 +11,12 @@ DELTA = MemberEntry("delta", "10.0.0.14", 9000, 1)
 
 
 def test_without_a_stored_list_the_plan_stays() -> None:
-    """A cluster that never used `quorumdog node` runs by its files."""
+    """A cluster that never used `quorumdog node` follows its configuration files."""
     assert with_members(PLAN, Membership(0, 0, 0, (ALPHA, BETA, GAMMA))) is PLAN
 
 
 def test_a_stored_list_gives_the_members_and_the_file_their_priorities() -> None:
-    """The notice of the start ends, because an alarm says whether the file differs now."""
+    """The start-up notice is dropped, because an alarm now reports any difference."""
     listed = Membership(0, 7, 3, (DELTA, ALPHA, BETA))
     plan = with_members(PLAN, listed)
     assert [(m.name, m.priority) for m in plan.node.peers] == [("delta", 1), ("beta", 2)]

@@ -49,8 +49,8 @@ def stored(*, old: tuple[tuple[str, int], ...]) -> HardState:
     return HardState(3, 7, None, 1250, b"5" * 32, FIVE, old)
 
 
-def test_the_list_that_is_replaced_is_waited_for() -> None:
-    """The node obeys the stored list until enough of its members have moved."""
+def test_an_accepted_change_waits_for_the_old_members() -> None:
+    """The node uses the stored list until enough of its members have switched."""
     plan = samples.plan(accept_membership=True)
     assert settings_for(plan, stored(old=())).old_members == FIVE
 
@@ -77,13 +77,13 @@ def test_nodes_that_were_left_out_since_the_daemon_began_stay_out(accepts: bool)
     assert not settings.old_members
 
 
-def test_a_list_with_members_that_the_plan_does_not_know_is_not_obeyed_in_part() -> None:
+def test_a_stored_list_with_unknown_members_is_not_used_in_part() -> None:
     """A part of the list would have a smaller quorum."""
     record = HardState(3, 7, None, 1250, b"6" * 32, (("alpha", 1), ("omega", 1)))
     assert settings_for(samples.plan(), record) == settings_for(samples.plan(), None)
 
 
-def test_a_change_is_carried_on_by_every_later_start() -> None:
+def test_every_later_start_continues_a_pending_change() -> None:
     """The option may stay in the unit file, although the stored list is the new one already."""
     plan = samples.plan(accept_membership=True, digest=b"5" * 32)
     assert settings_for(plan, stored(old=OLD)).old_members is None
@@ -96,8 +96,8 @@ PAIR = Membership(0, 7, 3, FILED[:2])
 RECORD = HardState(3, 7, None, 1250, b"2" * 32, votes_of(PAIR.seats), membership=PAIR)
 
 
-def test_a_stored_list_counts_whatever_the_file_has() -> None:
-    """A restored file takes no change back."""
+def test_a_stored_list_overrides_the_configuration() -> None:
+    """Restoring an old configuration file must not undo a change."""
     settings = settings_for(samples.plan(stored_list=(0, 3)), RECORD)
     assert (settings.membership, settings.file_seats) == (PAIR, FILED)
 

@@ -16,7 +16,7 @@ def run(*arguments: str) -> Result:
 
 
 def test_settings_reach_the_daemon_as_they_were_typed(tmp_path: Path) -> None:
-    """Lifecheck reads them by the rules of the file."""
+    """Lifecheck parses them by the rules of the configuration file."""
     with ScriptedDaemon(tmp_path / "s", lambda body: ok({})) as daemon:
         words = ["pg", "every=1s", "2.timeout = 500ms", "fails=5"]
         found = run("set", *words, "--socket", str(tmp_path / "s"))
@@ -98,10 +98,10 @@ def test_no_daemon_has_an_exit_code_of_its_own(tmp_path: Path) -> None:
         (["for=1h"], ("fails=100", 3600.0), "fails=100 for 60 min, then as configured again"),
     ],
 )
-def test_the_answer_to_a_change_has_its_end(
+def test_the_reply_to_a_change_shows_its_expiry(
     words: list[str], answer: tuple[str, float], said: str, tmp_path: Path
 ) -> None:
-    """Also if an earlier command has set the end."""
+    """This includes an expiry set by an earlier command."""
     reply = ok({"changed": answer[0], "changed_left_s": answer[1]})
     with ScriptedDaemon(tmp_path / "s", lambda body: reply):
         found = run("set", "pg", *words, "--socket", str(tmp_path / "s"))
@@ -131,8 +131,8 @@ def test_all_prints_a_line_for_each_node(
     assert said in found.output
 
 
-def test_all_names_a_daemon_of_an_earlier_version(tmp_path: Path) -> None:
-    """It must not change only its own check."""
+def test_all_reports_a_daemon_of_an_earlier_version(tmp_path: Path) -> None:
+    """The command must not fall back to changing only the local check."""
     with ScriptedDaemon(tmp_path / "s", lambda body: bad("unknown verb; known verbs: status")):
         found = run("reset", "pg", "--all", "--socket", str(tmp_path / "s"))
     assert found.exit_code == 1

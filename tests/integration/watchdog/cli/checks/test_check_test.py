@@ -44,7 +44,7 @@ ping = "127.0.0.1"
     assert lines[3].startswith(("  up   ping: 127.0.0.1", "  DOWN ping: no socket"))
 
 
-def test_run_that_takes_too_long_is_ended_at_its_time_out(tmp_path: Path) -> None:
+def test_a_slow_probe_is_cancelled_at_its_timeout(tmp_path: Path) -> None:
     """The output says what it was doing."""
     text = '[check.c]\ncommand = ["/bin/sleep", "60"]\ntimeout = "100ms"'
     found = tried(tmp_path, text)
@@ -72,14 +72,14 @@ def test_processes_that_match_are_listed(tmp_path: Path) -> None:
             child.communicate()
 
 
-def test_each_beginning_is_counted_by_itself(tmp_path: Path) -> None:
+def test_each_command_prefix_is_counted_separately(tmp_path: Path) -> None:
     """If one kind of process is missing, the service is incomplete."""
     found = tried(tmp_path, f'[check.c]\nprocess = ["{sys.executable}", "/nowhere/x"]')
     assert found.exit_code == 1
     assert "0 of command line `/nowhere/x`" in found.output
 
 
-def test_a_missing_right_to_see_processes_is_reported(tmp_path: Path) -> None:
+def test_missing_permission_to_see_processes_is_reported(tmp_path: Path) -> None:
     """Otherwise "does not exist" and "not visible" would look the same."""
     found = tried(tmp_path, f'[check.c]\npidfile = "{tmp_path}/none"')
     assert f"pidfile {tmp_path}/none: No such file" in found.output
@@ -101,7 +101,7 @@ def test_similar_processes_are_shown_when_none_matches(tmp_path: Path) -> None:
         child.wait()
 
 
-def test_unknown_check_is_answered_with_those_there_are(tmp_path: Path) -> None:
+def test_an_unknown_check_lists_the_available_ones(tmp_path: Path) -> None:
     """Exit code 2, which cannot be confused with DOWN."""
     file = configured(tmp_path, '[check.postgres]\nfile = "/x"\n[check.other]\nfile = "/x"\n')
     close = run("check", "test", "postgrs", "--config", file)
@@ -112,7 +112,7 @@ def test_unknown_check_is_answered_with_those_there_are(tmp_path: Path) -> None:
     assert (none.exit_code, "the file has none" in none.output) == (2, True)
 
 
-def test_all_faults_of_the_file_are_reported(tmp_path: Path) -> None:
+def test_all_configuration_errors_are_reported(tmp_path: Path) -> None:
     """As with every command that reads the whole file."""
     found = tried(tmp_path, "[check.c]\nload = 0\nevery = 5")
     assert found.exit_code == 2

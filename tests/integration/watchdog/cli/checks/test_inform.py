@@ -30,7 +30,7 @@ def test_the_verdict_is_sent_with_its_reason(tmp_path: Path) -> None:
     ]
 
 
-def test_a_refusal_is_exit_1_with_the_daemons_sentence(tmp_path: Path) -> None:
+def test_a_refusal_is_exit_1_with_the_daemons_message(tmp_path: Path) -> None:
     """It contains the names of the members."""
     text = "no node is called betta; the nodes are: alpha, beta"
     with ScriptedDaemon(tmp_path / "s", lambda _: bad(text)):

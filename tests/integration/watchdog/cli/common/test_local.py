@@ -58,7 +58,7 @@ def test_no_daemon_is_exit_3_with_reason_and_remedy(tmp_path: Path) -> None:
     assert "`quorumdog run --config" in found.stderr
 
 
-def test_missing_configuration_is_exit_3_and_names_the_ways_out(tmp_path: Path) -> None:
+def test_a_missing_configuration_is_exit_3_with_alternatives(tmp_path: Path) -> None:
     """For example `status` on a machine without a node."""
     found = run("status", "--config", str(tmp_path / "none"))
     assert found.exit_code == 3
@@ -115,7 +115,7 @@ def test_a_refusal_is_exit_1_with_the_daemons_text(tmp_path: Path) -> None:
     assert found.stderr == "quorumdog: form refused: not now?[2J\n"
 
 
-def test_other_node_than_expected_is_not_taken_for_it(tmp_path: Path) -> None:
+def test_a_daemon_of_another_node_is_rejected(tmp_path: Path) -> None:
     """--node protects a script from using the wrong machine."""
     with ScriptedDaemon(tmp_path / "s", lambda body: ok({"local": "beta"})):
         found = run("status", "--node", "alpha", "--socket", str(tmp_path / "s"))

@@ -1,4 +1,4 @@
-"""The command line as a real process: its answer does not depend on the reader of its output."""
+"""The command line as a real process: a closed or failing stdout does not alter its result."""
 
 import os
 import subprocess
@@ -59,8 +59,7 @@ def test_a_closed_output_does_not_look_like_a_degraded_cluster(
         os.close(writer)
 
 
-def test_a_degraded_cluster_stays_one_without_a_reader(tmp_path: Path) -> None:
-    """The exit code is still right."""
+def test_a_degraded_cluster_is_reported_despite_a_closed_pipe(tmp_path: Path) -> None:
     writer = without_reader()
     try:
         with ScriptedDaemon(tmp_path / "s", lambda _: ok(body(coordinator=None))):
@@ -70,9 +69,7 @@ def test_a_degraded_cluster_stays_one_without_a_reader(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("verb", ["status", "switchover"])
-def test_an_answer_that_cannot_be_written_has_an_exit_code_of_its_own(
-    tmp_path: Path, verb: str
-) -> None:
+def test_a_write_error_has_its_own_exit_code(tmp_path: Path, verb: str) -> None:
     """An empty file on a full disk says nothing about the cluster."""
     with Path("/dev/full").open("wb") as full, ScriptedDaemon(tmp_path / "s", lambda _: ok(body())):
         code, _, errors = run(tmp_path / "s", verb, stdout=full)
@@ -88,7 +85,7 @@ def test_a_terminal_without_the_characters_gets_question_marks(tmp_path: Path) -
     assert "Wartung Köln ? Kernel" in " ".join(text.split())
 
 
-def test_a_reason_of_an_old_terminal_arrives(tmp_path: Path) -> None:
+def test_a_latin_1_reason_reaches_the_daemon(tmp_path: Path) -> None:
     """Its bytes are not UTF-8, so they cannot be sent as JSON without a change."""
     with ScriptedDaemon(tmp_path / "s", lambda _: ok(body())) as daemon:
         reason = os.fsdecode("Köln".encode("latin-1"))
@@ -97,7 +94,7 @@ def test_a_reason_of_an_old_terminal_arrives(tmp_path: Path) -> None:
     assert daemon.heard[-1]["reason"] == "Köln"
 
 
-def test_help_needs_no_reader_either() -> None:
+def test_help_tolerates_a_closed_pipe() -> None:
     """Its output is often piped into `head` or `grep`."""
     writer = without_reader()
     try:

@@ -14,7 +14,7 @@ KEY = {"used": "3f2a-91bc", "new": None, "waiting_for": {}, "unsaved": [], "pki"
 
 
 def run(folder: Path, status: dict[str, object], *words: str) -> Result:
-    """Type the command for a daemon that accepts it and has this status."""
+    """Run the command against a daemon that accepts it and reports this status."""
     with ScriptedDaemon(folder / "s", lambda _: ok({"MESSAGE": "done", **status})):
         return CliRunner().invoke(main, ["key", *words, "--timeout=0", f"--socket={folder}/s"])
 
@@ -32,7 +32,7 @@ def test_with_pki_the_operator_learns_that_certificates_stay_valid(tmp_path: Pat
 
 
 def test_retire_fails_while_a_member_accepts_the_old_key(tmp_path: Path) -> None:
-    """With --json the output is one object, also then."""
+    """With --json, the output is still a single object."""
     waiting = {"b": "still accepts the old key"}
     found = run(tmp_path, {"key": KEY | {"waiting_for": waiting}}, "retire", "--json")
     assert found.exit_code == 1
@@ -42,7 +42,6 @@ def test_retire_fails_while_a_member_accepts_the_old_key(tmp_path: Path) -> None
 
 @pytest.mark.parametrize(("text", "code"), [("2s", 0), ("2", 0), ("-1", 2), ("25h", 2), ("x", 2)])
 def test_the_timeout_may_have_a_unit(tmp_path: Path, text: str, code: int) -> None:
-    """As that of the other commands."""
     with ScriptedDaemon(tmp_path / "s", lambda _: ok({"MESSAGE": "done", "key": KEY})):
         words = ["key", "rotate", f"--timeout={text}", f"--socket={tmp_path}/s"]
         assert CliRunner().invoke(main, words).exit_code == code

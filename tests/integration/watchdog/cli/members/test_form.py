@@ -31,7 +31,7 @@ def test_lost_nodes_are_only_left_out_with_a_confirmation(tmp_path: Path) -> Non
     assert daemon.heard == [{"verb": "leave_out", "nodes": ["beta", "gamma"]}]
 
 
-def test_an_empty_list_of_names_is_refused_at_once(tmp_path: Path) -> None:
+def test_an_empty_list_of_names_is_refused_immediately(tmp_path: Path) -> None:
     """For example if a variable in a script is empty."""
     words = ["form", "--socket", str(tmp_path / "s"), "--yes", "--without", " ,"]
     found = CliRunner().invoke(main, words)

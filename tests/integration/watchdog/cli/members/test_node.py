@@ -1,4 +1,4 @@
-"""The words of `quorumdog node`."""
+"""Argument parsing of `quorumdog node`."""
 
 import pytest
 from click.testing import CliRunner
@@ -18,7 +18,7 @@ from watchdog.cli import main
         ("list", "to list the members: `quorumdog status`"),
     ],
 )
-def test_wrong_words_are_refused_before_a_daemon_is_asked(words: str, said: str) -> None:
+def test_invalid_arguments_are_rejected_before_contacting_the_daemon(words: str, said: str) -> None:
     """The error says what to type."""
     found = CliRunner().invoke(main, ["node", *words.split(), "--socket", "/nonexistent"])
     assert found.exit_code == 2

@@ -23,7 +23,7 @@ class FakeCluster:
         self._old_for = old_for
 
     def answer(self, body: dict) -> Reply:
-        """As the control socket."""
+        """Reply to a request as the control socket would."""
         self._old_for -= 1
         self.core["membership"]["earlier_version"] = ["beta"] if self._old_for >= 0 else []
         if body["verb"] == "status":
@@ -64,7 +64,7 @@ def test_nothing_moves_for_a_change_that_is_refused(tmp_path: Path) -> None:
     assert "the address of beta already" in found.stderr
 
 
-def test_a_dry_run_names_all_steps_and_takes_none(tmp_path: Path) -> None:
+def test_a_dry_run_prints_all_steps_and_changes_nothing(tmp_path: Path) -> None:
     """It prints the lines too, so that the new machine can be prepared."""
     cluster = FakeCluster(old_for=9)
     found = cluster.run(tmp_path, "replace alpha=10.0.0.21 --dry-run")
@@ -74,7 +74,7 @@ def test_a_dry_run_names_all_steps_and_takes_none(tmp_path: Path) -> None:
 
 
 def test_a_change_waits_for_the_upgrade_of_a_node(tmp_path: Path) -> None:
-    """And says for which one."""
+    """The output names the node."""
     cluster = FakeCluster(old_for=4)
     found = cluster.run(tmp_path, "remove gamma")
     assert (found.exit_code, cluster.done) == (0, ["change"])
@@ -82,14 +82,14 @@ def test_a_change_waits_for_the_upgrade_of_a_node(tmp_path: Path) -> None:
 
 
 def test_without_the_upgrade_nothing_is_changed(tmp_path: Path) -> None:
-    """No order stays behind that could take effect days later."""
+    """No pending command remains that could take effect days later."""
     cluster = FakeCluster(old_for=1000)
     found = cluster.run(tmp_path, "remove alpha --timeout 1ms")
     assert (found.exit_code, cluster.done) == (1, [])
     assert "beta must be upgraded first" in found.stderr
 
 
-def test_a_machine_that_does_not_come_in_time_stays_added(tmp_path: Path) -> None:
+def test_a_machine_that_does_not_start_in_time_stays_added(tmp_path: Path) -> None:
     """The exit code tells a script that it has no vote yet."""
     found = FakeCluster().run(tmp_path, "add d=10.0.0.14 --wait --timeout 1ms")
     assert found.exit_code == 1

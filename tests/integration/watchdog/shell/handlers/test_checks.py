@@ -19,7 +19,7 @@ SET = CheckEverywhere("db", {"every": "1s"})
 
 
 class Node:
-    """A desk, with a fake of its lifecheck, its links and its log."""
+    """A CheckHandler with a fake lifecheck, links and log."""
 
     def __init__(self, name: str, world: "dict[str, Node]") -> None:
         self.name, self.world = name, world
@@ -78,7 +78,7 @@ def test_every_lifecheck_is_asked_once(world: dict[str, Node]) -> None:
         assert [(line["origin"], line["uid"]) for line in node.logged] == [("a", 7)]
 
 
-def test_silent_and_earlier_nodes_are_named(
+def test_silent_and_outdated_nodes_are_reported(
     world: dict[str, Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The earlier one gets no message, and a late answer is dropped."""
@@ -103,7 +103,7 @@ def test_a_refusal_of_one_node_does_not_stop_the_others(world: dict[str, Node]) 
 def test_a_bad_request_reaches_no_lifecheck(
     world: dict[str, Node], wanted: CheckEverywhere, outcome: str
 ) -> None:
-    """A peer's words are checked like those on the control socket."""
+    """A peer's request is validated like one on the control socket."""
     assert ask(world, wanted)["b"]["outcome"] == outcome
     assert world["b"].asked == world["b"].logged == []
 

@@ -59,7 +59,7 @@ COUNCIL = ClusterView(7, "alpha", 2, (), 1)
 
 
 class Stage:
-    """A Control with its inbox and a status."""
+    """A ControlHandler with its inbox and a status."""
 
     def __init__(self) -> None:
         ipc = replace(samples.plan().node.ipc, admin_uids=(1234,), report_uids=(5678,))
@@ -113,7 +113,7 @@ async def _checks(wanted: CheckEverywhere, _: int) -> Reply:
 
 
 async def _history(wanted: History) -> Reply:
-    """Answer with the question."""
+    """Echo the history request."""
     return ok({"node": wanted.node, "before": wanted.before})
 
 
@@ -194,7 +194,7 @@ def test_reader_may_not_change_anything(verb: Request, client: Client, may: str)
         StatusChange(1, 1, ""),
     ],
 )
-def test_reader_may_not_judge(word: Request) -> None:
+def test_a_reader_may_not_report_health(word: Request) -> None:
     """Not even if it has registered with the name of the built-in lifecheck."""
 
     async def story(stage: Stage) -> None:
@@ -209,7 +209,7 @@ def test_reader_may_not_judge(word: Request) -> None:
 
 
 @pytest.mark.parametrize("client", [ROOT, US, OPERATOR, REPORTER])
-def test_reporters_and_administrators_judge(client: Client) -> None:
+def test_reporters_and_administrators_may_report_health(client: Client) -> None:
     """With pgpool's requests and with ours. pgpool's clients use the ids of the nodes."""
 
     async def story(stage: Stage) -> None:
@@ -231,7 +231,7 @@ def test_reporters_and_administrators_judge(client: Client) -> None:
     play(story)
 
 
-def test_a_number_that_no_node_has_is_refused_with_those_that_are() -> None:
+def test_an_unknown_node_id_is_refused_with_the_valid_ids() -> None:
     """`wd_cli` checks the id itself, but other clients may not."""
 
     async def story(stage: Stage) -> None:
@@ -263,8 +263,8 @@ def test_a_started_lifecheck_is_shown_in_the_list() -> None:
     play(story)
 
 
-def test_registered_lifecheck_reports_and_its_end_is_noticed() -> None:
-    """All on one connection: list, pushes, reports, and its end."""
+def test_a_registered_lifecheck_reports_and_its_disconnect_is_noticed() -> None:
+    """List, pushes, reports and the disconnect all use one connection."""
 
     async def story(stage: Stage) -> None:
         client = stage.join(US, "lifecheck")
@@ -382,7 +382,7 @@ def test_answers_of_two_commands_do_not_cross() -> None:
     play(story)
 
 
-def test_client_that_goes_away_leaves_nothing_behind() -> None:
+def test_a_disconnected_client_leaves_no_pending_request() -> None:
     """A late answer of the core is dropped."""
 
     async def story(stage: Stage) -> None:

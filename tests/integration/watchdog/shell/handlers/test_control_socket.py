@@ -33,7 +33,7 @@ async def keeping(path: Path, server: Server, log: FakeLog) -> AsyncIterator[Non
         task.cancel()
 
 
-def test_a_control_socket_that_was_removed_is_made_again(tmp_path: Path) -> None:
+def test_a_deleted_control_socket_is_recreated(tmp_path: Path) -> None:
     """The file is deleted twice. Registered clients stay connected."""
     path, log = tmp_path / "s", FakeLog()
 

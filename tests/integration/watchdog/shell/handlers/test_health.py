@@ -32,7 +32,7 @@ def test_each_verdict_of_a_report_reaches_the_core_with_its_source() -> None:
     play(story)
 
 
-def test_the_built_in_lifecheck_judges_its_own_node_alone() -> None:
+def test_the_built_in_lifecheck_reports_only_on_its_own_node() -> None:
     """One from before an upgrade expects heartbeats that newer nodes do not send."""
 
     async def story(stage: Stage) -> None:
@@ -61,7 +61,7 @@ def test_a_verdict_that_a_report_leaves_out_is_unknown_again() -> None:
 
 
 def test_a_repeated_report_does_not_reach_the_core() -> None:
-    """A lifecheck repeats its report all the time. Only after an `inform` is it news."""
+    """A lifecheck repeats its report constantly. It is forwarded again only after an `inform`."""
 
     async def story(stage: Stage) -> None:
         client = stage.join("mine", 1)
@@ -75,8 +75,7 @@ def test_a_repeated_report_does_not_reach_the_core() -> None:
     play(story)
 
 
-def test_standing_and_veto_are_handed_on() -> None:
-    """A lowered priority, and the wish that another node leads."""
+def test_a_priority_penalty_and_a_veto_are_forwarded() -> None:
 
     async def story(stage: Stage) -> None:
         own = NodeHealth("alive", "", 0, veto="no gateway answers", handicap=5)
@@ -86,8 +85,7 @@ def test_standing_and_veto_are_handed_on() -> None:
     play(story)
 
 
-def test_verdicts_end_with_the_connection() -> None:
-    """A lifecheck that has ended must not count any more."""
+def test_verdicts_are_withdrawn_on_disconnect() -> None:
 
     async def story(stage: Stage) -> None:
         client = stage.join("mine", 1)
@@ -103,7 +101,7 @@ def test_verdicts_end_with_the_connection() -> None:
     play(story)
 
 
-def test_a_listener_that_never_judged_is_not_missed() -> None:
+def test_a_client_that_never_reported_is_not_logged_as_lost() -> None:
     """For example `quorumdog wait`, which registers too."""
 
     async def story(stage: Stage) -> None:
@@ -115,8 +113,8 @@ def test_a_listener_that_never_judged_is_not_missed() -> None:
     play(story)
 
 
-def test_verdicts_end_without_reports_and_return_with_the_next_one() -> None:
-    """A lifecheck that hangs counts as one that has ended."""
+def test_verdicts_expire_without_reports_and_return_with_the_next_one() -> None:
+    """A hung lifecheck is treated like one that has exited."""
 
     async def story(stage: Stage) -> None:
         client = stage.join("lifecheck", 1)
@@ -134,7 +132,7 @@ def test_verdicts_end_without_reports_and_return_with_the_next_one() -> None:
     play(story)
 
 
-def test_informs_in_passing_share_one_source_and_stand() -> None:
+def test_informs_of_unregistered_clients_share_one_source_and_persist() -> None:
     """For example those of `wd_cli`."""
 
     async def story(stage: Stage) -> None:
@@ -149,7 +147,7 @@ def test_informs_in_passing_share_one_source_and_stand() -> None:
     play(story)
 
 
-def test_an_inform_of_a_registered_client_is_its_own_and_ends_with_it() -> None:
+def test_an_inform_of_a_registered_client_is_withdrawn_on_disconnect() -> None:
     """For example of a short script that keeps its connection open."""
 
     async def story(stage: Stage) -> None:
@@ -224,7 +222,7 @@ def test_a_flood_is_asked_to_wait() -> None:
 
 
 def test_a_replaced_lifecheck_counts_again_when_the_other_has_gone() -> None:
-    """A script of root used the name for a moment. The real one does not know that, and goes on."""
+    """A root script used the name briefly, and the real lifecheck kept reporting."""
 
     async def story(stage: Stage) -> None:
         ours = stage.join("lifecheck", 1)
@@ -243,8 +241,8 @@ def test_a_replaced_lifecheck_counts_again_when_the_other_has_gone() -> None:
     play(story)
 
 
-def test_the_newest_built_in_lifecheck_is_the_one() -> None:
-    """After a restart the end of the old one may not be noticed yet."""
+def test_the_newest_built_in_lifecheck_wins() -> None:
+    """After a restart, the old lifecheck's exit may not have been noticed yet."""
 
     async def story(stage: Stage) -> None:
         old = stage.join("lifecheck", 1)
@@ -313,8 +311,8 @@ def test_a_lifecheck_that_has_just_been_started_is_not_missing() -> None:
 SERVER = PostgresqlPlan("/srv/pg", uid=26)
 
 
-def test_the_note_and_the_consent_of_the_keeper_reach_the_core() -> None:
-    """Nobody else can let the VIPs come here."""
+def test_the_payload_and_ready_epoch_of_the_keeper_reach_the_core() -> None:
+    """Only the keeper can allow this node to take the VIPs."""
 
     async def story(stage: Stage) -> None:
         ended = Preparation(needed=True, done=3, successor="beta")
@@ -336,7 +334,7 @@ def test_the_note_and_the_consent_of_the_keeper_reach_the_core() -> None:
 def test_only_the_owner_of_the_data_can_be_the_keeper(
     server: PostgresqlPlan | None, uid: int
 ) -> None:
-    """Other users may have the right to report, too."""
+    """Other users may also have permission to report."""
 
     async def story(stage: Stage) -> None:
         stage.desk.report(stage.join("keeper", 2, uid=uid), report())
@@ -349,7 +347,7 @@ def test_only_the_owner_of_the_data_can_be_the_keeper(
 
 
 def test_a_new_keeper_replaces_the_old_one() -> None:
-    """The old one may hang, with an old look at the server."""
+    """The old keeper may be hung, with a stale view of the server."""
 
     async def story(stage: Stage) -> None:
         old = stage.join("keeper", 1, uid=26)

@@ -1,4 +1,4 @@
-"""Questions to the built-in lifecheck over its own connection, and their answers."""
+"""Requests to the built-in lifecheck over its own connection, and their replies."""
 
 import asyncio
 
@@ -31,7 +31,7 @@ def test_details_are_asked_for_and_kept() -> None:
     play(story)
 
 
-def test_a_young_answer_is_shown_again_unless_something_was_changed(
+def test_recent_details_are_reused_unless_a_check_was_changed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Many `status` requests must not become many questions to the lifecheck."""
@@ -63,7 +63,7 @@ def test_a_young_answer_is_shown_again_unless_something_was_changed(
 
 
 def test_a_lifecheck_that_hangs_delays_a_status_a_little_and_is_asked_once() -> None:
-    """The last answer is shown. A thousand questions would only close its connection."""
+    """The cached details are shown. A flood of requests would close the connection."""
 
     async def story(stage: Stage) -> None:
         client = stage.join("lifecheck", 1)
@@ -77,7 +77,7 @@ def test_a_lifecheck_that_hangs_delays_a_status_a_little_and_is_asked_once() -> 
     play(story)
 
 
-def test_changes_of_checks_are_handed_on_with_their_answer() -> None:
+def test_check_changes_are_forwarded_with_their_reply() -> None:
     """Only lifecheck knows the checks."""
 
     async def story(stage: Stage) -> None:
@@ -102,7 +102,7 @@ def test_changes_of_checks_are_handed_on_with_their_answer() -> None:
 def test_a_change_without_an_answer_fails_with_a_reason(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Lifecheck is not running, does not answer, or has ended meanwhile."""
+    """Lifecheck is not running, does not reply, or has exited."""
     monkeypatch.setattr(lifecheck_desk, "CHANGE_S", 0.01)
 
     async def story(stage: Stage) -> None:
@@ -122,7 +122,7 @@ def test_a_change_without_an_answer_fails_with_a_reason(
 
 
 def test_only_the_built_in_lifecheck_answers() -> None:
-    """Another client could guess the number of a question."""
+    """Another client could guess a request ID."""
 
     async def story(stage: Stage) -> None:
         stage.join("lifecheck", 1)

@@ -11,7 +11,6 @@ from tests.unit.lifecheck.checks import plan, probe, process
 
 
 def test_details_contain_checks_and_accelerators(tmp_path: Path) -> None:
-    """Checks and accelerators."""
     stage = Stage(tmp_path, (plan("db", process()), plan("web", probe())))
 
     async def story() -> None:
@@ -51,7 +50,6 @@ def test_a_running_check_can_be_changed(tmp_path: Path) -> None:
 def test_an_impossible_request_is_refused(
     tmp_path: Path, request_: dict[str, object], words: str
 ) -> None:
-    """With a sentence for the operator."""
     stage = Stage(tmp_path, (plan("web", probe()),))
 
     async def story() -> None:
@@ -62,7 +60,7 @@ def test_an_impossible_request_is_refused(
     play(stage, story)
 
 
-def test_a_reset_asks_again_at_once(tmp_path: Path) -> None:
+def test_a_reset_probes_again_immediately(tmp_path: Path) -> None:
     """The operator has repaired the service and is waiting."""
     stage = Stage(tmp_path, (plan("web", probe(fails=1, every_ms=60_000)),))
     stage.outcome = ProbeOutcome(ok=False, detail="refused")
@@ -76,7 +74,7 @@ def test_a_reset_asks_again_at_once(tmp_path: Path) -> None:
     play(stage, story)
 
 
-def test_a_change_ends_by_itself(tmp_path: Path) -> None:
+def test_a_change_expires(tmp_path: Path) -> None:
     """A limit that was raised for a restart must not stay raised."""
     stage = Stage(tmp_path, (plan("web", probe(fails=1, every_ms=60_000)),))
     stage.outcome = ProbeOutcome(ok=False, detail="refused")

@@ -22,7 +22,7 @@ ALL = History(None, 0, 0)
 
 
 class Node:
-    """One node: its history and its desk. `world` has the others."""
+    """A node with its history and HistoryHandler. `world` holds the other nodes."""
 
     def __init__(self, name: str, folder: Path, world: "dict[str, Node]") -> None:
         self.name = name
@@ -41,7 +41,7 @@ class Node:
         )
 
     def send(self, peer: str, message: Message) -> None:
-        """As bytes through the codec, to a node that may hang."""
+        """Send a message through the codec to a node that may be hung."""
         self.sent.append(message)
         target = self.world[peer]
         copy = codec.decode(codec.encode(message), self.name)
@@ -100,7 +100,7 @@ def test_a_node_of_an_earlier_version_is_asked_nothing(tmp_path: Path) -> None:
         assert len(world["c"].sent) == 1
 
 
-def test_a_node_that_hangs_is_named_in_time(tmp_path: Path) -> None:
+def test_a_hung_node_is_reported_within_the_timeout(tmp_path: Path) -> None:
     """The others are shown all the same, and its late answer is ignored."""
     with three(tmp_path) as world:
         world["a"].is_hanging = True
@@ -140,7 +140,7 @@ def test_a_long_history_fits_into_one_message(tmp_path: Path) -> None:
             assert entries(older).entries[-1].no == entries(found).entries[0].no - 1
 
 
-def test_a_disk_that_cannot_be_read_is_named(tmp_path: Path) -> None:
+def test_an_unreadable_disk_is_reported(tmp_path: Path) -> None:
     """The reason comes from the node that has the disk."""
     with three(tmp_path) as world:
         (tmp_path / "a" / "history").unlink()

@@ -9,7 +9,7 @@ from watchdog.shell.handlers.history_link import BUSY, NOT_THERE, HistoryLink
 
 
 def pair() -> tuple[socket.socket, socket.socket]:
-    """Both ends of the way to the history process."""
+    """Return both ends of the socket to the history process."""
     return socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
 
 
@@ -34,7 +34,7 @@ def test_answers_to_an_earlier_node_process_are_ignored() -> None:
         asyncio.run(scene(ours, theirs))
 
 
-def test_a_process_that_does_not_read_costs_only_the_answer() -> None:
+def test_a_stalled_history_process_only_fails_the_request() -> None:
     """Its disk hangs, and the socket is full."""
 
     async def scene(ours: socket.socket) -> None:
@@ -50,8 +50,8 @@ def test_a_process_that_does_not_read_costs_only_the_answer() -> None:
         asyncio.run(scene(ours))
 
 
-def test_a_process_that_is_gone_is_named() -> None:
-    """`status` shows it, and the node goes on."""
+def test_an_exited_history_process_is_reported() -> None:
+    """`status` shows it, and the node keeps running."""
 
     async def scene(ours: socket.socket, theirs: socket.socket) -> None:
         link = HistoryLink(ours)

@@ -73,7 +73,7 @@ class Member:
         return (await self.desk.command(KeyCommand(action, force), 0)).body["MESSAGE"]
 
     def waits(self) -> dict[str, str]:
-        """For whom it waits."""
+        """Return the members that this node's rotation is waiting for."""
         return self.desk.status("")["waiting_for"]
 
     def takes_a_round_of(self, other: "Member") -> bool:
@@ -139,7 +139,9 @@ def test_nodes_that_start_at_any_stages_find_each_other(
     asyncio.run(story())
 
 
-def test_rounds_and_wills_of_both_keys_count_between_the_stages(tmp_path: Path) -> None:
+def test_datagrams_and_exit_releases_of_both_keys_are_accepted_between_stages(
+    tmp_path: Path,
+) -> None:
     """Nodes do not change over at the same moment."""
 
     async def story() -> None:
@@ -160,7 +162,7 @@ def test_rounds_and_wills_of_both_keys_count_between_the_stages(tmp_path: Path) 
 
 
 def test_an_earlier_version_is_waited_for_until_force_locks_it_out(tmp_path: Path) -> None:
-    """It gets no unknown message. Then its connection, its rounds and its will are refused."""
+    """It is sent no unknown message. Afterwards all its traffic is refused."""
 
     async def story() -> None:
         alpha, beta = pair(tmp_path)

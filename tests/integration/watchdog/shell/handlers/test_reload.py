@@ -18,7 +18,6 @@ class FakeFeed:
     asked = 0
 
     def notify(self, kind: int, number: int) -> None:
-        """Count it."""
         self.asked += 1
 
 
@@ -30,8 +29,8 @@ def failed(fault: str, **changes: Any) -> dict[str, Any]:
     return head | lists | {"began_ns": clock.now().boot_ns} | changes
 
 
-def test_a_reload_that_began_earlier_is_no_answer() -> None:
-    """It may have read the old file. A dry run is no answer either, and is not kept."""
+def test_a_reload_that_began_earlier_does_not_answer_the_request() -> None:
+    """It may have read the old file. A dry run does not answer it either, and is not kept."""
     feed = FakeFeed()
     desk = ReloadHandler(feed, samples.plan, samples.core_status, FakeLog())
 

@@ -1,4 +1,4 @@
-"""The watch of the interfaces with this machine's kernel. tests/system has a lost carrier."""
+"""InterfaceWatch against the real kernel and a fake one. tests/system covers carrier loss."""
 
 import asyncio
 import errno
@@ -65,7 +65,7 @@ def test_a_loopback_address_is_always_usable() -> None:
         assert (uplink.is_up, inbox.events) == (True, [])
 
 
-def test_a_kernel_that_may_not_be_asked_counts_as_usable(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_uplink_counts_as_usable_without_netlink(monkeypatch: pytest.MonkeyPatch) -> None:
     """In a sandbox without netlink the node works. Only the silence of the peers counts."""
 
     def forbidden() -> socket.socket:
@@ -84,7 +84,7 @@ Story = Callable[[InterfaceWatch], Coroutine[Any, Any, None]]
 
 
 class FakeKernel:
-    """A netlink socket with prepared answers to each question. A number is an errno."""
+    """A netlink socket with a scripted reply to each request. An integer is an errno."""
 
     def __init__(self, answers: Answers) -> None:
         self._ours, self._theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -102,18 +102,15 @@ class FakeKernel:
             self._theirs.send(b"" if isinstance(one, int) else one)
 
     def fileno(self) -> int:
-        """For the event loop."""
         return self._ours.fileno()
 
     def recv(self, size: int) -> bytes:
-        """The next datagram."""
         data = self._ours.recv(size)
         if not data:
             raise OSError(code := self._errors.pop(0), os.strerror(code))
         return data
 
     def send(self, data: bytes) -> int:
-        """A question."""
         if self.refuses:
             raise OSError(self.refuses, os.strerror(self.refuses))
         self.asked.append(data)
@@ -134,7 +131,6 @@ class Kernels:
         self.given = list(given)
 
     def __call__(self) -> FakeKernel:
-        """The next."""
         match self.given.pop(0):
             case int() as code:
                 raise OSError(code, os.strerror(code))
@@ -157,7 +153,7 @@ def watch(
     return [event for event in inbox.events if isinstance(event, UplinkChanged)]
 
 
-def test_nothing_is_judged_before_both_dumps_are_there_and_only_changes_are_told(
+def test_only_changes_are_reported_and_only_after_both_dumps(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Without the second list there would be a false alarm at every start."""
@@ -199,7 +195,7 @@ def test_after_lost_messages_everything_is_asked_again_on_a_new_socket(
     assert second.asked == [LINKS, ADDRESSES]
 
 
-def test_a_dump_that_outlives_lost_messages_takes_no_healthy_node_out(
+def test_a_dump_that_outlives_lost_messages_does_not_fail_a_healthy_node(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """On the same socket the kernel would answer EBUSY, and then end the old list."""
@@ -226,7 +222,7 @@ def test_a_dump_that_outlives_lost_messages_takes_no_healthy_node_out(
     ],
     ids=["links refused", "links cut", "addresses refused", "lost", "never an end"],
 )
-def test_what_was_not_told_whole_is_asked_again(
+def test_an_incomplete_dump_is_requested_again(
     monkeypatch: pytest.MonkeyPatch, answers: Answers
 ) -> None:
     """Otherwise the node would never notice a change again."""
@@ -238,7 +234,7 @@ def test_what_was_not_told_whole_is_asked_again(
     assert watch(monkeypatch, story, FakeKernel(answers), FakeKernel(GOOD)) == []
 
 
-def test_a_whole_picture_is_not_asked_for_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_complete_state_is_not_requested_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the first answer has a time limit. Later the kernel only reports changes."""
     monkeypatch.setattr(shell_uplink, "_ANSWER_S", 0.05)
     kernel = FakeKernel(GOOD)
@@ -251,7 +247,7 @@ def test_a_whole_picture_is_not_asked_for_again(monkeypatch: pytest.MonkeyPatch)
     assert kernel.asked == [LINKS, ADDRESSES]
 
 
-def test_failing_to_open_or_to_ask_is_tried_again_ever_more_slowly(
+def test_socket_errors_are_retried_with_backoff(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A lack of descriptors or memory passes, and the tries must not add to the load."""
@@ -272,7 +268,7 @@ def test_failing_to_open_or_to_ask_is_tried_again_ever_more_slowly(
     assert pauses == [0.08, 0.01]
 
 
-def test_the_pause_has_an_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_backoff_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """When descriptors are free again, the interfaces are soon watched again."""
     monkeypatch.setattr(shell_uplink, "_PAUSE_S", 0.001)
     monkeypatch.setattr(shell_uplink, "_PAUSE_MAX_S", 0.003)
@@ -283,7 +279,7 @@ def test_the_pause_has_an_end(monkeypatch: pytest.MonkeyPatch) -> None:
     assert watch(monkeypatch, story, *[errno.EMFILE] * 50, FakeKernel(GOOD)) == []
 
 
-def test_a_node_that_is_out_stays_out_until_the_new_picture_is_whole(
+def test_a_down_uplink_stays_down_until_the_new_state_is_complete(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """An incomplete state must not change anything, in either direction."""
@@ -322,7 +318,7 @@ def vip_links(
     return [event for event in inbox.events if isinstance(event, VipLinksChanged)]
 
 
-def test_every_fault_of_a_vip_interface_is_told_with_its_name(
+def test_every_problem_of_a_vip_interface_is_reported_with_its_name(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Missing, down, without carrier: the remedies differ."""
@@ -350,7 +346,9 @@ def test_every_fault_of_a_vip_interface_is_told_with_its_name(
     ]
 
 
-def test_an_address_is_missing_only_by_a_whole_picture(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_address_counts_as_missing_only_in_a_complete_state(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """`status` shows for each VIP whether it is there.
 
     Until the state is complete, none counts as missing.
@@ -367,7 +365,7 @@ def test_an_address_is_missing_only_by_a_whole_picture(monkeypatch: pytest.Monke
     vip_links(monkeypatch, story, kernel, {"eth2": 2})
 
 
-def test_nodes_that_meet_on_loopback_have_vips_all_the_same(
+def test_vip_interfaces_are_monitored_in_a_loopback_cluster(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The cluster network always counts as usable, and the interface of the VIP is watched."""
@@ -386,7 +384,7 @@ def test_an_interface_is_found_as_the_kernel_finds_it() -> None:
     assert shell_uplink.index_of("no-such-link") is None
 
 
-def test_the_hardware_addresses_are_told_where_there_are_vips(
+def test_mac_addresses_are_reported_if_there_are_vips(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """With them, members are distinguished from other machines that answer for a VIP."""

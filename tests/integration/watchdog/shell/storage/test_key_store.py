@@ -1,4 +1,4 @@
-"""With which key a node starts."""
+"""Which key a node uses at start-up."""
 
 import asyncio
 from pathlib import Path
@@ -23,7 +23,7 @@ def started(folder: Path, key: Key) -> KeyStore:
 
 
 def test_a_restored_key_file_never_brings_the_old_key_back(tmp_path: Path) -> None:
-    """But a key that was made by hand replaces the stored ones."""
+    """A manually installed key does replace the stored ones."""
     assert asyncio.run(started(tmp_path, OLD).save(DONE))
     assert started(tmp_path, OLD).ring == DONE
     assert asyncio.run(started(tmp_path, NEW).save(DONE))
@@ -32,7 +32,7 @@ def test_a_restored_key_file_never_brings_the_old_key_back(tmp_path: Path) -> No
     assert started(tmp_path, OTHER).ring == KeyRing(OTHER)
 
 
-def test_a_damaged_file_is_named_and_the_key_file_is_used(tmp_path: Path) -> None:
+def test_a_damaged_key_ring_is_reported_and_the_key_file_is_used(tmp_path: Path) -> None:
     """After `key save` that is the right key."""
     (tmp_path / "keys").write_bytes(b"x" * 100)
     store = started(tmp_path, NEW)

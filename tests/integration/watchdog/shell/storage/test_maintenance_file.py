@@ -1,4 +1,4 @@
-"""The file of planned work: a restart finds the orders, and no fault stops the node."""
+"""Operator commands survive a restart, and no disk error stops the node."""
 
 import os
 from pathlib import Path
@@ -23,8 +23,8 @@ def found(directory: Path) -> list[int]:
     return sorted({work.stamp for work in at(directory).load()})
 
 
-def test_the_newest_orders_are_found_again(tmp_path: Path) -> None:
-    """With the queue and the thread. Before the first order there is no file."""
+def test_the_newest_commands_are_loaded_again(tmp_path: Path) -> None:
+    """The file does not exist before the first command."""
     file = at(tmp_path)
     assert file.load() == ()
     assert not (tmp_path / FILE_NAME).exists()
@@ -37,7 +37,7 @@ def test_the_newest_orders_are_found_again(tmp_path: Path) -> None:
     assert (status.st_size, status.st_mode & 0o777) == (slot_format.FILE_SIZE, 0o600)
 
 
-def test_a_power_cut_loses_at_most_the_last_order() -> None:
+def test_a_power_cut_loses_at_most_the_last_command() -> None:
     """Whichever call it interrupts."""
     for call in range(1, 24):
         disk = FakeDisk()
@@ -54,7 +54,7 @@ def test_a_power_cut_loses_at_most_the_last_order() -> None:
 
 
 def test_a_damaged_file_is_reported_and_replaced(tmp_path: Path) -> None:
-    """The other nodes know the orders."""
+    """The other nodes store the commands too."""
     (tmp_path / FILE_NAME).write_bytes(os.urandom(slot_format.FILE_SIZE))
     file = at(tmp_path)
     assert file.load() == ()
@@ -63,7 +63,7 @@ def test_a_damaged_file_is_reported_and_replaced(tmp_path: Path) -> None:
     assert found(tmp_path) == [DRAIN.stamp]
 
 
-def test_the_file_of_another_node_is_not_obeyed(tmp_path: Path) -> None:
+def test_the_file_of_another_node_is_ignored(tmp_path: Path) -> None:
     """The disk came from another machine."""
     at(tmp_path, "beta").write((DRAIN,))
     file = at(tmp_path)
@@ -71,8 +71,8 @@ def test_the_file_of_another_node_is_not_obeyed(tmp_path: Path) -> None:
     assert "beta" in file.error
 
 
-def test_a_path_that_is_no_file_is_a_warning(tmp_path: Path) -> None:
-    """Neither the start nor an order fails."""
+def test_a_path_that_is_not_a_file_is_a_warning(tmp_path: Path) -> None:
+    """Neither start-up nor a command fails."""
     (tmp_path / FILE_NAME).mkdir()
     file = at(tmp_path)
     assert file.load() == ()
@@ -81,7 +81,7 @@ def test_a_path_that_is_no_file_is_a_warning(tmp_path: Path) -> None:
     assert "directory" in file.error
 
 
-def test_with_a_hanging_disk_only_the_newest_orders_wait(tmp_path: Path) -> None:
+def test_a_hung_disk_keeps_only_the_newest_commands_queued(tmp_path: Path) -> None:
     """`save` never waits."""
     file = at(tmp_path)
     file.load()

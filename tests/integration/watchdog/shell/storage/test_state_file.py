@@ -54,7 +54,7 @@ def real(directory: Path, node: str = "alpha", cluster_id: bytes = CLUSTER_ID) -
 # -- normal cases ----------------------------------------------------------------------------------
 
 
-def test_a_missing_file_is_made_and_means_amnesia(tmp_path: Path) -> None:
+def test_a_missing_file_is_created_and_counts_as_lost_state(tmp_path: Path) -> None:
     """An empty directory can mean a new cluster or a replaced disk."""
     loaded = real(tmp_path).load()
     assert (loaded.record, loaded.amnesiac) == (None, True)
@@ -129,7 +129,7 @@ def test_a_power_cut_leaves_the_old_or_the_new_record_over_a_long_history() -> N
             assert loaded.record == record(number if left is now else number - 1)
 
 
-def test_every_subset_of_torn_sectors_yields_old_new_or_amnesia() -> None:
+def test_a_torn_write_yields_the_old_record_the_new_one_or_lost_state() -> None:
     """A record of several sectors can be torn.
 
     Then the old one is a lower limit, and the state counts as lost.
@@ -206,7 +206,7 @@ def test_damage_is_healed_by_the_first_save() -> None:
     assert (again.record, again.amnesiac) == (record(3), False)
 
 
-def test_a_file_of_garbage_is_amnesia_and_is_made_whole(tmp_path: Path) -> None:
+def test_a_garbage_file_counts_as_lost_state_and_is_repaired(tmp_path: Path) -> None:
     """Too long, too short, or random bytes.
 
     The node recovers from its peers, and then has a valid file.
@@ -277,9 +277,7 @@ def _work(disk: FakeDisk) -> int:
         (errno.EACCES, "must belong to the user"),
     ],
 )
-def test_a_disk_that_fails_at_the_start_is_named_with_the_way_out(
-    failure: int, way_out: str
-) -> None:
+def test_a_disk_error_at_start_up_is_reported_with_a_remedy(failure: int, way_out: str) -> None:
     """The first start creates the file. Each of its system calls fails once."""
     for step in range(1, 8):
         disk = FakeDisk(fail_at=step, failure=failure)

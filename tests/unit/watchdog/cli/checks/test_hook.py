@@ -62,8 +62,7 @@ def test_the_name_of_the_hook_may_be_spelt_in_other_ways(tmp_path: Path) -> None
     assert "no de_escalation hook" in run(*words[:-1], "de-escalation").output
 
 
-def test_hook_that_is_not_configured_is_named(tmp_path: Path) -> None:
-    """The message names the missing hook."""
+def test_a_missing_hook_is_reported_by_name(tmp_path: Path) -> None:
     file = configured(tmp_path)
     result = run("hook", "test", "state_change", "--config", file, "--node", "a")
     assert result.exit_code == 1

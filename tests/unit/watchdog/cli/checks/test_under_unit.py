@@ -15,7 +15,7 @@ from watchdog.cli.checks import under_unit
         ("/etc/quorumdog/shop/other.conf", ""),
     ],
 )
-def test_the_unit_is_that_which_runs_the_file(file: str, unit: str) -> None:
+def test_the_unit_is_derived_from_the_configuration_path(file: str, unit: str) -> None:
     """A file in another place has no unit, so its hooks are tested without restrictions."""
     assert under_unit.unit_of(file) == unit
 

@@ -1,4 +1,4 @@
-"""The files of the clusters on a machine, and the ports and folders for a new one."""
+"""Discovery of local clusters, and the choice of ports and directories for a new one."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ def write(folder: Path, text: str) -> Path:
 
 
 def test_a_cluster_is_found_by_its_name(tmp_path: Path) -> None:
-    """The first cluster is found by the name in its file, a further one also by its folder."""
+    """The first cluster is found by its configured name, an additional one by its directory."""
     first = write(tmp_path, '[cluster]\nname = "web"\n')
     further = write(tmp_path / "db", '[cluster]\nname = "postgres"\nport = 9001\n')
     assert clusters.find("web", tmp_path) == first
@@ -26,7 +26,7 @@ def test_a_cluster_is_found_by_its_name(tmp_path: Path) -> None:
     assert [c.name for c in clusters.known(tmp_path)] == ["web", "postgres"]
 
 
-def test_a_further_cluster_has_its_unit_and_folders_by_its_place() -> None:
+def test_an_additional_cluster_derives_its_unit_and_directories_from_its_path() -> None:
     """Commands must find the socket even if the file may not be read."""
     further = Path("/etc/quorumdog/db/quorumdog.conf")
     assert clusters.unit_of(further) == "quorumdog@db"
@@ -45,7 +45,7 @@ def test_the_port_is_that_of_the_only_socket(tmp_path: Path) -> None:
     assert clusters.port_in(str(tmp_path)) == clusters.PORT
 
 
-def test_a_new_cluster_gets_free_ports_and_folders(tmp_path: Path) -> None:
+def test_a_new_cluster_gets_free_ports_and_directories(tmp_path: Path) -> None:
     """All ports of other clusters count, except heartbeat ports of earlier versions."""
     write(tmp_path, '[cluster]\nname = "web"\n[lifecheck]\nheartbeat_port = 9001\n[http]\n')
     write(tmp_path / "db", '[cluster]\nname = "db"\nport = 9694\n[http]\nlisten = "0.0.0.0:9002"\n')
@@ -72,7 +72,7 @@ def test_a_file_that_cannot_be_read_counts_as_one_with_the_defaults(
     assert made.data_dir == "/var/lib/quorumdog-db"
 
 
-def test_a_broken_file_beside_the_new_one_ends_nothing(tmp_path: Path) -> None:
+def test_a_broken_sibling_configuration_is_not_fatal(tmp_path: Path) -> None:
     """Any file may be called quorumdog.conf."""
     file = write(tmp_path / "db", "x = " + "[" * 5000)
     assert [cluster.file for cluster in clusters.known(tmp_path)] == [file]

@@ -1,4 +1,4 @@
-"""How verbs react to a configuration that they cannot use."""
+"""How commands handle an invalid configuration."""
 
 from pathlib import Path
 
@@ -19,14 +19,14 @@ def test_flags_are_split_at_the_first_equals_sign() -> None:
 
 
 @pytest.mark.parametrize("flag", ["cluster.port", "port=5", ""])
-def test_flag_of_another_shape_is_refused(flag: str) -> None:
+def test_a_malformed_override_is_rejected(flag: str) -> None:
     """click reports it, with exit code 2."""
     with pytest.raises(click.UsageError, match=r"write TABLE\.KEY=VALUE"):
         flags_of([flag])
 
 
 @pytest.mark.parametrize(("more", "code"), [("[x]\n", 2), ("[", 2)], ids=["fault", "syntax"])
-def test_faults_go_to_stderr_and_end_the_program(
+def test_errors_go_to_stderr_and_exit(
     more: str, code: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The output says that nothing was done."""

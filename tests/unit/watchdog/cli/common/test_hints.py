@@ -1,4 +1,4 @@
-"""Input of people: accepted if it has only one possible meaning, otherwise explained."""
+"""Unambiguous input is accepted; anything else gets a hint."""
 
 from pathlib import Path
 
@@ -27,7 +27,7 @@ ROWS = [
         ("10.0.0.1", "10.0.0.1"),
     ],
 )
-def test_a_node_is_known_by_everything_that_status_shows(word: str, name: str) -> None:
+def test_a_node_can_be_given_by_name_or_address(word: str, name: str) -> None:
     """Unknown names are sent to the daemon, whose answer lists the names."""
     assert hints.node(word, ROWS) == name
 
@@ -64,14 +64,14 @@ def test_an_address_of_two_nodes_is_not_replaced_by_a_name() -> None:
         (["switchover", "a", "--to", "b"], "a or b? Name one node"),
     ],
 )
-def test_an_extra_word_gets_a_hint(words: list[str], hint: str) -> None:
+def test_an_extra_argument_gets_a_hint(words: list[str], hint: str) -> None:
     """The exit code is 2, and no request was sent."""
     found = CliRunner().invoke(main, words)
     assert found.exit_code == 2
     assert hint in " ".join(found.stderr.split())
 
 
-def test_a_tilde_behind_an_equals_sign_is_the_home_folder(
+def test_a_tilde_after_an_equals_sign_is_expanded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Shells do not replace a `~` after an equals sign."""
@@ -87,8 +87,8 @@ def test_a_setting_may_have_blanks_around_its_equals_sign(tmp_path: Path) -> Non
     assert f"no answer at {tmp_path}/.s." in CliRunner().invoke(main, words).stderr
 
 
-def test_a_file_of_brackets_alone_ends_in_a_message(tmp_path: Path) -> None:
-    """The message refers to `check`, which explains the fault."""
+def test_deeply_nested_brackets_give_an_error_message(tmp_path: Path) -> None:
+    """The message refers to `check`, which explains the error."""
     (tmp_path / "x.conf").write_text("x = " + "[" * 5000)
     found = CliRunner().invoke(main, ["status", f"--config={tmp_path}/x.conf"])
     assert found.exit_code == 3

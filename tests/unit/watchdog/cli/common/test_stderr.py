@@ -17,7 +17,7 @@ def test_all_output_arrives(capfd: pytest.CaptureFixture[str]) -> None:
     assert capfd.readouterr().err == "why\n" * 5000
 
 
-def test_a_reader_that_stands_still_costs_lines_and_no_time(
+def test_a_stalled_reader_loses_output_but_does_not_block(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A supervisor with a full log disk keeps the pipe open but reads nothing."""
@@ -30,7 +30,7 @@ def test_a_reader_that_stands_still_costs_lines_and_no_time(
     os.close(reader)
 
 
-def test_a_log_on_a_full_disk_stops_no_start() -> None:
+def test_a_log_on_a_full_disk_does_not_prevent_start_up() -> None:
     """`quorumdog run 2>>file`."""
     full = os.open("/dev/full", os.O_WRONLY)
     write(full, b"lost")

@@ -13,7 +13,6 @@ def test_columns_are_as_wide_as_their_widest_cell() -> None:
 
 
 def test_a_line_that_is_too_long_ends_with_dots() -> None:
-    """It ends with three dots."""
     assert cut("x" * 12, 10) == "xxxxxxx..."
     assert cut("x" * 10, 10) == "x" * 10
 

@@ -32,14 +32,14 @@ def test_existing_key_is_kept(tmp_path: Path) -> None:
     assert (tmp_path / "k").read_text() == "precious"
 
 
-def test_missing_directory_is_named(tmp_path: Path) -> None:
+def test_a_missing_directory_is_reported(tmp_path: Path) -> None:
     """The message has the command that creates it."""
     result = run("key", "gen", f"{tmp_path}/none/k")
     assert result.exit_code == 1
     assert f"mkdir -p {tmp_path}/none" in result.output
 
 
-def test_a_directory_is_no_key(tmp_path: Path) -> None:
+def test_a_directory_is_rejected_as_the_key_file(tmp_path: Path) -> None:
     """The message must not advise to move the directory away."""
     result = run("key", "gen", str(tmp_path))
     assert result.exit_code == 1

@@ -24,7 +24,7 @@ def accepts(file: Path) -> bool:
     return bool(plan["node_process"]["accept_membership"])
 
 
-def test_next_start_obeys_the_file(tmp_path: Path) -> None:
+def test_the_next_start_uses_the_configured_members(tmp_path: Path) -> None:
     """The output lists the changes."""
     file = edited(tmp_path)
     assert not accepts(file)
@@ -53,7 +53,7 @@ def test_members_in_use_need_no_accept(tmp_path: Path) -> None:
 
 
 def test_change_that_run_would_refuse_is_refused_here(tmp_path: Path) -> None:
-    """The node would wait for the dropped nodes for ever; the message names another way."""
+    """The node would wait for the dropped nodes forever; the message gives an alternative."""
     file = edited(tmp_path)
     text = file.read_text().replace(DELTA, "x = {").replace("w = {", "y = {")
     file.write_text(text)

@@ -69,7 +69,7 @@ def test_garbage_is_left_to_the_node_process(tmp_path: Path) -> None:
     assert stored_members(plan(tmp_path)) is None
 
 
-def test_state_that_is_no_file_never_makes_it_wait(tmp_path: Path) -> None:
+def test_a_state_file_that_is_a_fifo_does_not_block(tmp_path: Path) -> None:
     """Opening a pipe would block until a program writes to it."""
     os.mkfifo(tmp_path / "state")
     assert stored_members(plan(tmp_path)) is None

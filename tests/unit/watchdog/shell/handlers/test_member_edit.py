@@ -67,7 +67,7 @@ def test_a_replaced_node_gets_a_whole_vote_although_the_file_lacks_the_tie_break
 
 
 def test_a_node_that_was_left_out_gets_no_vote_by_another_change() -> None:
-    """It may be off for good."""
+    """The node may be permanently lost."""
     assert [seat.weight for seat in after(DELTA, (1, 0, 0)).seats] == [1, 0, 0, 1]
 
 
@@ -79,7 +79,7 @@ def test_a_node_that_was_left_out_gets_no_vote_by_another_change() -> None:
         ({"add": {"d": "10.0.0.12"}}, "the address of beta already"),
         ({"add": {"d": "10.0.0.14", "e": "10.0.0.14"}}, "the address of d already"),
         ({"add": {"d": PLAN.vips[0].address}}, "is a VIP"),
-        ({"add": {"d": "fd00::14"}}, "no IPv4 address"),
+        ({"add": {"d": "fd00::14"}}, "not an IPv4 address"),
         ({"add": {"d": "db4"}}, "names are not resolved"),
         ({"add": {"d": "127.0.0.1"}}, "cannot reach"),
         ({"add": {"d": "255.255.255.255"}}, "cannot reach"),
@@ -94,7 +94,7 @@ def test_a_node_that_was_left_out_gets_no_vote_by_another_change() -> None:
     ],
 )
 def test_bad_input_is_refused_with_its_reason(fields: dict[str, Any], words: str) -> None:
-    """A list that no file can have could never be written down."""
+    """A list that a configuration file cannot express must be rejected."""
     with pytest.raises(EditError, match=words):
         after(fields)
 
@@ -109,7 +109,7 @@ def test_bad_input_is_refused_with_its_reason(fields: dict[str, Any], words: str
         ({"remove": ["beta", "gamma"]}, "only alpha can lead"),
     ],
 )
-def test_a_weak_cluster_gets_a_remark(fields: dict[str, Any], words: str) -> None:
+def test_a_fragile_member_list_gets_a_warning(fields: dict[str, Any], words: str) -> None:
     """It is not refused: it may be one step of several."""
     (remark,) = remarks(after(fields))
     assert words in remark

@@ -9,14 +9,14 @@ from watchdog.shell.handlers.member_request import PreparedChange, prepare
 
 
 def removing(name: str, beta: dict[str, bool] | None = None, **facts: object) -> PreparedChange:
-    """The order to remove a node while alpha leads."""
+    """Prepare the removal of a node while alpha is coordinator."""
     core = samples.core_status() | facts
     core["nodes"][1].update(beta or {})
     return prepare(ChangeMembers({}, (name,), {}), samples.plan(), core)
 
 
-def test_only_a_coordinator_that_goes_needs_a_successor() -> None:
-    """A standby of a database is not eligible before the handover, but is an heir."""
+def test_only_a_leaving_coordinator_needs_a_successor() -> None:
+    """A PostgreSQL standby qualifies although it is eligible only after the handover."""
     assert removing("beta").body["successor"] is None
     assert removing("alpha").body["successor"] == "beta"
     assert removing("alpha", {"eligible": False, "heir": True}).body["successor"] == "beta"
@@ -40,7 +40,7 @@ def test_the_members_that_stay_must_have_a_quorum() -> None:
         ({"membership": {"standing": "removed"}}, "run the command on a member"),
     ],
 )
-def test_a_node_that_cannot_reach_a_decision_says_so(facts: dict, words: str) -> None:
-    """At once, and also in a dry run."""
+def test_a_node_without_quorum_or_coordinator_refuses(facts: dict, words: str) -> None:
+    """The refusal is immediate, and applies to a dry run too."""
     with pytest.raises(EditError, match=words):
         removing("beta", **facts)

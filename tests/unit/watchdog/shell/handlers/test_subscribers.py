@@ -15,7 +15,7 @@ CALM = StatusSummary(
 
 
 class Stage:
-    """Subscribers of a node. The test sets its glance, and counts how often it was read."""
+    """Subscribers with a status summary that the test sets and whose reads it counts."""
 
     def __init__(self) -> None:
         self.glance = CALM
@@ -32,13 +32,13 @@ class Stage:
         return {"NodeCount": 3, "LeaderNodeName": self.glance.coordinator}
 
     def change(self, **fields: Any) -> None:
-        """Change the node, and call `look`."""
+        """Change the summary and call `notify`."""
         self.glance = self.glance._replace(**fields)
         self.subscribers.notify()
 
 
 def test_without_clients_nothing_is_compared() -> None:
-    """There are 19 steps in a second."""
+    """The comparison would otherwise run after every step of the core."""
     stage = Stage()
     stage.change(coordinator="alpha")
     assert (stage.glances, stage.listings) == (0, 0)
@@ -81,7 +81,7 @@ def test_each_thing_that_changed_is_named(fields: dict[str, Any], events: list[s
     assert list(changes(CALM, CALM._replace(**fields))) == events
 
 
-def test_each_client_gets_pushes_until_it_has_gone() -> None:
+def test_each_client_gets_pushes_until_it_disconnects() -> None:
     """Other clients that leave make no difference."""
     stage, one, two = Stage(), FakeChannel(1), FakeChannel(2)
     stage.subscribers.add(one, native=False)
@@ -94,7 +94,7 @@ def test_each_client_gets_pushes_until_it_has_gone() -> None:
 
 
 def test_a_native_client_gets_the_armed_epoch_and_its_end() -> None:
-    """A check that counts only while this node is on needs the epoch."""
+    """A check that applies only while this node holds the VIPs needs the epoch."""
     stage, native, plain = Stage(), FakeChannel(1), FakeChannel(2)
     stage.subscribers.add(native, native=True)
     stage.subscribers.add(plain, native=False)
@@ -118,8 +118,8 @@ def test_a_client_that_registers_late_gets_the_armed_epoch() -> None:
     assert late.bodies("q") == [{"event": "armed", "epoch": 7}]
 
 
-def test_the_keeper_alone_is_informed_of_the_notes_of_others() -> None:
-    """At once, because a takeover may wait for them. Other clients have no use for them."""
+def test_only_a_resource_manager_receives_the_payloads_of_peers() -> None:
+    """The push is immediate, because a takeover may be waiting for a payload."""
     stage, keeper, other = Stage(), FakeChannel(1), FakeChannel(2)
     stage.subscribers.add(keeper, native=True, source="keeper")
     stage.subscribers.add(other, native=True)

@@ -1,4 +1,4 @@
-"""The kernel's messages about interfaces, built by hand."""
+"""Parsing of synthetic rtnetlink messages."""
 
 import errno
 import socket
@@ -22,7 +22,7 @@ def done(seq: int, code: int = 0, flags: int = 0) -> bytes:
 
 
 def refused(seq: int, code: int) -> bytes:
-    """The kernel refuses question `seq`; 0 is an acknowledgement."""
+    """Return an error reply to request `seq`; code 0 is an acknowledgement."""
     return message(RtnetlinkType.ERROR, struct.pack("=i", -code) + bytes(16), seq)
 
 
@@ -90,7 +90,7 @@ def test_an_address_whose_prefix_length_is_changed_stays() -> None:
     assert not interfaces.check_address("10.0.0.11")[0]
 
 
-def test_an_address_that_another_machine_has_too_is_unusable_until_that_is_mended() -> None:
+def test_a_duplicate_address_is_unusable_until_the_conflict_is_resolved() -> None:
     """The kernel keeps it on the interface as `dadfailed`, and does not use it."""
     interfaces = Interfaces()
     interfaces.feed(link(2, UP | RUNNING) + address(2, "fd00::11"))
@@ -120,7 +120,7 @@ def test_a_bridge_ports_message_does_not_count_as_the_interfaces() -> None:
     assert interfaces.check_address("10.0.0.11")[0]
 
 
-def test_unknown_and_cut_messages_are_skipped() -> None:
+def test_unknown_and_truncated_messages_are_skipped() -> None:
     """A newer kernel may send more than we know."""
     interfaces = Interfaces()
     interfaces.feed(message(99, b"news") + link(2, UP | RUNNING) + address(2, "10.0.0.11"))
@@ -131,7 +131,7 @@ def test_unknown_and_cut_messages_are_skipped() -> None:
     assert interfaces.check_address("10.0.0.11")[0]
 
 
-def test_the_picture_is_whole_after_links_and_addresses() -> None:
+def test_the_state_is_complete_after_the_link_and_address_dumps() -> None:
     """The two lists are requested one after the other, each with its own number."""
     interfaces = Interfaces()
     assert interfaces.next_request() == dump_request(RtnetlinkType.GET_LINK, 1)
@@ -154,7 +154,7 @@ def test_the_end_of_another_dump_does_not_count() -> None:
     assert (interfaces.done, interfaces.has_failed) == (1, False)
 
 
-def test_a_refused_or_torn_dump_never_makes_a_whole_picture() -> None:
+def test_a_refused_or_interrupted_dump_never_completes_the_state() -> None:
     """Missing entries would look like deleted interfaces."""
     torn = message(RtnetlinkType.NEW_LINK, link(2, UP)[16:], 1, INTERRUPTED)
     faults = (
@@ -169,7 +169,7 @@ def test_a_refused_or_torn_dump_never_makes_a_whole_picture() -> None:
         assert (interfaces.has_failed, interfaces.is_complete) == (True, False)
 
 
-def test_an_acknowledgement_is_no_failure() -> None:
+def test_an_acknowledgement_is_not_a_failure() -> None:
     """It is an NLMSG_ERROR with the code 0. A message that is too short is no failure either."""
     interfaces = Interfaces()
     interfaces.feed(refused(1, 0) + message(RtnetlinkType.ERROR, b"", 1))
@@ -177,7 +177,7 @@ def test_an_acknowledgement_is_no_failure() -> None:
 
 
 def test_every_hardware_address_of_the_machine_is_known() -> None:
-    """A port of a bond has the address of the bond, and its own for the time after."""
+    """A bond port has both the bond's MAC address and its own permanent one."""
     shared, own, tunnel = bytes(range(1, 7)), bytes(range(7, 13)), b"\x0a\0\0\x01"
 
     def port(index: int, *more: bytes, kind: int = RtnetlinkType.NEW_LINK) -> bytes:

@@ -9,7 +9,7 @@ from watchdog.system.cpu_steal import StealMeter
 from watchdog.timing.instant import MS
 
 
-def test_a_late_tick_is_another_event_a_line_and_a_count() -> None:
+def test_a_late_tick_is_reported_logged_and_counted() -> None:
     """A tick in time causes none of these."""
     reader, writer = os.pipe()
     log = LogWriter("alpha", "node", fd=writer)

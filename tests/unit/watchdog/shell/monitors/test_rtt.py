@@ -1,4 +1,4 @@
-"""Long round trips are reported after two looks: once in the log, and always in `status`."""
+"""Long round-trip times are logged once and shown in `status` after two polls."""
 
 import os
 
@@ -7,7 +7,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.shell.monitors.rtt import RttMonitor
 
 
-def test_long_round_trips_at_two_looks_are_reported_until_they_are_short() -> None:
+def test_long_round_trips_in_two_polls_are_reported_until_they_recover() -> None:
     """On a busy machine the first packets of a connection are slow without a long distance."""
     links: dict[str, dict[str, float | None]] = {"beta": {"rtt_ms": None}, "gamma": {"rtt_ms": 0.1}}
     read, write = os.pipe()

@@ -1,4 +1,4 @@
-"""Names for what may be in the place of the state file."""
+"""Descriptions of the file types that may be found at the state file's path."""
 
 import stat
 
