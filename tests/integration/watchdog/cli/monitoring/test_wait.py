@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from tests.integration.registering import RegisteringDaemon
+from tests.integration.scripted_subscription import RegisteringDaemon
 from tests.unit.watchdog.shell.samples import core_status, plan
 from watchdog.cli import main
 from watchdog.shell.views.pgpool import node_list

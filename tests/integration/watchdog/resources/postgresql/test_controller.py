@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from tests.integration.keeping import play, standby_row
+from tests.integration.scripted_postgresql import play, standby_row
 from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
 from watchdog.resources.postgresql import controller
 from watchdog.resources.postgresql.controller import ServerController

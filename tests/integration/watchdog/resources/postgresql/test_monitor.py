@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.keeping import FakeServer, play, primary_row, standby_row
+from tests.integration.scripted_postgresql import FakeServer, play, primary_row, standby_row
 from tests.unit.watchdog.resources.postgresql.speech import LET_IN, READY, error, message
 from watchdog.resources.postgresql import monitor
 from watchdog.resources.postgresql.monitor import ServerMonitor

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.keeping import FakeServer, working_in
+from tests.integration.scripted_postgresql import FakeServer, working_in
 from watchdog.resources.postgresql.postmaster import Postmaster, find
 from watchdog.system import procfs
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.keeping import FakeServer, play
+from tests.integration.scripted_postgresql import FakeServer, play
 from tests.unit.watchdog.resources.postgresql.rules.test_control import pg_control
 from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
 from watchdog.resources.postgresql import shutdown

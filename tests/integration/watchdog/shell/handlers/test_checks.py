@@ -29,7 +29,7 @@ class Node:
         plan = parse_plan(json.dumps(plan_json(name, list(NAMES), 9000)))
         checks = (CheckPlan("db", "always", OnFail("release"), ()),)
         node = replace(plan.node, lifecheck=replace(plan.node.lifecheck, checks=checks))
-        self.desk = check_desk.CheckHandler(
+        self.handler = check_desk.CheckHandler(
             lambda: replace(plan, node=node), self._change, self._send, lambda: self.peers, self
         )
 
@@ -43,7 +43,7 @@ class Node:
 
     def _send(self, peer: str, message: Message) -> None:
         self.world[peer].heard.append(message)
-        self.world[peer].desk.received(self.name, codec.decode(codec.encode(message), self.name))
+        self.world[peer].handler.received(self.name, codec.decode(codec.encode(message), self.name))
 
 
 @pytest.fixture
@@ -59,10 +59,10 @@ def ask(world: dict[str, Node], wanted: CheckEverywhere, running: str = "bc") ->
 
     async def story() -> Reply:
         async with asyncio.TaskGroup() as tasks:
-            desks = [tasks.create_task(world[name].desk.run()) for name in running]
-            reply = await world["a"].desk.ask(wanted, 7)
-            for desk in desks:
-                desk.cancel()
+            desks = [tasks.create_task(world[name].handler.run()) for name in running]
+            reply = await world["a"].handler.ask(wanted, 7)
+            for handler in desks:
+                handler.cancel()
         return reply
 
     body = asyncio.run(story()).body
@@ -87,7 +87,7 @@ def test_silent_and_outdated_nodes_are_reported(
     rows = ask(world, SET, running="")
     assert [row["outcome"] for row in rows.values()] == ["done", "unasked", "silent"]
     assert world["b"].heard == []
-    world["a"].desk.received("c", CheckReply(world["c"].heard[0].rid, "done", ""))
+    world["a"].handler.received("c", CheckReply(world["c"].heard[0].rid, "done", ""))
 
 
 def test_a_refusal_of_one_node_does_not_stop_the_others(world: dict[str, Node]) -> None:
@@ -113,5 +113,5 @@ def test_settings_and_waiting_requests_are_limited(world: dict[str, Node]) -> No
     many = CheckEverywhere("db", {f"{number}.fails": "1" for number in range(17)})
     assert "at most 16" in ask(world, many)["MESSAGE"]
     for rid in range(check_desk.WAITING_MAX + 1):
-        world["b"].desk.received("a", CheckRequest(rid, "db", (), 0))
+        world["b"].handler.received("a", CheckRequest(rid, "db", (), 0))
     assert [reply.outcome for reply in world["a"].heard] == ["refused"]

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from ipc.messages import Inform, NodeHealth, Preparation, Report, Verdict
-from tests.integration.desks import EXPECTED, ONE_SHOT, Stage, play, report, text
+from tests.integration.health_registry_stage import EXPECTED, ONE_SHOT, Stage, play, report, text
 from watchdog.core import events as ev
 from watchdog.core.events import LifecheckLost, LifecheckReported, StandingReported
 from watchdog.plan.model import LifecheckPlan, PostgresqlPlan
@@ -19,12 +19,12 @@ def test_each_verdict_of_a_report_reaches_the_core_with_its_source() -> None:
 
     async def story(stage: Stage) -> None:
         ours, other = stage.join("lifecheck", 1), stage.join("mine", 2)
-        assert stage.desk.report(ours, report("dead", epoch=7)).kind == "7"
+        assert stage.registry.report(ours, report("dead", epoch=7)).kind == "7"
         assert stage.events() == [
             LifecheckReported("alpha", ev.Verdict.DEAD, "own dead", "lifecheck", 7),
             StandingReported("lifecheck", 0, ""),
         ]
-        stage.desk.report(other, report(gamma="dead"))
+        stage.registry.report(other, report(gamma="dead"))
         assert stage.events()[2] == LifecheckReported(
             "gamma", ev.Verdict.DEAD, "gamma dead", "mine#2"
         )
@@ -36,9 +36,9 @@ def test_the_built_in_lifecheck_reports_only_on_its_own_node() -> None:
     """One from before an upgrade expects heartbeats that newer nodes do not send."""
 
     async def story(stage: Stage) -> None:
-        stage.desk.report(stage.join("lifecheck", 1), report(beta="dead"))
+        stage.registry.report(stage.join("lifecheck", 1), report(beta="dead"))
         assert {event.subject for event in stage.events() if hasattr(event, "subject")} == {"alpha"}
-        stage.desk.report(stage.join("mine", 2), report(beta="dead"))
+        stage.registry.report(stage.join("mine", 2), report(beta="dead"))
         assert LifecheckReported("beta", ev.Verdict.DEAD, "beta dead", "mine#2") in stage.events()
 
     play(story)
@@ -49,13 +49,16 @@ def test_a_verdict_that_a_report_leaves_out_is_unknown_again() -> None:
 
     async def story(stage: Stage) -> None:
         client = stage.join("mine", 1)
-        stage.desk.report(client, report(beta="dead", gamma="alive"))
+        stage.registry.report(client, report(beta="dead", gamma="alive"))
         stage.events()
-        stage.desk.report(client, report(gamma="alive"))
+        stage.registry.report(client, report(gamma="alive"))
         assert stage.events()[-1] == LifecheckReported(
             "beta", ev.Verdict.UNKNOWN, "no longer reported", "mine#1"
         )
-        assert stage.desk.health().clients[0]["verdicts"] == {"alpha": "alive", "gamma": "alive"}
+        assert stage.registry.health().clients[0]["verdicts"] == {
+            "alpha": "alive",
+            "gamma": "alive",
+        }
 
     play(story)
 
@@ -66,10 +69,10 @@ def test_a_repeated_report_does_not_reach_the_core() -> None:
     async def story(stage: Stage) -> None:
         client = stage.join("mine", 1)
         for _ in range(3):
-            assert stage.desk.report(client, report(beta="dead")).kind == "7"
+            assert stage.registry.report(client, report(beta="dead")).kind == "7"
         assert len(stage.events()) == 3
-        stage.desk.inform(client, Inform("beta", "alive", ""))
-        stage.desk.report(client, report(beta="dead"))
+        stage.registry.inform(client, Inform("beta", "alive", ""))
+        stage.registry.report(client, report(beta="dead"))
         assert len(stage.events()) == 1 + 3
 
     play(story)
@@ -79,7 +82,7 @@ def test_a_priority_penalty_and_a_veto_are_forwarded() -> None:
 
     async def story(stage: Stage) -> None:
         own = NodeHealth("alive", "", 0, veto="no gateway answers", handicap=5)
-        stage.desk.report(stage.join("lifecheck", 1), Report(own, {}, 1000))
+        stage.registry.report(stage.join("lifecheck", 1), Report(own, {}, 1000))
         assert stage.events()[1] == StandingReported("lifecheck", 5, "no gateway answers")
 
     play(story)
@@ -89,13 +92,13 @@ def test_verdicts_are_withdrawn_on_disconnect() -> None:
 
     async def story(stage: Stage) -> None:
         client = stage.join("mine", 1)
-        stage.desk.report(client, report(beta="dead"))
+        stage.registry.report(client, report(beta="dead"))
         stage.events()
         assert client.channel is not None
-        stage.desk.gone(client.channel)
+        stage.registry.gone(client.channel)
         assert stage.events() == [LifecheckLost("mine#1", "its connection has ended")]
-        assert stage.desk.health().clients == []
-        stage.desk.gone(client.channel)
+        assert stage.registry.health().clients == []
+        stage.registry.gone(client.channel)
         assert stage.events() == []
 
     play(story)
@@ -107,7 +110,7 @@ def test_a_client_that_never_reported_is_not_logged_as_lost() -> None:
     async def story(stage: Stage) -> None:
         client = stage.join("wait", 1, native=False)
         assert client.channel is not None
-        stage.desk.gone(client.channel)
+        stage.registry.gone(client.channel)
         assert stage.events() == []
 
     play(story)
@@ -118,16 +121,16 @@ def test_verdicts_expire_without_reports_and_return_with_the_next_one() -> None:
 
     async def story(stage: Stage) -> None:
         client = stage.join("lifecheck", 1)
-        stage.desk.report(client, report(valid_ms=20))
-        stage.desk.report(client, report(valid_ms=30))
+        stage.registry.report(client, report(valid_ms=20))
+        stage.registry.report(client, report(valid_ms=30))
         stage.events()
         await stage.inbox.wait(5)
         assert stage.events() == [LifecheckLost("lifecheck", "it has not reported for 0.03 s")]
-        assert stage.desk.health().own == (None, "")
-        assert "has not reported for too long" in stage.desk.warnings()[0]
-        stage.desk.report(client, report())
-        assert stage.desk.health().own == ("alive", "own alive")
-        assert stage.desk.warnings() == []
+        assert stage.registry.health().own == (None, "")
+        assert "has not reported for too long" in stage.registry.warnings()[0]
+        stage.registry.report(client, report())
+        assert stage.registry.health().own == ("alive", "own alive")
+        assert stage.registry.warnings() == []
 
     play(story)
 
@@ -136,13 +139,13 @@ def test_informs_of_unregistered_clients_share_one_source_and_persist() -> None:
     """For example those of `wd_cli`."""
 
     async def story(stage: Stage) -> None:
-        assert stage.desk.inform(ONE_SHOT, Inform("beta", "dead", "smoke")).kind == "7"
-        assert stage.desk.inform(ONE_SHOT, Inform("alpha", "alive", "")).kind == "7"
+        assert stage.registry.inform(ONE_SHOT, Inform("beta", "dead", "smoke")).kind == "7"
+        assert stage.registry.inform(ONE_SHOT, Inform("alpha", "alive", "")).kind == "7"
         assert stage.events() == [
             LifecheckReported("beta", ev.Verdict.DEAD, "smoke", "inform"),
             LifecheckReported("alpha", ev.Verdict.ALIVE, "reported alive by uid 0", "inform"),
         ]
-        assert stage.desk.was_started
+        assert stage.registry.was_started
 
     play(story)
 
@@ -152,12 +155,12 @@ def test_an_inform_of_a_registered_client_is_withdrawn_on_disconnect() -> None:
 
     async def story(stage: Stage) -> None:
         client = stage.join("script", 3, native=False)
-        stage.desk.inform(client, Inform("beta", "dead", "smoke"))
+        stage.registry.inform(client, Inform("beta", "dead", "smoke"))
         assert stage.events() == [
             LifecheckReported("beta", ev.Verdict.DEAD, "smoke", "script#3"),
         ]
         assert client.channel is not None
-        stage.desk.gone(client.channel)
+        stage.registry.gone(client.channel)
         assert stage.events() == [LifecheckLost("script#3", "its connection has ended")]
 
     play(story)
@@ -169,11 +172,11 @@ def test_invalid_verdicts_are_refused_and_do_not_reach_the_core() -> None:
     async def story(stage: Stage) -> None:
         names = "the nodes are: alpha, beta, gamma"
         client = stage.join("mine", 1)
-        assert text(stage.desk.inform(ONE_SHOT, Inform("betta", "dead", ""))) == (
+        assert text(stage.registry.inform(ONE_SHOT, Inform("betta", "dead", ""))) == (
             f"no node is called betta; {names}"
         )
-        assert "belongs in `own`" in text(stage.desk.report(client, report(alpha="dead")))
-        assert "only a registered client" in text(stage.desk.report(ONE_SHOT, report()))
+        assert "belongs in `own`" in text(stage.registry.report(client, report(alpha="dead")))
+        assert "only a registered client" in text(stage.registry.report(ONE_SHOT, report()))
         assert stage.events() == []
 
     play(story)
@@ -185,7 +188,7 @@ def test_a_verdict_on_an_unknown_node_does_not_affect_the_others() -> None:
     async def story(stage: Stage) -> None:
         client = stage.join("mine", 1)
         for _ in range(2):
-            reply = stage.desk.report(client, report("dead", beta="dead", delta="unknown"))
+            reply = stage.registry.report(client, report("dead", beta="dead", delta="unknown"))
             assert reply.kind == "7"
             assert reply.body == {
                 "MESSAGE": "verdicts on delta are ignored: the members are alpha, beta, gamma"
@@ -195,9 +198,9 @@ def test_a_verdict_on_an_unknown_node_does_not_affect_the_others() -> None:
             StandingReported("mine#1", 0, ""),
             LifecheckReported("beta", ev.Verdict.DEAD, "beta dead", "mine#1"),
         ]
-        assert "verdicts on delta are ignored" in stage.desk.warnings()[0]
-        assert stage.desk.report(client, report()).body is None
-        assert stage.desk.warnings() == []
+        assert "verdicts on delta are ignored" in stage.registry.warnings()[0]
+        assert stage.registry.report(client, report()).body is None
+        assert stage.registry.warnings() == []
         assert stage.logged().count("event=verdicts_not_counted") == 1
 
     play(story)
@@ -210,13 +213,14 @@ def test_a_flood_is_asked_to_wait() -> None:
         client = stage.join("mine", 1)
         words: list[Verdict] = ["dead", "alive"]
         replies = [
-            stage.desk.report(client, report(words[number % 2])).kind for number in range(CROWDED)
+            stage.registry.report(client, report(words[number % 2])).kind
+            for number in range(CROWDED)
         ]
         assert replies[0] == "7"
         assert "5" in replies
-        assert stage.desk.inform(ONE_SHOT, Inform("beta", "dead", "")).kind == "5"
+        assert stage.registry.inform(ONE_SHOT, Inform("beta", "dead", "")).kind == "5"
         assert len(stage.events()) <= CROWDED + 2
-        assert stage.desk.report(client, report()).kind == "7"
+        assert stage.registry.report(client, report()).kind == "7"
 
     play(story)
 
@@ -226,17 +230,17 @@ def test_a_replaced_lifecheck_counts_again_when_the_other_has_gone() -> None:
 
     async def story(stage: Stage) -> None:
         ours = stage.join("lifecheck", 1)
-        stage.desk.report(ours, report("dead"))
+        stage.registry.report(ours, report("dead"))
         script = stage.join("lifecheck", 2)
-        assert "another lifecheck" in text(stage.desk.report(ours, report("dead")))
+        assert "another lifecheck" in text(stage.registry.report(ours, report("dead")))
         assert script.channel is not None
-        stage.desk.gone(script.channel)
+        stage.registry.gone(script.channel)
         stage.events()
-        assert stage.desk.report(ours, report("dead")).kind == "7"
+        assert stage.registry.report(ours, report("dead")).kind == "7"
         assert stage.events()[0] == LifecheckReported(
             "alpha", ev.Verdict.DEAD, "own dead", "lifecheck"
         )
-        assert stage.desk.health().is_running
+        assert stage.registry.health().is_running
 
     play(story)
 
@@ -246,19 +250,19 @@ def test_the_newest_built_in_lifecheck_wins() -> None:
 
     async def story(stage: Stage) -> None:
         old = stage.join("lifecheck", 1)
-        stage.desk.report(old, report("dead"))
+        stage.registry.report(old, report("dead"))
         stage.events()
         new = stage.join("lifecheck", 2)
         assert stage.events() == [LifecheckLost("lifecheck", "another one has registered")]
-        assert "another lifecheck" in text(stage.desk.report(old, report("dead")))
-        stage.desk.report(new, report())
+        assert "another lifecheck" in text(stage.registry.report(old, report("dead")))
+        stage.registry.report(new, report())
         # A report of it would end with its connection, together with those of the new one.
-        assert "another lifecheck" in text(stage.desk.inform(old, Inform("alpha", "dead", "")))
+        assert "another lifecheck" in text(stage.registry.inform(old, Inform("alpha", "dead", "")))
         stage.events()
         assert old.channel is not None
-        stage.desk.gone(old.channel)
+        stage.registry.gone(old.channel)
         assert stage.events() == []
-        assert stage.desk.health().own == ("alive", "own alive")
+        assert stage.registry.health().own == ("alive", "own alive")
 
     play(story)
 
@@ -279,12 +283,12 @@ def test_a_missing_lifecheck_is_a_warning(
     monkeypatch.setattr(health, "START_S", 0.0)
 
     async def story(stage: Stage) -> None:
-        found = stage.desk.warnings()
+        found = stage.registry.warnings()
         assert len(found) == (warning is not None)
         assert warning is None or warning in found[0]
         name = "mine" if lifecheck.method == "external" else "lifecheck"
-        stage.desk.report(stage.join(name, 1), report())
-        assert stage.desk.warnings() == []
+        stage.registry.report(stage.join(name, 1), report())
+        assert stage.registry.warnings() == []
 
     play(story, lifecheck)
 
@@ -293,15 +297,15 @@ def test_a_lifecheck_that_has_just_been_started_is_not_missing() -> None:
     """It starts seconds after the node process, and this needs no warning."""
 
     async def story(stage: Stage) -> None:
-        assert stage.desk.warnings() == []
-        assert stage.desk.health().is_starting
+        assert stage.registry.warnings() == []
+        assert stage.registry.health().is_starting
         channel = stage.join("lifecheck", 1)
-        assert stage.desk.warnings() == []
-        stage.desk.report(channel, report())
-        assert not stage.desk.health().is_starting
+        assert stage.registry.warnings() == []
+        stage.registry.report(channel, report())
+        assert not stage.registry.health().is_starting
         assert channel.channel is not None
-        stage.desk.gone(channel.channel)
-        assert "its checks are not evaluated" in stage.desk.warnings()[0]
+        stage.registry.gone(channel.channel)
+        assert "its checks are not evaluated" in stage.registry.warnings()[0]
 
     play(story, EXPECTED)
 
@@ -318,9 +322,9 @@ def test_the_payload_and_ready_epoch_of_the_keeper_reach_the_core() -> None:
         ended = Preparation(needed=True, done=3, successor="beta")
         own = NodeHealth("alive", "", 0, "", 0, "", "line 2", 7, ended)
         said = Report(own, {}, 1000)
-        stage.desk.report(stage.join("mine", 1), said)
+        stage.registry.report(stage.join("mine", 1), said)
         assert not [event for event in stage.events() if isinstance(event, ev.ResourceReported)]
-        stage.desk.report(stage.join("keeper", 2, uid=26), said)
+        stage.registry.report(stage.join("keeper", 2, uid=26), said)
         assert stage.events()[1:] == [
             StandingReported("keeper", 0, "", elsewhere=""),
             ev.ResourceReported("line 2", 7, record=None),
@@ -337,10 +341,10 @@ def test_only_the_owner_of_the_data_can_be_the_keeper(
     """Other users may also have permission to report."""
 
     async def story(stage: Stage) -> None:
-        stage.desk.report(stage.join("keeper", 2, uid=uid), report())
-        assert stage.desk.health().clients[0]["name"] == "keeper"
+        stage.registry.report(stage.join("keeper", 2, uid=uid), report())
+        assert stage.registry.health().clients[0]["name"] == "keeper"
         stage.events()
-        stage.desk.report(stage.join("keeper", 2, uid=uid), report("dead"))
+        stage.registry.report(stage.join("keeper", 2, uid=uid), report("dead"))
         assert getattr(stage.events()[0], "source", "") == "keeper#2"
 
     play(story, postgresql=server)
@@ -351,11 +355,11 @@ def test_a_new_keeper_replaces_the_old_one() -> None:
 
     async def story(stage: Stage) -> None:
         old = stage.join("keeper", 1, uid=26)
-        stage.desk.report(old, report())
+        stage.registry.report(old, report())
         stage.events()
         stage.join("keeper", 2, uid=26)
         assert stage.events() == [LifecheckLost("keeper", "another one has registered")]
-        assert "another" in text(stage.desk.report(old, report()))
+        assert "another" in text(stage.registry.report(old, report()))
 
     play(story, postgresql=SERVER)
 
@@ -365,14 +369,14 @@ def test_a_missing_keeper_and_its_warning_are_shown(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(health, "START_S", 0)
 
     async def story(stage: Stage) -> None:
-        assert "the keeper does not run" in " ".join(stage.desk.warnings())
+        assert "the keeper does not run" in " ".join(stage.registry.warnings())
         keeper = stage.join("keeper", 1, uid=26)
         own = NodeHealth("alive", "", 0, "", 0, elsewhere="")
-        stage.desk.report(keeper, Report(own, {}, 1000))
-        assert "keeper" not in " ".join(stage.desk.warnings())
+        stage.registry.report(keeper, Report(own, {}, 1000))
+        assert "keeper" not in " ".join(stage.registry.warnings())
         odd = replace(own, reason="PostgreSQL does not let the keeper in: no pg_hba.conf entry")
-        stage.desk.report(keeper, Report(odd, {}, 1000))
-        assert odd.reason in stage.desk.warnings()
+        stage.registry.report(keeper, Report(odd, {}, 1000))
+        assert odd.reason in stage.registry.warnings()
 
     play(story, postgresql=SERVER)
 
@@ -382,14 +386,14 @@ def test_a_keeper_that_never_starts_is_published(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(health, "START_S", 0)
 
     async def story(stage: Stage) -> None:
-        stage.desk.start()
+        stage.registry.start()
         await asyncio.sleep(0.01)
         (event,) = stage.events()
         assert isinstance(event, ev.ResourceReported)
         assert "keeper_down" in event.note
-        assert [problem.code for problem in stage.desk.resources.problems] == ["keeper_down"]
-        stage.desk.report(stage.join("keeper", 1, uid=26), report())
+        assert [problem.code for problem in stage.registry.resources.problems] == ["keeper_down"]
+        stage.registry.report(stage.join("keeper", 1, uid=26), report())
         assert ev.ResourceReported("", 0, record=None) in stage.events()
-        assert stage.desk.resources.problems == []
+        assert stage.registry.resources.problems == []
 
     play(story, postgresql=SERVER)

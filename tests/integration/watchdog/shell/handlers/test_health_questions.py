@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from ipc.messages import Answer, Client
-from tests.integration.desks import Stage, play, pushed, text
+from tests.integration.health_registry_stage import Stage, play, pushed, text
 from watchdog.plan.model import NO_LIFECHECK
 from watchdog.shell.handlers import health as lifecheck_desk
 
@@ -14,17 +14,17 @@ def test_details_are_asked_for_and_kept() -> None:
     """One question at a time. Without a new answer the last one is used."""
 
     async def story(stage: Stage) -> None:
-        await stage.desk.refresh()  # there is no lifecheck to ask
+        await stage.registry.refresh()  # there is no lifecheck to ask
         client = stage.join("lifecheck", 1)
         async with asyncio.TaskGroup() as tasks:
-            looks = [tasks.create_task(stage.desk.refresh()) for _ in range(3)]
+            looks = [tasks.create_task(stage.registry.refresh()) for _ in range(3)]
             await asyncio.sleep(0)
             ((kind, request),) = pushed(client)
             assert (kind, request["event"], request["verb"]) == ("q", "request", "details")
             answer = Answer(request["rid"], True, {"checks": [{"name": "db"}]})
-            assert stage.desk.answer(client, answer).kind == "7"
+            assert stage.registry.answer(client, answer).kind == "7"
         assert all(look.done() for look in looks)
-        health = stage.desk.health()
+        health = stage.registry.health()
         assert health.details == {"checks": [{"name": "db"}]}
         assert health.is_answering
 
@@ -39,19 +39,19 @@ def test_recent_details_are_reused_unless_a_check_was_changed(
 
     async def look(stage: Stage, client: Client) -> None:
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(stage.desk.refresh())
+            tasks.create_task(stage.registry.refresh())
             await asyncio.sleep(0)
-            stage.desk.answer(client, Answer(pushed(client)[-1][1]["rid"], True, {}))
+            stage.registry.answer(client, Answer(pushed(client)[-1][1]["rid"], True, {}))
 
     async def story(stage: Stage) -> None:
         client = stage.join("lifecheck", 1)
         await look(stage, client)
-        await stage.desk.refresh()
+        await stage.registry.refresh()
         assert len(pushed(client)) == 1
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(stage.desk.change("check_reset", {"name": "x"}))
+            tasks.create_task(stage.registry.change("check_reset", {"name": "x"}))
             await asyncio.sleep(0)
-            stage.desk.answer(client, Answer(pushed(client)[-1][1]["rid"], True, {}))
+            stage.registry.answer(client, Answer(pushed(client)[-1][1]["rid"], True, {}))
         await look(stage, client)
         assert [body["verb"] for _, body in pushed(client)] == [
             "details",
@@ -68,11 +68,11 @@ def test_a_lifecheck_that_hangs_delays_a_status_a_little_and_is_asked_once() -> 
     async def story(stage: Stage) -> None:
         client = stage.join("lifecheck", 1)
         for _ in range(2):
-            await stage.desk.refresh()
+            await stage.registry.refresh()
         assert len(pushed(client)) == 1
-        assert not stage.desk.health().is_answering
-        stage.desk.answer(client, Answer(pushed(client)[0][1]["rid"], True, {"checks": []}))
-        assert stage.desk.health().details == {"checks": []}
+        assert not stage.registry.health().is_answering
+        stage.registry.answer(client, Answer(pushed(client)[0][1]["rid"], True, {"checks": []}))
+        assert stage.registry.health().details == {"checks": []}
 
     play(story)
 
@@ -89,11 +89,11 @@ def test_check_changes_are_forwarded_with_their_reply() -> None:
         for ok, body, kind in answers:
             async with asyncio.TaskGroup() as tasks:
                 fields: dict[str, object] = {"name": "x", "settings": {"every": "1s"}}
-                change = tasks.create_task(stage.desk.change("check_set", fields))
+                change = tasks.create_task(stage.registry.change("check_set", fields))
                 await asyncio.sleep(0)
                 request = pushed(client)[-1][1]
                 assert request.items() >= {"verb": "check_set", **fields}.items()
-                stage.desk.answer(client, Answer(request["rid"], ok, body))
+                stage.registry.answer(client, Answer(request["rid"], ok, body))
             assert (change.result().kind, change.result().body) == (kind, body)
 
     play(story)
@@ -106,16 +106,18 @@ def test_a_change_without_an_answer_fails_with_a_reason(
     monkeypatch.setattr(lifecheck_desk, "CHANGE_S", 0.01)
 
     async def story(stage: Stage) -> None:
-        assert "does not run here" in text(await stage.desk.change("check_reset", {"name": "x"}))
+        assert "does not run here" in text(
+            await stage.registry.change("check_reset", {"name": "x"})
+        )
         client = stage.join("lifecheck", 1)
-        late = await stage.desk.change("check_reset", {"name": "x"})
+        late = await stage.registry.change("check_reset", {"name": "x"})
         assert (late.kind, "did not answer within" in text(late)) == ("8", True)
-        stage.desk.answer(client, Answer(pushed(client)[0][1]["rid"], True, {}))
+        stage.registry.answer(client, Answer(pushed(client)[0][1]["rid"], True, {}))
         async with asyncio.TaskGroup() as tasks:
-            change = tasks.create_task(stage.desk.change("check_reset", {"name": "x"}))
+            change = tasks.create_task(stage.registry.change("check_reset", {"name": "x"}))
             await asyncio.sleep(0)
             assert client.channel is not None
-            stage.desk.gone(client.channel)
+            stage.registry.gone(client.channel)
         assert "exited before it answered" in text(change.result())
 
     play(story)
@@ -127,7 +129,7 @@ def test_only_the_built_in_lifecheck_answers() -> None:
     async def story(stage: Stage) -> None:
         stage.join("lifecheck", 1)
         other = stage.join("mine", 2)
-        assert "only the built-in" in text(stage.desk.answer(other, Answer(1, True, {})))
+        assert "only the built-in" in text(stage.registry.answer(other, Answer(1, True, {})))
 
     play(story)
 
@@ -136,7 +138,7 @@ def test_a_change_on_a_node_without_checks_is_refused_with_a_remedy() -> None:
     """Without a check no lifecheck is started, which is no error."""
 
     async def story(stage: Stage) -> None:
-        answer = text(await stage.desk.change("check_set", {"name": "x", "settings": {}}))
+        answer = text(await stage.registry.change("check_set", {"name": "x", "settings": {}}))
         assert "this node has no check" in answer
         assert "add a [check.NAME]" in answer
 

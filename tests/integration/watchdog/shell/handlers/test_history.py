@@ -36,7 +36,7 @@ class Node:
         self.outlet.put("info", f"said_by_{name}", {})
         self.link = HistoryLink(self.stage.questions)
         others = tuple(other for other in ("a", "b", "c") if other != name)
-        self.desk = HistoryHandler(
+        self.handler = HistoryHandler(
             name, self.link, self.send, lambda peer: self.faults.get(peer, ""), others
         )
 
@@ -47,7 +47,7 @@ class Node:
         copy = codec.decode(codec.encode(message), self.name)
         assert isinstance(copy, HistoryRequest | HistoryReply)
         if not target.is_hanging:
-            target.desk.received(self.name, copy)
+            target.handler.received(self.name, copy)
 
 
 @contextlib.contextmanager
@@ -65,7 +65,7 @@ async def asked(node: Node, wanted: History) -> Reply:
     """The reply of the control socket."""
     for one in node.world.values():
         one.link.open()
-    return await node.desk.ask(wanted)
+    return await node.handler.ask(wanted)
 
 
 def ask(node: Node, wanted: History = ALL) -> dict[str, Any]:
@@ -109,7 +109,7 @@ def test_a_hung_node_is_reported_within_the_timeout(tmp_path: Path) -> None:
         assert ANSWER_S <= time.monotonic() - began < ANSWER_S + 1
         assert found["a"] == {"fault": "it did not answer in time"}
         assert "page" in found["b"]
-        world["c"].desk.received("a", HistoryReply(1, 0, 0, (b"late",)))
+        world["c"].handler.received("a", HistoryReply(1, 0, 0, (b"late",)))
 
 
 def test_one_node_can_be_asked_for_older_entries(tmp_path: Path) -> None:

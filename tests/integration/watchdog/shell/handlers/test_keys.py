@@ -55,14 +55,14 @@ class Member:
         """Run it inside of a `with` block."""
         node, descriptor = self.node, os.open(os.devnull, os.O_WRONLY)
         log = LogWriter("test", "node", fd=descriptor)
-        self.desk = KeyHandler(
+        self.handler = KeyHandler(
             self.store, node.peers, node.routes.send, node.datagrams.rekey, lambda: CORE, log
         )
         if self.rotates:
-            node.peers.on_keys = self.desk.heard
-        self.desk.apply()
+            node.peers.on_keys = self.handler.heard
+        self.handler.apply()
         async with node.running(), asyncio.TaskGroup() as tasks:
-            task = tasks.create_task(self.desk.run())
+            task = tasks.create_task(self.handler.run())
             yield
             task.cancel()
         log.close()
@@ -70,11 +70,11 @@ class Member:
 
     async def order(self, action: str, *, force: bool = False) -> str:
         """The answer to a command."""
-        return (await self.desk.command(KeyCommand(action, force), 0)).body["MESSAGE"]
+        return (await self.handler.command(KeyCommand(action, force), 0)).body["MESSAGE"]
 
     def waits(self) -> dict[str, str]:
         """Return the members that this node's rotation is waiting for."""
-        return self.desk.status("")["waiting_for"]
+        return self.handler.status("")["waiting_for"]
 
     def takes_a_round_of(self, other: "Member") -> bool:
         """True if a datagram that the other node seals now reaches the core."""
@@ -116,7 +116,7 @@ def test_rotations_on_both_nodes_at_once_end_with_one_key(tmp_path: Path, has_pk
             assert len(beta.store.ring.retired) == 2
             assert alpha.node.peers.connections() == connections
             assert {type(one.message) for one in beta.node.core.messages("alpha")} == {Hello}
-            assert alpha.desk.status("alpha")["pki"] == has_pki
+            assert alpha.handler.status("alpha")["pki"] == has_pki
 
     asyncio.run(story())
 

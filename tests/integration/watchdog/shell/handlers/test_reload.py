@@ -32,7 +32,7 @@ def failed(fault: str, **changes: Any) -> dict[str, Any]:
 def test_a_reload_that_began_earlier_does_not_answer_the_request() -> None:
     """It may have read the old file. A dry run does not answer it either, and is not kept."""
     feed = FakeFeed()
-    desk = ReloadHandler(feed, samples.plan, samples.core_status, FakeLog())
+    handler = ReloadHandler(feed, samples.plan, samples.core_status, FakeLog())
 
     async def story() -> Any:
         loop = asyncio.get_running_loop()
@@ -40,23 +40,25 @@ def test_a_reload_that_began_earlier_does_not_answer_the_request() -> None:
         loop.call_soon(lambda: feed.on_outcome(failed("dry", dry_run=True)))
         loop.call_soon(lambda: feed.on_outcome(failed("ours")))
         loop.call_soon(lambda: feed.on_outcome(failed("dry", dry_run=True)))
-        return await desk.ask(ROOT, Reload())
+        return await handler.ask(ROOT, Reload())
 
     assert asyncio.run(story()).body["faults"] == ["ours"]
-    (warning,) = desk.warnings()
+    (warning,) = handler.warnings()
     assert warning.endswith(": ours")
 
 
 def test_a_request_for_another_node_or_file_starts_nothing() -> None:
     """Several daemons may run on one machine."""
     feed = FakeFeed()
-    desk = ReloadHandler(feed, samples.plan, samples.core_status, FakeLog())
-    assert asyncio.run(desk.ask(ROOT, Reload(node="beta"))) == bad("this daemon is alpha, not beta")
-    assert "ok" not in asyncio.run(desk.ask(ROOT, Reload(file="/other"))).body
+    handler = ReloadHandler(feed, samples.plan, samples.core_status, FakeLog())
+    assert asyncio.run(handler.ask(ROOT, Reload(node="beta"))) == bad(
+        "this daemon is alpha, not beta"
+    )
+    assert "ok" not in asyncio.run(handler.ask(ROOT, Reload(file="/other"))).body
     assert feed.asked == 0
 
 
 def test_under_an_earlier_guardian_the_request_is_refused() -> None:
     """After an upgrade of the package it starts new node processes, but gives them no feed."""
-    desk = ReloadHandler(None, samples.plan, samples.core_status, FakeLog())
-    assert asyncio.run(desk.ask(ROOT, Reload())) == bad(EARLIER)
+    handler = ReloadHandler(None, samples.plan, samples.core_status, FakeLog())
+    assert asyncio.run(handler.ask(ROOT, Reload())) == bad(EARLIER)

@@ -16,7 +16,7 @@ def test_a_change_of_a_hook_is_reported_once(tmp_path: Path, monkeypatch) -> Non
     hook.write_text("#!/bin/sh\n")
     inbox = Inbox()
 
-    async def told() -> HooksSeen:
+    async def next_event() -> HooksSeen:
         async with asyncio.timeout(20):
             while (event := inbox.take()) is None:
                 await inbox.wait(1)
@@ -27,12 +27,12 @@ def test_a_change_of_a_hook_is_reported_once(tmp_path: Path, monkeypatch) -> Non
         digests = HookDigests({"escalation": (str(hook),)}, {}, inbox)
         async with asyncio.TaskGroup() as group:
             task = group.create_task(digests.run())
-            first = await told()
-            assert [name for name, _ in first.digests] == ["hook.escalation"]
+            first = await next_event()
+            assert [name for name, _ in first.marks] == ["hook.escalation"]
             await asyncio.sleep(0.1)
             assert inbox.take() is None
             hook.write_text("#!/bin/sh\nexit 1\n")
-            assert await told() != first
+            assert await next_event() != first
             task.cancel()
 
     asyncio.run(story())

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.keeping import FakeServer, play
+from tests.integration.scripted_postgresql import FakeServer, play
 from tests.unit.watchdog.resources.postgresql.speech import LET_IN, READY, error, message, row_of
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 from typing import cast
 
-from tests.integration.keeping import FakeServer, play
+from tests.integration.scripted_postgresql import FakeServer, play
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample
 from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
 from watchdog.log.writer import LogWriter

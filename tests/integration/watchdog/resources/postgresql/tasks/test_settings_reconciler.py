@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.keeping import FakeServer, play
+from tests.integration.scripted_postgresql import FakeServer, play
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.tasks import settings_reconciler
 from watchdog.resources.postgresql.tasks.settings_reconciler import SettingsReconciler

@@ -27,7 +27,7 @@ class Stage:
         self._descriptors = (reader, writer)
         self.log = LogWriter("alpha", "node", fd=writer)
         self.inbox = Inbox()
-        self.desk = HealthRegistry(
+        self.registry = HealthRegistry(
             samples.plan(lifecheck=lifecheck, postgresql=postgresql), self.inbox, self.log
         )
 
@@ -35,7 +35,9 @@ class Stage:
         """Register a client and return it with its channel."""
         client = Client(100 + number, uid, 0, FakeChannel(number))
         assert client.channel is not None
-        self.desk.register(replace(client, channel=None), Register(name, native), client.channel)
+        self.registry.register(
+            replace(client, channel=None), Register(name, native), client.channel
+        )
         return client
 
     def events(self) -> list[Event]:
