@@ -98,6 +98,11 @@ def repeats_alarm(warning: str, alarms: Collection[str]) -> bool:
     return HAS_ALARMS in warning or warning.partition(": ")[0] in alarms
 
 
+def is_about_postgresql(warning: str) -> bool:
+    """Return whether a warning of a status reply concerns PostgreSQL. Warnings have no code."""
+    return "PostgreSQL" in warning
+
+
 def is_unknown_request(refusal: str) -> bool:
     """Return whether a daemon refused a request because it is too old to support it."""
     return "unknown verb" in refusal
