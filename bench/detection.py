@@ -126,7 +126,7 @@ async def one(watched: Watching, assassin: asyncio.subprocess.Process, victim: i
     before = watched.alive()
 
     def changed() -> None:
-        seen = watched.seen()
+        seen = watched.counts()
         if seen.alive - seen.exiting < before and not heard_ns:
             heard_ns.append(time.monotonic_ns())
 
@@ -217,7 +217,7 @@ def stamped(watched: Watching) -> dict[str, int]:
     stamps: dict[str, int] = {}
 
     def changed() -> None:
-        seen = watched.seen()
+        seen = watched.counts()
         if seen.exiting or not seen.alive:
             stamps.setdefault("early", time.monotonic_ns())
         if not seen.alive:

@@ -185,19 +185,19 @@ class Watching:
         self.watch = ProcessWatch(rules, self._changed, given, self.log)
 
     def _changed(self, index: int) -> None:
-        self.history.append((index, self.seen(index)))
+        self.history.append((index, self.counts(index)))
         self.on_change()
         self._news.set()
 
-    def seen(self, index: int = 0) -> MatchCounts:
+    def counts(self, index: int = 0) -> MatchCounts:
         """The present state."""
-        seen = self.watch.seen(index)
+        seen = self.watch.counts(index)
         assert seen is not None
         return seen
 
     def alive(self, index: int = 0) -> int:
         """The count of a rule."""
-        return self.seen(index).alive
+        return self.counts(index).alive
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Wait until a report makes it true."""
@@ -208,11 +208,11 @@ class Watching:
 
     async def until_pids(self, *pids: int) -> None:
         """Wait until the first rule has exactly these processes."""
-        await self.until(lambda: self.seen().pids == pids)
+        await self.until(lambda: self.counts().pids == pids)
 
     async def until_not(self, pids: Sequence[int]) -> None:
         """Wait until the first rule has none of these processes."""
-        await self.until(lambda: not set(pids).intersection(self.seen().pids))
+        await self.until(lambda: not set(pids).intersection(self.counts().pids))
 
     async def until_alive(self, count: int, index: int = 0) -> None:
         """Wait until the count is this."""

@@ -232,7 +232,7 @@ class CheckState:
         pairs = zip(self.detectors, self.plan.probes, strict=True)
         return self.is_counting and any(found.has_failed(probe.fails) for found, probe in pairs)
 
-    def seen(self) -> str:
+    def latest_detail(self) -> str:
         """Return the latest probe output that agrees with the verdict, for `status`."""
         if self.verdict is CheckVerdict.UP:
             return self._detail_for(CheckVerdict.UP)

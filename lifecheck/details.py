@@ -47,7 +47,7 @@ def row(check: CheckState, now_ms: int) -> dict[str, object]:
     return {
         "name": check.plan.name,
         "verdict": check.verdict.value,
-        "reason": check.seen(),
+        "reason": check.latest_detail(),
         "pending": check.pending(now_ms),
         "overdue": check.is_overdue,
         "changed": str(check.overrides),

@@ -17,7 +17,7 @@ from watchdog.plan.model import ProbePlan
 class ProcessWatcher(Protocol):
     """Watches the processes matching several rules; calls back with a changed rule's index."""
 
-    def seen(self, rule_index: int) -> ProcessCounts | None:
+    def counts(self, rule_index: int) -> ProcessCounts | None:
         """Return the current process counts of a rule, or None before the first scan."""
 
     def rescan(self, rule_index: int) -> None:

@@ -125,7 +125,7 @@ class CheckRunner:
     # --- outcomes
 
     def _seen(self, rule_index: int) -> ProcessCounts | None:
-        return None if self._watch is None else self._watch.seen(rule_index)
+        return None if self._watch is None else self._watch.counts(rule_index)
 
     def _record_outcome(self, check: CheckState, index: int, outcome: ProbeOutcome) -> int:
         now_ms = clock.now_ms()

@@ -192,7 +192,7 @@ class ProcessCounter:
             target for target in (every if targets is None else targets) if self._is_short(target)
         ]
 
-    def seen(self, index: int) -> MatchCounts:
+    def counts(self, index: int) -> MatchCounts:
         """Return the process counts of the rule at `index`."""
         own = [n for n, target in enumerate(self.matcher.targets) if target.rule == index]
         target = min(own, key=self._living)
@@ -229,7 +229,7 @@ class ProcessCounter:
         return "".join(char if char.isprintable() else "?" for char in text[:DETAIL_MAX])
 
     def _obstacles(self, index: int) -> list[str]:
-        faults = [self.matcher.fault(index)]
+        errors = [self.matcher.error(index)]
         if self._hides_others:
-            faults.append("/proc hides the processes of other users (hidepid)")
-        return [fault for fault in faults if fault]
+            errors.append("/proc hides the processes of other users (hidepid)")
+        return [error for error in errors if error]

@@ -60,7 +60,7 @@ class InspectionResult(NamedTuple):
     found: list[ProcessMatch]
     what: str
     """A description of the rule's criteria."""
-    fault: str
+    error: str
     """Why some processes could not be examined; "" if all could."""
 
 
@@ -138,7 +138,7 @@ class Matcher:
         self._forbidden_before = len(self._forbidden)
         self._forbidden = set()
 
-    def fault(self, index: int) -> str:
+    def error(self, index: int) -> str:
         """Return why some processes of a rule cannot be examined; "" if all can."""
         forbidden = max(len(self._forbidden), self._forbidden_before)
         if self._rules[index].exe is not None and forbidden:
@@ -209,10 +209,10 @@ def scan_once(rule: ProcessRule) -> InspectionResult:
         for pid in sorted(procfs.pids())
         if matcher.find(pid) and not has_exited(pid)
     ]
-    fault = matcher.fault(0)
-    if not found and not fault and rule.pidfile is not None:
-        fault = _other_than_named(rule.pidfile, matcher.named(0))
-    return InspectionResult(found, matcher.targets[0].what, fault)
+    error = matcher.error(0)
+    if not found and not error and rule.pidfile is not None:
+        error = _other_than_named(rule.pidfile, matcher.named(0))
+    return InspectionResult(found, matcher.targets[0].what, error)
 
 
 def _other_than_named(pidfile: str, named: frozenset[int]) -> str:

@@ -87,9 +87,9 @@ class ProcessWatch:
         self._unexplained: dict[int, int] = {}
         """Maps the pidfds of exited processes whose status is still to be logged to their pids."""
 
-    def seen(self, index: int) -> MatchCounts | None:
+    def counts(self, index: int) -> MatchCounts | None:
         """Return the process counts of a rule, or None before the first scan has finished."""
-        return self._counter.seen(index) if self._has_scanned else None
+        return self._counter.counts(index) if self._has_scanned else None
 
     def accelerators(self) -> list[str]:
         """Return the names of the accelerators in use."""

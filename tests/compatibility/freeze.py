@@ -26,7 +26,7 @@ from watchdog.system import slot_format
 from watchdog.wire.codec import encode
 from watchdog.wire.frames import pack
 from watchdog.wire.record import pack_record
-from watchdog.wire.seal import seal_will
+from watchdog.wire.seal import seal_exit_release
 from watchdog.wire.session import DatagramSession
 
 FROZEN: Final = Path(__file__).parent / "frozen"
@@ -41,7 +41,7 @@ def current() -> dict[str, bytes]:
     speaker = DatagramSession(AUTHKEY, CLUSTER_ID, INC, OTHER_INC)
     return frames | {
         "round": speaker.seal(7, 3, encode(BEACON, seq=5)),
-        "will": seal_will(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE),
+        "will": seal_exit_release(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE),
         "state-file": new + old,
         "record-with-list": pack_record(RECORD_WITH_LIST),
     }

@@ -22,7 +22,7 @@ from watchdog.wire.codec import decode, decode_numbered
 from watchdog.wire.frames import FrameSplitter
 from watchdog.wire.layouts import LAYOUTS
 from watchdog.wire.record import unpack_record
-from watchdog.wire.seal import open_will
+from watchdog.wire.seal import open_exit_release
 from watchdog.wire.session import DatagramSession, read_head
 
 EARLIER = FROZEN.parent / "earlier"
@@ -54,7 +54,7 @@ def test_a_hello_from_before_fields_were_added_decodes_for_ever() -> None:
 def test_will_of_version_1_opens_for_ever() -> None:
     """The version before the upgrade may have sealed it."""
     datagram = (FROZEN / "1" / "will.bin").read_bytes()
-    assert open_will(AUTHKEY, CLUSTER_ID, datagram) == ("alpha", INC)
+    assert open_exit_release(AUTHKEY, CLUSTER_ID, datagram) == ("alpha", INC)
 
 
 def test_round_of_version_1_opens_for_ever() -> None:

@@ -52,18 +52,18 @@ class FakeWatch:
 
     def __init__(self, changed: Callable[[int], None]) -> None:
         self._changed = changed
-        self.counts: FakeCounts | None = None
+        self._counts: FakeCounts | None = None
         self.paces: list[tuple[int, int]] = []
         self.looks = 0
         self.found: int | None = None
 
     def see(self, alive: int, exiting: int = 0) -> None:
         """Report a change."""
-        self.counts = FakeCounts(alive, exiting)
+        self._counts = FakeCounts(alive, exiting)
         self._changed(0)
 
-    def seen(self, place: int) -> FakeCounts | None:
-        return self.counts
+    def counts(self, place: int) -> FakeCounts | None:
+        return self._counts
 
     def rescan(self, place: int) -> None:
         """Report the processes in `found`, as a rescan would."""
@@ -72,7 +72,7 @@ class FakeWatch:
 
     def _looked(self) -> None:
         if self.found is not None:
-            self.counts = FakeCounts(self.found)
+            self._counts = FakeCounts(self.found)
         self._changed(0)
 
     def set_interval(self, place: int, every_ms: int) -> None:

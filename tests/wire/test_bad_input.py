@@ -22,7 +22,7 @@ from watchdog.wire.codec import decode, encode
 from watchdog.wire.errors import ProtocolError
 from watchdog.wire.frames import FRAME_SIZE_MAX, FrameSplitter, pack
 from watchdog.wire.record import RecordError, pack_record, unpack_record
-from watchdog.wire.seal import open_will, seal_will
+from watchdog.wire.seal import open_exit_release, seal_exit_release
 
 ROUNDS: Final = 3000
 MEMORY_MAX: Final = 256 * 1024
@@ -255,12 +255,12 @@ def test_a_stream_of_tiny_pieces_is_kept_once() -> None:
 def test_a_damaged_exit_release_is_refused() -> None:
     """Any machine can send one by UDP."""
     rng = Random(6)
-    will = seal_will(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE)
+    will = seal_exit_release(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE)
     for _ in range(ROUNDS // 3):
         for datagram in (mutated(will, rng), rng.randbytes(rng.randrange(300))):
             if datagram != will:
                 with pytest.raises(ProtocolError):
-                    open_will(AUTHKEY, CLUSTER_ID, datagram)
+                    open_exit_release(AUTHKEY, CLUSTER_ID, datagram)
 
 
 def test_a_damaged_record_is_refused_or_read_whole() -> None:

@@ -102,7 +102,7 @@ class ClusterView(NamedTuple):
         return cls(**values)
 
 
-NOT_TOLD: Final = ClusterView()
+NO_VIEW: Final = ClusterView()
 """A manager's view before the first message of the node process."""
 
 

@@ -461,7 +461,7 @@ class NodeDaemon:
     def _exit_release(self) -> packets.ArmExitRelease:
         node, key = self._plan.node, self._key_store.ring.used
         nonce = secrets.token_bytes(seal.NONCE_SIZE)
-        sealed = seal.seal_will(key.secret, node.cluster_id, node.name, self._inc, nonce)
+        sealed = seal.seal_exit_release(key.secret, node.cluster_id, node.name, self._inc, nonce)
         addresses = tuple((link.address, link.port) for link in self._peers.links())
         return packets.ArmExitRelease(sealed, addresses[: packets.WILL_ADDRESSES_MAX])
 

@@ -52,7 +52,7 @@ class ParsedKey(NamedTuple):
     """
 
     key: bytes
-    fault: str = ""
+    error: str = ""
     notice: str = ""
 
 

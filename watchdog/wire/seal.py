@@ -58,7 +58,7 @@ def derive(
     return HKDF(algorithm=SHA256(), length=size, salt=SALT, info=info).derive(authkey)
 
 
-def seal_will(
+def seal_exit_release(
     authkey: bytes, cluster_id: bytes, node: str, inc: bytes, nonce: bytes, key_id: int = 0
 ) -> bytes:
     """Return the encrypted exit release for incarnation `inc` of `node`.
@@ -71,7 +71,7 @@ def seal_will(
     return header + nonce + cipher.encrypt(nonce, encode(will(read_name(node), inc)), header)
 
 
-def open_will(authkey: bytes, cluster_id: bytes, datagram: bytes) -> tuple[str, bytes]:
+def open_exit_release(authkey: bytes, cluster_id: bytes, datagram: bytes) -> tuple[str, bytes]:
     """Decrypt an exit release and return (node, incarnation). Raises ProtocolError if invalid."""
     if not _HEAD.size + NONCE_SIZE + TAG_SIZE < len(datagram) <= WILL_SIZE_MAX:
         raise ProtocolError(UNKNOWN, f"invalid size for an exit release: {len(datagram)} bytes")

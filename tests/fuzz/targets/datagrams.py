@@ -179,10 +179,12 @@ def unsealed() -> Target:
     port = Port()
     beta = DatagramSession(AUTHKEY, CLUSTER, INCS[0], OURS)
     beacon = encode(next(message for message in FULL if isinstance(message, Beacon)), 3)
-    genuine = [seal.seal_will(AUTHKEY, CLUSTER, node, inc, NONCE) for inc in INCS for node in NAMES]
+    genuine = [
+        seal.seal_exit_release(AUTHKEY, CLUSTER, node, inc, NONCE) for inc in INCS for node in NAMES
+    ]
     genuine += [beta.seal(number, 0, beacon) for number in range(1, 25)]
-    others = [seal.seal_will(bytes(32), CLUSTER, "beta", INCS[0], NONCE)]
-    others += [seal.seal_will(AUTHKEY, bytes(32), "beta", INCS[0], NONCE)]
+    others = [seal.seal_exit_release(bytes(32), CLUSTER, "beta", INCS[0], NONCE)]
+    others += [seal.seal_exit_release(AUTHKEY, bytes(32), "beta", INCS[0], NONCE)]
     for strange in (
         DatagramSession(bytes(32), CLUSTER, INCS[0], OURS),
         DatagramSession(AUTHKEY, bytes(32), INCS[0], OURS),

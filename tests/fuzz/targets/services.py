@@ -64,7 +64,7 @@ AGENT_OUTPUTS = (
 )
 
 
-def notes():
+def payloads():
     """Whatever a peer sends, the runner can decide, store its record and report to the node."""
     mutate = JsonMutator(NOTE)
 
@@ -93,7 +93,7 @@ def notes():
                 1000,
             )
             planner.decide()
-            own = summary.note_of(planner, 0)
+            own = summary.payload_of(planner, 0)
             assert len(own.text) < NOTE_MAX
             parse_body(pack_request("q", summary.status_of(planner, own, 0, {}))[5:])
             record = payload.ServicesPayload(orders=own.orders, holders=own.holders).text.encode()
@@ -141,7 +141,7 @@ def agent_output():
             text = brief(StatusText("auto", "").read(ended, result).text, 600)
             assert text.isprintable()
             assert plan.kind == "systemd" or "hunter2" not in text
-        results.unit_cgroup(results.unit_facts(ended.output))
+        results.unit_cgroup(results.unit_properties(ended.output))
         return VALID
 
     return Target("agent-output", make, judge, 90, 90, time_max_ns=20_000_000, share=0.5)

@@ -156,7 +156,7 @@ def test_a_callback_that_raises_ends_the_process(tmp_path: Path) -> None:
     stage = Stage(tmp_path, (plan("db", process()),))
 
     async def story() -> None:
-        stage.watch.counts = 1  # type: ignore[assignment]
+        stage.watch._counts = 1  # type: ignore[assignment]
         stage.node.push("q", {"event": "request", "rid": 1, "verb": "check_reset", "name": "db"})
         await asyncio.sleep(5)
 

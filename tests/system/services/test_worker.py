@@ -29,16 +29,16 @@ DAEMON = "setsid sleep 600 > /dev/null 2>&1 & echo $! > pid"
 class Bench:
     """The service `app`, which runs while the file `up` exists."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.file = folder / "agent"
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.file = directory / "agent"
         self.groups = ServiceGroups(f"{PREFIX}test-{os.getpid()}")
         self.groups.permit(1)
 
     def agent(self, start: str = ":", stop: str = ":", absent: int = 7) -> None:
         """Write its OCF agent. `absent`: the exit code of the monitor without that file."""
         cases = f"start) {start}; touch up;; stop) rm -f up; {stop};; *) [ -e up ] || exit {absent}"
-        put_script(self.file, f"cd {self.folder}\ncase $1 in {cases};; esac\n")
+        put_script(self.file, f"cd {self.directory}\ncase $1 in {cases};; esac\n")
 
     def elsewhere(self) -> str:
         """The file that moves a process into a cgroup which the guardian does not kill."""
@@ -50,9 +50,9 @@ class Bench:
     ) -> ServiceWorker:
         """A new worker. `more`: options of the service."""
         plan = ServicePlan("app", "app", "ocf", str(self.file), **more)
-        site, groups = AgentContext("a", {}, str(self.folder)), self.groups
+        context, groups = AgentContext("a", {}, str(self.directory)), self.groups
         return ServiceWorker(
-            plan, site, groups, UnitDropIns(groups), LogWriter("a", "runner"), tasks, died
+            plan, context, groups, UnitDropIns(groups), LogWriter("a", "runner"), tasks, died
         )
 
     def run(self, *jobs: AgentJob, **options: Any) -> list[str]:
@@ -63,7 +63,7 @@ class Bench:
             async with asyncio.TaskGroup() as tasks:
                 worker = self.worker(tasks, states.append, **options)
                 for job in jobs:
-                    state, _ = await worker.carry_out(job, is_up=states[-1:] == ["running"])
+                    state, _ = await worker.execute(job, is_up=states[-1:] == ["running"])
                     states.append(state)
 
         asyncio.run(work())
@@ -88,7 +88,7 @@ def test_a_stop_without_a_lease_leaves_no_process(bench: Bench) -> None:
     """It could be an umount that still writes, while the monitor finds no mount."""
     bench.agent(stop=f"{DAEMON}; exit 1")
     assert bench.run(START, LATE_STOP, shared_storage=True) == ["running", "stopped"]
-    assert not Path("/proc", (bench.folder / "pid").read_text().strip(), "exe").exists()
+    assert not Path("/proc", (bench.directory / "pid").read_text().strip(), "exe").exists()
 
 
 @pytest.mark.parametrize(("stop", "absent"), [("exit 0", 1), ("exit 1", 5)])
@@ -134,13 +134,13 @@ def test_the_main_process_has_the_whole_stop_timeout(bench: Bench) -> None:
     """The monitor says at once that it has stopped, but it still saves its data."""
     saves = "until [ -e ends ]; do sleep 0.05; done; sleep 3; touch saved"
     bench.agent(f"({saves}) > /dev/null 2>&1 & echo $! > pid", "touch ends")
-    assert bench.run(START, STOP, pid_file=str(bench.folder / "pid")) == ["running", "stopped"]
-    assert (bench.folder / "saved").exists()
+    assert bench.run(START, STOP, pid_file=str(bench.directory / "pid")) == ["running", "stopped"]
+    assert (bench.directory / "saved").exists()
 
 
 def test_a_container_is_owed_also_if_its_agent_leaves_a_process(bench: Bench) -> None:
     """A kill would end only that process, and the will would then prevent the fencing."""
-    bench.file = bench.folder / "podman"
+    bench.file = bench.directory / "podman"
     bench.agent(start=DAEMON)
     assert bench.run(START) == ["running"]
     assert bench.groups.owed() == ["app"]
@@ -158,7 +158,7 @@ def test_a_daemon_that_has_left_gets_its_time_to_start_and_to_stop(bench: Bench)
     life = "sleep 3; touch up; until [ -e ends ]; do sleep .1; done; exec >&- 2>&-; sleep 5; rm up"
     start = f"(echo 0 > {bench.elsewhere()}; {life}) &"
     cases = f"start) {start} ;; stop) touch ends;; *) [ -e up ] || exit 7;;"
-    put_script(bench.file, f"cd {bench.folder}\ncase $1 in {cases} esac")
+    put_script(bench.file, f"cd {bench.directory}\ncase $1 in {cases} esac")
     assert bench.run(START, STOP) == ["running", "stopped"]
 
 
@@ -171,7 +171,7 @@ def test_a_new_main_process_in_another_cgroup_is_moved_back_or_owed(
     A runner that has restarted does not know when the service began, so it moves no process.
     """
     bench.agent(start=DAEMON)
-    file = bench.folder / "pid"
+    file = bench.directory / "pid"
 
     def is_handled(pid: int) -> bool:
         return bool(bench.groups.owed()) or "/held-1/" in escaped.cgroup_of(pid)
@@ -179,14 +179,16 @@ def test_a_new_main_process_in_another_cgroup_is_moved_back_or_owed(
     async def work() -> None:
         async with asyncio.TaskGroup() as tasks, asyncio.timeout(60):
             worker = bench.worker(tasks, print, pid_file=str(file))
-            await worker.carry_out(START, is_up=False)
+            await worker.execute(START, is_up=False)
             if has_restarted:
                 worker._unwatch()
                 worker = bench.worker(tasks, print, pid_file=str(file))
-                await worker.carry_out(AgentJob("monitor"), is_up=False)
+                await worker.execute(AgentJob("monitor"), is_up=False)
             assert not bench.groups.owed()
             old = worker.pid
-            upgrade = f"cd {bench.folder}; {DAEMON}; cat pid > {bench.elsewhere()}; kill -9 {old}"
+            upgrade = (
+                f"cd {bench.directory}; {DAEMON}; cat pid > {bench.elsewhere()}; kill -9 {old}"
+            )
             await running.run(AgentCall(("sh", "-c", upgrade), ENVIRONMENT, 60_000))
             new = int(file.read_text())
             while not is_handled(new):  # noqa: ASYNC110 the worker has no event for this
@@ -199,9 +201,9 @@ def test_a_new_main_process_in_another_cgroup_is_moved_back_or_owed(
 
 def test_no_stop_is_owed_after_a_demotion(bench: Bench) -> None:
     """A process of the promotion keeps its cgroup. The node must go off nevertheless."""
-    bench.file = bench.folder / "drbd"
+    bench.file = bench.directory / "drbd"
     cases = f"promote) {DAEMON}; touch up;; demote) rm up;; monitor) [ ! -e up ] || exit 8;;"
-    put_script(bench.file, f"cd {bench.folder}\ncase $1 in {cases} esac")
+    put_script(bench.file, f"cd {bench.directory}\ncase $1 in {cases} esac")
     jobs = AgentJob("start"), AgentJob("promote", 1), AgentJob("demote", 1), AgentJob("monitor")
     assert bench.run(*jobs, where="promoted") == ["running", "promoted", "running", "running"]
     assert not bench.groups.owed()

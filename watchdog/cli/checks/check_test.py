@@ -160,7 +160,7 @@ def _processes(probe: ProbePlan) -> ProbeResult:
         lines += [f"and {more} more"] if more > 0 else []
         lines += _similar_processes(prefix) if prefix and not found else []
         details.append(f"{len(found)} of {result.what}")
-        details += [result.fault] if result.fault else []
+        details += [result.error] if result.error else []
     details.append(f"at least {rule.min_count} wanted")
     if os.geteuid() != 0 and not procfs.read("/proc/1/stat", 16):
         details.append(HIDEPID_HINT)

@@ -64,7 +64,7 @@ def command(
         raise click.UsageError("--off ends the drain now: it takes no --for and no --forever")
     fields: dict[str, object] = {"off": True}
     if not off:
-        fields = {"reason": reason, **options.lasting(span, forever=forever)}
+        fields = {"reason": reason, **options.duration_fields(span, forever=forever)}
     daemon = find(config, node, settings, socket)
     status = daemon.status()
     name = hints.node(name, status["nodes"])
@@ -77,8 +77,8 @@ def command(
 def _wait(daemon: DaemonSocket, name: str) -> None:
     """Wait until a node other than `name` is the coordinator."""
     body = daemon.status()
-    bound_s = WAIT_S + body["handover_timeout_s"]  # services stop first
-    for _ in range(int(bound_s / POLL_S)):
+    timeout_s = WAIT_S + body["handover_timeout_s"]  # services stop first
+    for _ in range(int(timeout_s / POLL_S)):
         if body["coordinator"] not in {None, name}:
             click.echo(f"coordinator is {printable(body['coordinator'])}")
             return
@@ -86,7 +86,7 @@ def _wait(daemon: DaemonSocket, name: str) -> None:
         body = daemon.status()
     fail(
         REFUSED_CODE,
-        f"{name} still leads: no other node was ready within {bound_s:g} s",
+        f"{name} still leads: no other node was ready within {timeout_s:g} s",
         "it hands over as soon as one is; `quorumdog status` has the reasons",
         f"`quorumdog drain {name} --off` cancels the drain",
     )

@@ -18,7 +18,7 @@ REASON_MAX: Final = 200
 FOR_HELP: Final = "How long: 90s, 30m, 2h, 3d."
 FOREVER_HELP: Final = "Until it is cancelled manually."
 REASON_HELP: Final = "Shown in `status`, the log and the history of all nodes."
-ENDS: Final = {
+CANCEL_COMMANDS: Final = {
     "drain": "quorumdog drain {node} --off",
     "pause": "quorumdog resume",
     "switchover": "quorumdog switchover --cancel",
@@ -26,7 +26,7 @@ ENDS: Final = {
 """The command that cancels each kind of maintenance."""
 
 
-def lasting(span: str | None, *, forever: bool) -> dict[str, object]:
+def duration_fields(span: str | None, *, forever: bool) -> dict[str, object]:
     """Return the fields for `--for` or `--forever`. Raises click.UsageError if none is given."""
     if forever and span is not None:
         raise click.UsageError("--for or --forever? Choose one")
@@ -76,7 +76,7 @@ def lines(body: StatusReply, now: datetime | None = None) -> Iterator[str]:
     """Yield a line for each maintenance entry in a status, with the command that cancels it."""
     for row in body["planned_work"]:
         by = f"by {row['by']}: {row['reason']}" if row["reason"] else f"by {row['by']}"
-        end = f"`{ENDS[row['kind']].format(node=row['node'])}` ends it"
+        end = f"`{CANCEL_COMMANDS[row['kind']].format(node=row['node'])}` ends it"
         when = until(row, now)
         match row["kind"]:
             case "drain":
@@ -89,11 +89,11 @@ def lines(body: StatusReply, now: datetime | None = None) -> Iterator[str]:
             case _:
                 to = row["node"] or "the best other node"
                 yield f"switchover to {to} planned for {when.removeprefix('until ')} {by} ({end})"
-    if nobody := _nobody_left(body):
-        yield nobody
+    if warning := _no_coordinator_warning(body):
+        yield warning
 
 
-def _nobody_left(body: StatusReply) -> str:
+def _no_coordinator_warning(body: StatusReply) -> str:
     """Return a warning if a drain leaves the cluster without a coordinator, or ""."""
     if body["coordinator"] is not None or not body["quorum"]["ok"]:
         return ""
@@ -105,5 +105,5 @@ def _nobody_left(body: StatusReply) -> str:
     verb = "is" if len(drained) == 1 else "are"
     return (
         f"NO COORDINATOR: {names} {verb} drained, and no other node can lead now; "
-        f"`{ENDS['drain'].format(node=drained[0])}` lets {drained[0]} lead"
+        f"`{CANCEL_COMMANDS['drain'].format(node=drained[0])}` lets {drained[0]} lead"
     )

@@ -18,7 +18,7 @@ from watchdog.cli.common.local import (
 )
 from watchdog.cli.maintenance import options
 
-STILL: Final = """\
+NOTICE: Final = """\
 Checks, verdicts, priorities and failback move nothing now. Elections go on: a coordinator that dies
 or loses its lease still gives up the VIPs, and another node takes them, one with working checks
 first. `quorumdog resume` ends the pause."""
@@ -53,8 +53,8 @@ def command(
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
-    fields = options.lasting(span, forever=forever)
+    fields = options.duration_fields(span, forever=forever)
     daemon = find(config, node, settings, socket)
     daemon.status()
     click.echo(daemon.order("pause", {**fields, "reason": reason, "by": options.user()}))
-    click.echo(STILL)
+    click.echo(NOTICE)

@@ -29,7 +29,7 @@ from watchdog.cli.maintenance import options
 from watchdog.status import services
 from watchdog.status.reply import StatusReply
 
-ANSWER_S: Final = 35.0
+REPLY_TIMEOUT_S: Final = 35.0
 POLL_S: Final = 0.05
 WAIT_S: Final = 30.0
 SETTLED_S: Final = 0.5
@@ -92,7 +92,7 @@ def command(
         raise click.UsageError("--cancel takes back what is planned, and needs nothing else")
     if at is not None and wait:
         raise click.UsageError("--at or --wait? a planned switchover needs no waiting client")
-    at_ms = None if at is None else _moment(at)
+    at_ms = None if at is None else _parse_at(at)
     daemon = find(**where)
     status = daemon.status()
     if cancel:
@@ -102,23 +102,23 @@ def command(
     before, to = status["coordinator"], to or node_to
     to = to and hints.node(to, status["nodes"])
     if at_ms is not None and not dry_run:
-        _plan(daemon, to, at_ms, options.one_line(reason))
+        _schedule(daemon, to, at_ms, options.one_line(reason))
         return
     fields = {"to": to, "reason": reason, "dry_run": dry_run}
-    answer = daemon.ask("switchover", fields, timeout_s=ANSWER_S)
-    when = "" if at_ms is None else f"{_shown(at_ms)}, as things are now: "
+    answer = daemon.ask("switchover", fields, timeout_s=REPLY_TIMEOUT_S)
+    when = "" if at_ms is None else f"{_format_at(at_ms)}, as things are now: "
     click.echo(when + printable(answer.get("MESSAGE") or "accepted"))
     if wait and not dry_run:
-        taker = wait_for_taker(daemon, before)
-        if to in {None, taker}:
-            wait_for_hook(daemon, taker)
-        click.echo(f"coordinator is {printable(taker)}")
-        if to not in {None, taker}:
+        successor = wait_for_successor(daemon, before)
+        if to in {None, successor}:
+            wait_for_hook(daemon, successor)
+        click.echo(f"coordinator is {printable(successor)}")
+        if to not in {None, successor}:
             advice = f"`quorumdog status` on {to} has the reason"
-            fail(REFUSED_CODE, f"{taker} took the place, not {to}", advice)
+            fail(REFUSED_CODE, f"{successor} took the place, not {to}", advice)
 
 
-def _moment(at: str) -> int:
+def _parse_at(at: str) -> int:
     """Parse `--at`, and return Unix time in milliseconds."""
     try:
         return read_coming(at, datetime.now())  # noqa: DTZ005 the local time, as people mean it
@@ -126,11 +126,11 @@ def _moment(at: str) -> int:
         raise click.UsageError(f"--at {error.message}") from None
 
 
-def _shown(at_ms: int) -> str:
+def _format_at(at_ms: int) -> str:
     return f"at {short_moment(datetime.fromtimestamp(at_ms / 1000, UTC), datetime.now(UTC))}"
 
 
-def _plan(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> None:
+def _schedule(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> None:
     fields: dict[str, object] = {
         "to": to,
         "in_ms": at_ms - time.time_ns() // 1_000_000,
@@ -138,10 +138,12 @@ def _plan(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> None
         "by": options.user(),
     }
     answer = daemon.order("plan_switchover", fields, "switchover --at")
-    click.echo(f"{answer} {_shown(at_ms)}; `{options.ENDS['switchover']}` takes it back")
+    click.echo(
+        f"{answer} {_format_at(at_ms)}; `{options.CANCEL_COMMANDS['switchover']}` takes it back"
+    )
 
 
-def wait_for_taker(daemon: DaemonSocket, before: str | None) -> str:
+def wait_for_successor(daemon: DaemonSocket, before: str | None) -> str:
     """Wait for a new coordinator, and return its name. The old one may first stop PostgreSQL."""
     started_s = time.monotonic()
     while True:
@@ -149,13 +151,13 @@ def wait_for_taker(daemon: DaemonSocket, before: str | None) -> str:
         now = body["coordinator"]
         if now is not None and now != before:
             return str(now)
-        passed_s = time.monotonic() - started_s
-        if passed_s >= SETTLED_S and (why := _failure(body, before)):
+        elapsed_s = time.monotonic() - started_s
+        if elapsed_s >= SETTLED_S and (why := _failure(body, before)):
             fail(REFUSED_CODE, printable(why), "fix the cause, then try again")
-        bound_s = WAIT_S + body["handover_timeout_s"]
-        if passed_s >= bound_s:
+        timeout_s = WAIT_S + body["handover_timeout_s"]
+        if elapsed_s >= timeout_s:
             advice = "see `quorumdog status` and the log of the nodes for the reason"
-            return fail(REFUSED_CODE, f"no other coordinator within {bound_s:g} s", advice)
+            return fail(REFUSED_CODE, f"no other coordinator within {timeout_s:g} s", advice)
         time.sleep(POLL_S)
 
 
@@ -168,26 +170,28 @@ def _failure(body: StatusReply, before: str | None) -> str:
     return next(texts, f"{before} leads on: `quorumdog status` there says why")
 
 
-def wait_for_hook(daemon: DaemonSocket, taker: str) -> None:
+def wait_for_hook(daemon: DaemonSocket, successor: str) -> None:
     """Wait until `taker` has the VIPs and its hook has succeeded; exit on failure.
 
     The guardian kills a hook that times out. Daemons of earlier versions do not report hooks.
     """
-    advice = f"`quorumdog status` and the log on {taker} have the reason"
+    advice = f"`quorumdog status` and the log on {successor} have the reason"
     started_s = time.monotonic()
     while True:
         body = daemon.status()
-        if body["coordinator"] != taker:
-            fail(REFUSED_CODE, printable(f"{taker} gave the place up again{_why(body)}"), advice)
+        if body["coordinator"] != successor:
+            fail(
+                REFUSED_CODE, printable(f"{successor} gave the place up again{_why(body)}"), advice
+            )
         if body["coordinator_ready"]:
             return
         if failure := services.failure(body):
-            fail(REFUSED_CODE, printable(f"{taker} leads, but {failure}"), advice)
-        bound_s = WAIT_S + body["hook_timeout_s"]
-        if time.monotonic() - started_s >= bound_s:
-            what = f"the escalation hook of {taker} has not succeeded within {bound_s:g} s"
+            fail(REFUSED_CODE, printable(f"{successor} leads, but {failure}"), advice)
+        timeout_s = WAIT_S + body["hook_timeout_s"]
+        if time.monotonic() - started_s >= timeout_s:
+            what = f"the escalation hook of {successor} has not succeeded within {timeout_s:g} s"
             if waiting := services.waiting(body):
-                what = f"{taker} is not ready within {bound_s:g} s: {waiting}"
+                what = f"{successor} is not ready within {timeout_s:g} s: {waiting}"
             fail(REFUSED_CODE, printable(what), advice)
         time.sleep(POLL_S)
 

@@ -19,7 +19,7 @@ from watchdog.cli.common.local import (
     printable,
 )
 
-ANSWER_S = 10.0
+REPLY_TIMEOUT_S = 10.0
 
 
 @click.command(cls=HintingCommand)
@@ -46,7 +46,7 @@ def command(
     the daemon is unreachable.
     """
     daemon = find(config, node, settings, socket)
-    answer = daemon.ask("takeover", {"accept_loss": accept_loss}, timeout_s=ANSWER_S)
+    answer = daemon.ask("takeover", {"accept_loss": accept_loss}, timeout_s=REPLY_TIMEOUT_S)
     click.echo(printable(str(answer.get("MESSAGE", ""))))
     if not accept_loss:
         click.echo("if that is right: `quorumdog takeover --accept-loss`")

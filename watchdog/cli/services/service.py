@@ -17,7 +17,7 @@ import click
 from watchdog.cli.common import hints, local
 from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printable
 from watchdog.cli.common.table import columns, cut
-from watchdog.cli.maintenance import options as planned
+from watchdog.cli.maintenance import options as maintenance
 from watchdog.cli.services import service_lines
 from watchdog.status import services
 from watchdog.status.parse import normalize
@@ -29,7 +29,7 @@ POLL_S: Final = 0.05
 WAIT_S: Final = 30.0
 """How long to wait for a command, in addition to the services' own timeouts."""
 PROGRESS_AFTER_S: Final = 2.0
-WHERE: Final = (
+DAEMON_PARAMS: Final = (
     click.Option(
         ["--config"], default=local.CONFIG_FILE, show_default=True, help=local.CONFIG_HELP
     ),
@@ -38,15 +38,17 @@ WHERE: Final = (
     click.Option(["--socket"], metavar="PATH", help=local.SOCKET_HELP),
 )
 JSON: Final = click.Option(["--json", "as_json"], is_flag=True, help="Print one JSON object.")
-ORDER: Final = (
+COMMAND_PARAMS: Final = (
     click.Argument(["name"]),
-    click.Option(["--reason"], default="", callback=planned.reason, help=planned.REASON_HELP),
+    click.Option(
+        ["--reason"], default="", callback=maintenance.reason, help=maintenance.REASON_HELP
+    ),
     click.Option(["--no-wait"], is_flag=True, help="Return as soon as the command is stored."),
-    *WHERE,
+    *DAEMON_PARAMS,
 )
 
 
-@click.group(cls=hints.HintingGroup, invoke_without_command=True, params=[JSON, *WHERE])
+@click.group(cls=hints.HintingGroup, invoke_without_command=True, params=[JSON, *DAEMON_PARAMS])
 @click.pass_context
 def command(ctx: click.Context, /, **options: Any) -> None:
     """List the services with state, node and fail count; restart, stop, start or test one.
@@ -61,12 +63,12 @@ def command(ctx: click.Context, /, **options: Any) -> None:
         ctx.default_map = {ctx.invoked_subcommand: given}
 
 
-@command.command("list", params=[JSON, *WHERE])
+@command.command("list", params=[JSON, *DAEMON_PARAMS])
 def show(*, as_json: bool, **where: Any) -> None:
     """List the services; the same as `service` alone."""
     raw = local.find(**where).raw_status()
     body = normalize(raw)
-    _known(body)
+    _services_or_exit(body)
     width = columns(1, WIDTH)
     lines = [cut(line, width) for line in service_lines.table(body, width)]
     for text in service_lines.lines(body):
@@ -79,7 +81,7 @@ def show(*, as_json: bool, **where: Any) -> None:
     sys.exit(int(body["coordinator"] is None or any(services.problems(body))))
 
 
-@command.command(params=[*ORDER])
+@command.command(params=[*COMMAND_PARAMS])
 def restart(**options: Any) -> None:
     """Stop and start a service where it runs.
 
@@ -89,7 +91,7 @@ def restart(**options: Any) -> None:
     _execute("restart", **options)
 
 
-@command.command(params=[*ORDER])
+@command.command(params=[*COMMAND_PARAMS])
 def stop(**options: Any) -> None:
     """Stop a service on all nodes, until `start`.
 
@@ -98,13 +100,13 @@ def stop(**options: Any) -> None:
     _execute("stop", **options)
 
 
-@command.command(params=[*ORDER])
+@command.command(params=[*COMMAND_PARAMS])
 def start(**options: Any) -> None:
     """Start a service again after `stop`."""
     _execute("start", **options)
 
 
-@command.command(params=[click.Argument(["name"], required=False), *WHERE])
+@command.command(params=[click.Argument(["name"], required=False), *DAEMON_PARAMS])
 def reset(name: str | None, **where: Any) -> None:
     """Clear the fail counts of a service, or of all.
 
@@ -112,11 +114,11 @@ def reset(name: str | None, **where: Any) -> None:
     """
     daemon = local.find(**where)
     body = daemon.status()
-    _known(body)
-    click.echo(_order(daemon, "reset", "" if name is None else _named(body, name)["name"]))
+    _services_or_exit(body)
+    click.echo(_send(daemon, "reset", "" if name is None else _service_or_exit(body, name)["name"]))
 
 
-@command.command(params=[click.Argument(["name"], metavar="NODE"), *WHERE])
+@command.command(params=[click.Argument(["name"], metavar="NODE"), *DAEMON_PARAMS])
 def fenced(name: str, **where: Any) -> None:
     """Confirm that you have powered off a node.
 
@@ -124,10 +126,10 @@ def fenced(name: str, **where: Any) -> None:
     this destroys the data.
     """
     daemon = local.find(**where)
-    click.echo(_order(daemon, "fenced", hints.node(name, daemon.status()["nodes"])))
+    click.echo(_send(daemon, "fenced", hints.node(name, daemon.status()["nodes"])))
 
 
-@command.command(params=[click.Argument(["name"]), *WHERE])
+@command.command(params=[click.Argument(["name"]), *DAEMON_PARAMS])
 @click.option("--force", is_flag=True, help="Also if the service may run on another node.")
 def test(name: str, *, force: bool, **where: Any) -> None:
     """Test the agent of a service on this node.
@@ -141,7 +143,7 @@ def test(name: str, *, force: bool, **where: Any) -> None:
     sys.exit(try_agent(name, force=force, **where))
 
 
-def _known(body: StatusReply) -> list[ServiceStatus]:
+def _services_or_exit(body: StatusReply) -> list[ServiceStatus]:
     """Return the services in a status; exit if there are none."""
     found = services.services(body)
     if not found:
@@ -154,30 +156,30 @@ def _known(body: StatusReply) -> list[ServiceStatus]:
     return found
 
 
-def _named(body: StatusReply, name: str) -> ServiceStatus:
-    known = {service["name"]: service for service in _known(body)}
+def _service_or_exit(body: StatusReply, name: str) -> ServiceStatus:
+    known = {service["name"]: service for service in _services_or_exit(body)}
     if name not in known:
         fail(REFUSED_CODE, f"there is no service {name!r}", f"there are: {', '.join(known)}")
     return known[name]
 
 
-def _order(daemon: DaemonSocket, action: str, name: str, reason: str = "") -> str:
-    fields: dict[str, object] = {"action": action, "by": planned.user(), "reason": reason}
+def _send(daemon: DaemonSocket, action: str, name: str, reason: str = "") -> str:
+    fields: dict[str, object] = {"action": action, "by": maintenance.user(), "reason": reason}
     return daemon.order("service", fields | ({"name": name} if name else {}), f"service {action}")
 
 
 def _execute(action: str, *, name: str, reason: str, no_wait: bool, **where: Any) -> None:
     daemon = local.find(**where)
     body = daemon.status()
-    before = _named(body, name)
-    click.echo(_order(daemon, action, name, reason))
+    before = _service_or_exit(body, name)
+    click.echo(_send(daemon, action, name, reason))
     if no_wait:
         return
-    bound_s = WAIT_S + body["handover_timeout_s"] + body["hook_timeout_s"]
+    timeout_s = WAIT_S + body["handover_timeout_s"] + body["hook_timeout_s"]
     began, printed = time.monotonic(), {""}
-    while (passed_s := time.monotonic() - began) < bound_s:
+    while (elapsed_s := time.monotonic() - began) < timeout_s:
         body = daemon.status()
-        now = _named(body, name)
+        now = _service_or_exit(body, name)
         if _is_done(action, before, now):
             nodes = service_lines.nodes_of(now)
             click.echo(printable(f"{name} is {now['state']}{f' on {nodes}' if nodes else ''}"))
@@ -185,23 +187,23 @@ def _execute(action: str, *, name: str, reason: str, no_wait: bool, **where: Any
         if failure := _failure(action, before, now):
             fail(REFUSED_CODE, printable(failure), "`quorumdog service` shows what happens next")
         if (
-            passed_s > PROGRESS_AFTER_S
+            elapsed_s > PROGRESS_AFTER_S
             and action == "start"
             and (cause := _start_blocker(body, now))
         ):
             fail(REFUSED_CODE, printable(f"{name} cannot start yet: {cause}"))
-        if passed_s > PROGRESS_AFTER_S and (waiting := services.waiting(body)) not in printed:
+        if elapsed_s > PROGRESS_AFTER_S and (waiting := services.waiting(body)) not in printed:
             printed.add(waiting)
             click.echo(printable(waiting), err=True)
         time.sleep(POLL_S)
     advice = "the command stays in effect; `quorumdog service` shows what it is waiting for"
-    fail(REFUSED_CODE, f"the {action} of {name} has not finished within {bound_s:g} s", advice)
+    fail(REFUSED_CODE, f"the {action} of {name} has not finished within {timeout_s:g} s", advice)
 
 
 def _is_done(action: str, before: ServiceStatus, now: ServiceStatus) -> bool:
     if action == "stop":
-        return all(place["state"] in {"stopped", "failed"} for place in now["nodes"].values())
-    starts = {node: place["starts"] for node, place in before["nodes"].items()}
+        return all(row["state"] in {"stopped", "failed"} for row in now["nodes"].values())
+    starts = {node: row["starts"] for node, row in before["nodes"].items()}
     is_new = any(
         p["state"] in UP and p["starts"] != starts.get(node) for node, p in now["nodes"].items()
     )
@@ -210,29 +212,26 @@ def _is_done(action: str, before: ServiceStatus, now: ServiceStatus) -> bool:
 
 def _start_blocker(body: StatusReply, now: ServiceStatus) -> str:
     """Return why a service cannot start, if waiting would not help; otherwise ""."""
-    place = now["nodes"].get(
+    row = now["nodes"].get(
         body["local"] if now["where"] == "everywhere" else body["coordinator"] or ""
     )
-    if place is None:
+    if row is None:
         return "" if body["quorum"]["ok"] else "there is no quorum"
     if now["state"] != "stopped":
         return ""
-    if place["barred_s"] is not None:
+    if row["barred_s"] is not None:
         return (
             f"it has failed before; after the repair, type `quorumdog service reset {now['name']}`"
         )
-    stopped = ", ".join(other["name"] for other in _known(body) if other["stopped"])
+    stopped = ", ".join(other["name"] for other in _services_or_exit(body) if other["stopped"])
     return f"an operator has stopped {stopped}" if stopped and not services.waiting(body) else ""
 
 
 def _failure(action: str, before: ServiceStatus, now: ServiceStatus) -> str:
     """Return the failure that has occurred since the command; "" if it may still succeed."""
-    for node, place in now["nodes"].items():
-        if place["state"] == "stop_failed":
-            return f"{now['name']} could not be stopped on {node}: {place['why']}"
-        if (
-            action != "stop"
-            and place["fail_count"] > before["nodes"].get(node, place)["fail_count"]
-        ):
-            return f"{now['name']} has failed on {node}: {place['why']}"
+    for node, row in now["nodes"].items():
+        if row["state"] == "stop_failed":
+            return f"{now['name']} could not be stopped on {node}: {row['why']}"
+        if action != "stop" and row["fail_count"] > before["nodes"].get(node, row)["fail_count"]:
+            return f"{now['name']} has failed on {node}: {row['why']}"
     return ""

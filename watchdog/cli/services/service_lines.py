@@ -35,19 +35,19 @@ def lines(body: StatusReply) -> Iterator[str]:
         if service["state"] == "unknown" and leader and leader not in service["nodes"]:
             advice = "if the table is new, restart the daemon there"
             yield f"service {name}: the coordinator {leader} does not report it; {advice}"
-        for node, place in service["nodes"].items():
-            details = [place["why"]] if place["why"] else []
-            details += [f"fail count {place['fail_count']}"] if place["fail_count"] else []
-            if place["barred_s"] is not None:
+        for node, row in service["nodes"].items():
+            details = [row["why"]] if row["why"] else []
+            details += [f"fail count {row['fail_count']}"] if row["fail_count"] else []
+            if row["barred_s"] is not None:
                 end = f"`quorumdog service reset {name}` ends it"
-                details.append(f"it is not started there for {_pause(place['barred_s'])} ({end})")
+                details.append(f"it is not started there for {_pause(row['barred_s'])} ({end})")
             if details:
                 yield f"service {name} on {node}: {'; '.join(details)}"
 
 
 def nodes_of(service: ServiceStatus) -> str:
     """Return the nodes on which a service runs; unpromoted instances follow in parentheses."""
-    up = [node for node, place in service["nodes"].items() if place["state"] in UP]
+    up = [node for node, row in service["nodes"].items() if row["state"] in UP]
     if service["where"] == "everywhere" or not service["node"] or service["state"] == "stopped":
         return ", ".join(up)
     others = ", ".join(node for node in up if node != service["node"])
@@ -63,7 +63,7 @@ def _row(service: ServiceStatus) -> tuple[str, ...]:
 
 
 def _failures(service: ServiceStatus) -> str:
-    counts = ((node, place["fail_count"]) for node, place in service["nodes"].items())
+    counts = ((node, row["fail_count"]) for node, row in service["nodes"].items())
     return ", ".join(f"{count} on {node}" for node, count in counts if count) or "0"
 
 

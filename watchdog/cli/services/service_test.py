@@ -62,12 +62,12 @@ def try_agent(
         click.echo(f"  the test does not start what it needs: {', '.join(service.after)}")
     addresses = {key: row.address for key, row in nodes.items() if row.role != "witness"}
     with tempfile.TemporaryDirectory(prefix="quorumdog-service-") as directory:
-        site = AgentContext(here or next(iter(addresses)), addresses, directory)
-        trial = AgentTrial(Agent(service, site), _print)
+        context = AgentContext(here or next(iter(addresses)), addresses, directory)
+        trial = AgentTrial(Agent(service, context), _print)
         with _unit_allowed(name, loaded.config.cluster.data_dir):
             asyncio.run(trial.run())
-    if trial.breaches:
-        click.echo(f"{trial.breaches} of the steps broke the conventions")
+    if trial.violations:
+        click.echo(f"{trial.violations} of the steps broke the conventions")
         return REFUSED_CODE
     click.echo("the agent keeps the conventions")
     if not trial.pid:
@@ -121,7 +121,7 @@ def _refuse_if_in_use(service: ServicePlan, daemon: DaemonSocket, data_dir: str)
 
 
 def _print(step: TrialStep) -> None:
-    result, verdict = step.result, "WRONG" if step.breach else "ok"
+    result, verdict = step.result, "WRONG" if step.violation else "ok"
     click.echo(f"  {verdict:6}{step.title:14}{result.took_ms:6} ms  {result.state:9} {result.text}")
-    for line in textwrap.wrap(step.breach, 92):
+    for line in textwrap.wrap(step.violation, 92):
         click.echo(f"        {line}")

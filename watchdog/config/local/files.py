@@ -97,7 +97,7 @@ def _key_content(path: Path, file: str) -> Iterator[OptionProblem]:
         what = f"the authkey {file} cannot be read: {error.strerror}"
         yield OptionProblem(path, what, "", "run this as root, or as the user of the daemon")
         return
-    if defect := authkey.read(content).fault:
+    if defect := authkey.read(content).error:
         name = shlex.quote(file)
         hint = f"`mv {name} {name}.old`, then `quorumdog key gen {name}`; copy it to every node"
         yield OptionProblem(path, f"the authkey {file} {defect}", _GUESSES, hint)

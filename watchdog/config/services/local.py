@@ -143,7 +143,7 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
     for name, service in () if _is_witness(config, node) else config.service.items():
         plan, path = service_plan(name, service), ("service", name, "agent")
         unit = unit_of(plan) if plan.where != "everywhere" else ""
-        if unit and _unit_facts(unit).get("UnitFileState") == "enabled":
+        if unit and _unit_properties(unit).get("UnitFileState") == "enabled":
             why = "systemd starts it at each boot, also while it runs on another node"
             yield OptionProblem(path, f"{unit} is enabled", why, f"systemctl disable {unit}")
         if plan.beyond_kill and plan.where != "everywhere" and not has_fencing:
@@ -219,7 +219,7 @@ def _describe(name: str, agent: AgentName) -> AgentMetadata | OptionProblem:
     except ValueError as error:
         what = f"the meta-data of {agent.text} cannot be read: {error}"
         hint = f"see what `OCF_ROOT={calls.OCF_ROOT} {agent.target} meta-data` prints"
-        return OptionProblem(path, what, results.described(ended, ()), hint)
+        return OptionProblem(path, what, results.describe_exit(ended, ()), hint)
 
 
 @functools.lru_cache(maxsize=64)
@@ -274,9 +274,9 @@ def _listed(meta: AgentMetadata) -> str:
     return f"its parameters are: {', '.join(meta.parameters) or 'none'}"
 
 
-def _unit_facts(unit: str) -> dict[str, str]:
+def _unit_properties(unit: str) -> dict[str, str]:
     call = calls.systemctl("show", unit, calls.META_DATA_MS)
-    return results.unit_facts(asyncio.run(running.run(call)).output)
+    return results.unit_properties(asyncio.run(running.run(call)).output)
 
 
 def _unit_problems(name: str, unit: str) -> Iterator[OptionProblem]:
@@ -284,7 +284,7 @@ def _unit_problems(name: str, unit: str) -> Iterator[OptionProblem]:
     if not SYSTEMD.is_dir():
         what = f"{unit} cannot be started: systemd does not run on this machine"
         yield OptionProblem(path, what, "", "use an OCF agent, an init script or a program")
-    elif (state := _unit_facts(unit).get("LoadState", "loaded")) != "loaded":
+    elif (state := _unit_properties(unit).get("LoadState", "loaded")) != "loaded":
         what = f"systemd cannot load the unit {unit}: {state}"
         yield OptionProblem(path, what, "", f"correct the name, or see `systemctl status {unit}`")
 

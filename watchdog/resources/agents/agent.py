@@ -10,10 +10,10 @@ from typing import Final, NamedTuple
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import pid_files, running
 from watchdog.resources.agents.calls import Action, AgentContext, call_for, systemctl
-from watchdog.resources.agents.results import AgentResult, result_of, unit_cgroup, unit_facts
+from watchdog.resources.agents.results import AgentResult, result_of, unit_cgroup, unit_properties
 from watchdog.resources.agents.status_text import StatusText
 
-STAND_IN: Final = Path(__file__).with_name("pacemaker_tools.sh")
+TOOLS_STUB: Final = Path(__file__).with_name("pacemaker_tools.sh")
 TOOLS: Final = (
     "attrd_updater",
     "cibadmin",
@@ -46,10 +46,10 @@ class Agent:
     """Runs the actions of `service` with `run`."""
 
     def __init__(
-        self, service: ServicePlan, site: AgentContext, run: running.Run = running.run
+        self, service: ServicePlan, context: AgentContext, run: running.Run = running.run
     ) -> None:
         self.service = service
-        self.site = site
+        self.context = context
         self._run = run
         self._text: StatusText | None = None
         self.unit = unit_of(service)
@@ -91,30 +91,30 @@ class Agent:
 
     async def processes(self) -> ServiceProcesses:
         """Return the main process, and the cgroup of a unit, which is known before its start."""
-        facts: dict[str, str] = {}
+        properties: dict[str, str] = {}
         if self.unit:
             call = systemctl("show", self.unit, self.service.monitors[0].timeout_ms)
-            facts = unit_facts((await self._run(call)).output)
-        pid = int(facts.get("MainPID", 0)) or pid_files.pid_in(self.service.pid_file)
-        return ServiceProcesses(pid, unit_cgroup(facts))
+            properties = unit_properties((await self._run(call)).output)
+        pid = int(properties.get("MainPID", 0)) or pid_files.pid_in(self.service.pid_file)
+        return ServiceProcesses(pid, unit_cgroup(properties))
 
     async def _act(
         self, action: Action, monitor: MonitorPlan | None = None, promoted_on: str = ""
     ) -> AgentResult:
         if self.service.kind == "ocf":
             try:
-                _provide_tools(Path(self.site.folder))
+                _provide_tools(Path(self.context.directory))
             except OSError as error:
                 return AgentResult(
                     False, "failed", f"cannot create {error.filename}: {error.strerror}"
                 )
-        ended = await self._run(call_for(self.service, self.site, action, monitor, promoted_on))
-        result = result_of(self.service, action, ended)
+        exited = await self._run(call_for(self.service, self.context, action, monitor, promoted_on))
+        result = result_of(self.service, action, exited)
         if action != "monitor":
             return result
         if self._text is not None:
-            return self._text.read(ended, result)
-        if monitor is None and result.is_hard and ended.code in ABSENT_CODES:
+            return self._text.read(exited, result)
+        if monitor is None and result.is_hard and exited.code in ABSENT_CODES:
             return result._replace(state="stopped")
         return result
 
@@ -131,18 +131,18 @@ def unit_of(service: ServicePlan) -> str:
     if service.kind == "ocf" or not service.target.startswith("/etc/init.d/"):
         return ""
     script = pid_files.text_of(service.target)
-    is_passed_on = SYSTEMD.is_dir() and ("init-functions" in script or "init-d-script" in script)
-    return Path(service.target).name.removesuffix(".sh") + ".service" if is_passed_on else ""
+    is_delegated = SYSTEMD.is_dir() and ("init-functions" in script or "init-d-script" in script)
+    return Path(service.target).name.removesuffix(".sh") + ".service" if is_delegated else ""
 
 
-def _provide_tools(folder: Path) -> None:
+def _provide_tools(directory: Path) -> None:
     """Link the names of Pacemaker's tools to the stand-in. Copies in /run could not be run."""
     with contextlib.suppress(OSError):  # only root can, and only some agents need it
         OCF_STATE.mkdir()
         OCF_STATE.chmod(0o1755)
     for name in ("tools", "attributes"):
-        (folder / name).mkdir(parents=True, exist_ok=True)
-    for link in (folder / "tools" / name for name in TOOLS):
+        (directory / name).mkdir(parents=True, exist_ok=True)
+    for link in (directory / "tools" / name for name in TOOLS):
         if not link.exists():
             link.unlink(missing_ok=True)
-            link.symlink_to(STAND_IN)
+            link.symlink_to(TOOLS_STUB)

@@ -17,7 +17,9 @@ OCF_ROOT: Final = "/usr/lib/ocf"
 FEATURE_SET: Final = "3.16.2"
 """Agents choose their tools and options by this number. It is that of Pacemaker 2.1."""
 META_DATA_MS: Final = 20_000
-UNIT_FACTS: Final = "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState"
+UNIT_PROPERTIES: Final = (
+    "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState"
+)
 
 
 class AgentContext(NamedTuple):
@@ -26,7 +28,7 @@ class AgentContext(NamedTuple):
     node: str
     addresses: Mapping[str, str]
     """Of all nodes that can run services, by name."""
-    folder: str
+    directory: str
     """A directory of root for the stand-ins of Pacemaker's tools and what they store."""
 
 
@@ -44,7 +46,7 @@ class AgentCall:
 
 def call_for(
     service: ServicePlan,
-    site: AgentContext,
+    context: AgentContext,
     action: Action,
     monitor: MonitorPlan | None = None,
     promoted_on: str = "",
@@ -64,18 +66,18 @@ def call_for(
     }[action]
     if service.kind == "systemd":
         return systemctl("show" if action == "monitor" else action, service.target, timeout_ms)
-    env = {**ENVIRONMENT, "QUORUMDOG_NODE": site.node, "QUORUMDOG_SERVICE": service.name}
+    env = {**ENVIRONMENT, "QUORUMDOG_NODE": context.node, "QUORUMDOG_SERVICE": service.name}
     word = "status" if action == "monitor" and service.kind != "ocf" else action
     if service.kind == "ocf":
-        meta: dict[str, object] = {"name": action, "timeout": timeout_ms, "on_node": site.node}
-        meta |= {"interval": monitor.every_ms if monitor else 0, **_roles(service, site)}
+        meta: dict[str, object] = {"name": action, "timeout": timeout_ms, "on_node": context.node}
+        meta |= {"interval": monitor.every_ms if monitor else 0, **_roles(service, context)}
         if action == "notify":
-            meta |= _promotion(site, promoted_on)
+            meta |= _promotion(context, promoted_on)
             env["QUORUMDOG_PROMOTED_NODE"] = promoted_on
-            env["QUORUMDOG_PROMOTED_ADDRESS"] = site.addresses.get(promoted_on, promoted_on)
+            env["QUORUMDOG_PROMOTED_ADDRESS"] = context.addresses.get(promoted_on, promoted_on)
         if action == "monitor":
             env["OCF_CHECK_LEVEL"] = str(monitor.level if monitor else 0)
-        env |= _ocf(service.name, service.target) | _tools(site)
+        env |= _ocf(service.name, service.target) | _tools(context)
         env |= {f"OCF_RESKEY_CRM_meta_{key}": str(value) for key, value in meta.items()}
         env |= {f"OCF_RESKEY_{key}": value for key, value in service.params.items()}
     else:
@@ -90,7 +92,7 @@ def meta_data_call(name: str, file: str) -> AgentCall:
 
 def systemctl(verb: str, unit: str, timeout_ms: int) -> AgentCall:
     """Return a call of systemctl; `show` asks for `UNIT_FACTS`."""
-    option = f"--property={UNIT_FACTS}" if verb == "show" else "--no-ask-password"
+    option = f"--property={UNIT_PROPERTIES}" if verb == "show" else "--no-ask-password"
     return AgentCall(("systemctl", verb, option, "--", unit), ENVIRONMENT, timeout_ms)
 
 
@@ -108,32 +110,32 @@ def _ocf(name: str, file: str) -> dict[str, str]:
     }
 
 
-def _tools(site: AgentContext) -> dict[str, str]:
+def _tools(context: AgentContext) -> dict[str, str]:
     """Return the variables that lead an agent to the stand-ins, also if Pacemaker is installed."""
     return {
-        "HA_SBIN_DIR": f"{site.folder}/tools",
-        "PATH": f"{site.folder}/tools:{PATH}",
-        "QUORUMDOG_ATTRIBUTES": f"{site.folder}/attributes",
+        "HA_SBIN_DIR": f"{context.directory}/tools",
+        "PATH": f"{context.directory}/tools:{PATH}",
+        "QUORUMDOG_ATTRIBUTES": f"{context.directory}/attributes",
     }
 
 
-def _roles(service: ServicePlan, site: AgentContext) -> dict[str, object]:
+def _roles(service: ServicePlan, context: AgentContext) -> dict[str, object]:
     """Return what tells an agent that it runs on several nodes, in old and new spelling."""
     if service.where != "promoted":
         return {}
     ones = "clone_node_max", "master_max", "master_node_max", "promoted_max", "promoted_node_max"
     return {
         **dict.fromkeys(ones, 1),
-        "clone": sum(name < site.node for name in site.addresses),
-        "clone_max": len(site.addresses),
+        "clone": sum(name < context.node for name in context.addresses),
+        "clone_max": len(context.addresses),
         "globally_unique": "false",
         "promotable": "true",
         "notify": "true" if service.notify_timeout_ms else "false",
     }
 
 
-def _promotion(site: AgentContext, node: str) -> dict[str, object]:
-    others = " ".join(name for name in site.addresses if name != node)
+def _promotion(context: AgentContext, node: str) -> dict[str, object]:
+    others = " ".join(name for name in context.addresses if name != node)
     return {
         "notify_type": "post",
         "notify_operation": "promote",

@@ -12,17 +12,17 @@ from typing import Final
 from watchdog.plan.services import FencePlan
 from watchdog.resources.agents import running
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, AgentContext
-from watchdog.resources.agents.results import AgentResult, described, is_secret
+from watchdog.resources.agents.results import AgentResult, describe_exit, is_secret
 
 _is_plain: Final = re.compile(r"[a-z0-9:][a-z0-9_.:-]*").fullmatch
 """Other nodes report the target. It must add no line to the input, and no option."""
 
 
 async def fence(
-    plan: FencePlan, target: str, site: AgentContext, run: running.Run = running.run
+    plan: FencePlan, target: str, context: AgentContext, run: running.Run = running.run
 ) -> AgentResult:
     """Fence the node `target`."""
-    address = site.addresses.get(target, "")
+    address = context.addresses.get(target, "")
     if not _is_plain(target) or (address and not _is_plain(address)):
         return AgentResult(False, "failed", "its name or its address is invalid")
     argv = tuple(word.replace("{node}", target).replace("{address}", address) for word in plan.argv)
@@ -33,15 +33,15 @@ async def fence(
     }
     env = {
         **ENVIRONMENT,
-        "QUORUMDOG_NODE": site.node,
+        "QUORUMDOG_NODE": context.node,
         "QUORUMDOG_FENCE_NODE": target,
         "QUORUMDOG_FENCE_ADDRESS": address,
     }
     lines = "".join(f"{name}={value}\n" for name, value in params.items())
-    ended = await run(AgentCall(argv, env, plan.timeout_ms, lines.encode()))
-    ok = ended.code == 0 and not ended.fault
-    text = described(ended, _secrets(argv, params))
-    return AgentResult(ok, "stopped" if ok else "failed", text, ended.took_ms)
+    exited = await run(AgentCall(argv, env, plan.timeout_ms, lines.encode()))
+    ok = exited.code == 0 and not exited.error
+    text = describe_exit(exited, _secrets(argv, params))
+    return AgentResult(ok, "stopped" if ok else "failed", text, exited.took_ms)
 
 
 def _secrets(argv: tuple[str, ...], params: dict[str, str]) -> Iterator[str]:

@@ -29,7 +29,7 @@ UNIT_STATES: Final[dict[str, State]] = {
     "failed": "stopped",
 }
 GOALS: Final[dict[str, State]] = {"stop": "stopped", "promote": "promoted"}
-ALSO_GOOD: Final = {("start", 8), ("stop", 7), ("demote", 7), ("promote", 8)}
+NO_OP_CODES: Final = {("start", 8), ("stop", 7), ("demote", 7), ("promote", 8)}
 """Exit codes with which OCF agents say that there was nothing to do."""
 HARD_CODES: Final = range(2, 7)
 """In OCF and LSB: wrong arguments, not implemented, permitted, installed or configured."""
@@ -47,7 +47,7 @@ class CallExit(NamedTuple):
     """The exit code, or minus the signal."""
     output: str
     took_ms: int
-    fault: str = ""
+    error: str = ""
     """Why it has no exit code: it could not be started, or its time was over."""
 
 
@@ -64,57 +64,57 @@ class AgentResult(NamedTuple):
     """What to change in the agent; given once."""
 
 
-def result_of(service: ServicePlan, action: Action, ended: CallExit) -> AgentResult:
+def result_of(service: ServicePlan, action: Action, exited: CallExit) -> AgentResult:
     """Return the result by the exit code; of a unit, by its state."""
-    code, is_ocf = ended.code, service.kind == "ocf"
+    code, is_ocf = exited.code, service.kind == "ocf"
     meaning = styles.CODES["ocf"][code].meaning if is_ocf and 0 < code < 10 else ""
-    text = described(ended, (service.params[name] for name in service.secrets), meaning)
+    text = describe_exit(exited, (service.params[name] for name in service.secrets), meaning)
     state: State = "failed"
-    if ended.fault:
-        return AgentResult(False, state, text, ended.took_ms)
+    if exited.error:
+        return AgentResult(False, state, text, exited.took_ms)
     if action != "monitor":
         if code == 0:
             state = GOALS.get(action, "running")
-        elif is_ocf and (action, code) in ALSO_GOOD:
+        elif is_ocf and (action, code) in NO_OP_CODES:
             state = OCF_STATES[code]
         is_hard = service.kind != "program" and code in HARD_CODES
-        return AgentResult(state != "failed", state, text, ended.took_ms, is_hard)
+        return AgentResult(state != "failed", state, text, exited.took_ms, is_hard)
     if service.kind != "systemd":
         state = (OCF_STATES if is_ocf else LSB_STATES).get(code, state)
     elif code == 0:
-        facts = unit_facts(ended.output)
-        state = UNIT_STATES.get(facts.get("ActiveState", ""), state)
+        properties = unit_properties(exited.output)
+        state = UNIT_STATES.get(properties.get("ActiveState", ""), state)
         text = messages.clean(
-            f"{service.target} is {facts.get('ActiveState')} ({facts.get('SubState')})"
+            f"{service.target} is {properties.get('ActiveState')} ({properties.get('SubState')})"
         )
     is_hard = is_ocf and code in HARD_CODES
-    return AgentResult(state in {"running", "promoted"}, state, text, ended.took_ms, is_hard)
+    return AgentResult(state in {"running", "promoted"}, state, text, exited.took_ms, is_hard)
 
 
-def described(ended: CallExit, secrets: Iterable[str], meaning: str = "") -> str:
+def describe_exit(exited: CallExit, secrets: Iterable[str], meaning: str = "") -> str:
     """Return one line: how the call ended, and the line of its output that best says why."""
-    output = ended.output
+    output = exited.output
     parts = {line.strip() for secret in secrets for line in secret.splitlines()} - {""}
     for part in sorted(parts, key=len, reverse=True):
         output = output.replace(part, HIDDEN)
     reasons = next(filter(None, (pattern.findall(output) for pattern in _REASONS)), None)
-    said = _ASSIGNED_SECRET.sub(
+    detail = _ASSIGNED_SECRET.sub(
         rf"\1={HIDDEN}", reasons[-1] if reasons else messages.last_line(output)
     )
-    end = ended.fault or styles.interpret("exit", ended.code, "").detail
+    end = exited.error or styles.interpret("exit", exited.code, "").detail
     end = f"{end} ({meaning})" if meaning else end
-    return messages.clean(f"{end}: {said}" if said else end)
+    return messages.clean(f"{end}: {detail}" if detail else end)
 
 
-def unit_facts(output: str) -> dict[str, str]:
+def unit_properties(output: str) -> dict[str, str]:
     """Return the properties that `systemctl show` has printed."""
     return dict(line.split("=", 1) for line in output.splitlines() if "=" in line)
 
 
-def unit_cgroup(facts: dict[str, str]) -> str:
+def unit_cgroup(properties: dict[str, str]) -> str:
     """Return the cgroup in which a unit runs, or will run; "" if it has none."""
-    if facts.get("ControlGroup") or not facts.get("Slice") or "Id" not in facts:
-        return facts.get("ControlGroup", "")
-    names = [name for name in facts["Slice"].removesuffix(".slice").split("-") if name]
+    if properties.get("ControlGroup") or not properties.get("Slice") or "Id" not in properties:
+        return properties.get("ControlGroup", "")
+    names = [name for name in properties["Slice"].removesuffix(".slice").split("-") if name]
     slices = ["-".join(names[: depth + 1]) + ".slice" for depth in range(len(names))]
-    return "/".join(["", *slices, facts["Id"]])
+    return "/".join(["", *slices, properties["Id"]])

@@ -41,12 +41,12 @@ async def run(call: AgentCall, cgroup: str = "", readers: str = "") -> CallExit:
         return CallExit(UNKNOWN_EXIT, "", 0, f"cannot run {call.argv[0]} in the cgroup {cgroup}")
     try:
         async with asyncio.timeout(call.timeout_ms / 1000):
-            code, fault = await child.wait(), ""
+            code, failure = await child.wait(), ""
     except TimeoutError:
-        code, fault = child.exit_code, f"timed out after {format_ms(call.timeout_ms)}"
+        code, failure = child.exit_code, f"timed out after {format_ms(call.timeout_ms)}"
     finally:
         child.release(partial(_discard_output, readers) if call.leaves_daemons else None)
-    return CallExit(code, child.output(), round((loop.time() - began) * 1000), fault)
+    return CallExit(code, child.output(), round((loop.time() - began) * 1000), failure)
 
 
 def _start(call: AgentCall, cgroup: str, output: int) -> int:
@@ -60,7 +60,7 @@ def _start(call: AgentCall, cgroup: str, output: int) -> int:
             cwd="/",
             umask=0o022,
             # A shell in between would drop variables whose names it does not accept.
-            preexec_fn=lambda: _become_ordinary(cgroup),  # safe with threads: it takes no lock
+            preexec_fn=lambda: _reset_child(cgroup),  # safe with threads: it takes no lock
         )
 
 
@@ -75,12 +75,12 @@ def _discard_output(cgroup: str, pipe: int) -> None:
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             cwd="/",
-            preexec_fn=lambda: _become_ordinary(cgroup),
+            preexec_fn=lambda: _reset_child(cgroup),
             check=False,
         )
 
 
-def _become_ordinary(cgroup: str) -> None:
+def _reset_child(cgroup: str) -> None:
     """In the child: a service must not inherit the priority and the protection of the daemon."""
     with contextlib.suppress(OSError):
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))

@@ -42,20 +42,20 @@ class StatusText:
         self._has_exit_codes = False
         self._has_advised = False
 
-    def read(self, ended: CallExit, result: AgentResult) -> AgentResult:
+    def read(self, exited: CallExit, result: AgentResult) -> AgentResult:
         """Correct the `result` of the exit code by the text."""
-        text = ended.output[:TEXT_MAX]
-        is_of_systemd = " Loaded: " in text  # it quotes the journal, with words of earlier runs
-        if self._mode == "exit" or ended.fault or not 0 <= ended.code < 126 or is_of_systemd:
+        text = exited.output[:TEXT_MAX]
+        is_from_systemd = " Loaded: " in text  # it quotes the journal, with words of earlier runs
+        if self._mode == "exit" or exited.error or not 0 <= exited.code < 126 or is_from_systemd:
             return result
         runs = bool(_runs(_DENIAL.sub("", text)))
         if self._mode == "text":
             return result._replace(ok=runs, state="running" if runs else "stopped")
-        if ended.code != 0:
+        if exited.code != 0:
             self._has_exit_codes |= result.state == "stopped"
             if not _only_runs(text.strip()):
                 return result
-            is_stopped = ended.code == LSB_STOPPED
+            is_stopped = exited.code == LSB_STOPPED
             return self._mismatch(result, "stopped" if is_stopped else "failed", EXIT_WITH_0)
         self._prints_running |= runs
         is_hinted = not self._has_exit_codes and (self._prints_running or _is_down(text))

@@ -40,18 +40,18 @@ class TrialStep(NamedTuple):
 
     title: str
     result: AgentResult
-    breach: str
+    violation: str
     """The convention that it broke; "" if none."""
 
 
 class AgentTrial:
     """Tests `agent`, and gives each step to `tell` at once."""
 
-    def __init__(self, agent: Agent, tell: Callable[[TrialStep], None]) -> None:
+    def __init__(self, agent: Agent, on_step: Callable[[TrialStep], None]) -> None:
         self._agent = agent
-        self._tell = tell
+        self._on_step = on_step
         self._status, self._code = ("monitor", 7) if agent.service.kind == "ocf" else ("status", 3)
-        self.breaches = 0
+        self.violations = 0
         self.pid = 0
         """The main process while the service ran; 0 if none was found."""
 
@@ -94,6 +94,6 @@ class AgentTrial:
     def _expect(self, title: str, result: AgentResult, state: State, rule: str) -> bool:
         broken = "" if result.state == state else rule.format(status=self._status, code=self._code)
         step = TrialStep(title, result, ". ".join(filter(None, (broken, result.advice))))
-        self.breaches += bool(step.breach)
-        self._tell(step)
+        self.violations += bool(step.violation)
+        self._on_step(step)
         return not broken

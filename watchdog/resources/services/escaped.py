@@ -17,7 +17,7 @@ def cgroup_of(pid: int) -> str:
         return ""
 
 
-def gather(pid: int, cgroup: str) -> None:
+def move_tree(pid: int, cgroup: str) -> None:
     """Move a process and its descendants into a cgroup. Raises OSError.
 
     Each is moved before its children are listed, so that no new child is missed.

@@ -30,17 +30,17 @@ PROPERTIES: Final = (
 )
 
 
-def main(words: list[str]) -> int:
+def main(args: list[str]) -> int:
     """Start the runner with these arguments, and wait for its end."""
     die_with_the_guardian("runner")
-    options = dict(zip(words[::2], words[1::2], strict=True))
-    given = [int(value) for name, value in options.items() if name.endswith("-fd")]
+    options = dict(zip(args[::2], args[1::2], strict=True))
+    descriptors = [int(value) for name, value in options.items() if name.endswith("-fd")]
     plan = parse_plan(os.pread(int(options["--plan-fd"]), PLAN_SIZE_MAX, 0))
     path, unit = Path(plan.node.run_dir, SOCKET), f"quorumdog-runner-{options['--tag']}.service"
     subprocess.run(["systemctl", "stop", unit], check=False, stderr=subprocess.DEVNULL)
     argv = ["systemd-run", "--quiet", "--collect", f"--unit={unit}"]
     argv += [f"--property={one}" for one in PROPERTIES]
-    argv += ["--", sys.executable, "-I", "-m", "watchdog.resources.services", *words]
+    argv += ["--", sys.executable, "-I", "-m", "watchdog.resources.services", *args]
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
         path.unlink(missing_ok=True)
         listener.bind(str(path))
@@ -51,8 +51,8 @@ def main(words: list[str]) -> int:
         path.unlink()
     if _peer_of(link)[1] != os.geteuid():
         raise PermissionError(f"another user has connected to {path}")
-    given.append(sys.stderr.fileno())
-    socket.send_fds(link, [bytes(given)], given)
+    descriptors.append(sys.stderr.fileno())
+    socket.send_fds(link, [bytes(descriptors)], descriptors)
     signal.signal(signal.SIGTERM, lambda *_: link.shutdown(socket.SHUT_WR))
     link.recv(1)
     return 0

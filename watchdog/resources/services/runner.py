@@ -12,15 +12,11 @@ from watchdog.guardian.resources.service_groups import ServiceGroups
 from watchdog.plan.model import Plan
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.fencing import fence
-from watchdog.resources.api import NOT_TOLD, ClusterView, NodeChannel, ResourceReport
+from watchdog.resources.api import NO_VIEW, ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.process import ManagerContext
-from watchdog.resources.services.rules import commands, summary
-from watchdog.resources.services.rules import payload as note
+from watchdog.resources.services.rules import commands, payload, summary
 from watchdog.resources.services.rules.legacy_orders import orders_of
-from watchdog.resources.services.rules.payload import (
-    ElectionState,
-    ServicesPayload,
-)
+from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import AgentJob, ServiceState
 from watchdog.resources.services.units import UnitDropIns
@@ -29,11 +25,11 @@ from watchdog.system.slot_file import SlotFile
 from watchdog.timing import clock
 
 TICK_S: Final = 0.25
-SAVE_AGAIN_S: Final = 5.0
-SPREAD_MS: Final = 2_000
+SAVE_RETRY_S: Final = 5.0
+REPLICATION_TIMEOUT_MS: Final = 2_000
 """How long a command waits until the other nodes know it."""
-SPREAD_PAUSE_S: Final = 0.02
-FENCE: Final = ""
+REPLICATION_POLL_S: Final = 0.02
+FENCE_KEY: Final = ""
 """The key of the fence program, beside those of the services."""
 
 Work = Coroutine[Any, Any, None]
@@ -44,40 +40,40 @@ class ServiceRunner:
 
     def __init__(self, context: ManagerContext, groups: ServiceGroups) -> None:
         node, log = context.plan.node, context.log
-        self._node, self._groups, self._guard, self._log = node, groups, context.guardian, log
+        self._node, self._groups, self._guardian, self._log = node, groups, context.guardian, log
         file = self._file = SlotFile(context.state_fd, node.cluster_id, node.name)
-        payload, fault = file.read()
-        if fault:
-            log.warning("services_not_stored", why=fault)
+        data, problem = file.read()
+        if problem:
+            log.warning("services_not_stored", why=problem)
         self._stored = (
-            note.read(zlib.decompress(payload).decode()) if payload else None
+            payload.read(zlib.decompress(data).decode()) if data else None
         ) or ServicesPayload()
-        lives = [ServiceState(service, groups.epoch_of(service.name)) for service in node.services]
-        for life in lives:
-            if life.plan.name in groups.owed() and not life.epoch:
-                life.interrupt()
+        services = [ServiceState(plan, groups.epoch_of(plan.name)) for plan in node.services]
+        for service in services:
+            if service.plan.name in groups.owed() and not service.epoch:
+                service.interrupt()
         address = next(one.address for one in node.members if one.name == node.name)
         self._planner = ServicePlanner(
             node.name,
             address,
-            lives,
+            services,
             self._stored,
             has_fence=node.fence is not None,
             has_database=node.postgresql is not None,
         )
         self._addresses = {one.name: one.address for one in node.members if not one.is_witness}
-        self._site = AgentContext(node.name, self._addresses, f"/run/{groups.name}")
+        self._agent_context = AgentContext(node.name, self._addresses, f"/run/{groups.name}")
         self._units = UnitDropIns(groups)
         self._tasks = asyncio.TaskGroup()
-        shared = self._site, groups, self._units, log, self._tasks
+        shared = self._agent_context, groups, self._units, log, self._tasks
         self._workers = {
-            name: ServiceWorker(life.plan, *shared, partial(self._died, life))
-            for name, life in self._planner.lives.items()
+            name: ServiceWorker(service.plan, *shared, partial(self._on_died, service))
+            for name, service in self._planner.services.items()
         }
         self._channel: NodeChannel | None = None
         self._running: dict[str, tuple[object, asyncio.Task[None]]] = {}
-        self._view = NOT_TOLD
-        self._facts = ElectionState()
+        self._view = NO_VIEW
+        self._election = ElectionState()
         self._report: ResourceReport | None = None
         self._changed = asyncio.Event()
         self._may_save = asyncio.Event()
@@ -88,23 +84,27 @@ class ServiceRunner:
         self._channel = node
         try:
             async with self._tasks:
-                self._tasks.create_task(self._remember())
+                self._tasks.create_task(self._store_changes())
                 while True:
-                    await self._rest()
-                    if self._view != NOT_TOLD:
+                    await self._sleep()
+                    if self._view != NO_VIEW:
                         self._step()
                         self._publish(node)
         except asyncio.CancelledError:
             # Without its drop-in, systemd could restart a unit that is only now being killed.
-            if not any(life.is_held for life in self._planner.lives.values()):
+            if not any(service.is_active for service in self._planner.services.values()):
                 await self._units.release()
             raise
 
     def update_cluster(self, view: ClusterView) -> None:
         if view.servers:
             self._addresses.clear()
-            self._addresses.update(x for x in view.servers if note.is_machine("@".join(x)))
-        self._view, self._facts, self._report = view, note.facts_of(self._node.name, view), None
+            self._addresses.update(x for x in view.servers if payload.is_machine("@".join(x)))
+        self._view, self._election, self._report = (
+            view,
+            payload.election_state_of(self._node.name, view),
+            None,
+        )
         self._changed.set()
 
     def report(self) -> ResourceReport | None:
@@ -118,9 +118,9 @@ class ServiceRunner:
         """Allow the nodes of the reloaded configuration to be fenced."""
         self._node = plan.node
 
-    async def _rest(self) -> None:
-        lives, now = self._planner.lives.values(), clock.now_ms()
-        dues_s = [(x.next_monitor[0] - now) / 1000 for x in lives if x.is_up and x.job is None]
+    async def _sleep(self) -> None:
+        services, now = self._planner.services.values(), clock.now_ms()
+        dues_s = [(x.next_monitor[0] - now) / 1000 for x in services if x.is_up and x.job is None]
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(min([TICK_S, *dues_s])):
                 await self._changed.wait()
@@ -128,28 +128,30 @@ class ServiceRunner:
 
     def _observe(self) -> None:
         """The guardian's permit counts, because the node process may be dead or late."""
-        in_file = {one.name: one.address for one in self._node.file_members if not one.is_witness}
-        facts = self._facts._replace(servers=self._addresses, in_file=in_file)
-        if not self._groups.is_permitted(facts.epoch):
-            facts = facts._replace(epoch=0, has_vips=False)
-        self._planner.observe(facts, clock.now_ms())
+        configured = {
+            one.name: one.address for one in self._node.file_members if not one.is_witness
+        }
+        election = self._election._replace(servers=self._addresses, configured=configured)
+        if not self._groups.is_permitted(election.epoch):
+            election = election._replace(epoch=0, has_vips=False)
+        self._planner.observe(election, clock.now_ms())
 
     def _step(self) -> None:
         planner = self._planner
         self._observe()
         for name, worker in self._workers.items():
             if worker.has_emptied():
-                planner.lives[name].hurry()
+                planner.services[name].monitor_now()
         planner.decide()
-        for name, life in planner.lives.items():
-            self._follow(name, life.job, partial(self._work, life))
-        self._follow(FENCE, planner.fencing.target, self._fence)
-        if planner.wants_vips and self._vips_epoch != planner.facts.epoch:
-            self._vips_epoch = planner.facts.epoch
-            self._tasks.create_task(self._guard.ask(VipsWanted(0, self._vips_epoch)))
+        for name, service in planner.services.items():
+            self._sync_task(name, service.job, partial(self._run_job, service))
+        self._sync_task(FENCE_KEY, planner.fencing.target, self._fence)
+        if planner.wants_vips and self._vips_epoch != planner.election.epoch:
+            self._vips_epoch = planner.election.epoch
+            self._tasks.create_task(self._guardian.ask(VipsWanted(0, self._vips_epoch)))
         self._may_save.set()
 
-    def _follow(self, key: str, wanted: object, work: Callable[[Any], Work]) -> None:
+    def _sync_task(self, key: str, wanted: object, work: Callable[[Any], Work]) -> None:
         """Let `work(wanted)` run, after what runs under this key has been cancelled."""
         known, task = self._running.get(key, (None, None))
         if known is wanted:
@@ -163,23 +165,25 @@ class ServiceRunner:
             task.add_done_callback(lambda _: self._changed.set())
             self._running[key] = (wanted, task)
 
-    async def _work(self, life: ServiceState, job: AgentJob) -> None:
-        name, began_ms = life.plan.name, clock.now_ms()
-        state, why = await self._workers[name].carry_out(job, is_up=life.is_up)
+    async def _run_job(self, service: ServiceState, job: AgentJob) -> None:
+        name, began_ms = service.plan.name, clock.now_ms()
+        state, why = await self._workers[name].execute(job, is_up=service.is_up)
         self._observe()
-        if life.job is not job:
+        if service.job is not job:
             return
-        before, now = life.state, self._planner.now
-        life.ended(state, why, now, is_paused=self._facts.is_paused)
+        before, now = service.state, self._planner.now
+        service.ended(state, why, now, is_paused=self._election.is_paused)
         if job.verb == "follow":
             if state == "failed":
                 self._log.warning("service_not_following", service=name, why=why)
-        elif life.state == "failed":
-            self._log.warning("service_failed", service=name, why=why, fail_count=life.fail_count)
-        elif life.state == "stop_failed":
+        elif service.state == "failed":
+            self._log.warning(
+                "service_failed", service=name, why=why, fail_count=service.fail_count
+            )
+        elif service.state == "stop_failed":
             if before != "stop_failed":
                 self._log.error("service_stop_failed", service=name, why=why)
-        elif life.stray_ms == now:
+        elif service.stray_ms == now:
             self._log.warning("service_stray", service=name)
         else:
             self._log_success(job, name, now - began_ms)
@@ -194,19 +198,23 @@ class ServiceRunner:
         elif job.verb == "demote":
             self._log.info("service_demoted", service=name, took_ms=took_ms)
 
-    def _died(self, life: ServiceState, why: str) -> None:
+    def _on_died(self, service: ServiceState, why: str) -> None:
         self._observe()
-        if life.is_up and not life.is_changing:
-            life.died(why, self._planner.now, is_paused=self._facts.is_paused)
-            name = life.plan.name
-            self._log.warning("service_failed", service=name, why=why, fail_count=life.fail_count)
+        if service.is_up and not service.is_changing:
+            service.died(why, self._planner.now, is_paused=self._election.is_paused)
+            name = service.plan.name
+            self._log.warning(
+                "service_failed", service=name, why=why, fail_count=service.fail_count
+            )
         self._changed.set()
 
     async def _fence(self, target: tuple[str, int]) -> None:
         assert self._node.fence is not None, "fencing without a fence"
         name, _, address = target[0].partition("@")
         self._log.warning("fencing", target=name)
-        result = await fence(self._node.fence, name, self._site._replace(addresses={name: address}))
+        result = await fence(
+            self._node.fence, name, self._agent_context._replace(addresses={name: address})
+        )
         if result.ok:
             self._log.warning("fenced", target=name, took_ms=result.took_ms)
         else:
@@ -214,13 +222,13 @@ class ServiceRunner:
         if self._planner.fencing.target is target:
             self._planner.fencing.ended("" if result.ok else result.text, clock.now_ms())
 
-    async def _remember(self) -> None:
+    async def _store_changes(self) -> None:
         planner = self._planner
         while True:
             await self._may_save.wait()
             self._may_save.clear()
             wanted = ServicesPayload(
-                orders=orders_of(planner.orders.known.values()),
+                orders=orders_of(planner.commands.known.values()),
                 holders=dict(planner.fencing.holders),
             )
             if wanted == self._stored:
@@ -229,7 +237,7 @@ class ServiceRunner:
                 await asyncio.to_thread(self._file.write, zlib.compress(wanted.text.encode()))
             except OSError as error:
                 self._log.error("services_not_stored", why=error.strerror or str(error))
-                await asyncio.sleep(SAVE_AGAIN_S)
+                await asyncio.sleep(SAVE_RETRY_S)
                 continue
             self._stored = wanted
             planner.fencing.saved(wanted.holders)
@@ -237,18 +245,18 @@ class ServiceRunner:
 
     def _publish(self, node: NodeChannel) -> None:
         planner = self._planner
-        own = summary.note_of(planner, self._boot_ms)
+        own = summary.payload_of(planner, self._boot_ms)
         local = {
             name: {"pid": x.pid, "probe_ms": x.probe_ms, "probe_timeout_ms": x.probe_timeout_ms}
             for name, x in self._workers.items()
         }
-        is_steady = not planner.facts.is_leaving and all(x.is_complete for x in planner.needed)
+        is_steady = not planner.election.is_leaving and all(x.is_complete for x in planner.needed)
         body = {
             "services": summary.status_of(planner, own, self._boot_ms + planner.now, local),
             "started": planner.started,
             "is_steady": is_steady,
             "alarms": summary.alarms_of(planner),
-            "commands": planner.orders.missing_from(planner.facts.commands),
+            "commands": planner.commands.missing_from(planner.election.commands),
         }
         node.send_status(body)
         self._report = summary.report_of(planner, own, self._view)
@@ -258,21 +266,21 @@ class ServiceRunner:
         planner, action, name = self._planner, push["action"], push["name"]
         self._observe()
         by, reason, now_ms = push["by"], push["reason"], clock.wall_ms()
-        is_taken, text = commands.execute(planner, action, name, now_ms, by=by, reason=reason)
+        is_accepted, text = commands.execute(planner, action, name, now_ms, by=by, reason=reason)
         self._changed.set()
-        if is_taken:
+        if is_accepted:
             self._log.info("service_ordered", action=action, service=name, by=by)
-            text += await self._spread()
+            text += await self._await_replication()
         assert self._channel is not None, "a command before the start"
-        self._channel.reply(push, text, ok=is_taken)
+        self._channel.reply(push, text, ok=is_accepted)
 
-    async def _spread(self) -> str:
+    async def _await_replication(self) -> str:
         """Wait until the orders are stored and known. Returns what to add to the answer."""
-        until_ms = clock.now_ms() + SPREAD_MS
+        until_ms = clock.now_ms() + REPLICATION_TIMEOUT_MS
         while True:
-            await asyncio.sleep(SPREAD_PAUSE_S)
+            await asyncio.sleep(REPLICATION_POLL_S)
             late = commands.unconfirmed(self._planner)
-            if self._stored.orders != orders_of(self._planner.orders.known.values()):
+            if self._stored.orders != orders_of(self._planner.commands.known.values()):
                 late.append(self._node.name)
             if not late or clock.now_ms() >= until_ms:
                 return f"; not confirmed yet by {', '.join(late)}" if late else ""

@@ -13,7 +13,7 @@ from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import AgentCall
 from watchdog.resources.agents.running import run
 
-FOLDER: Final = Path("/run/systemd/system")
+UNIT_DIRECTORY: Final = Path("/run/systemd/system")
 TIMEOUT_MS: Final = 30_000
 DROP_IN: Final = """\
 # quorumdog starts and restarts this unit, on the coordinator only.
@@ -35,7 +35,7 @@ class UnitDropIns:
         """Let this unit start only while the service is held, and not restart. Raises OSError."""
         if unit in self._bound:
             return
-        path = FOLDER / f"{unit}.d" / self._file
+        path = UNIT_DIRECTORY / f"{unit}.d" / self._file
         path.parent.mkdir(exist_ok=True)
         more = NO_RESTART if unit.endswith(".service") else ""
         text = DROP_IN.format(pattern=self._groups.start_pattern(service.name))
@@ -46,7 +46,7 @@ class UnitDropIns:
 
     async def release(self) -> None:
         """Remove all drop-ins, also those of an earlier runner."""
-        found = list(FOLDER.glob(f"*.d/{self._file}"))
+        found = list(UNIT_DIRECTORY.glob(f"*.d/{self._file}"))
         with contextlib.suppress(OSError):
             for path in found:
                 path.unlink()
@@ -56,13 +56,13 @@ class UnitDropIns:
 
 async def is_main_process(pid: int, unit: str) -> bool:
     """True if this unit exists for that process. Raises OSError."""
-    if not unit.endswith(".service") or not FOLDER.is_dir():
+    if not unit.endswith(".service") or not UNIT_DIRECTORY.is_dir():
         return False
     return await _systemctl("show", "--value", "--property=MainPID", "--", unit) == str(pid)
 
 
-async def _systemctl(*words: str) -> str:
-    ended = await run(AgentCall(("systemctl", *words), ENVIRONMENT, TIMEOUT_MS))
-    if ended.code:
-        raise OSError(f"systemctl {words[0]}: {ended.fault or ended.output.strip()}")
-    return ended.output.strip()
+async def _systemctl(*args: str) -> str:
+    exited = await run(AgentCall(("systemctl", *args), ENVIRONMENT, TIMEOUT_MS))
+    if exited.code:
+        raise OSError(f"systemctl {args[0]}: {exited.error or exited.output.strip()}")
+    return exited.output.strip()

@@ -40,14 +40,14 @@ class ServiceWorker:
     def __init__(
         self,
         plan: ServicePlan,
-        site: AgentContext,
+        context: AgentContext,
         groups: ServiceGroups,
         units: UnitDropIns,
         log: LogWriter,
         tasks: asyncio.TaskGroup,
         died: Callable[[str], None],
     ) -> None:
-        self.agent = Agent(plan, site, self._run)
+        self.agent = Agent(plan, context, self._run)
         self.pid = 0
         self.probe_ms: int | None = None
         self.probe_timeout_ms = plan.monitors[0].timeout_ms
@@ -56,25 +56,25 @@ class ServiceWorker:
         self._readers = groups.readers(plan.name)
         self._units = units
         self._log = log
-        self._died = died
+        self._on_died = died
         self._tasks = tasks
-        self._enter = ""
+        self._call_cgroup = ""
         """The cgroup of the next call. Monitors enter none, because that takes milliseconds."""
-        self._home = ""
+        self._start_cgroup = ""
         """The cgroup in which this worker has started the service."""
         self._began_ticks = 0
         self._had_processes = False
         self._is_demoted = False
-        self._has_not_started = False
+        self._start_failed_harmlessly = False
         """Its last start has failed, and cannot have taken shared storage."""
         self._watching: asyncio.Task[None] | None = None
 
-    async def carry_out(self, job: AgentJob, *, is_up: bool) -> Outcome:
+    async def execute(self, job: AgentJob, *, is_up: bool) -> Outcome:
         """Do it, and return the state afterwards. `is_up`: the service is believed to run."""
-        self._enter = ""
+        self._call_cgroup = ""
         try:
             if job.verb == "monitor":
-                return await self._look(job.monitor if is_up else None)
+                return await self._probe(job.monitor if is_up else None)
             if job.verb == "follow":
                 result = await self.agent.follow(job.leader)
                 return result.state, result.text
@@ -82,7 +82,7 @@ class ServiceWorker:
             self._unwatch()
             if job.verb == "stop":
                 return await self._stop(job.epoch, pid, is_up=is_up)
-            return await self._change(job)
+            return await self._change_role(job)
         except OSError as error:
             return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
 
@@ -98,10 +98,10 @@ class ServiceWorker:
     async def _run(self, call: AgentCall) -> CallExit:
         if call.leaves_daemons:  # in the cgroup of the service, a reader would count as its process
             service_groups.make(self._readers)
-        return await running.run(call, self._enter, self._readers)
+        return await running.run(call, self._call_cgroup, self._readers)
 
     async def _monitor(self, monitor: MonitorPlan | None = None) -> AgentResult:
-        self._enter = ""
+        self._call_cgroup = ""
         result = await self.agent.monitor(monitor)
         self.probe_ms = result.took_ms
         self.probe_timeout_ms = (monitor or self._plan.monitors[0]).timeout_ms
@@ -122,23 +122,23 @@ class ServiceWorker:
 
     def _needs_proof(self) -> bool:
         """True if only a working agent can tell that the service has stopped."""
-        return self._plan.name in self._groups.owed() and not self._has_not_started
+        return self._plan.name in self._groups.owed() and not self._start_failed_harmlessly
 
-    async def _look(self, monitor: MonitorPlan | None) -> Outcome:
+    async def _probe(self, monitor: MonitorPlan | None) -> Outcome:
         if monitor is None and self.agent.unit and self._plan.where != "everywhere":
             with contextlib.suppress(OSError):  # the start tries it again, and reports the error
                 await self._units.bind(self.agent.unit, self._plan)
         result = await self._monitor(monitor)
         if result.ok and not self.pid:
-            await self._find()
+            await self._find_main_process()
         if result.ok:
-            self._owe_unless_killable()
+            self._require_stop_unless_killable()
         is_first = monitor is None and result.ok and self._plan.where == "promoted"
         if is_first and self.pid and not self._has_processes():
             return "failed", "it was started outside of quorumdog"
         return result.state, f"monitor says {result.state}: {result.text}"
 
-    async def _change(self, job: AgentJob) -> Outcome:
+    async def _change_role(self, job: AgentJob) -> Outcome:
         """Start, promote or demote."""
         plan, groups, agent = self._plan, self._groups, self.agent
         action, goal, timeout_ms = {
@@ -147,37 +147,37 @@ class ServiceWorker:
             "demote": (agent.demote, "running", plan.demote_timeout_ms),
         }[job.verb]
         if job.epoch and job.verb != "demote":
-            self._enter = await self._hold(job.epoch)
+            self._call_cgroup = await self._bind_to_lease(job.epoch)
         else:
-            self._enter = groups.kept(plan.name)
-            service_groups.make(self._enter)
+            self._call_cgroup = groups.kept(plan.name)
+            service_groups.make(self._call_cgroup)
         began_ms = clock.now_ms()
         if job.verb == "start":
-            self._home, self._began_ticks = self._enter, began_ms * TICKS // 1000
-        self._has_not_started = False
+            self._start_cgroup, self._began_ticks = self._call_cgroup, began_ms * TICKS // 1000
+        self._start_failed_harmlessly = False
         is_missing = self._is_missing()
         result = await action()
         is_harmless = job.verb == "start" and (
             is_missing or result.is_hard or not plan.shared_storage
         )
-        await self._find(watches=False)
+        await self._find_main_process(watches=False)
         if not result.ok:
-            self._has_not_started = is_harmless
+            self._start_failed_harmlessly = is_harmless
             return "failed", f"{job.verb}: {result.text}"
-        result = await self._await(lambda found: found.state == goal, began_ms + timeout_ms)
+        result = await self._monitor_until(lambda found: found.state == goal, began_ms + timeout_ms)
         if result.state != goal:
-            self._has_not_started = is_harmless
+            self._start_failed_harmlessly = is_harmless
             return "failed", f"after {job.verb}, monitor says {result.state}: {result.text}"
         self._is_demoted = job.verb == "demote"
         if self._is_demoted:
             groups.release(plan.name)
-        await self._find()
+        await self._find_main_process()
         self._had_processes = self._has_processes()
         if not plan.shared_storage and self._is_killable():
             groups.waive(plan.name)
         return result.state, ""
 
-    async def _hold(self, epoch: int) -> str:
+    async def _bind_to_lease(self, epoch: int) -> str:
         """Tell the guardian what ends with the lease. Returns the cgroup for the action."""
         plan, groups = self._plan, self._groups
         if self.agent.unit:
@@ -196,18 +196,18 @@ class ServiceWorker:
         plan, groups = self._plan, self._groups
         cgroups = groups.all_of(plan.name)
         if epoch and groups.epoch_of(plan.name) == epoch:
-            self._enter = groups.held(plan.name, epoch)
+            self._call_cgroup = groups.held(plan.name, epoch)
         else:
-            self._enter = groups.stopping(plan.name)
-            service_groups.make(self._enter)
+            self._call_cgroup = groups.stopping(plan.name)
+            service_groups.make(self._call_cgroup)
         until_ms = clock.now_ms() + plan.stop_timeout_ms
         stop = await self.agent.stop()
         found = None
         if stop.ok:  # many scripts only send a signal
             if is_up and pid:
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(_end_of(pid), (until_ms - clock.now_ms()) / 1000)
-            found = await self._await(lambda one: not one.ok, until_ms)
+                    await asyncio.wait_for(_wait_for_exit(pid), (until_ms - clock.now_ms()) / 1000)
+            found = await self._monitor_until(lambda one: not one.ok, until_ms)
             if is_up:
                 await _wait_until(lambda: not any(map(is_populated, cgroups)))
         if found is None or found.ok:
@@ -218,18 +218,20 @@ class ServiceWorker:
         is_empty = await _wait_until(lambda: not sum(map(service_groups.kill, cgroups)))
         needs_proof = self._needs_proof() or (plan.shared_storage and is_up)
         if found is None or found.ok or (needs_proof and found.state != "stopped"):
-            found = await self._await(lambda one: one.state == "stopped", 0)
+            found = await self._monitor_until(lambda one: one.state == "stopped", 0)
         if is_empty and _has_stopped(stop, found, needs_proof=needs_proof):
             groups.release(plan.name)
-            self._home, self._has_not_started = "", False
+            self._start_cgroup, self._start_failed_harmlessly = "", False
             return "stopped", ""
         if plan.where != "everywhere":
             groups.owe(plan.name)
-        said = found.text if found.is_hard else found.state
-        left = f"monitor says {said}" if is_empty else "processes are left"
+        reported = found.text if found.is_hard else found.state
+        left = f"monitor says {reported}" if is_empty else "processes are left"
         return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
 
-    async def _await(self, is_reached: Callable[[AgentResult], bool], until_ms: int) -> AgentResult:
+    async def _monitor_until(
+        self, is_reached: Callable[[AgentResult], bool], until_ms: int
+    ) -> AgentResult:
         """Monitor until a state is reached. Only briefly, if nothing of the service runs."""
         soon_ms, pause_s = clock.now_ms() + SETTLE_MS, PAUSE_MIN_S
         while not is_reached(result := await self._monitor()):
@@ -253,17 +255,17 @@ class ServiceWorker:
             return self._has_processes()
         return _is_inside(self._cgroup_of(self.pid), self._groups.all_of(self._plan.name))
 
-    def _owe_unless_killable(self) -> None:
-        is_held = not self._is_demoted and self._groups.epoch_of(self._plan.name)
-        if is_held and not self._is_killable():
+    def _require_stop_unless_killable(self) -> None:
+        is_active = not self._is_demoted and self._groups.epoch_of(self._plan.name)
+        if is_active and not self._is_killable():
             self._groups.owe(self._plan.name)
 
     def _cgroup_of(self, pid: int) -> str:
         return f"{self._groups.mount}/{escaped.cgroup_of(pid)}"
 
-    async def _find(self, *, watches: bool = True) -> None:
+    async def _find_main_process(self, *, watches: bool = True) -> None:
         """Find the main process, make sure that it ends with the service, and watch it."""
-        self._enter = ""
+        self._call_cgroup = ""
         if self.agent.unit and not self._plan.pid_file and not watches:
             return
         pid, cgroup = await self.agent.processes()
@@ -276,7 +278,7 @@ class ServiceWorker:
     async def _confine(self, pid: int, unit_cgroup: str) -> None:
         # A pid file may be old or wrong: only a process that is younger than the start is taken.
         stat = processes.stat_of(pid)
-        if not self._home or stat is None or stat.start < self._began_ticks:
+        if not self._start_cgroup or stat is None or stat.start < self._began_ticks:
             return
         of_unit = [self._groups.mount + unit_cgroup] if unit_cgroup else []
         path = self._cgroup_of(pid)
@@ -287,22 +289,22 @@ class ServiceWorker:
             self._groups.link(self._plan.name, path)
             await self._units.bind(unit, self._plan)
         elif self._plan.where != "everywhere":
-            escaped.gather(pid, self._home)
+            escaped.move_tree(pid, self._start_cgroup)
 
     async def _watch(self, pid: int) -> None:
         """A new pid in the pid file is no failure: nginx, for example, upgrades itself so."""
         while True:
-            await _end_of(pid)
-            following, cgroup = await self.agent.processes() if self._plan.pid_file else (0, "")
-            if following in (0, pid):
+            await _wait_for_exit(pid)
+            new_pid, cgroup = await self.agent.processes() if self._plan.pid_file else (0, "")
+            if new_pid in (0, pid):
                 break
-            self.pid = pid = following
+            self.pid = pid = new_pid
             with contextlib.suppress(OSError):  # then its stop is owed
                 await self._confine(pid, cgroup)
             with contextlib.suppress(OSError):  # the next monitor tries it again
-                self._owe_unless_killable()
+                self._require_stop_unless_killable()
         self.pid, self._watching = 0, None
-        self._died(f"its process {pid} has ended")
+        self._on_died(f"its process {pid} has ended")
 
     def _unwatch(self) -> None:
         if self._watching is not None:
@@ -321,15 +323,15 @@ def _has_stopped(stop: AgentResult, found: AgentResult, *, needs_proof: bool) ->
     return found.state == "stopped" or (stop.ok and not found.ok)
 
 
-async def _end_of(pid: int) -> None:
+async def _wait_for_exit(pid: int) -> None:
     try:
         descriptor = os.pidfd_open(pid)
     except OSError:
         return
-    loop, ended = asyncio.get_running_loop(), asyncio.Event()
-    loop.add_reader(descriptor, ended.set)
+    loop, exited = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(descriptor, exited.set)
     try:
-        await ended.wait()
+        await exited.wait()
     finally:
         loop.remove_reader(descriptor)
         os.close(descriptor)

@@ -194,8 +194,8 @@ class Datagrams:
         used, *others = self._authkeys
         for key in others:
             with contextlib.suppress(ProtocolError):
-                return seal.open_will(key.reveal(), self._plan.node.cluster_id, datagram)
-        return seal.open_will(used.reveal(), self._plan.node.cluster_id, datagram)
+                return seal.open_exit_release(key.reveal(), self._plan.node.cluster_id, datagram)
+        return seal.open_exit_release(used.reveal(), self._plan.node.cluster_id, datagram)
 
     def _refuse(self, kind: RefusalKind, address: str, detail: str, cost: int) -> None:
         now_ns = self._now_ns()

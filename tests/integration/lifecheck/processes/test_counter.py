@@ -62,8 +62,8 @@ def test_a_title_that_changes_late_is_found_by_the_slow_scan(own: list[ProcessCo
         tell(child, f"{name} ")
         read_line(child)
         assert scan(one) == {0, 1}
-        assert one.seen(0).alive == 0
-        assert one.seen(1).pids == (child.pid,)
+        assert one.counts(0).alive == 0
+        assert one.counts(1).pids == (child.pid,)
 
 
 def test_a_process_with_an_empty_command_line_is_kept(own: list[ProcessCounter]) -> None:
@@ -76,7 +76,7 @@ def test_a_process_with_an_empty_command_line_is_kept(own: list[ProcessCounter])
         read_line(child)
         assert procfs.is_silent(child.pid)
         assert one.examine(child.pid) == set()
-        assert one.seen(0).alive == 1
+        assert one.counts(0).alive == 1
 
 
 def test_a_few_remaining_processes_are_re_examined(
@@ -95,12 +95,12 @@ def test_a_few_remaining_processes_are_re_examined(
         pids = parent.spawn(module.FEW + 1, name)
         one = census(own, prefix(name))
         for _ in range(1_000):  # the newest may not have called exec yet
-            if one.seen(0).alive == len(pids):
+            if one.counts(0).alive == len(pids):
                 break
             scan(one)
         monkeypatch.setattr(one.matcher, "find", lambda _: frozenset())
         assert one.examine_few([0]) == set()
-        assert one.seen(0).alive == len(pids)
+        assert one.counts(0).alive == len(pids)
 
 
 def test_a_process_found_twice_is_stored_once(own: list[ProcessCounter]) -> None:
@@ -112,7 +112,7 @@ def test_a_process_found_twice_is_stored_once(own: list[ProcessCounter]) -> None
         second = one.inspect([child.pid], lambda _: None)
         assert one.take(first) == ({0} if first.new else set())
         one.take(second)
-        assert one.seen(0).alive == len(one.table.by_pid) <= 1
+        assert one.counts(0).alive == len(one.table.by_pid) <= 1
 
 
 def test_a_process_reported_as_dying_is_checked(own: list[ProcessCounter]) -> None:
@@ -123,12 +123,12 @@ def test_a_process_reported_as_dying_is_checked(own: list[ProcessCounter]) -> No
         one.examine(child.pid)
         assert one.note_exiting(child.pid) == set()
         assert one.note_exiting(1) == set()
-        assert one.seen(0).exiting == 0
+        assert one.counts(0).exiting == 0
 
 
 def test_a_detail_is_short_and_printable(own: list[ProcessCounter]) -> None:
     """It is shown in `status` and sent to peers."""
     one = census(own, ProcessRule(prefixes=("\n" + "x" * 500,), min_count=3))
-    detail = one.seen(0).detail
+    detail = one.counts(0).detail
     assert len(detail) == DETAIL_MAX
     assert detail.isprintable()

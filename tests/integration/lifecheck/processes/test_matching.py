@@ -31,7 +31,7 @@ os.setgroups([])
 os.setgid(65534)
 os.setuid(65534)
 matcher = Matcher([ProcessRule(exe=sys.argv[1])])
-print(sum(bool(matcher.find(pid)) for pid in procfs.pids()), matcher.fault(0))
+print(sum(bool(matcher.find(pid)) for pid in procfs.pids()), matcher.error(0))
 """
 
 
@@ -100,7 +100,7 @@ def test_a_pidfile_names_the_process(names: Names, tmp_path: Path) -> None:
 
     async def story() -> None:
         async with watching(ProcessRule(pidfile=str(file)), names=names) as watched:
-            assert "No such file" in watched.seen().detail
+            assert "No such file" in watched.counts().detail
             with sleeper(title()) as first, sleeper(title()) as second:
                 file.write_text(f"{first.pid}\nmore\n")
                 await watched.until_pids(first.pid)
@@ -109,7 +109,7 @@ def test_a_pidfile_names_the_process(names: Names, tmp_path: Path) -> None:
                 await watched.until_pids(second.pid)
                 second.kill()
                 await watched.until_alive(0)
-                assert f"pid {second.pid} ended" in watched.seen().detail
+                assert f"pid {second.pid} ended" in watched.counts().detail
 
     asyncio.run(story())
 
@@ -129,7 +129,7 @@ def test_a_pidfile_with_arbitrary_content_is_handled(text: str, why: str, tmp_pa
     file.write_text(text)
     matcher = Matcher([ProcessRule(pidfile=str(file))])
     matcher.refresh()
-    assert matcher.fault(0) == (f"pidfile {file}: {why}" if why else "")
+    assert matcher.error(0) == (f"pidfile {file}: {why}" if why else "")
     assert pids(ProcessRule(pidfile=str(file))) == []
 
 
@@ -138,10 +138,10 @@ def test_a_pidfile_with_the_pid_of_another_process_is_reported(tmp_path: Path) -
     pidfile = tmp_path / "pid"
     with sleeper(name := title()) as child:
         pidfile.write_text(f" {child.pid} \n")
-        fault = scan_once(ProcessRule(prefixes=("other",), pidfile=str(pidfile))).fault
-        assert fault.startswith(f"pidfile {pidfile}: process {child.pid} is `")
+        error = scan_once(ProcessRule(prefixes=("other",), pidfile=str(pidfile))).error
+        assert error.startswith(f"pidfile {pidfile}: process {child.pid} is `")
     assert name
-    assert scan_once(ProcessRule(pidfile=str(pidfile))).fault.endswith(
+    assert scan_once(ProcessRule(pidfile=str(pidfile))).error.endswith(
         f"there is no process {child.pid}"
     )
 
@@ -172,7 +172,7 @@ def test_a_unit_is_its_control_group(names: Names) -> None:
         unit = f"{title()}.service"
         rule = ProcessRule(unit=unit.removesuffix(".service"))
         async with watching(rule, names=names) as watched:
-            assert "no control group" in watched.seen().detail
+            assert "no control group" in watched.counts().detail
             with control_group(unit) as group, sleeper(title()) as child, sleeper(title()) as two:
                 (group / "inner").mkdir()
                 (group / "cgroup.procs").write_text(str(child.pid))

@@ -87,14 +87,14 @@ def test_a_kill_is_reported_and_a_new_process_is_found(names: Names) -> None:
         name = title()
         async with watching(prefix(name), names=names) as watched:
             assert watched.alive() == 0
-            assert name in watched.seen().detail
+            assert name in watched.counts().detail
             for _ in range(2):
                 with sleeper(name) as child:
                     await watched.until_alive(1)
-                    assert watched.seen().pids == (child.pid,)
+                    assert watched.counts().pids == (child.pid,)
                     child.kill()
                     await watched.until_alive(0)
-                    assert f"pid {child.pid} ended" in watched.seen().detail
+                    assert f"pid {child.pid} ended" in watched.counts().detail
 
     asyncio.run(story())
 
@@ -151,7 +151,7 @@ def test_a_process_whose_main_thread_has_exited_counts_as_alive(names: Names) ->
                 assert procfs.read(f"/proc/{child.pid}/cmdline", 64) == b""
                 async with watching(rule, names=names) as late:
                     assert exiting.alive() == late.alive() == 1
-                    assert late.seen().exiting == 0
+                    assert late.counts().exiting == 0
                     tell(child)
                     await late.until_alive(0)
                 await exiting.until_alive(0)
@@ -210,7 +210,7 @@ def test_exec_into_another_program_leaves_the_check(names: Names) -> None:
                 watched.watch.rescan(0)
                 await watched.until_alive(1, 1)
                 assert watched.alive(0) == 0
-                assert watched.seen(1).pids == (child.pid,)
+                assert watched.counts(1).pids == (child.pid,)
 
     asyncio.run(story())
 
@@ -259,13 +259,13 @@ def test_a_daemon_that_hands_over_to_its_child_is_never_missed(
             ) as watched:
                 await watched.until_alive(1)  # the first look may come during its exec
                 watched.history.clear()
-                before = watched.seen().pids
+                before = watched.counts().pids
                 for _ in range(20):
                     child.stdin.write("x")
                     child.stdin.flush()
                     await watched.until_not(before)
                     await watched.until_alive(1)
-                    before = watched.seen().pids
+                    before = watched.counts().pids
                 was_missed = min(seen.alive for _, seen in watched.history) < 1
                 assert not was_missed or "process_scan_stuck" in watched.log.events
 
@@ -289,7 +289,7 @@ def test_a_title_that_is_written_after_the_fork_counts(names: Names) -> None:
                 child.kill()
                 await watched.until_alive(0, 0)
                 await watched.until_alive(1, 1)
-                assert watched.seen(1).pids == (child_pid,)
+                assert watched.counts(1).pids == (child_pid,)
 
     asyncio.run(story())
 
@@ -307,8 +307,8 @@ def test_each_prefix_must_reach_the_minimum_count(names: Names) -> None:
                 os.kill(ones[0], signal.SIGKILL)
                 os.kill(twos[0], signal.SIGKILL)
                 await watched.until_alive(1)
-                assert "wanted 2" in watched.seen().detail
-                assert second in watched.seen().detail
+                assert "wanted 2" in watched.counts().detail
+                assert second in watched.counts().detail
                 parent.spawn(1, second)
                 await watched.until_alive(2)
 
@@ -350,7 +350,7 @@ def test_ten_thousand_processes_are_watched() -> None:
             for names in ((), NAMES):
                 async with watching(prefix(name, min_count=9_999), names=names) as watched:
                     await watched.until_alive(len(pids))
-                    assert len(watched.seen().pids) == 64
+                    assert len(watched.counts().pids) == 64
                     os.kill(pids.pop(), signal.SIGKILL)
                     await watched.until_alive(len(pids))
                     if names:
@@ -374,7 +374,7 @@ def test_beyond_the_descriptor_limit_processes_are_polled() -> None:
                 watched.watch.rescan(0)
                 await watched.until_alive(8)
                 assert watched.log.events == ["processes_limited"]
-                assert "3 without a descriptor" in watched.seen().detail
+                assert "3 without a descriptor" in watched.counts().detail
                 os.kill(pids[-1], signal.SIGKILL)
                 await watched.until_alive(7)
 
@@ -400,6 +400,6 @@ def test_nothing_is_known_before_the_first_scan() -> None:
     async def story() -> None:
         async with watching(ProcessRule(exe=sys.executable)) as watched:
             watched.watch._has_scanned = False
-            assert watched.watch.seen(0) is None
+            assert watched.watch.counts(0) is None
 
     asyncio.run(story())

@@ -87,7 +87,7 @@ def test_a_process_stalled_in_its_exit_counts_as_both_exiting_and_alive(
                     stopped.die(signal.SIGTERM)
                     assert procfs.is_exiting(child.pid)
                     if names:
-                        await watched.until(lambda: watched.seen().exiting == 1)
+                        await watched.until(lambda: watched.counts().exiting == 1)
                     assert watched.alive() == 1
                 await watched.until_alive(0)
 

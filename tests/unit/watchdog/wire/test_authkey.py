@@ -68,7 +68,7 @@ def test_random_texts_are_valid_and_distinct_keys() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "fault"),
+    ("text", "error"),
     [
         (b"", "has 0 bytes; it needs 32 to 4096"),
         (KEY * 129, "has over 4096 bytes"),
@@ -92,11 +92,11 @@ def test_random_texts_are_valid_and_distinct_keys() -> None:
     ],
     ids=range(19),
 )
-def test_guessable_or_short_text_is_rejected(text: bytes, fault: str) -> None:
+def test_guessable_or_short_text_is_rejected(text: bytes, error: str) -> None:
     """With less than 256 random bits, one connection is enough to search for the key offline."""
     found = authkey.read(text)
     assert not found.key
-    assert fault in found.fault
+    assert error in found.error
 
 
 @pytest.mark.parametrize(

@@ -15,18 +15,18 @@ LONGEST = "n" * 63
 
 def will(node: str = "alpha", nonce: bytes = NONCE) -> bytes:
     """Return the exit release of the sample incarnation."""
-    return seal.seal_will(AUTHKEY, CLUSTER_ID, node, INC, nonce)
+    return seal.seal_exit_release(AUTHKEY, CLUSTER_ID, node, INC, nonce)
 
 
 def test_an_exit_release_decrypts_to_its_node_and_incarnation() -> None:
     """It contains nothing else."""
-    assert seal.open_will(AUTHKEY, CLUSTER_ID, will()) == ("alpha", INC)
+    assert seal.open_exit_release(AUTHKEY, CLUSTER_ID, will()) == ("alpha", INC)
 
 
 def test_the_longest_exit_release_fits_the_guardians_packet() -> None:
     """Its field there has a fixed size."""
     assert len(will(LONGEST)) <= seal.WILL_SIZE_MAX
-    assert seal.open_will(AUTHKEY, CLUSTER_ID, will(LONGEST)) == (LONGEST, INC)
+    assert seal.open_exit_release(AUTHKEY, CLUSTER_ID, will(LONGEST)) == (LONGEST, INC)
 
 
 def test_an_exit_release_has_no_names_in_cleartext() -> None:
@@ -45,7 +45,7 @@ def test_no_byte_of_an_exit_release_can_be_changed() -> None:
             bad = bytearray(good)
             bad[place] ^= change
             with pytest.raises(ProtocolError):
-                seal.open_will(AUTHKEY, CLUSTER_ID, bytes(bad))
+                seal.open_exit_release(AUTHKEY, CLUSTER_ID, bytes(bad))
 
 
 def test_a_truncated_or_padded_exit_release_is_refused() -> None:
@@ -53,17 +53,17 @@ def test_a_truncated_or_padded_exit_release_is_refused() -> None:
     good = will()
     for size in range(len(good)):
         with pytest.raises(ProtocolError):
-            seal.open_will(AUTHKEY, CLUSTER_ID, good[:size])
+            seal.open_exit_release(AUTHKEY, CLUSTER_ID, good[:size])
     for more in (1, 200, 65_000):
         with pytest.raises(ProtocolError):
-            seal.open_will(AUTHKEY, CLUSTER_ID, good + bytes(more))
+            seal.open_exit_release(AUTHKEY, CLUSTER_ID, good + bytes(more))
 
 
 def test_another_cluster_or_key_cannot_decrypt_an_exit_release() -> None:
     """The error names no node, because the header proves nothing."""
     for authkey, cluster_id in ((OTHER_KEY, CLUSTER_ID), (AUTHKEY, bytes(32))):
         with pytest.raises(ProtocolError, match="another key") as caught:
-            seal.open_will(authkey, cluster_id, will())
+            seal.open_exit_release(authkey, cluster_id, will())
         assert caught.value.peer == seal.UNKNOWN
 
 
@@ -89,16 +89,16 @@ LIVING = Release(Tenure("alpha", INC, 7), 0, None, gone=True, was_on=True)
 def test_a_member_cannot_seal_anything_but_its_own_release(datagram: bytes, words: str) -> None:
     """The right key alone does not make a datagram an exit release."""
     with pytest.raises(ProtocolError, match=words):
-        seal.open_will(AUTHKEY, CLUSTER_ID, datagram)
+        seal.open_exit_release(AUTHKEY, CLUSTER_ID, datagram)
 
 
 def test_version_and_key_id_are_read_from_the_header() -> None:
     """So keys can be replaced node by node later."""
-    rotated = seal.seal_will(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE, key_id=3)
+    rotated = seal.seal_exit_release(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE, key_id=3)
     assert rotated[:2] == bytes([seal.WILL_VERSION, 3])
-    assert seal.open_will(AUTHKEY, CLUSTER_ID, rotated) == ("alpha", INC)
+    assert seal.open_exit_release(AUTHKEY, CLUSTER_ID, rotated) == ("alpha", INC)
     with pytest.raises(ProtocolError, match="exit release of version 9; expected 1"):
-        seal.open_will(AUTHKEY, CLUSTER_ID, b"\x09" + rotated[1:])
+        seal.open_exit_release(AUTHKEY, CLUSTER_ID, b"\x09" + rotated[1:])
 
 
 def test_every_derivation_input_changes_the_key() -> None:

@@ -101,14 +101,14 @@ def test_a_round_has_no_names_in_clear_text() -> None:
 
 def test_session_datagrams_and_exit_releases_are_never_confused() -> None:
     """They use the same port, and differ in the first byte."""
-    will = seal.seal_will(AUTHKEY, CLUSTER_ID, "alpha", INC, bytes(12))
+    will = seal.seal_exit_release(AUTHKEY, CLUSTER_ID, "alpha", INC, bytes(12))
     assert is_round(sealed())
     assert not is_round(will)
     assert not is_round(b"")
     with pytest.raises(ProtocolError, match="version 1"):
         read_head(will)
     with pytest.raises(ProtocolError):
-        seal.open_will(AUTHKEY, CLUSTER_ID, sealed())
+        seal.open_exit_release(AUTHKEY, CLUSTER_ID, sealed())
 
 
 @pytest.mark.parametrize("message", [m for m in FULL if type(m) in TWO_WAYS], ids=repr)

@@ -11,7 +11,7 @@ are lost later.
 
 from typing import Final
 
-from watchdog.resources.api import NOT_TOLD, ClusterView
+from watchdog.resources.api import NO_VIEW, ClusterView
 from watchdog.resources.postgresql.rules.actions import Order, Rejoin, StartStandby
 from watchdog.resources.postgresql.rules.record import KeeperRecord
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
@@ -61,7 +61,7 @@ class RecoveryPolicy:
             self._rival_looks = 0
         self._looked_ms = now_ms
         is_stuck = self._is_stuck(server, now_ms, is_led=is_led)
-        if line is None or council == NOT_TOLD or council.epoch or council.paused:
+        if line is None or council == NO_VIEW or council.epoch or council.paused:
             self._alone_ms = None  # it was never a server of this cluster, or it is not our turn
             return None
         if is_led and line.node == council.coordinator:

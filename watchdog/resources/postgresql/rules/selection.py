@@ -7,7 +7,7 @@ planned switchover nobody is asked: the successor has proved that it lacks nothi
 
 from collections.abc import Collection
 
-from watchdog.resources.api import NOT_TOLD
+from watchdog.resources.api import NO_VIEW
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.actions import (
     Detach,
@@ -160,7 +160,7 @@ class Selection:
         view, at = self._view, self._stopped
         server, line = view.server, view.memory.line
         epoch = max(self._last_asked, 0 if line is None else line.epoch)
-        if not server.is_known or (self._promotion.is_abandoned and view.council != NOT_TOLD):
+        if not server.is_known or (self._promotion.is_abandoned and view.council != NO_VIEW):
             return DetachedState(epoch, None)
         place, was_there = (server.system, server.timeline, 0), True
         if server.role is ServerRole.STANDBY:

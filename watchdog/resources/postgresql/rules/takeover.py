@@ -8,7 +8,7 @@ server that is down or cannot follow.
 from collections.abc import Collection
 from typing import Final
 
-from watchdog.resources.api import NOT_TOLD, HandoverProgress
+from watchdog.resources.api import NO_VIEW, HandoverProgress
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.actions import (
     Detach,
@@ -112,7 +112,7 @@ class Takeover:
         """What must be done to the server now; None if nothing."""
         view = self._view
         _, server, memory, council, *_ = view
-        if council == NOT_TOLD:
+        if council == NO_VIEW:
             return None
         # While that primary runs, no standby is eligible, so no node would fence this one.
         is_unkilled = view.now_ms - (self._unkilled_ms or view.now_ms) >= UNKILLED_MS

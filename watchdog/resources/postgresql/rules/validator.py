@@ -8,7 +8,7 @@ voters of quorum weight repeat the claim. So every later claim meets a voter tha
 from collections.abc import Mapping
 from typing import Final
 
-from watchdog.resources.api import NOT_TOLD, ClusterView, HandoverProgress, ResourceReport
+from watchdog.resources.api import NO_VIEW, ClusterView, HandoverProgress, ResourceReport
 from watchdog.resources.postgresql.rules import payload as notes
 from watchdog.resources.postgresql.rules.actions import DetachResult, Order, Promote, Rejoin
 from watchdog.resources.postgresql.rules.choice import Drawback
@@ -355,7 +355,7 @@ class PrimaryValidator:
         promotion = self._takeover.promotion if self._takeover else None
         if (
             promotion
-            and self._council != NOT_TOLD
+            and self._council != NO_VIEW
             and (promotion.is_abandoned or promotion.has_failed)
         ):
             return "PostgreSQL: its promotion did not complete"

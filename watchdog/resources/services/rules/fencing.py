@@ -13,10 +13,10 @@ from watchdog.resources.services.rules.payload import ElectionState, StorageHold
 
 PAUSE_MIN_MS: Final = 1_000
 PAUSE_MAX_MS: Final = 30_000
-TRIES: Final = 3
-BARRED_MS: Final = 600_000
+ATTEMPTS_MAX: Final = 3
+BAN_MS: Final = 600_000
 """After TRIES failures another node is preferred for this long: it may reach the fence device."""
-BARRED_WITH_DATABASE_MS: Final = 30_000
+BAN_WITH_DATABASE_MS: Final = 30_000
 """Shorter, because with PostgreSQL the node steps down without knowing that another is eligible."""
 
 
@@ -32,76 +32,78 @@ class Fencing:
         holders: Mapping[str, StorageHolder],
         everywhere: Collection[str],
         *,
-        is_used: bool,
+        is_enabled: bool,
         has_database: bool,
     ) -> None:
-        self._barred_ms = BARRED_WITH_DATABASE_MS if has_database else BARRED_MS
-        self.holders = dict(holders) if is_used else {}
+        self._ban_ms = BAN_WITH_DATABASE_MS if has_database else BAN_MS
+        self.holders = dict(holders) if is_enabled else {}
         self.stored = 0
         self.target: tuple[str, int] | None = None
         """The machine that must be fenced now, with its epoch."""
         self.waiting = ""
         """Why no service may start; "" if they may."""
         self.failure = ""
-        self.barred = ""
+        self.banned = ""
         """The failure because of which another node is preferred; "" if there is none."""
-        self._barred_until_ms = 0
+        self._banned_until_ms = 0
         self._failed: tuple[str, int] | None = None
         self._failures = 0
         self._me = me
         self._everywhere = everywhere
-        self._is_used = is_used
+        self._is_enabled = is_enabled
         self._cleared = 0
         self._informed = 0
         self._on_disk: list[tuple[str, int]] = []
-        self._again_ms = 0
+        self._retry_ms = 0
         self._pause_ms = PAUSE_MIN_MS
         self.saved(self.holders)
 
     def saved(self, holders: Mapping[str, StorageHolder]) -> None:
         """These are on the disk."""
         self.stored = max((holder.epoch for holder in holders.values()), default=0)
-        self._on_disk = _not_over(holders)
+        self._on_disk = _unreleased(holders)
 
     @property
-    def heading(self) -> str:
+    def payload_prefix(self) -> str:
         """The first words of the payload. A node process of 0.2.0 parses the epoch in them."""
-        epoch = self._informed if self._on_disk == _not_over(self.holders) else 0
-        return f"{self._digest} {epoch} " if self._is_used else ""
+        epoch = self._informed if self._on_disk == _unreleased(self.holders) else 0
+        return f"{self._digest} {epoch} " if self._is_enabled else ""
 
     def record(self, epoch: int) -> str | None:
         """Return `ResourceReport.record`: None unless the disk has every holder up to `epoch`."""
-        if not self._is_used:
+        if not self._is_enabled:
             return ""
-        is_complete = self._informed == epoch and self._on_disk == _not_over(self.holders)
+        is_complete = self._informed == epoch and self._on_disk == _unreleased(self.holders)
         return self._digest if is_complete else None
 
     @property
     def _digest(self) -> str:
         return f"holders {hashlib.sha256(repr(self._on_disk).encode()).hexdigest()[:16]}"
 
-    def look(
-        self, facts: ElectionState, silent: Collection[str], now: int, *, is_holding: bool
+    def decide(
+        self, election: ElectionState, silent: Collection[str], now: int, *, has_active: bool
     ) -> None:
         """Decide. `silent`: reachable nodes whose runner was waited for in vain."""
-        if not self._is_used:
+        if not self._is_enabled:
             return
-        for peer in facts.peers:
-            for name, holder in peer.note.holders.items() if peer.note else ():
-                self._learn(name, holder)
+        for peer in election.peers:
+            for name, holder in peer.payload.holders.items() if peer.payload else ():
+                self._merge(name, holder)
         for name, holder in self.holders.items():
-            has_stopped = name == self._me and not facts.epoch and not is_holding and facts.is_off
-            if has_stopped or holder.epoch == facts.released:
-                self._learn(name, StorageHolder(holder.epoch, is_over=True))
-        if self._failed not in _not_over(self.holders) or now >= self._barred_until_ms:
-            self.barred = ""
+            has_stopped = (
+                name == self._me and not election.epoch and not has_active and election.is_off
+            )
+            if has_stopped or holder.epoch == election.released:
+                self._merge(name, StorageHolder(holder.epoch, is_over=True))
+        if self._failed not in _unreleased(self.holders) or now >= self._banned_until_ms:
+            self.banned = ""
         self.waiting = ""
-        if facts.epoch and facts.epoch != self._cleared:
-            self._learn(self._me, StorageHolder(facts.epoch))
-            self.waiting = self._obstacle(facts, silent, now)
+        if election.epoch and election.epoch != self._cleared:
+            self._merge(self._me, StorageHolder(election.epoch))
+            self.waiting = self._start_blocker(election, silent, now)
         if not self.waiting:
-            self._cleared, self.target, self.failure = facts.epoch, None, ""
-            self._again_ms, self._pause_ms, self._failures = 0, PAUSE_MIN_MS, 0
+            self._cleared, self.target, self.failure = election.epoch, None, ""
+            self._retry_ms, self._pause_ms, self._failures = 0, PAUSE_MIN_MS, 0
 
     def ended(self, failure: str, now: int) -> None:
         """The fence program has ended. `failure` is "" if it has succeeded."""
@@ -109,73 +111,77 @@ class Fencing:
         (machine, epoch), self.target = self.target, None
         self.failure = failure and f"{_name_of(machine)} could not be fenced: {failure}"
         if failure:
-            self._again_ms = now + self._pause_ms
+            self._retry_ms = now + self._pause_ms
             self._pause_ms = min(2 * self._pause_ms, PAUSE_MAX_MS)
             self._failed, self._failures = (machine, epoch), self._failures + 1
-            if self._failures >= TRIES:
-                self.barred, self._barred_until_ms = self.failure, now + self._barred_ms
+            if self._failures >= ATTEMPTS_MAX:
+                self.banned, self._banned_until_ms = self.failure, now + self._ban_ms
         else:
-            self._learn(machine, StorageHolder(epoch, is_over=True))
+            self._merge(machine, StorageHolder(epoch, is_over=True))
 
-    def confirm(self, name: str, facts: ElectionState) -> str:
+    def confirm(self, name: str, election: ElectionState) -> str:
         """An operator says that this node is off. Returns why that is refused, or ""."""
-        found = [one for one in _not_over(self.holders) if _name_of(one[0]) == name]
-        gone = [one for one in found if not self._is_reachable(one[0], facts)]
+        found = [one for one in _unreleased(self.holders) if _name_of(one[0]) == name]
+        gone = [one for one in found if not self._is_reachable(one[0], election)]
         for machine, epoch in gone:
-            self._learn(machine, StorageHolder(epoch, is_over=True))
+            self._merge(machine, StorageHolder(epoch, is_over=True))
         if gone:
             return ""
-        if name == _name_of(self._me) or any(peer.name == name for peer in facts.peers):
+        if name == _name_of(self._me) or any(peer.name == name for peer in election.peers):
             return f"{name} is reachable, so it is not off; switch it off first"
         return f"no service waits until {name} is fenced; see `quorumdog status`"
 
-    def _learn(self, machine: str, holder: StorageHolder) -> None:
+    def _merge(self, machine: str, holder: StorageHolder) -> None:
         self.holders[machine] = max(holder, self.holders.get(machine, holder))
 
-    def _is_replaced(self, machine: str, facts: ElectionState) -> bool:
+    def _is_replaced(self, machine: str, election: ElectionState) -> bool:
         """True if a member at another address has its name now."""
         name, _, address = machine.partition("@")
         if name == _name_of(self._me):
             return machine != self._me
-        for peer in facts.peers:
-            if peer.name == name and peer.note:
-                return machine != peer.note.machine
-        return facts.servers.get(name, address) != address
+        for peer in election.peers:
+            if peer.name == name and peer.payload:
+                return machine != peer.payload.machine
+        return election.servers.get(name, address) != address
 
-    def _is_reachable(self, machine: str, facts: ElectionState) -> bool:
-        names = {_name_of(self._me), *(peer.name for peer in facts.peers)}
-        return _name_of(machine) in names and not self._is_replaced(machine, facts)
+    def _is_reachable(self, machine: str, election: ElectionState) -> bool:
+        names = {_name_of(self._me), *(peer.name for peer in election.peers)}
+        return _name_of(machine) in names and not self._is_replaced(machine, election)
 
-    def _obstacle(self, facts: ElectionState, silent: Collection[str], now: int) -> str:
-        notes = {peer.name: peer.note for peer in facts.peers}
-        agreed = {name for name, note in notes.items() if note and note.stored == facts.epoch}
-        if self.stored != facts.epoch or not facts.is_quorum(agreed):
+    def _start_blocker(self, election: ElectionState, silent: Collection[str], now: int) -> str:
+        payloads = {peer.name: peer.payload for peer in election.peers}
+        agreed = {
+            name
+            for name, payload in payloads.items()
+            if payload and payload.stored == election.epoch
+        }
+        if self.stored != election.epoch or not election.is_quorum(agreed):
             return "waiting until a quorum has stored that this node runs the services"
-        self._informed = facts.epoch
-        for machine, epoch in _not_over(self.holders):
-            if machine == self._me or epoch > facts.epoch:
+        self._informed = election.epoch
+        for machine, epoch in _unreleased(self.holders):
+            if machine == self._me or epoch > election.epoch:
                 continue
             name, _, address = machine.partition("@")
-            note = notes.get(name)
-            is_stuck = note and (
-                note.is_stuck
+            payload = payloads.get(name)
+            is_stuck = payload and (
+                payload.is_stuck
                 or any(
                     row.state == "stop_failed"
-                    for service, row in note.rows.items()
+                    for service, row in payload.rows.items()
                     if service not in self._everywhere
                 )
             )
-            if self._is_reachable(machine, facts) and name not in silent and not is_stuck:
+            if self._is_reachable(machine, election) and name not in silent and not is_stuck:
                 return f"waiting until {name} has stopped its services"
-            by_hand = f"if you know that it is off: quorumdog service fenced {name}"
-            is_replaced = self._is_replaced(machine, facts)
-            if is_replaced or facts.in_file.get(name) != address:
+            remedy = f"if you know that it is off: quorumdog service fenced {name}"
+            is_replaced = self._is_replaced(machine, election)
+            if is_replaced or election.configured.get(name) != address:
                 self.target = None
                 why = "was replaced" if is_replaced else "is not in the coordinator's file"
-                return f"{name} at {address} cannot be fenced, because it {why}; {by_hand}"
-            if self.target is None and now >= self._again_ms:
+                return f"{name} at {address} cannot be fenced, because it {why}; {remedy}"
+            if self.target is None and now >= self._retry_ms:
                 self.target = (machine, epoch)
-            return f"waiting until {name} is fenced, because it went without a RELEASE; {by_hand}"
+            return f"waiting until {name} is fenced, because it went without a RELEASE; {remedy}"
         return ""
 
 
@@ -183,5 +189,5 @@ def _name_of(machine: str) -> str:
     return machine.partition("@")[0]
 
 
-def _not_over(holders: Mapping[str, StorageHolder]) -> list[tuple[str, int]]:
+def _unreleased(holders: Mapping[str, StorageHolder]) -> list[tuple[str, int]]:
     return sorted((machine, one.epoch) for machine, one in holders.items() if not one.is_over)

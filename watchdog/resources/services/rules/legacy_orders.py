@@ -29,11 +29,11 @@ def orders_of(entries: Iterable[MaintenanceEntry]) -> dict[str, LegacyOrder]:
     }
 
 
-def witness_warning(facts: ElectionState, me: str) -> str:
+def witness_warning(election: ElectionState, me: str) -> str:
     """Return a warning if a quorum could form without a new command because of an old witness."""
-    storing = {peer.name for peer in facts.peers if not peer.is_witness or peer.has_store}
-    absent = ", ".join(sorted(facts.servers.keys() - storing - {me}))
-    if not absent or facts.is_quorum(storing):
+    storing = {peer.name for peer in election.peers if not peer.is_witness or peer.has_store}
+    absent = ", ".join(sorted(election.servers.keys() - storing - {me}))
+    if not absent or election.is_quorum(storing):
         return ""
     return (
         f"; warning: the command has not reached {absent}, and a witness stores it only if it and "

@@ -26,12 +26,12 @@ class OperatorCommands:
     """The latest commands for this node's services. Each restart and reset is executed once."""
 
     def __init__(
-        self, me: str, lives: Mapping[str, ServiceState], stored: Iterable[MaintenanceEntry]
+        self, me: str, services: Mapping[str, ServiceState], stored: Iterable[MaintenanceEntry]
     ) -> None:
         self._me = me
-        self._lives = lives
+        self._lives = services
         self.known: dict[Subject, MaintenanceEntry] = {
-            subject_of(entry): entry for entry in stored if entry.node in lives
+            subject_of(entry): entry for entry in stored if entry.node in services
         }
         self.latest: tuple[MaintenanceEntry, ...] = ()
         """The last command that was given on this node, if any."""
@@ -41,25 +41,25 @@ class OperatorCommands:
         entry = self.known.get((STOP, name))
         return None if entry is None or has_ended(entry) else entry
 
-    def give(self, entry: MaintenanceEntry) -> None:
+    def issue(self, entry: MaintenanceEntry) -> None:
         """Add a new command. It wins even if an earlier one came from a clock that is ahead."""
         if earlier := self.known.get(subject_of(entry)):
             entry = entry._replace(stamp=max(entry.stamp, earlier.stamp + 1))
         by, reason = cut(entry.by, BY_SIZE_MAX), cut(entry.reason, REASON_SIZE_MAX)
         self.latest = (entry._replace(by=by, reason=reason),)
-        self.learn(self.latest)
+        self.merge(self.latest)
 
-    def learn(self, entries: Iterable[MaintenanceEntry]) -> None:
+    def merge(self, entries: Iterable[MaintenanceEntry]) -> None:
         """Merge entries, and execute the restarts and resets that are new."""
         for entry in entries:
-            life = self._lives.get(entry.node or "") if entry.kind in SERVICE_KINDS else None
-            if life is None or not supersedes(entry, self.known.get(subject_of(entry))):
+            service = self._lives.get(entry.node or "") if entry.kind in SERVICE_KINDS else None
+            if service is None or not supersedes(entry, self.known.get(subject_of(entry))):
                 continue
             self.known[subject_of(entry)] = entry
             if entry.kind == RESET:
-                life.reset()
+                service.reset()
             elif entry.kind == RESTART and entry.author == self._me:
-                life.must_restart = life.shown not in ("stopped", "unknown")
+                service.must_restart = service.reported_state not in ("stopped", "unknown")
 
     def missing_from(self, store: Iterable[MaintenanceEntry]) -> list[MaintenanceEntry]:
         """Return the commands that the node process has yet to add to its store."""

@@ -72,9 +72,9 @@ class RunnerPeer(NamedTuple):
     """Another member that is reachable."""
 
     name: str
-    note: ServicesPayload | None
+    payload: ServicesPayload | None
     """None: no runner reports there."""
-    is_fit: bool = True
+    is_eligible: bool = True
     is_witness: bool = False
     has_store: bool = False
     """Its node process and ours both keep service commands in their store."""
@@ -106,7 +106,7 @@ class ElectionState(NamedTuple):
     """The service commands in the store of the node process."""
     servers: Mapping[str, str] = {}
     """The addresses of the members, without witnesses."""
-    in_file: Mapping[str, str] = {}
+    configured: Mapping[str, str] = {}
     """The same by the configuration file, which only root can write."""
 
     def is_quorum(self, names: Collection[str]) -> bool:
@@ -114,7 +114,7 @@ class ElectionState(NamedTuple):
         return self.voters.has_quorum({self.me, *names})
 
 
-def facts_of(me: str, view: ClusterView) -> ElectionState:
+def election_state_of(me: str, view: ClusterView) -> ElectionState:
     """Parse the peers' payloads, and return what the planner needs of `view`."""
     stores = dict(view.stores)
     peers = tuple(
@@ -151,14 +151,17 @@ def read(text: str) -> ServicesPayload | None:
         if not all(map(is_machine, found["holders"])):
             return None
         return ServicesPayload(
-            {name: ServiceRow(*_like(ServiceRow(), row)) for name, row in found["rows"].items()},
+            {
+                name: ServiceRow(*_checked_row(ServiceRow(), row))
+                for name, row in found["rows"].items()
+            },
             {name: _command(row) for name, row in found["orders"].items()},
             {
-                name: StorageHolder(*_like(StorageHolder(), row))
+                name: StorageHolder(*_checked_row(StorageHolder(), row))
                 for name, row in found["holders"].items()
             },
-            *_like((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
-            *_like(("", False), [found["machine"], found.get("is_stuck", False)]),
+            *_checked_row((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
+            *_checked_row(("", False), [found["machine"], found.get("is_stuck", False)]),
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None
@@ -166,11 +169,11 @@ def read(text: str) -> ServicesPayload | None:
 
 def _command(row: list[Any]) -> LegacyOrder:
     """Limit the texts: every runner stores the command in a slot of fixed size."""
-    stamp, *texts = _like(LegacyOrder(), row)
+    stamp, *texts = _checked_row(LegacyOrder(), row)
     return LegacyOrder(stamp, *map(cut, texts))
 
 
-def _like(sample: tuple[object, ...], row: list[Any]) -> list[Any]:
+def _checked_row(sample: tuple[object, ...], row: list[Any]) -> list[Any]:
     known = row[: len(sample)]
     if [type(item) for item in known] != [type(item) for item in sample]:
         raise TypeError(row)

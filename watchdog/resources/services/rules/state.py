@@ -13,13 +13,13 @@ from watchdog.timing.restart_budget import RestartBudget
 
 State = Literal["unknown", "stopped", "running", "promoted", "failed", "stop_failed"]
 Verb = Literal["monitor", "start", "stop", "promote", "demote", "follow"]
-DURING: Final = {
+TRANSITIONS: Final = {
     "start": "starting",
     "stop": "stopping",
     "promote": "promoting",
     "demote": "demoting",
 }
-AGAIN_MS: Final = 5_000
+RETRY_MS: Final = 5_000
 """Pause before a failed stop is repeated."""
 FIRST_PAUSE_MS: Final = 10_000
 """Pause after too many restarts, if no other node can take over. It doubles."""
@@ -36,7 +36,7 @@ class AgentJob:
     monitor: MonitorPlan | None = None
     leader: str = ""
     """For `follow`: the node on which the service is promoted."""
-    question: str = ""
+    probe_request: str = ""
     """The question of the coordinator that was open when it began."""
 
 
@@ -52,20 +52,20 @@ class ServiceState:
         self.starts = 0
         self.fail_count = 0
         self.why = ""
-        self.question = self.answer = ""
+        self.probe_request = self.confirmed_probe = ""
         self.followed = ""
         self.must_restart = False
-        self.is_left_alone = False
+        self.is_unmanaged = False
         """It has failed during a pause."""
         self.stray_ms: int | None = None
         """When it was found to run here without permission."""
-        self.barred_until_ms = 0
+        self.banned_until_ms = 0
         """Until then another node is preferred."""
         self.retry_ms = 0
         """Until then it is not started here."""
-        self.again_ms = 0
+        self.repeat_ms = 0
         self._restarts = RestartBudget[int](plan.restarts, plan.restart_within_ms, operator.sub)
-        self._bars = 0
+        self._bans = 0
         self._up_ms = 0
         self._due = dict.fromkeys(plan.monitors, 0)
 
@@ -82,45 +82,45 @@ class ServiceState:
     @property
     def is_complete(self) -> bool:
         """True if it is as the coordinator needs it."""
-        return self.shown == ("promoted" if self.plan.where == "promoted" else "running")
+        return self.reported_state == ("promoted" if self.plan.where == "promoted" else "running")
 
     @property
-    def is_held(self) -> bool:
+    def is_active(self) -> bool:
         """True unless it is certain that another node may start or promote it."""
         if self.plan.where == "promoted":
-            return self.shown not in ("stopped", "starting", "running")
-        return self.is_exclusive and self.shown != "stopped"
+            return self.reported_state not in ("stopped", "starting", "running")
+        return self.is_exclusive and self.reported_state != "stopped"
 
     @property
     def is_changing(self) -> bool:
         """True during a start, stop, promotion or demotion."""
-        return self.job is not None and self.job.verb in DURING
+        return self.job is not None and self.job.verb in TRANSITIONS
 
     @property
-    def shown(self) -> str:
+    def reported_state(self) -> str:
         """Its state for the other nodes and for operators."""
         if self.job is None or self.state == "stop_failed":
             return self.state
-        return DURING.get(self.job.verb, self.state)
+        return TRANSITIONS.get(self.job.verb, self.state)
 
     @property
     def next_monitor(self) -> tuple[int, MonitorPlan]:
         """When which monitor is due."""
         return min((due, monitor) for monitor, due in self._due.items())
 
-    def hurry(self) -> None:
+    def monitor_now(self) -> None:
         """Monitor it now."""
         self._due[self.plan.monitors[0]] = 0
 
     def interrupt(self) -> None:
         """Cancel its action. Only a stop gives it a known state again."""
-        self.job, self.is_left_alone, self.epoch = None, False, 0
+        self.job, self.is_unmanaged, self.epoch = None, False, 0
         if self.state != "stop_failed":
             self.state = "failed"
 
     def reset(self) -> None:
         """Forget its failures."""
-        self.fail_count = self._bars = self.barred_until_ms = self.retry_ms = self.again_ms = 0
+        self.fail_count = self._bans = self.banned_until_ms = self.retry_ms = self.repeat_ms = 0
         self._restarts.spent, self.stray_ms = [], None
         if self.state != "stop_failed":
             self.why = ""
@@ -131,60 +131,60 @@ class ServiceState:
         assert job is not None, "the end of no job"
         if job.verb == "follow":
             if state == "failed":
-                self.followed, self.again_ms = "", now + AGAIN_MS
+                self.followed, self.repeat_ms = "", now + RETRY_MS
             return
         if job.monitor is not None:
             self._due[job.monitor] = now + job.monitor.every_ms
             self._monitored(state, why, now, is_paused=is_paused)
         elif job.verb in ("start", "promote"):
-            self._raised(job, state, why, now)
+            self._on_started(job, state, why, now)
         else:
             self.state, self.followed = state, ""
             self.must_restart &= state != "stopped"
             if state in ("failed", "stop_failed"):
-                self.why, self.again_ms = why, now + AGAIN_MS
-        if not self.is_held:
-            self.epoch, self.answer = 0, job.question
+                self.why, self.repeat_ms = why, now + RETRY_MS
+        if not self.is_active:
+            self.epoch, self.confirmed_probe = 0, job.probe_request
 
     def died(self, why: str, now: int, *, is_paused: bool) -> None:
         """It has failed while it should run."""
-        self.job, self.state, self.why, self.is_left_alone = None, "failed", why, is_paused
+        self.job, self.state, self.why, self.is_unmanaged = None, "failed", why, is_paused
         if is_paused:
             return
         self.fail_count += 1
         if not self._restarts.spend(now):
-            self._bar(now, min(FIRST_PAUSE_MS, self.plan.failed_for_ms))
+            self._ban(now, min(FIRST_PAUSE_MS, self.plan.failed_for_ms))
 
     def _monitored(self, state: State, why: str, now: int, *, is_paused: bool) -> None:
         if self.is_up and state not in (self.state, "promoted"):
             self.died(why, now, is_paused=is_paused)
             return
         if self.is_complete and now - self._up_ms >= self.plan.restart_within_ms:
-            self._bars = 0
+            self._bans = 0
         is_first, self.state = self.state == "unknown", state
         if is_first:
             self._up_ms = now
         if self.epoch and state == "stopped":
             self.state = "failed"  # the start of an earlier runner may still be in progress
-        if self.is_up and self.is_held and not self.epoch:
+        if self.is_up and self.is_active and not self.epoch:
             self.stray_ms = now
 
-    def _raised(self, job: AgentJob, state: State, why: str, now: int) -> None:
+    def _on_started(self, job: AgentJob, state: State, why: str, now: int) -> None:
         self.state = state
         if state == "failed":
             self.fail_count += 1
             self.why = why
-            self._bar(now, self.plan.failed_for_ms)
+            self._ban(now, self.plan.failed_for_ms)
             return
         self.starts += job.verb == "start"
-        self._up_ms, self.again_ms = now, 0
+        self._up_ms, self.repeat_ms = now, 0
         self._due = {monitor: now + monitor.every_ms for monitor in self._due}
         if self.is_complete:
-            self.barred_until_ms = 0
+            self.banned_until_ms = 0
 
-    def _bar(self, now: int, pause_ms: int) -> None:
-        doublings = min(self._bars, DOUBLINGS_MAX)
-        self.barred_until_ms = now + (self.plan.failed_for_ms << doublings)
+    def _ban(self, now: int, pause_ms: int) -> None:
+        doublings = min(self._bans, DOUBLINGS_MAX)
+        self.banned_until_ms = now + (self.plan.failed_for_ms << doublings)
         self.retry_ms = now + (pause_ms << doublings)
-        self._bars += 1
+        self._bans += 1
         self._restarts.spent = []

@@ -14,26 +14,26 @@ STRAY_MS: Final = 60_000
 WAITING_SIZE_MAX: Final = 300
 
 
-def note_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
+def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     """The note of this node. `boot_ms`: the wall clock at which BOOTTIME was 0."""
     rows = {
         name: ServiceRow(
-            life.shown,
-            life.fail_count,
-            life.starts,
-            cut(life.why),
-            boot_ms + until if (until := _barred_until(planner, life)) > planner.now else 0,
-            life.question if planner.facts.epoch else "",
-            "" if life.is_held else life.answer,
+            service.reported_state,
+            service.fail_count,
+            service.starts,
+            cut(service.why),
+            boot_ms + until if (until := _banned_until(planner, service)) > planner.now else 0,
+            service.probe_request if planner.election.epoch else "",
+            "" if service.is_active else service.confirmed_probe,
         )
-        for name, life in planner.lives.items()
+        for name, service in planner.services.items()
     }
     return ServicesPayload(
         rows,
-        orders_of(planner.orders.known.values()),
+        orders_of(planner.commands.known.values()),
         dict(planner.fencing.holders),
         planner.fencing.stored,
-        bool(planner.barred or planner.fencing.barred),
+        bool(planner.banned or planner.fencing.banned),
         cut(planner.waiting, WAITING_SIZE_MAX),
         planner.machine,
         planner.is_stuck,
@@ -47,36 +47,42 @@ def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) 
         ineligible=planner.ineligible,
         unsuitable=planner.unsuitable,
         ready_epoch=view.epoch,
-        completed_epoch=0 if fencing.waiting else planner.facts.epoch,
+        completed_epoch=0 if fencing.waiting else planner.election.epoch,
         handover=HandoverProgress(
             needed=bool(planner.needed),
             done=view.preparation if planner.has_stopped else 0,
             successor=view.successor if view.successor in view.fit else "",
         ),
-        payload=fencing.heading + own.text,
+        payload=fencing.payload_prefix + own.text,
         record=fencing.record(view.epoch),
     )
 
 
-def _barred_until(planner: ServicePlanner, life: ServiceState) -> int:
+def _banned_until(planner: ServicePlanner, service: ServiceState) -> int:
     """Where the service should run now, the next try counts."""
-    return life.retry_ms if planner.facts.epoch or not life.is_exclusive else life.barred_until_ms
+    return (
+        service.retry_ms
+        if planner.election.epoch or not service.is_exclusive
+        else service.banned_until_ms
+    )
 
 
 def alarms_of(planner: ServicePlanner) -> dict[str, str]:
     """The alarms of this node, each for the first service that has it."""
     found = {"FENCE_FAILED": planner.fencing.failure} if planner.fencing.failure else {}
-    for name, life in reversed(planner.lives.items()):
-        if life.state == "stop_failed":
-            found["SERVICE_STOP_FAILED"] = f"{name} may still run here; end it by hand: {life.why}"
-        if life.is_left_alone:
-            found["SERVICE_FAILED"] = f"{name} has failed during the pause: {life.why}"
-        elif planner.now < life.barred_until_ms:
+    for name, service in reversed(planner.services.items()):
+        if service.state == "stop_failed":
+            found["SERVICE_STOP_FAILED"] = (
+                f"{name} may still run here; end it by hand: {service.why}"
+            )
+        if service.is_unmanaged:
+            found["SERVICE_FAILED"] = f"{name} has failed during the pause: {service.why}"
+        elif planner.now < service.banned_until_ms:
             found["SERVICE_FAILED"] = (
-                f"{name} has failed here (fail count {life.fail_count}): {life.why}; "
+                f"{name} has failed here (fail count {service.fail_count}): {service.why}; "
                 f"after the repair: quorumdog service reset {name}"
             )
-        if life.stray_ms is not None and planner.now - life.stray_ms < STRAY_MS:
+        if service.stray_ms is not None and planner.now - service.stray_ms < STRAY_MS:
             found["SERVICE_STRAY"] = (
                 f"{name} was active here, but quorumdog had not started it, and so ends it; "
                 f"make sure that nothing else starts it, also at boot"
@@ -91,32 +97,36 @@ def status_of(
     local: Mapping[str, Mapping[str, object]],
 ) -> dict[str, Any]:
     """`services` of `status`. `local`: more fields for each service of this node."""
-    notes = {planner.me: own} | {x.name: x.note for x in planner.facts.peers if x.note}
-    leader = planner.facts.coordinator or ""
+    payloads = {planner.me: own} | {x.name: x.payload for x in planner.election.peers if x.payload}
+    leader = planner.election.coordinator or ""
     listed = []
-    for name, life in planner.lives.items():
-        rows = {node: notes[node].rows[name] for node in sorted(notes) if name in notes[node].rows}
-        row = rows.get(leader if life.is_exclusive else planner.me)
+    for name, service in planner.services.items():
+        rows = {
+            node: payloads[node].rows[name]
+            for node in sorted(payloads)
+            if name in payloads[node].rows
+        }
+        row = rows.get(leader if service.is_exclusive else planner.me)
         state = row.state if row else "unknown"
-        is_placed = life.is_exclusive and state not in ("stopped", "unknown")
-        stop = planner.orders.stop_of(name)
+        is_placed = service.is_exclusive and state not in ("stopped", "unknown")
+        stop = planner.commands.stop_of(name)
         listed.append(
             {
                 "name": name,
-                "agent": life.plan.agent,
-                "where": life.plan.where,
+                "agent": service.plan.agent,
+                "where": service.plan.where,
                 "state": state,
                 "node": leader if is_placed else None,
                 "fail_count": sum(one.fail_count for one in rows.values()),
                 "stopped": stop and {"by": stop.by, "reason": stop.reason, "since_ms": stop.stamp},
                 **local.get(name, {}),
-                "nodes": {node: _shown(one, wall_ms) for node, one in rows.items()},
+                "nodes": {node: _row_status(one, wall_ms) for node, one in rows.items()},
             }
         )
-    return {"waiting": notes.get(leader, ServicesPayload()).waiting, "list": listed}
+    return {"waiting": payloads.get(leader, ServicesPayload()).waiting, "list": listed}
 
 
-def _shown(row: ServiceRow, wall_ms: int) -> dict[str, object]:
+def _row_status(row: ServiceRow, wall_ms: int) -> dict[str, object]:
     left_s = max(1, (row.barred_until_ms - wall_ms) // 1000) if row.barred_until_ms else None
     return {
         "state": row.state,

@@ -9,19 +9,19 @@ from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentContext
 
 
-def script(folder, text) -> str:
+def script(directory, text) -> str:
     """Write a shell script, and return its path."""
-    file = folder / "agent"
-    file.write_text(f"#!/bin/sh\ncd {folder}\n{text}\n")
+    file = directory / "agent"
+    file.write_text(f"#!/bin/sh\ncd {directory}\n{text}\n")
     file.chmod(0o755)
     return str(file)
 
 
-def agent_of(folder, text, kind="ocf", **options) -> Agent:
+def agent_of(directory, text, kind="ocf", **options) -> Agent:
     """Return an agent on the node alpha."""
-    service = ServicePlan("app", "app", kind, script(folder, text), **options)
+    service = ServicePlan("app", "app", kind, script(directory, text), **options)
     return Agent(
-        service, AgentContext("alpha", {"alpha": "10.0.0.1", "beta": "10.0.0.2"}, str(folder))
+        service, AgentContext("alpha", {"alpha": "10.0.0.1", "beta": "10.0.0.2"}, str(directory))
     )
 
 

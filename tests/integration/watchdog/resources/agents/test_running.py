@@ -16,14 +16,14 @@ def shell(line, timeout_ms=60_000, cgroup=""):
 
 def test_of_100_mb_only_the_beginning_and_the_end_are_kept() -> None:
     """The reason of a failure is at the end."""
-    ended = shell("head -c 100000000 /dev/zero; echo the end; exit 4")
-    assert (ended.code, len(ended.output)) == (4, HEAD_MAX + TAIL_MAX)
-    assert ended.output.endswith("the end\n")
+    exited = shell("head -c 100000000 /dev/zero; echo the end; exit 4")
+    assert (exited.code, len(exited.output)) == (4, HEAD_MAX + TAIL_MAX)
+    assert exited.output.endswith("the end\n")
 
 
 def test_endless_output_does_not_delay_the_timeout() -> None:
     """The reader must give the timer its turn."""
-    assert shell("yes", 100).fault == "timed out after 100ms"
+    assert shell("yes", 100).error == "timed out after 100ms"
 
 
 def test_a_cancelled_call_is_killed_with_its_children(tmp_path) -> None:
@@ -52,5 +52,5 @@ def test_a_daemon_can_write_after_its_caller_has_ended(tmp_path) -> None:
 
 def test_nothing_runs_outside_of_its_cgroup(tmp_path) -> None:
     """It could not be killed there."""
-    assert "in the cgroup" in shell(f"touch {tmp_path}/ran", cgroup=f"{tmp_path}/none").fault
+    assert "in the cgroup" in shell(f"touch {tmp_path}/ran", cgroup=f"{tmp_path}/none").error
     assert not (tmp_path / "ran").exists()

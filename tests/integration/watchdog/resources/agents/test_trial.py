@@ -26,7 +26,7 @@ def test_the_step_that_breaks_a_convention_is_named(right, wrong, titles, tmp_pa
     steps = []
     agent = agent_of(tmp_path, GOOD.replace(right, wrong), "program")
     asyncio.run(AgentTrial(agent, steps.append).run())
-    assert [step.title for step in steps if step.breach] == titles
+    assert [step.title for step in steps if step.violation] == titles
     assert not (tmp_path / "on").exists()
 
 

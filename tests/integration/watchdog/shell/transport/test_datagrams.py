@@ -31,7 +31,7 @@ BEACON = Beacon(1, Tenure("beta", INC, 1), 1, Instant(1, 1), 1200, b"d" * 32, 1)
 
 def will(node: str = "beta", authkey: Secret = AUTHKEY, inc: bytes = INC) -> bytes:
     """Return the encrypted exit release of `node`."""
-    return seal.seal_will(authkey.reveal(), CLUSTER_ID, node, inc, b"n" * 12)
+    return seal.seal_exit_release(authkey.reveal(), CLUSTER_ID, node, inc, b"n" * 12)
 
 
 class Alpha:

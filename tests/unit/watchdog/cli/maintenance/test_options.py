@@ -114,11 +114,11 @@ def test_a_daemon_of_an_earlier_version_plans_nothing() -> None:
 
 def test_every_order_needs_an_end() -> None:
     """Unless --forever was typed."""
-    assert options.lasting("2h", forever=False) == {"for_ms": 2 * HOUR_MS}
-    assert options.lasting(None, forever=True) == {"forever": True}
+    assert options.duration_fields("2h", forever=False) == {"for_ms": 2 * HOUR_MS}
+    assert options.duration_fields(None, forever=True) == {"forever": True}
     for span, forever in ((None, False), ("2h", True), ("0s", False), ("10000h", False)):
         with pytest.raises(click.UsageError):
-            options.lasting(span, forever=forever)
+            options.duration_fields(span, forever=forever)
 
 
 @pytest.mark.parametrize("reason", ["a\nb", "x" * 10_000, "\x1b[31m"])

@@ -40,8 +40,8 @@ def test_a_failure_is_told_with_the_reason_of_the_agent() -> None:
 def test_secrets_are_hidden() -> None:
     """Agents quote the command that failed."""
     service = replace(OCF, params={"passwd": "one two\nthree"}, secrets=("passwd",))
-    ended = CallExit(1, "ERROR: mount -o password=x1,ro -p one two\nthree", 1)
-    assert result_of(service, "start", ended).text.endswith("mount -o password=***,ro -p ***")
+    exited = CallExit(1, "ERROR: mount -o password=x1,ro -p one two\nthree", 1)
+    assert result_of(service, "start", exited).text.endswith("mount -o password=***,ro -p ***")
 
 
 def test_the_cgroup_of_a_unit_is_known_before_its_start() -> None:

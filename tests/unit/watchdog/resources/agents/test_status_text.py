@@ -11,7 +11,7 @@ def read(answers, script="", mode="auto"):
     """Return the results of one script's answers, each an exit code and a text."""
     reader = StatusText(mode, script)
     ends = [CallExit(code, text, 1) for code, text in answers]
-    return [reader.read(ended, result_of(SCRIPT, "monitor", ended)) for ended in ends]
+    return [reader.read(exited, result_of(SCRIPT, "monitor", exited)) for exited in ends]
 
 
 @pytest.mark.parametrize(

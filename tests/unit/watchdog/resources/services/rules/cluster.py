@@ -41,7 +41,9 @@ class Cluster:
         self.has_database = has_database
         self.services = services or PAIR
         self.has_fence = has_fence
-        self.facts = ElectionState(1, "a", has_vips=True, servers=ADDRESSES, in_file=ADDRESSES)
+        self.election = ElectionState(
+            1, "a", has_vips=True, servers=ADDRESSES, configured=ADDRESSES
+        )
         self.now = 1
         self.real: dict[tuple[str, str], State] = {}
         self.done: list[str] = []
@@ -49,13 +51,13 @@ class Cluster:
         self.hanging: set[str] = set()
         self.coming: set[str] = set()
         self.away: set[str] = set()
-        self.unfit: set[str] = set()
+        self.ineligible: set[str] = set()
         self.stuck: set[str] = set()
         self.silent: set[str] = set()
         self.witnesses: set[str] = set()
         self.stores = {name: Maintenance(name) for name in NAMES}
         """The stores of the node processes. One of version 0.2.0 has none."""
-        self.notes: dict[str, ServicesPayload | None] = dict.fromkeys(NAMES)
+        self.payloads: dict[str, ServicesPayload | None] = dict.fromkeys(NAMES)
         self.nodes: dict[str, ServicePlanner] = {}
         for name in NAMES:
             self.restart(name)
@@ -63,14 +65,14 @@ class Cluster:
     def restart(self, name: str) -> None:
         """A new runner, which finds the file and the cgroups of the old one."""
         old = self.nodes.get(name)
-        lives = [
-            ServiceState(one, old.lives[one.name].epoch if old else 0) for one in self.services
+        services = [
+            ServiceState(one, old.services[one.name].epoch if old else 0) for one in self.services
         ]
-        stored = self.notes[name] or ServicesPayload()
+        stored = self.payloads[name] or ServicesPayload()
         self.nodes[name] = ServicePlanner(
             name,
-            self.facts.servers[name],
-            lives,
+            self.election.servers[name],
+            services,
             stored,
             has_fence=self.has_fence,
             has_database=self.has_database,
@@ -78,8 +80,8 @@ class Cluster:
 
     def elect(self, name: str) -> None:
         """Another epoch begins."""
-        self.facts = self.facts._replace(
-            epoch=self.facts.epoch + 1, coordinator=name, is_leaving=False
+        self.election = self.election._replace(
+            epoch=self.election.epoch + 1, coordinator=name, is_leaving=False
         )
 
     def order(self, node: str, action: str, name: str) -> tuple[bool, str]:
@@ -89,7 +91,7 @@ class Cluster:
     def crash(self, node: str, name: str) -> None:
         """A service dies, and its next monitor is due."""
         self.real[node, name] = "stopped"
-        self.nodes[node].lives[name].hurry()
+        self.nodes[node].services[name].monitor_now()
 
     def settle(self, after_ms: int = 0) -> list[str]:
         """Let time pass and all nodes act. Returns the actions."""
@@ -108,8 +110,8 @@ class Cluster:
         peers = tuple(
             RunnerPeer(
                 other,
-                None if other in self.silent else self.notes[other],
-                is_fit=other not in self.unfit,
+                None if other in self.silent else self.payloads[other],
+                is_eligible=other not in self.ineligible,
                 is_witness=other in self.witnesses,
             )
             for other in NAMES
@@ -117,33 +119,37 @@ class Cluster:
         )
         coming = Weights(dict.fromkeys(self.coming, 1)) if self.coming else None
         voters = Weights(dict.fromkeys(NAMES, 1), coming)
-        facts = self.facts._replace(
+        election = self.election._replace(
             peers=peers, voters=voters, me=name, is_off=name not in self.stuck
         )
-        if name != facts.coordinator:
-            facts = facts._replace(epoch=0, has_vips=False, is_leaving=False)
-        planner.observe(self._replicate(name, facts), self.now)
-        for life in planner.lives.values():
-            self._work(name, life)
+        if name != election.coordinator:
+            election = election._replace(epoch=0, has_vips=False, is_leaving=False)
+        planner.observe(self._replicate(name, election), self.now)
+        for instance in planner.services.values():
+            self._run_job(name, instance)
         planner.decide()
         if f"{name} save" not in self.hanging:
             planner.fencing.saved(planner.fencing.holders)
-        self.notes[name] = payload.read(planner.fencing.heading + summary.note_of(planner, 0).text)
+        self.payloads[name] = payload.read(
+            planner.fencing.payload_prefix + summary.payload_of(planner, 0).text
+        )
 
-    def _replicate(self, name, facts):
+    def _replicate(self, name, election):
         """Do what the node process does: exchange the commands, and add them to the view."""
         if (own := self.stores.get(name)) is None:
-            return facts
-        linked = {x.name: self.stores[x.name] for x in facts.peers if x.name in self.stores}
+            return election
+        linked = {x.name: self.stores[x.name] for x in election.peers if x.name in self.stores}
         received = [entry for store in linked.values() for entry in store.told]
-        for entry in self.nodes[name].orders.missing_from(own.services) + received:
+        for entry in self.nodes[name].commands.missing_from(own.services) + received:
             for store in (own, *linked.values()):
                 store.learn(entry, START)
-        peers = tuple(x._replace(has_store=x.name in linked, is_synced=True) for x in facts.peers)
-        return facts._replace(peers=peers, commands=own.services)
+        peers = tuple(
+            x._replace(has_store=x.name in linked, is_synced=True) for x in election.peers
+        )
+        return election._replace(peers=peers, commands=own.services)
 
-    def _work(self, node: str, life: ServiceState) -> None:
-        job, name = life.job, life.plan.name
+    def _run_job(self, node: str, instance: ServiceState) -> None:
+        job, name = instance.job, instance.plan.name
         if job is None or (line := f"{node} {job.verb} {name}") in self.hanging:
             return
         if job.verb != "monitor":
@@ -155,7 +161,7 @@ class Cluster:
             self.real[node, name] = state
         if job.epoch and job.verb in ("start", "promote") and state != "failed":
             assert [x for x in NAMES if self.real.get((x, name)) == state] == [node], line
-        life.ended(state, "broken", self.now, is_paused=self.facts.is_paused)
+        instance.ended(state, "broken", self.now, is_paused=self.election.is_paused)
 
 
 def running(*services: ServicePlan, **options) -> Cluster:

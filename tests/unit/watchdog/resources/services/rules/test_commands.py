@@ -37,8 +37,10 @@ def test_the_answer_names_a_node_that_could_lead_without_the_order() -> None:
     cluster.settle()
     assert "warning" not in cluster.order("a", "stop", "app")[1]
     witness = RunnerPeer("c", None, is_witness=True)
-    facts = cluster.nodes["a"].facts._replace(peers=(witness,), servers={"a": "::1", "b": "::2"})
-    cluster.nodes["a"].observe(facts, cluster.now)
+    election = cluster.nodes["a"].election._replace(
+        peers=(witness,), servers={"a": "::1", "b": "::2"}
+    )
+    cluster.nodes["a"].observe(election, cluster.now)
     assert "has not reached b, and a witness" in cluster.order("a", "stop", "app")[1]
 
 
@@ -46,9 +48,11 @@ def test_the_answer_waits_for_a_witness_and_has_no_warning():
     cluster = running()
     planner = cluster.nodes["a"]
     witness = RunnerPeer("c", None, is_witness=True, has_store=True)
-    planner.observe(planner.facts._replace(peers=(witness,)), cluster.now)
+    planner.observe(planner.election._replace(peers=(witness,)), cluster.now)
     assert "warning" not in cluster.order("a", "stop", "app")[1]
-    planner.observe(planner.facts._replace(commands=planner.orders.latest), cluster.now)
+    planner.observe(planner.election._replace(commands=planner.commands.latest), cluster.now)
     assert unconfirmed(planner) == ["c"]
-    planner.observe(planner.facts._replace(peers=(witness._replace(is_synced=True),)), cluster.now)
+    planner.observe(
+        planner.election._replace(peers=(witness._replace(is_synced=True),)), cluster.now
+    )
     assert unconfirmed(planner) == []

@@ -53,7 +53,7 @@ def test_a_failed_fence_is_repeated_after_a_pause() -> None:
 def test_a_release_makes_the_fence_unnecessary() -> None:
     """Its guardian has confirmed the stop."""
     cluster = _after_the_loss_of_a()
-    cluster.facts = cluster.facts._replace(released=1)
+    cluster.election = cluster.election._replace(released=1)
     assert cluster.settle() == ["b start data", "b start app"]
 
 
@@ -73,8 +73,8 @@ def test_the_successor_of_a_replaced_holder_is_not_taken_for_it(leader: str, awa
     """It is not fenced, and it cannot say that the old machine has stopped."""
     cluster = _after_the_loss_of_a()
     cluster.settle()
-    cluster.facts = cluster.facts._replace(servers=ADDRESSES | {"a": "::4"})
-    cluster.notes["a"], cluster.away = None, set(away)
+    cluster.election = cluster.election._replace(servers=ADDRESSES | {"a": "::4"})
+    cluster.payloads["a"], cluster.away = None, set(away)
     del cluster.nodes["a"]
     cluster.restart("a")
     cluster.elect(leader)
@@ -87,9 +87,9 @@ def test_the_successor_of_a_replaced_holder_is_not_taken_for_it(leader: str, awa
 def test_only_a_machine_of_the_file_is_fenced() -> None:
     """The notes and the members come from processes that are not root."""
     cluster = _after_the_loss_of_a()
-    cluster.facts = cluster.facts._replace(in_file=ADDRESSES | {"a": "::4"})
+    cluster.election = cluster.election._replace(configured=ADDRESSES | {"a": "::4"})
     assert (cluster.settle(), cluster.nodes["b"].fencing.target) == ([], None)
-    cluster.facts = cluster.facts._replace(in_file=ADDRESSES)
+    cluster.election = cluster.election._replace(configured=ADDRESSES)
     assert (cluster.settle(), cluster.nodes["b"].fencing.target) == ([], ("a@::1", 1))
 
 
@@ -98,11 +98,11 @@ def test_while_the_voters_change_the_next_ones_must_store_the_holder_too() -> No
     cluster = Cluster(has_fence=True)
     cluster.coming, cluster.hanging = {"c"}, {"c save"}
     assert cluster.settle() == []
-    a, b, c = (planner.fencing.heading.split() for planner in cluster.nodes.values())
+    a, b, c = (planner.fencing.payload_prefix.split() for planner in cluster.nodes.values())
     assert (a[1] == b[1], a[1] == c[1], a[2]) == (True, False, "0")
     cluster.hanging = set()
     assert cluster.settle() == ["a start data", "a start app"]
-    assert cluster.nodes["a"].fencing.heading.split() == ["holders", a[1], "1"]
+    assert cluster.nodes["a"].fencing.payload_prefix.split() == ["holders", a[1], "1"]
     assert [cluster.nodes["a"].fencing.record(n) for n in (1, 2)] == [f"holders {a[1]}", None]
 
 

@@ -28,7 +28,7 @@ def test_a_stop_that_a_witness_of_0_2_cannot_pass_on_counts_when_its_node_is_bac
     cluster.away = {"b"}
     cluster.settle()
     assert "warning" in cluster.order("a", "stop", "app")[1]
-    cluster.facts = cluster.facts._replace(is_leaving=True)
+    cluster.election = cluster.election._replace(is_leaving=True)
     assert cluster.settle() == ["a stop app", "a stop data"]
     cluster.away = {"a"}
     cluster.elect("b")

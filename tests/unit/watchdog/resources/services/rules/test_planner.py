@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, running, service
 from watchdog.resources.services.rules.planner import SILENT_MS
-from watchdog.resources.services.rules.state import AGAIN_MS
+from watchdog.resources.services.rules.state import RETRY_MS
 
 RESTART = ["a stop app", "a stop data", "a start data", "a start app"]
 ALL_KINDS = (
@@ -22,12 +22,12 @@ ALL_KINDS = (
 def test_the_vips_come_between_the_early_services_and_the_others() -> None:
     """Each waits for the one before."""
     cluster = Cluster(service("data", before_vip=True), service("app"))
-    cluster.facts = cluster.facts._replace(has_vips=False)
+    cluster.election = cluster.election._replace(has_vips=False)
     cluster.hanging = {"a start data"}
     assert (cluster.settle(), cluster.nodes["a"].wants_vips) == ([], False)
     cluster.hanging = set()
     assert (cluster.settle(), cluster.nodes["a"].wants_vips) == (["a start data"], True)
-    cluster.facts = cluster.facts._replace(has_vips=True)
+    cluster.election = cluster.election._replace(has_vips=True)
     assert cluster.settle() == ["a start app"]
 
 
@@ -36,7 +36,7 @@ def test_a_restart_includes_what_comes_after_the_service() -> None:
     cluster = running()
     cluster.crash("a", "data")
     assert cluster.settle() == RESTART
-    assert [life.fail_count for life in cluster.nodes["a"].lives.values()] == [1, 0]
+    assert [instance.fail_count for instance in cluster.nodes["a"].services.values()] == [1, 0]
 
 
 def test_a_planned_move_cancels_a_start_and_waits_for_the_last_stop() -> None:
@@ -44,7 +44,7 @@ def test_a_planned_move_cancels_a_start_and_waits_for_the_last_stop() -> None:
     cluster = Cluster()
     cluster.hanging = {"a start app", "a stop data"}
     cluster.settle()
-    cluster.facts = cluster.facts._replace(is_leaving=True)
+    cluster.election = cluster.election._replace(is_leaving=True)
     assert (cluster.settle(), cluster.nodes["a"].has_stopped) == (["a stop app"], False)
     cluster.hanging = set()
     assert (cluster.settle(), cluster.nodes["a"].has_stopped) == (["a stop data"], True)
@@ -53,7 +53,7 @@ def test_a_planned_move_cancels_a_start_and_waits_for_the_last_stop() -> None:
 def test_a_service_is_demoted_before_the_next_node_promotes_it() -> None:
     """It goes on running, and follows the new one."""
     cluster = running(service("db", where="promoted"))
-    cluster.facts = cluster.facts._replace(is_leaving=True)
+    cluster.election = cluster.election._replace(is_leaving=True)
     assert cluster.settle() == ["a demote db"]
     cluster.elect("b")
     assert cluster.settle() == ["b promote db", "c follow db", "a follow db"]
@@ -63,7 +63,7 @@ def test_a_failed_demotion_is_followed_by_a_stop() -> None:
     """Then it starts again, not promoted."""
     cluster = running(service("db", where="promoted"))
     cluster.failing = {"a demote db"}
-    cluster.facts = cluster.facts._replace(is_leaving=True)
+    cluster.election = cluster.election._replace(is_leaving=True)
     assert cluster.settle() == ["a demote db", "a stop db", "a start db"]
 
 
@@ -76,7 +76,7 @@ def test_a_failed_stop_keeps_what_it_needs_and_blocks_the_successor() -> None:
     assert cluster.nodes["a"].has_stopped
     assert cluster.nodes["a"].ineligible.code == "service_stop_failed"
     cluster.failing = set()
-    assert cluster.settle(AGAIN_MS) == ["a stop app", "a stop data", "b start data", "b start app"]
+    assert cluster.settle(RETRY_MS) == ["a stop app", "a stop data", "b start data", "b start app"]
 
 
 def test_the_other_nodes_are_asked_again_before_a_restart() -> None:
@@ -98,12 +98,12 @@ def test_a_node_without_a_runner_is_waited_for_only_a_while() -> None:
 def test_a_pause_delays_the_restart() -> None:
     """And the failure does not count."""
     cluster = running()
-    cluster.facts = cluster.facts._replace(is_paused=True)
+    cluster.election = cluster.election._replace(is_paused=True)
     cluster.crash("a", "data")
     assert cluster.settle() == []
-    cluster.facts = cluster.facts._replace(is_paused=False)
+    cluster.election = cluster.election._replace(is_paused=False)
     assert cluster.settle() == RESTART
-    assert cluster.nodes["a"].lives["data"].fail_count == 0
+    assert cluster.nodes["a"].services["data"].fail_count == 0
 
 
 def test_the_last_node_that_fails_keeps_the_lead() -> None:
@@ -149,20 +149,20 @@ def test_after_random_faults_everything_runs_once(seed: int) -> None:
             case 5:
                 cluster.hanging = {line}
             case 6:
-                cluster.facts = cluster.facts._replace(is_paused=rng.random() < 0.5)
+                cluster.election = cluster.election._replace(is_paused=rng.random() < 0.5)
             case _:
-                cluster.facts = cluster.facts._replace(is_leaving=rng.random() < 0.5)
+                cluster.election = cluster.election._replace(is_leaving=rng.random() < 0.5)
         for _ in range(rng.randrange(20)):
             cluster.step(rng.choice(NAMES))
     cluster.failing, cluster.hanging = set(), set()
-    cluster.facts = cluster.facts._replace(is_paused=False, is_leaving=False)
+    cluster.election = cluster.election._replace(is_paused=False, is_leaving=False)
     cluster.settle(60_000)
     for one in ALL_KINDS:
         cluster.order("a", "start", one.name)
     cluster.order("a", "reset", "")
     cluster.settle()
     assert cluster.settle(60_000) == []
-    assert all(x.is_complete for x in cluster.nodes[cluster.facts.coordinator or ""].needed)
+    assert all(x.is_complete for x in cluster.nodes[cluster.election.coordinator or ""].needed)
 
 
 def test_a_failed_stop_of_a_service_of_every_node_does_not_block_a_move() -> None:

@@ -10,7 +10,7 @@ def test_a_standby_shows_the_failure_of_the_coordinator() -> None:
     cluster.failing = {"a start app"}
     cluster.settle()
     planner = cluster.nodes["b"]
-    data, app = summary.status_of(planner, summary.note_of(planner, 0), cluster.now, {})["list"]
+    data, app = summary.status_of(planner, summary.payload_of(planner, 0), cluster.now, {})["list"]
     assert (data["state"], data["node"], app["node"], app["fail_count"]) == (
         "running",
         "a",

@@ -8,16 +8,16 @@ from watchdog.resources.services.rules.planner import SILENT_MS
 
 def report(cluster, name):
     planner = cluster.nodes[name]
-    view = ClusterView(epoch=planner.facts.epoch)
-    return summary.report_of(planner, summary.note_of(planner, 0), view)
+    view = ClusterView(epoch=planner.election.epoch)
+    return summary.report_of(planner, summary.payload_of(planner, 0), view)
 
 
 def test_no_service_starts_and_no_vip_is_wanted_before_the_promotion():
     cluster = Cluster(service("pooler", before_vip=True), has_database=True)
-    cluster.facts = cluster.facts._replace(is_blocked=True, has_vips=False)
+    cluster.election = cluster.election._replace(is_blocked=True, has_vips=False)
     assert (cluster.settle(), cluster.nodes["a"].wants_vips) == ([], False)
     assert report(cluster, "a").completed_epoch == 1
-    cluster.facts = cluster.facts._replace(is_blocked=False)
+    cluster.election = cluster.election._replace(is_blocked=False)
     assert (cluster.settle(), cluster.nodes["a"].wants_vips) == (["a start pooler"], True)
 
 
@@ -25,7 +25,7 @@ def test_the_promotion_is_not_allowed_until_the_former_coordinator_is_fenced():
     cluster = running(has_fence=True, has_database=True)
     cluster.away = {"a"}
     cluster.elect("b")
-    cluster.facts = cluster.facts._replace(is_blocked=True)
+    cluster.election = cluster.election._replace(is_blocked=True)
     cluster.settle()
     assert report(cluster, "b").completed_epoch == 0
     cluster.nodes["b"].fencing.ended("", cluster.now)
@@ -54,7 +54,7 @@ def test_a_failed_service_only_makes_a_node_less_suitable():
 
 def test_a_node_that_cannot_fence_steps_down_although_no_standby_is_eligible_yet():
     cluster = running(has_fence=True, has_database=True)
-    cluster.away, cluster.unfit = {"a"}, {"c"}
+    cluster.away, cluster.ineligible = {"a"}, {"c"}
     cluster.elect("b")
     for _ in range(3):
         cluster.settle(5_000)
